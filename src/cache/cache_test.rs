@@ -13,12 +13,13 @@ fn bytes(len: usize) -> Bytes {
     (0..len).map(|i| (i % 251) as u8).collect()
 }
 
-/// A config with heads of 100 bytes, chunks of 40 bytes and enough capacity for all objects.
+/// A config with heads of 100 bytes, chunks of 40, blocks of 20, and enough capacity for all objects.
 fn small_parts() -> CacheConfig {
     CacheConfig {
         capacity_bytes: 1 << 20,
         object_whole_bytes_max: 100,
         chunk_bytes: 40,
+        block_bytes: 20,
         get_timeout: Duration::from_secs(10),
         // Tests count GETs, so there must be no hedged ones.
         hedging: HedgeConfig::from_percent(0.0),

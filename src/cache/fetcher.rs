@@ -3,9 +3,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foyer::{HybridCacheProperties, Location};
+use milepost_raft::NodeId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
 use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
 use crate::types::ByteRange;
@@ -73,7 +75,7 @@ impl FetchSource {
     }
 }
 
-/// Fetches parts for one purpose. A fetch continues if the reader that started it is dropped.
+/// Fetches parts and blocks for one purpose. A fetch continues if the reader that started it is dropped.
 #[derive(Debug, Clone)]
 pub(super) struct Fetcher {
     pub source: Arc<FetchSource>,
@@ -81,36 +83,59 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    pub async fn fetch(
-        self,
-        name: ObjectName,
-        range: ByteRange,
-    ) -> Result<(Bytes, HybridCacheProperties), StorageError> {
+    /// Fetches the part or block with this range. A part is empty if its owner returns it in blocks.
+    pub async fn fetch(self, key: PartKey, range: ByteRange) -> Result<(Bytes, HybridCacheProperties), StorageError> {
         let deadline = Instant::now() + self.source.get_timeout;
         let permit = async { Ok(self.source.budget(self.purpose).acquire().await.expect("never closed")) };
         let _permit = retry::with_deadline("get", deadline, permit).await?;
-        if let Some(bytes) = self.read_from_peers(name, range, deadline).await {
-            // Memory only: the owner keeps the part on its disk.
-            return Ok((bytes, HybridCacheProperties::default().with_location(Location::InMem)));
+        // The owner keeps the part on its disk.
+        let in_memory_only = |bytes| (bytes, HybridCacheProperties::default().with_location(Location::InMem));
+        if key.is_block() {
+            return self.read_block(key.name, range, deadline).await.map(in_memory_only);
         }
-        Ok((self.read_from_store(name, range, deadline).await?, HybridCacheProperties::default()))
+        if let Some(bytes) = self.read_from_peers(key.name, range, deadline).await {
+            return Ok(in_memory_only(bytes));
+        }
+        Ok((self.read_from_store(key.name, range, deadline).await?, HybridCacheProperties::default()))
     }
 
-    /// Reads from the owner of the object. `None` if this broker has to read from the store.
+    /// Reads a block from the owner of its object. Without hedging, because the owner has already loaded the part.
+    ///
+    /// # Errors
+    /// Always transient: fetch the part again, from another owner or the store.
+    async fn read_block(&self, name: ObjectName, range: ByteRange, deadline: Instant) -> Result<Bytes, StorageError> {
+        let owner = self.source.zone_peers.owner(&name);
+        let owner = owner.ok_or_else(|| StorageError::retryable("read", "this broker is the owner now"))?;
+        self.read_from_peer(owner, name, range, deadline).await.map_err(|error| {
+            self.source.metrics.zone_reads_failed.inc();
+            StorageError::retryable("read", error)
+        })
+    }
+
+    async fn read_from_peer(
+        &self,
+        owner: NodeId,
+        name: ObjectName,
+        range: ByteRange,
+        deadline: Instant,
+    ) -> Result<Bytes, StorageError> {
+        let FetchSource { zone_peers, metrics, .. } = &*self.source;
+        let request = PartReadRequest { name, range, catch_up: self.purpose == FetchPurpose::CatchUp };
+        let bytes = retry::with_deadline("read", deadline, zone_peers.read(owner, request)).await?;
+        metrics.zone_reads.inc();
+        metrics.zone_read_bytes.inc_by(bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    /// Reads a part from the owner of the object. `None` if this broker has to read from the store.
     async fn read_from_peers(&self, name: ObjectName, range: ByteRange, deadline: Instant) -> Option<Bytes> {
         if matches!(self.purpose, FetchPurpose::ZonePeer { .. }) {
             return None;
         }
         let FetchSource { zone_peers, peer_hedger, metrics, .. } = &*self.source;
-        let request = PartReadRequest { name, range, catch_up: self.purpose == FetchPurpose::CatchUp };
         for _ in 0..OWNERS_TRIED_MAX {
             let owner = zone_peers.owner(&name)?;
-            let read = async {
-                let bytes = retry::with_deadline("read", deadline, zone_peers.read(owner, request)).await?;
-                metrics.zone_reads.inc();
-                metrics.zone_read_bytes.inc_by(bytes.len() as u64);
-                Ok(bytes)
-            };
+            let read = self.read_from_peer(owner, name, range, deadline);
             // If the owner is slow, read from the store in parallel, within the budget for second requests.
             let error = match peer_hedger.run(read, || self.read_from_store(name, range, deadline)).await {
                 Ok(bytes) => return Some(bytes),

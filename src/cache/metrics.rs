@@ -6,7 +6,7 @@ use crate::storage::HedgeMetrics;
 /// brokers.
 #[derive(Debug, Clone)]
 pub struct CacheMetrics {
-    /// Parts found in memory.
+    /// Parts and blocks found in memory.
     pub hits: Counter,
     /// Parts found on the disk tier.
     pub disk_hits: Counter,
@@ -17,11 +17,11 @@ pub struct CacheMetrics {
     pub get_bytes: Counter,
     /// First parts read from the store: about the number of objects, because most have only one part.
     pub objects_fetched: Counter,
-    /// Parts read from other brokers of the zone.
+    /// Successful requests for parts and blocks to other brokers of the zone.
     pub zone_reads: Counter,
     pub zone_read_bytes: Counter,
     pub zone_reads_failed: Counter,
-    /// Parts sent to other brokers of the zone.
+    /// Successful requests for parts and blocks from other brokers of the zone.
     pub zone_reads_served: Counter,
     /// Fetches started for waiting readers before the batch was committed.
     pub prefetches: Counter,

@@ -1,5 +1,5 @@
 //! The read cache of a broker. Together the caches of a zone's brokers form the cache of the zone. Entries are whole
-//! objects or parts of large ones; each is fetched once for any number of concurrent readers.
+//! objects, parts of large ones, or blocks of these; each is fetched once for any number of concurrent readers.
 //!
 //! ```text
 //! object   |<------ head: up to object_whole_bytes_max ------>|<- chunk_bytes ->|<- chunk_bytes ->| ...
@@ -9,8 +9,8 @@
 //! ```
 //! The first reader of an object that fits the head fetches the whole object in one GET, without a HEAD request,
 //! because the rest is usually read soon. In each zone one broker owns the object: the one that wrote it, or one that
-//! all brokers of the zone compute. The others read from the owner, and from the store if the owner is slow or
-//! unavailable.
+//! all brokers of the zone compute. The others read the blocks that they need from the owner, and whole parts from the
+//! store if the owner is slow or unavailable.
 //!
 //! - **In**: the name of an object and a byte range, or an object that was just written.
 //! - **Out**: `Bytes` that share the cached allocation.
@@ -18,7 +18,7 @@
 //!   dropped. Record bytes are sent only to brokers of the same zone. Readers that catch up and other brokers have
 //!   separate budgets, so they do not delay readers at the end of a partition.
 //! - **Never**: writes to the store, caches errors, patches or parses record batches.
-//! - **Limits**: `capacity_bytes` of parts in memory. In addition the parts in transfer (at most `gets_max` heads, and
+//! - **Limits**: `capacity_bytes` of entries in memory. In addition those in transfer (at most `gets_max` heads, and
 //!   another `catch_up_gets_max`; half of both again for other brokers), and the bytes that readers still hold;
 //!   [`SERVED_PARTS_MAX`] parts being read for other brokers; [`RANGE_PARTS_MAX`] parts in one range; the capacity of
 //!   the disk tier.
@@ -30,6 +30,11 @@
 //! deadlock, because an owner serves other brokers only from its cache or the store. A failed owner is skipped for 3 s
 //! and the next one is used, so that a zone of three brokers does not fetch an object twice. Owner and readers both
 //! keep the bytes in memory; only the owner keeps them on disk.
+//!
+//! **Brokers read blocks of 256 KiB from an owner.** An object of 4 MiB has batches of about three shards, which the
+//! other zones serve through different brokers. In a cluster of 3, 12 or 30 brokers, each loads 0.7, 1.2 or 1.3 times
+//! the bytes that its readers need. With whole parts it was 0.7, 1.8 or 2.3 times. The first request for a part only
+//! makes the owner load it. Only this one is hedged, so a slow part causes one GET, not one for each block.
 //!
 //! **There are four budgets for fetches**: tail, catch-up (a reader with more pointers ahead of it), and the same two
 //! for other brokers. So no backfill, local or remote, delays readers at the end of a partition. PUTs have no common
@@ -68,8 +73,8 @@ use crate::types::ByteRange;
 /// The most parts of one range: 256 MiB of chunks of 4 MiB.
 pub const RANGE_PARTS_MAX: u64 = 64;
 
-/// The most requests of other brokers that are handled at the same time. A request counts until its part is read, not
-/// until the response is sent.
+/// The most requests of other brokers that are handled at the same time. A request counts until its part is in memory,
+/// not until the response is sent.
 pub const SERVED_PARTS_MAX: usize = 16;
 
 const GET_ATTEMPTS_MAX: u32 = 4;
@@ -86,6 +91,8 @@ pub struct CacheConfig {
     pub object_whole_bytes_max: u64,
     /// Larger objects are split after that length into chunks of this length.
     pub chunk_bytes: u64,
+    /// Parts that are longer than this are read from other brokers in blocks of this length.
+    pub block_bytes: u64,
     /// The most concurrent fetches for readers at the end of a partition.
     pub gets_max: usize,
     /// The most concurrent fetches for readers that catch up.
@@ -103,6 +110,7 @@ impl Default for CacheConfig {
             disk: None,
             object_whole_bytes_max: DEFAULT_LAYOUT.head_bytes,
             chunk_bytes: DEFAULT_LAYOUT.chunk_bytes,
+            block_bytes: 256 << 10,
             gets_max: 16,
             catch_up_gets_max: 8,
             get_timeout: Duration::from_secs(15),
@@ -133,6 +141,8 @@ impl From<&Config> for CacheConfig {
 pub struct Cache {
     parts: PartCache,
     layout: PartLayout,
+    /// All blocks have the same length.
+    blocks: PartLayout,
     fetcher: Fetcher,
     serve_permits: Arc<Semaphore>,
 }
@@ -142,7 +152,7 @@ impl Cache {
     /// The disk tier cannot be used.
     ///
     /// # Panics
-    /// If a length or count in the config is zero.
+    /// If a length or count in the config is zero, or if a block could be in two parts.
     pub async fn open(
         store: Arc<dyn ObjectStore>,
         paths: ObjectPaths,
@@ -150,12 +160,15 @@ impl Cache {
         config: CacheConfig,
     ) -> Result<Cache, CacheOpenError> {
         let layout = PartLayout::new(config.object_whole_bytes_max, config.chunk_bytes);
+        let blocks = PartLayout::new(config.block_bytes, config.block_bytes);
+        let is_aligned = |part_bytes: u64| part_bytes.is_multiple_of(config.block_bytes);
+        assert!(is_aligned(layout.head_bytes) && is_aligned(layout.chunk_bytes), "parts must consist of whole blocks");
         assert!(config.gets_max > 0 && config.catch_up_gets_max > 0, "the limits for GETs must not be zero");
         let disk = config.disk.as_ref();
         let parts = PartCache::open(config.capacity_bytes, &layout, paths.cluster_prefix(), disk).await?;
         let source = Arc::new(FetchSource::new(store, paths, zone_peers, &config));
         let fetcher = Fetcher { source, purpose: FetchPurpose::Tail };
-        Ok(Cache { parts, layout, fetcher, serve_permits: Arc::new(Semaphore::new(SERVED_PARTS_MAX)) })
+        Ok(Cache { parts, layout, blocks, fetcher, serve_permits: Arc::new(Semaphore::new(SERVED_PARTS_MAX)) })
     }
 
     /// Returns a handle on the same cache with a separate budget for fetches, so that reading old data does not delay
@@ -187,18 +200,19 @@ impl Cache {
         }
     }
 
-    /// Fetches the missing parts of a range that will be read soon. Errors are ignored; the reader will get them.
+    /// Fetches the missing bytes of a range that will be read soon. Errors are ignored; the reader will get them.
     pub async fn prefetch(&self, object: impl Into<ObjectName>, range: ByteRange) {
         let name = object.into();
         if range.len == 0 {
             return;
         }
         for part in self.layout.parts(range).take(RANGE_PARTS_MAX as usize) {
-            if self.parts.cache.contains(&PartKey { name, part }) {
+            let key = PartKey { name, part };
+            if self.parts.cache.contains(&key) && !self.is_at_owner(&key) {
                 continue;
             }
             self.metrics().prefetches.inc();
-            if self.part(name, part).await.is_err() {
+            if self.slices_of_part(name, part, range).await.is_err() {
                 return;
             }
         }
@@ -212,7 +226,7 @@ impl Cache {
         self.get_range(object, ByteRange::new(0, len)).await
     }
 
-    /// Returns exactly the bytes of the range. Within one part they share its allocation; a range over several parts is
+    /// Returns exactly the bytes of the range. Within one part or block they share its allocation, otherwise they are
     /// copied.
     ///
     /// # Errors
@@ -227,35 +241,71 @@ impl Cache {
         if parts.end - parts.start > RANGE_PARTS_MAX {
             return Err(self.out_of_range(name, range));
         }
-        if parts.end - parts.start == 1 {
-            return self.slice_of_part(name, parts.start, range).await;
+        let slices = try_join_all(parts.map(|part| self.slices_of_part(name, part, range))).await?.concat();
+        if let [slice] = &slices[..] {
+            return Ok(slice.clone());
         }
-        let slices = try_join_all(parts.map(|part| self.slice_of_part(name, part, range))).await?;
         let mut joined = BytesMut::with_capacity(range.len as usize);
         slices.iter().for_each(|slice| joined.extend_from_slice(slice));
         Ok(joined.freeze())
     }
 
-    /// Returns the bytes of the range that are in one part.
-    async fn slice_of_part(&self, name: ObjectName, part: u64, range: ByteRange) -> Result<Bytes, CacheError> {
+    /// Returns the bytes of the range that are in one part: one slice of the part, or slices of its blocks.
+    async fn slices_of_part(&self, name: ObjectName, part: u64, range: ByteRange) -> Result<Vec<Bytes>, CacheError> {
+        let key = PartKey { name, part };
         let part_range = self.layout.range(part);
-        let start = range.start.max(part_range.start) - part_range.start;
-        let end = range.end().min(part_range.end()) - part_range.start;
-        let bytes = self.part(name, part).await?;
+        let in_part: ByteRange = (range.start.max(part_range.start)..range.end().min(part_range.end())).into();
+        let mut owners_left = OWNERS_TRIED_MAX;
+        loop {
+            let bytes = self.load(key, part_range).await?;
+            if !bytes.is_empty() {
+                return Ok(vec![self.slice(name, &bytes, part_range, in_part)?]);
+            }
+            let slices = self.blocks.parts(in_part).map(|block| self.slice_of_block(name, block, in_part));
+            match try_join_all(slices).await {
+                Err(CacheError::Unavailable(_)) if owners_left > 0 => owners_left -= 1,
+                result => return result,
+            }
+            self.forget_owner(&key);
+        }
+    }
+
+    async fn slice_of_block(&self, name: ObjectName, block: u64, range: ByteRange) -> Result<Bytes, CacheError> {
+        let block_range = self.blocks.range(block);
+        let bytes = self.load(PartKey::of_block(name, block), block_range).await?;
+        self.slice(name, &bytes, block_range, range)
+    }
+
+    /// Returns those bytes of `range` that are in the part or block with the range `of`.
+    fn slice(&self, name: ObjectName, bytes: &Bytes, of: ByteRange, range: ByteRange) -> Result<Bytes, CacheError> {
+        let start = range.start.max(of.start) - of.start;
+        let end = range.end().min(of.end()) - of.start;
         if end > bytes.len() as u64 {
             return Err(self.out_of_range(name, range));
         }
         Ok(bytes.slice(start as usize..end as usize))
     }
 
-    async fn part(&self, name: ObjectName, part: u64) -> Result<Bytes, CacheError> {
-        let key = PartKey { name, part };
+    /// Whether the cache has only a note that the owner returns this part in blocks: an empty entry.
+    fn is_at_owner(&self, key: &PartKey) -> bool {
+        self.parts.cache.memory().get(key).is_some_and(|entry| entry.value().is_empty())
+    }
+
+    /// Removes this note, so that the part is fetched from a new owner or the store.
+    fn forget_owner(&self, key: &PartKey) {
+        if self.is_at_owner(key) {
+            self.parts.cache.memory().remove(key);
+        }
+    }
+
+    /// Returns a part or block with this range, from the cache if possible. A part is empty if its owner returns it in
+    /// blocks.
+    async fn load(&self, key: PartKey, range: ByteRange) -> Result<Bytes, CacheError> {
         if let Some(entry) = self.parts.cache.memory().get(&key) {
-            self.metrics().hits.inc();
+            self.metrics().hits.inc_by((!entry.value().is_empty()).into());
             return Ok(entry.value().clone());
         }
-        let range = self.layout.range(part);
-        let fetched = self.parts.cache.get_or_fetch(&key, || self.fetcher.clone().fetch(name, range)).await;
+        let fetched = self.parts.cache.get_or_fetch(&key, || self.fetcher.clone().fetch(key, range)).await;
         let error = match fetched {
             Ok(entry) => {
                 // If the source is not this fetch, it is the disk tier or its write buffer.
@@ -264,13 +314,13 @@ impl Cache {
             }
             Err(error) => error,
         };
-        let cache_error = |error| CacheError::from_store(self.fetcher.source.paths.key(name), range, error);
+        let cache_error = |error| CacheError::from_store(self.fetcher.source.paths.key(key.name), range, error);
         match error.downcast_ref::<StorageError>() {
             Some(error) => Err(cache_error(error.clone())),
             // The error is not from a fetch, but from the disk tier. Reads must not depend on that.
             None => {
                 tracing::warn!(%error, "disk cache read failed");
-                self.fetcher.clone().fetch(name, range).await.map(|(bytes, _)| bytes).map_err(cache_error)
+                self.fetcher.clone().fetch(key, range).await.map(|(bytes, _)| bytes).map_err(cache_error)
             }
         }
     }

@@ -9,7 +9,10 @@ use crate::types::{BrokerEpoch, BrokerId, ObjectId, ShardId};
 /// The longest encoded key: a type byte and five numbers of up to ten bytes, rounded up.
 const PACKED_BYTES_MAX: usize = 64;
 
-/// Identifies one part of one object, in memory and on disk.
+/// Blocks have numbers from here on, so that they differ from parts.
+const FIRST_BLOCK: u64 = 1 << 63;
+
+/// Identifies one part of one object, in memory and on disk, or one block in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct PartKey {
     pub name: ObjectName,
@@ -53,6 +56,14 @@ pub(super) fn decode_object_name(r: &mut VarintReader) -> Result<ObjectName, Mal
 }
 
 impl PartKey {
+    pub fn of_block(name: ObjectName, block: u64) -> PartKey {
+        PartKey { name, part: FIRST_BLOCK | block }
+    }
+
+    pub fn is_block(&self) -> bool {
+        self.part >= FIRST_BLOCK
+    }
+
     fn packed(&self) -> Vec<u8> {
         let mut packed = Vec::with_capacity(PACKED_BYTES_MAX);
         encode_object_name(&mut packed, &self.name);

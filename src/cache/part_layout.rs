@@ -35,10 +35,10 @@ impl PartLayout {
         }
     }
 
-    /// Returns the part with exactly this range.
-    pub fn part_with_range(&self, range: ByteRange) -> Option<u64> {
+    /// Returns the part that contains the whole range; `None` if there is none, or if the range is empty.
+    pub fn part_containing(&self, range: ByteRange) -> Option<u64> {
         let part = self.part_with_byte(range.start);
-        (self.range(part) == range).then_some(part)
+        (range.len > 0 && self.range(part).contains(&range)).then_some(part)
     }
 
     fn part_with_byte(&self, byte: u64) -> u64 {
@@ -63,8 +63,10 @@ mod tests {
             prop_assert!(last.start < start + len && start + len <= last.end());
             for part in parts.start..parts.end - 1 {
                 prop_assert_eq!(layout.range(part).end(), layout.range(part + 1).start);
-                prop_assert_eq!(layout.part_with_range(layout.range(part)), Some(part));
+                prop_assert_eq!(layout.part_containing(layout.range(part)), Some(part));
             }
+            let is_in_one_part = parts.end - parts.start == 1;
+            prop_assert_eq!(layout.part_containing(ByteRange::new(start, len)), is_in_one_part.then_some(parts.start));
         }
 
         #[test]
@@ -73,6 +75,7 @@ mod tests {
             for part in [layout.parts(ByteRange::new(start, len)).start, layout.parts(ByteRange::new(start, len)).end] {
                 layout.range(part);
             }
+            layout.part_containing(ByteRange::new(start, len));
         }
     }
 }

@@ -2,12 +2,15 @@ use bytes::Bytes;
 use milepost_raft::NodeId;
 
 use crate::cache::fetcher::FetchPurpose;
+use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, PartReadRequest};
 use crate::rpc::RpcResponse;
 
 impl Cache {
-    /// Handles a read request from another broker of the zone: returns one part from the cache or the store. Any
-    /// failure is returned as a rejection; the other broker then reads from the store and gets the error itself.
+    /// Handles a read request from another broker of the zone: returns bytes of one part from the cache or the store.
+    /// The response to a request for a whole part is empty if this is longer than a block. The other broker then
+    /// requests the blocks that it needs. Any failure is returned as a rejection; the other broker then reads from the
+    /// store and gets the error itself.
     pub async fn handle_read(&self, from: NodeId, request: Bytes) -> RpcResponse {
         let rejected = |reason: &str| RpcResponse::Rejected(reason.to_owned());
         if !self.fetcher.source.zone_peers.is_in_same_zone(from) {
@@ -16,16 +19,25 @@ impl Cache {
         let Ok(PartReadRequest { name, range, catch_up }) = PartReadRequest::decode(&request) else {
             return rejected("malformed");
         };
-        let Some(part) = self.layout.part_with_range(range) else {
-            return rejected("this broker splits objects into other parts");
+        let Some(part) = self.layout.part_containing(range) else {
+            return rejected("not a range within one part");
         };
-        let _permit = self.serve_permits.acquire().await.expect("never closed");
-        match self.for_purpose(FetchPurpose::ZonePeer { catch_up }).part(name, part).await {
-            Ok(bytes) => {
-                self.metrics().zone_reads_served.inc();
-                RpcResponse::Done(bytes)
-            }
-            Err(e) => rejected(&e.to_string()),
+        let key = PartKey { name, part };
+        let part_range = self.layout.range(part);
+        // If another broker owned the object before, this one may only have blocks.
+        self.forget_owner(&key);
+        let is_in_memory = self.parts.cache.memory().contains(&key);
+        let _permit = if is_in_memory { None } else { Some(self.serve_permits.acquire().await.expect("never closed")) };
+        let bytes = match self.for_purpose(FetchPurpose::ZonePeer { catch_up }).load(key, part_range).await {
+            Ok(bytes) if bytes.is_empty() => return rejected("another broker owns the object"),
+            Ok(bytes) => bytes,
+            Err(e) => return rejected(&e.to_string()),
+        };
+        self.metrics().zone_reads_served.inc();
+        if range == part_range && bytes.len() as u64 > self.blocks.part_bytes_max() {
+            return RpcResponse::Done(Bytes::new());
         }
+        let index = |byte: u64| (byte - part_range.start).min(bytes.len() as u64) as usize;
+        RpcResponse::Done(bytes.slice(index(range.start)..index(range.end())))
     }
 }

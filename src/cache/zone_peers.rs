@@ -24,7 +24,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a failed owner is skipped. By then the cluster metadata show whether it is alive.
 const UNAVAILABLE_FOR: Duration = Duration::from_secs(3);
 
-/// A request to the owner of an object for exactly one part.
+/// A request to the owner of an object for bytes of one part. The response to a request for a whole part is empty if
+/// this is longer than a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartReadRequest {
     pub name: ObjectName,
@@ -58,7 +59,7 @@ pub trait ZonePeers: fmt::Debug + Send + Sync {
     /// Returns the node that fetches this object for the zone; `None` if it is this broker.
     fn owner(&self, name: &ObjectName) -> Option<NodeId>;
 
-    /// Reads a part from its owner.
+    /// Reads a part or block from its owner.
     ///
     /// # Errors
     /// Transient if the owner is unavailable: call [`ZonePeers::owner`] again. Otherwise the owner cannot return the

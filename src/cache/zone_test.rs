@@ -1,5 +1,6 @@
 //! Tests with several caches over one store, like the brokers of one zone.
 
+use std::ops::Range;
 use std::sync::{Mutex, OnceLock};
 
 use futures::FutureExt;
@@ -99,7 +100,23 @@ async fn zone(config: CacheConfig) -> TestZone {
 }
 
 fn whole_objects() -> CacheConfig {
-    CacheConfig { object_whole_bytes_max: 1000, hedging: HedgeConfig::from_percent(0.0), ..CacheConfig::default() }
+    CacheConfig {
+        object_whole_bytes_max: 1000,
+        chunk_bytes: 1000,
+        block_bytes: 1000,
+        hedging: HedgeConfig::from_percent(0.0),
+        ..CacheConfig::default()
+    }
+}
+
+/// An object is one part with 13 blocks; the last has ten bytes.
+fn blocks() -> CacheConfig {
+    CacheConfig { block_bytes: 20, ..whole_objects() }
+}
+
+async fn read(cache: &Cache, range: Range<u64>) {
+    let expected = bytes().slice(range.start as usize..range.end as usize);
+    assert_eq!(cache.get_range(id(1), range.into()).await.unwrap(), expected);
 }
 
 #[tokio::test]
@@ -115,11 +132,71 @@ async fn readers_at_all_brokers_of_a_zone_cause_one_get() {
 
 #[tokio::test]
 async fn parts_of_a_large_object_are_read_from_the_owner_too() {
-    let zone = zone(CacheConfig { object_whole_bytes_max: 100, chunk_bytes: 40, ..whole_objects() }).await;
+    let zone = zone(CacheConfig { object_whole_bytes_max: 100, chunk_bytes: 40, ..blocks() }).await;
     for cache in &zone.caches {
         assert_eq!(cache.get(id(1), LEN).await.unwrap(), bytes());
     }
     assert_eq!(zone.store.call_count(StoreOperation::Get), 5);
+}
+
+#[tokio::test]
+async fn only_the_blocks_that_readers_need_pass_between_brokers_and_each_once() {
+    let zone = zone(blocks()).await;
+    let reader = &zone.caches[2];
+    let received = || reader.metrics().zone_read_bytes.get();
+    read(reader, 45..65).await;
+    assert_eq!(received(), 40);
+    read(reader, 50..80).await;
+    assert_eq!(received(), 40, "cached");
+    read(reader, 225..250).await;
+    assert_eq!(received(), 40 + 30, "the last block is shorter");
+    // Readers of 25 partitions, for which the bytes are also prefetched.
+    let reads = (0..25).map(|i| read(reader, 10 * i..10 * i + 10));
+    tokio::join!(join_all(reads), reader.prefetch(id(1), ByteRange::new(0, LEN)));
+    assert_eq!(received(), LEN);
+    assert!(matches!(reader.get_range(id(1), ByteRange::new(245, 6)).await, Err(CacheError::OutOfRange { .. })));
+    assert_eq!(zone.store.call_count(StoreOperation::Get), 1);
+}
+
+#[tokio::test]
+async fn blocks_are_prefetched() {
+    let zone = zone(blocks()).await;
+    let reader = &zone.caches[2];
+    for range in [0..30u64, 100..120] {
+        reader.prefetch(id(1), range.into()).await;
+    }
+    assert_eq!(reader.metrics().zone_read_bytes.get(), 40 + 20);
+    zone.unavailable.lock().unwrap().extend([NodeId(1), NodeId(2)]);
+    read(reader, 5..25).await;
+    read(reader, 100..120).await;
+    assert_eq!(zone.store.call_count(StoreOperation::Get), 1);
+}
+
+#[tokio::test]
+async fn missing_blocks_are_read_from_the_next_owner_or_the_store() {
+    let zone = zone(blocks()).await;
+    let gets = || zone.store.call_count(StoreOperation::Get);
+    read(&zone.caches[1], 0..20).await;
+    read(&zone.caches[2], 0..20).await;
+    assert_eq!(gets(), 1);
+    // The next owner has only a block so far.
+    zone.unavailable.lock().unwrap().push(NodeId(1));
+    read(&zone.caches[2], 20..60).await;
+    read(&zone.caches[1], 20..60).await;
+    assert_eq!(gets(), 2);
+    zone.unavailable.lock().unwrap().push(NodeId(2));
+    join_all((0..10).map(|i| read(&zone.caches[2], 20 * i..20 * i + 20))).await;
+    assert_eq!(gets(), 3, "the whole part is read from the store");
+}
+
+#[tokio::test]
+async fn a_block_that_the_owner_can_no_longer_return_is_read_again() {
+    let zone = zone(blocks()).await;
+    read(&zone.caches[2], 0..20).await;
+    zone.caches[0].parts.cache.memory().clear();
+    zone.store.inject_get(StoreFault::Refused);
+    read(&zone.caches[2], 20..40).await;
+    assert_eq!(zone.caches[2].metrics().zone_reads_failed.get(), 1);
 }
 
 #[tokio::test]
@@ -188,7 +265,8 @@ async fn requests_from_other_zones_and_malformed_requests_are_rejected() {
     let part_range = ByteRange::new(0, 1000);
     let rejected = [
         zone.caches[0].handle_read(NodeId(4), request(part_range)).await,
-        zone.caches[0].handle_read(NodeId(2), request(ByteRange::new(0, 999))).await,
+        zone.caches[0].handle_read(NodeId(2), request(ByteRange::new(999, 2))).await,
+        zone.caches[0].handle_read(NodeId(2), request(ByteRange::new(0, 0))).await,
         zone.caches[0].handle_read(NodeId(2), Bytes::from_static(b"\x07")).await,
     ];
     assert!(rejected.iter().all(|response| matches!(response, RpcResponse::Rejected(_))), "{rejected:?}");
