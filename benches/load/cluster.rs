@@ -3,6 +3,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -10,11 +11,12 @@ use anyhow::{Context as _, Result, ensure};
 use kafka_protocol::messages::MetadataRequest;
 use milepost_test_support::{s3, usage};
 
-use crate::wire::BenchConnection;
+use crate::tls::{self, ClusterTls, TlsPlan};
+use crate::wire::{BenchConnection, BrokerAddress};
 
 pub const BROKERS: usize = 3;
-/// Small, so that a measurement can begin when the caches are full. Until then each object takes new memory of the system, which
-/// costs more CPU time than later.
+/// Small, so that a measurement can begin when the caches are full. Until then each object takes new memory of the
+/// system, which costs more CPU time than later.
 pub const CACHE_BYTES: u64 = 128 << 20;
 const READY_MAX: Duration = Duration::from_secs(60);
 const ACCESS_KEY: &str = "milepost";
@@ -30,6 +32,7 @@ pub struct ClusterPlan<'a> {
     pub latency: Duration,
     /// Limit per broker; `None` for the default.
     pub puts_per_second: Option<u32>,
+    pub tls: TlsPlan,
 }
 
 pub struct BenchCluster {
@@ -40,7 +43,7 @@ pub struct BenchCluster {
 }
 
 pub struct BrokerProcess {
-    pub address: String,
+    pub address: BrokerAddress,
     process: OwnedProcess,
 }
 
@@ -58,7 +61,9 @@ impl Drop for OwnedProcess {
 impl BenchCluster {
     pub async fn start(plan: ClusterPlan<'_>) -> Result<BenchCluster> {
         let data = tempfile::tempdir()?;
-        let (store, url) = start_store(plan.latency)?;
+        let tls = ClusterTls::create(plan.tls, plan.binary, BROKERS, data.path())?;
+        let connector = tls.connector()?;
+        let (store, url) = start_store(plan.latency, tls.store_keystore())?;
         let addresses = free_addresses(2 * BROKERS)?;
         let (clients, internal) = addresses.split_at(BROKERS);
         let store_url = format!("s3://{BUCKET}/load?endpoint={url}&region=us-east-1");
@@ -66,17 +71,19 @@ impl BenchCluster {
         for (n, address) in clients.iter().enumerate() {
             let mut command = Command::new(plan.binary);
             command.args(["serve", "--broker-id", &(n + 1).to_string(), "--zone", &format!("az{}", n + 1)]);
-            command.args(["--listen", address, "--internal-listen", &internal[n], "--seeds", &internal.join(",")]);
+            command.args(["--internal-listen", &internal[n], "--seeds", &internal.join(",")]);
             command.args(["--cache-bytes", &CACHE_BYTES.to_string()]);
             command.args(["--store", &store_url, "--log-filter", "error", "--data-dir"]);
             command.arg(data.path().join(format!("broker-{}", n + 1)));
             if let Some(puts) = plan.puts_per_second {
                 command.args(["--puts-per-second", &puts.to_string(), "--puts-burst", &puts.to_string()]);
             }
+            tls.configure_broker(&mut command, n + 1, address);
             command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
             command.stdout(Stdio::null());
             let process = OwnedProcess(command.spawn().context("starting a broker")?);
-            brokers.push(BrokerProcess { address: address.clone(), process });
+            let address = BrokerAddress { socket: address.clone(), tls: connector.clone() };
+            brokers.push(BrokerProcess { address, process });
         }
         let cluster = BenchCluster { brokers, store: Some(store), _data: data };
         cluster.wait_ready().await?;
@@ -91,7 +98,8 @@ impl BenchCluster {
         command.args(["serve", "--listen", &addresses[0], "--internal-listen", &addresses[1]]);
         command.args(["--log-filter", "error", "--data-dir"]).arg(data.path()).stdout(Stdio::null());
         let process = OwnedProcess(command.spawn().context("starting a broker")?);
-        let brokers = vec![BrokerProcess { address: addresses[0].clone(), process }];
+        let address = BrokerAddress { socket: addresses[0].clone(), tls: None };
+        let brokers = vec![BrokerProcess { address, process }];
         let cluster = BenchCluster { brokers, store: None, _data: data };
         cluster.wait_ready().await?;
         Ok(cluster)
@@ -135,24 +143,24 @@ impl BrokerProcess {
     }
 }
 
-/// Starts this program again as an S3 server, which prints its URL.
-fn start_store(latency: Duration) -> Result<(OwnedProcess, String)> {
+/// Starts this program again as an S3 server, which prints its URL. With a keystore, it uses HTTPS.
+fn start_store(latency: Duration, keystore: Option<&Path>) -> Result<(OwnedProcess, String)> {
     let latency_ms = latency.as_millis().to_string();
     let mut command = Command::new(std::env::current_exe()?);
-    command.args([STORE_COMMAND, &latency_ms]).stdout(Stdio::piped());
+    command.args([STORE_COMMAND, &latency_ms]).args(keystore).stdout(Stdio::piped());
     let mut process = OwnedProcess(command.spawn().context("starting the S3 server")?);
     let mut url = String::new();
     BufReader::new(process.0.stdout.take().context("the S3 server has no output")?).read_line(&mut url)?;
-    ensure!(url.starts_with("http://"), "the S3 server did not start");
+    ensure!(url.starts_with("http"), "the S3 server did not start");
     Ok((process, url.trim().to_owned()))
 }
 
 pub const STORE_COMMAND: &str = "s3-server";
 
 /// Runs in the child process.
-pub async fn serve_store(latency_ms: &str) -> Result<()> {
+pub async fn serve_store(latency_ms: &str, keystore: Option<&Path>) -> Result<()> {
     let latency = Duration::from_millis(latency_ms.parse()?);
-    let server = s3::S3Server::start(s3::S3ServerOptions {
+    let options = s3::S3ServerOptions {
         listen: ([127, 0, 0, 1], 0).into(),
         access_key: ACCESS_KEY.into(),
         secret_key: SECRET_KEY.into(),
@@ -160,8 +168,11 @@ pub async fn serve_store(latency_ms: &str) -> Result<()> {
         put_latency: latency,
         put_bytes_per_second: None,
         get_latency: latency,
-    });
-    let server = server.await?;
+    };
+    let server = match keystore {
+        Some(keystore) => s3::S3Server::start_with_tls(options, tls::acceptor(keystore)?).await?,
+        None => s3::S3Server::start(options).await?,
+    };
     println!("{}", server.url());
     server.run().await;
     Ok(())

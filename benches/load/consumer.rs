@@ -12,14 +12,14 @@ use milepost::batch::BatchHeader;
 use milepost::types::Offset;
 
 use crate::frame::read_send_time;
-use crate::wire::BenchConnection;
+use crate::wire::{BenchConnection, BrokerAddress};
 
 const VERSION: i16 = 12;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
 #[derive(Clone)]
 pub struct ConsumerPlan {
-    pub address: String,
+    pub address: BrokerAddress,
     pub client_id: String,
     pub topic: String,
     pub partitions: Vec<i32>,

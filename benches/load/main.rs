@@ -1,8 +1,8 @@
 //! End-to-end load on a real cluster: three brokers in three zones and an S3 server, each in its own process.
 //!
 //! ```text
-//! $ cargo bench --bench load                      all scenarios, about ten minutes
-//! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, single,
+//! $ cargo bench --bench load                      all scenarios, about fifteen minutes
+//! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, tls, single,
 //!                                                 sequential, transactional, partitions
 //!       --runs N      number of runs, of which the median is printed [default: 3]
 //!       --seconds N   duration of paced load, sequential load and idle measurements [default: 10]
@@ -20,24 +20,28 @@ mod frame;
 mod producer;
 mod scenarios;
 mod statistics;
+mod tls;
 mod topics;
 mod transactions;
 mod wire;
+
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::scenarios::LoadOptions;
 
-const SCENARIOS: [&str; 7] = ["paced", "objects", "throughput", "single", "sequential", "transactional", "partitions"];
+const SCENARIOS: [&str; 8] =
+    ["paced", "objects", "throughput", "tls", "single", "sequential", "transactional", "partitions"];
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [command, latency_ms] = &arguments[..]
+    if let [command, latency_ms, keystore @ ..] = &arguments[..]
         && command == cluster::STORE_COMMAND
     {
-        return cluster::serve_store(latency_ms).await;
+        return cluster::serve_store(latency_ms, keystore.first().map(Path::new)).await;
     }
     let (options, scenarios) = parse(arguments)?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -56,6 +60,7 @@ async fn run(options: &LoadOptions, scenarios: Vec<String>) -> Result<()> {
             "paced" => scenarios::paced(options).await,
             "objects" => scenarios::objects(options).await,
             "throughput" => scenarios::throughput(options).await,
+            "tls" => scenarios::tls(options).await,
             "single" => scenarios::single(options).await,
             "sequential" => scenarios::sequential(options).await,
             "transactional" => scenarios::transactional(options).await,

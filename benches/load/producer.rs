@@ -11,14 +11,14 @@ use tokio::time::sleep_until;
 
 use crate::frame::{BatchShape, ProduceFrame, VERSION};
 use crate::transactions::ProducerTransactions;
-use crate::wire::BenchConnection;
+use crate::wire::{BenchConnection, BrokerAddress};
 
 /// Maximum number of requests in flight for an idempotent producer, as in Kafka's clients.
 pub const IN_FLIGHT_MAX: usize = 5;
 
 #[derive(Clone)]
 pub struct ProducerPlan {
-    pub address: String,
+    pub address: BrokerAddress,
     pub client_id: String,
     pub topic: String,
     /// Each request has one batch for each of these partitions.

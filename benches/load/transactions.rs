@@ -10,7 +10,7 @@ use milepost::protocol::ErrorCode;
 use milepost::types::Producer;
 use tokio::time::sleep;
 
-use crate::wire::BenchConnection;
+use crate::wire::{BenchConnection, BrokerAddress};
 
 const RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -18,7 +18,7 @@ const TRANSACTIONAL_ID: i8 = 1;
 
 /// Connection to the coordinator of a transactional id. If the coordinator has moved, it is looked up again.
 struct CoordinatorConnection {
-    address: String,
+    address: BrokerAddress,
     client_id: String,
     id: StrBytes,
     connection: BenchConnection,
@@ -32,7 +32,7 @@ pub struct ProducerTransactions {
 
 impl ProducerTransactions {
     pub async fn begin(
-        address: &str,
+        address: &BrokerAddress,
         client_id: &str,
         id: &str,
         duration: Duration,
@@ -40,7 +40,7 @@ impl ProducerTransactions {
         let id = StrBytes::from_string(id.to_owned());
         let mut coordinator = CoordinatorConnection {
             connection: BenchConnection::open(address, client_id).await?,
-            address: address.to_owned(),
+            address: address.clone(),
             client_id: client_id.to_owned(),
             id: id.clone(),
         };
@@ -110,7 +110,8 @@ impl CoordinatorConnection {
             let response = connection.call(4, &request).await?;
             let response = response.coordinators.first().context("no coordinator in the response")?;
             if response.error_code == 0 {
-                let address = format!("{}:{}", response.host.as_str(), response.port);
+                let socket = format!("{}:{}", response.host.as_str(), response.port);
+                let address = BrokerAddress { socket, tls: self.address.tls.clone() };
                 self.connection = BenchConnection::open(&address, &self.client_id).await?;
                 return Ok(());
             }

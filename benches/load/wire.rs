@@ -1,27 +1,55 @@
-//! Kafka requests over a TCP connection. Rare requests use the generated codec; frequent ones are encoded once and
-//! patched.
+//! Kafka requests over a connection with or without TLS. Rare requests use the generated codec; frequent ones are
+//! encoded once and patched.
+
+use std::fmt;
+use std::net::Ipv4Addr;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
 /// Capacity that is reserved for a read.
 const READ_BYTES: usize = 256 << 10;
 
+/// Where a broker accepts clients.
+#[derive(Clone)]
+pub struct BrokerAddress {
+    /// Host and port. The host is always 127.0.0.1.
+    pub socket: String,
+    /// `None` for a listener without TLS.
+    pub tls: Option<TlsConnector>,
+}
+
+impl fmt::Display for BrokerAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.socket)
+    }
+}
+
+trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
+
 pub struct BenchConnection {
-    stream: TcpStream,
+    stream: Box<dyn ByteStream>,
     client_id: String,
     correlation: i32,
     buffer: BytesMut,
 }
 
 impl BenchConnection {
-    pub async fn open(address: &str, client_id: &str) -> Result<BenchConnection> {
-        let stream = TcpStream::connect(address).await.with_context(|| format!("connecting to {address}"))?;
-        stream.set_nodelay(true)?;
+    pub async fn open(address: &BrokerAddress, client_id: &str) -> Result<BenchConnection> {
+        let context = || format!("connecting to {address}");
+        let socket = TcpStream::connect(&address.socket).await.with_context(context)?;
+        socket.set_nodelay(true)?;
+        let stream: Box<dyn ByteStream> = match &address.tls {
+            Some(tls) => Box::new(tls.connect(Ipv4Addr::LOCALHOST.into(), socket).await.with_context(context)?),
+            None => Box::new(socket),
+        };
         Ok(BenchConnection { stream, client_id: client_id.to_owned(), correlation: 0, buffer: BytesMut::new() })
     }
 
@@ -47,7 +75,9 @@ impl BenchConnection {
     }
 
     pub async fn send(&mut self, frame: &[u8]) -> Result<()> {
-        Ok(self.stream.write_all(frame).await?)
+        self.stream.write_all(frame).await?;
+        // With TLS, the last bytes may still be in a buffer.
+        Ok(self.stream.flush().await?)
     }
 
     /// Receives the next frame without its length. Cancel safe.

@@ -1,8 +1,10 @@
-//! Microbenchmarks of `batch`, `protocol`, `metadata`, `shard`, log cleaning and the object layout, each with an estimate for comparison.
+//! Microbenchmarks of `batch`, `protocol`, `metadata`, `shard`, ACLs, log cleaning and the object layout, each with an
+//! estimate for comparison.
 //!
 //! `cargo bench --bench micro`. The estimates assume that memory is copied at 10 GB/s and checksummed at 40 GB/s, that
 //! an allocation takes 50 ns and a step through a small tree 20 ns.
 
+mod acl;
 mod metadata;
 mod samples;
 mod timing;
@@ -29,6 +31,7 @@ fn main() {
     bench_batches();
     bench_log_cleaner();
     bench_requests();
+    acl::bench_acls();
     bench_shard_entries();
     bench_objects();
     bench_snapshots();

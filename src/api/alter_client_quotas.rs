@@ -22,8 +22,6 @@ use crate::protocol::{decode, encode};
 use crate::quota::{CONNECTION_CREATION_RATE, CONTROLLER_MUTATION_RATE};
 use crate::security::Operation;
 
-/// The request has no timeout field.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest DNS lookup of a host name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Only one lookup at a time, because each takes a thread that the object store may need.
@@ -48,7 +46,7 @@ pub async fn alter_client_quotas(context: &RequestContext, version: i16, body: B
     let admin = &context.services.admin;
     let request: AlterClientQuotasRequest = decode(version, body)?;
     let authorized = authorize_cluster_operation(&context.permissions, Operation::AlterConfigs);
-    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    let deadline = topics::default_deadline();
     let validate_only = request.validate_only;
     let mut seen = HashSet::new();
     let entries = request.entries.into_iter().map(|entry| {

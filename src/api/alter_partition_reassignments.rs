@@ -3,7 +3,8 @@
 //! transferring its pointers to another shard without a gap in its offsets and in the order of its producers. No
 //! records are copied. New replicas receive the pointers and read the records from the object store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::Hash;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -27,7 +28,7 @@ use crate::types::{BrokerId, NodeId, ShardId};
 type RequestedReplicas = (String, i32, Option<Vec<BrokerId>>);
 
 /// The partition's shard, and the nodes of its new replicas.
-type ResolvedReplicas = Result<(ShardId, Option<Vec<NodeId>>), AdminError>;
+type ResolvedReplicas = (ShardId, Option<Vec<NodeId>>);
 
 /// The change that a partition's request requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +107,7 @@ pub async fn alter_partition_reassignments(context: &RequestContext, version: i1
 /// The action for each partition, in the order of the request.
 fn plan(view: &RootState, requested: &[RequestedReplicas]) -> Vec<Result<ReassignmentAction, AdminError>> {
     let mut seen = BTreeSet::new();
-    let resolved: Vec<ResolvedReplicas> = requested
+    let resolved: Vec<Result<ResolvedReplicas, AdminError>> = requested
         .iter()
         .map(|(name, index, replicas)| {
             if !seen.insert((name, index)) {
@@ -117,16 +118,30 @@ fn plan(view: &RootState, requested: &[RequestedReplicas]) -> Vec<Result<Reassig
             Ok((shard, replicas.as_ref().map(|replicas| resolve(view, replicas)).transpose()?))
         })
         .collect();
-    resolved.iter().map(|partition| action(view, partition, &resolved)).collect()
+    let in_shard = count(view.topics().flat_map(|topic| &topic.placement));
+    let moved_together = count(resolved.iter().flatten());
+    let action_of = |partition: &Result<ResolvedReplicas, AdminError>| {
+        let partition = partition.as_ref().map_err(AdminError::clone)?;
+        action(view, partition, moved_together[partition], in_shard[&partition.0])
+    };
+    resolved.iter().map(action_of).collect()
 }
 
-/// The action for one partition of a request. `all` are the partitions of the request.
+/// How often each element occurs.
+fn count<T: Eq + Hash>(elements: impl Iterator<Item = T>) -> HashMap<T, usize> {
+    let mut counts = HashMap::<T, usize>::new();
+    elements.for_each(|element| *counts.entry(element).or_default() += 1);
+    counts
+}
+
+/// The action for one partition of a request. `moved_together` is the number of partitions in the request with the same
+/// shard and the same new replicas, `in_shard` that of all partitions in the shard.
 fn action(
     view: &RootState,
-    partition: &ResolvedReplicas,
-    all: &[ResolvedReplicas],
+    (id, to): &ResolvedReplicas,
+    moved_together: usize,
+    in_shard: usize,
 ) -> Result<ReassignmentAction, AdminError> {
-    let (id, to) = partition.as_ref().map_err(AdminError::clone)?;
     let shard = view.shard(*id).ok_or(RootRejection::NoShard)?;
     match to {
         Some(to) if *to == shard.voters => return Ok(ReassignmentAction::Unchanged),
@@ -141,11 +156,9 @@ fn action(
         None if !shard.is_moving() => return Err(RootRejection::NoMoveInProgress.into()),
         _ => {}
     }
-    let moved_together = all.iter().flatten().filter(|other| *other == &(*id, to.clone())).count();
-    let partitions = view.partitions_in_shard(*id);
-    if moved_together < partitions {
+    if moved_together < in_shard {
         let replicas: Vec<BrokerId> = brokers_of(view, &shard.voters);
-        let others = partitions - 1;
+        let others = in_shard - 1;
         return Err(AdminError::InvalidReplicaAssignment(format!(
             "The partition is in shard {id} with replicas {replicas:?}, which carries {others} other partitions. \
              They can only be moved together, so the request must contain all of them with the same replicas."
@@ -169,7 +182,7 @@ fn resolve(view: &RootState, replicas: &[BrokerId]) -> Result<Vec<NodeId>, Admin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample::{cluster_with_a_spare_broker, nodes};
+    use crate::api::common::sample::{cluster_with_a_spare_broker, nodes, topic};
     use crate::protocol::ErrorCode;
 
     fn requested(all: &[(&str, i32, Option<&[BrokerId]>)]) -> Vec<RequestedReplicas> {
@@ -197,6 +210,15 @@ mod tests {
         assert_eq!(codes(&apart), [invalid; 3], "the replicas differ");
         let message = apart[0].as_ref().unwrap_err().to_string();
         assert!(message.contains("in shard 1 with replicas [0, 1, 2], which carries 2 other"), "{message}");
+    }
+
+    #[test]
+    fn many_partitions_are_planned() {
+        let mut view = cluster_with_a_spare_broker();
+        topic(&mut view, "large", 3, 20_000, 20_000);
+        let large = (0..20_000).map(|index| ("large", index, NEW_REPLICAS));
+        let all: Vec<_> = large.chain(ALL_PARTITIONS).collect();
+        assert!(plan(&view, &requested(&all)).iter().all(Result::is_ok));
     }
 
     #[test]

@@ -29,7 +29,10 @@ pub async fn alter_share_group_offsets(context: &RequestContext, version: i16, b
         let response = AlterShareGroupOffsetsResponse::default().with_error_code(error.code());
         encode(version, &response.with_error_message(error_message(message)))
     };
-    if let Err(error) = authorize_group(&context.permissions, Operation::Read, &request.group_id) {
+    let authorized = groups
+        .check_share_groups_enabled()
+        .and_then(|()| authorize_group(&context.permissions, Operation::Read, &request.group_id));
+    if let Err(error) = authorized {
         return failed(error);
     }
     context.audit.log_change(Operation::Read, Resource::Group(&request.group_id));

@@ -1,6 +1,5 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
@@ -8,17 +7,15 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 };
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-use tokio::time::Instant;
 
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
+use crate::api::common::topics::default_deadline;
 use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
 use crate::metadata::RootEntry;
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::{ClusterSecret, Operation, ScramChange, ScramCredential, ScramMechanism, ScramStore};
 
-/// The request has no timeout field.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limits for the credentials in the cluster metadata: their number, and the bytes of a name and of a salt.
 const CREDENTIALS_MAX: usize = 100_000;
 const NAME_BYTES_MAX: usize = 1024;
@@ -59,7 +56,7 @@ async fn alter(admin: &AdminService, request: AlterUserScramCredentialsRequest) 
     } else {
         let secret = (!credentials.has_secret()).then(ClusterSecret::random);
         let entry = RootEntry::AlterScramCredentials { changes, secret };
-        admin.propose(entry, Instant::now() + REQUEST_TIMEOUT).await.map(drop)
+        admin.propose(entry, default_deadline()).await.map(drop)
     };
     validated.into_iter().map(|(user, change)| (user, change.and(altered.clone()))).collect()
 }

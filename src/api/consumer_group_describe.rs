@@ -7,6 +7,7 @@ use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescri
 use crate::api::common::authorized_operations::GROUP_OPERATIONS;
 use crate::api::common::error::error_message;
 use crate::api::common::groups::{DENIED_ASSIGNMENT_MESSAGE, may_describe_all};
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, RequestContext};
 use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse, ConsumerMemberDescription};
 use crate::metadata::RootState;
@@ -27,8 +28,8 @@ pub async fn consumer_group_describe(context: &RequestContext, version: i16, bod
     let groups = &context.services.groups;
     let permissions = &context.permissions;
     let request: ConsumerGroupDescribeRequest = decode(version, body)?;
-    let mut described_groups = Vec::with_capacity(request.group_ids.len());
-    for id in request.group_ids {
+    let mut described_groups = Vec::new();
+    for id in distinct(request.group_ids, GroupId::clone) {
         let response = if !permissions.allows(Operation::Describe, Resource::Group(&id)) {
             ConsumerGroupResponse::failed(ErrorCode::GroupAuthorizationFailed, String::new())
         } else if id.is_empty() {

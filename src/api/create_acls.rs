@@ -1,20 +1,16 @@
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
-use tokio::time::Instant;
 
 use crate::api::common::acls::{self, ACLS_PER_REQUEST_MAX};
 use crate::api::common::error::code_and_message;
+use crate::api::common::topics::default_deadline;
 use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::metadata::RootEntry;
 use crate::protocol::{decode, encode};
 use crate::security::{AclBinding, Operation};
 
-/// The request has no timeout field.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's error message.
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
@@ -52,7 +48,7 @@ async fn create(
     let created: Vec<AclBinding> = bindings.iter().filter_map(|binding| binding.as_ref().ok().cloned()).collect();
     if !created.is_empty() {
         let entry = RootEntry::ChangeAcls { created, deleted: Vec::new() };
-        context.services.admin.propose(entry, Instant::now() + REQUEST_TIMEOUT).await?;
+        context.services.admin.propose(entry, default_deadline()).await?;
     }
     Ok(bindings.into_iter().map(|binding| binding.map(drop)).collect())
 }

@@ -1,19 +1,15 @@
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
-use tokio::time::Instant;
 
 use crate::api::common::acls::{self, ACLS_PER_REQUEST_MAX};
 use crate::api::common::error::code_and_message;
+use crate::api::common::topics::default_deadline;
 use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::metadata::RootEntry;
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::{AclBinding, Operation};
 
-/// The request has no timeout field.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Kafka's error message.
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
@@ -62,7 +58,7 @@ async fn delete(
     }
     if !deleted.is_empty() {
         let entry = RootEntry::ChangeAcls { created: Vec::new(), deleted };
-        admin.propose(entry, Instant::now() + REQUEST_TIMEOUT).await?;
+        admin.propose(entry, default_deadline()).await?;
     }
     Ok(results)
 }

@@ -1,11 +1,10 @@
-use std::collections::HashSet;
-
 use bytes::Bytes;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
-use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 
 use crate::api::common::groups::error_of;
 use crate::api::common::share_groups::{ShareGroupError, ShareGroupSummary};
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::classic::ClassicGroupRequest;
 use crate::coordinator::share_partition::offsets::delete_share_group_state;
@@ -19,10 +18,8 @@ use crate::security::{Operation, Resource};
 pub async fn delete_groups(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let groups = &context.services.groups;
     let request: DeleteGroupsRequest = decode(version, body)?;
-    let mut results = Vec::with_capacity(request.groups_names.len());
-    let mut seen = HashSet::new();
-    // A group id that occurs twice has one result.
-    for id in request.groups_names.into_iter().filter(|id| seen.insert(id.clone())) {
+    let mut results = Vec::new();
+    for id in distinct(request.groups_names, GroupId::clone) {
         let error = if !context.permissions.allows(Operation::Delete, Resource::Group(&id)) {
             ErrorCode::GroupAuthorizationFailed
         } else if let Err(error) = groups.delete_delivery_state(&id).await {

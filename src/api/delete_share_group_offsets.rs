@@ -19,7 +19,10 @@ pub async fn delete_share_group_offsets(context: &RequestContext, version: i16, 
     let request: DeleteShareGroupOffsetsRequest = decode(version, body)?;
     let response = DeleteShareGroupOffsetsResponse::default();
     let permissions = &context.permissions;
-    let summary = match authorize_group(permissions, Operation::Delete, &request.group_id) {
+    let authorized = groups
+        .check_share_groups_enabled()
+        .and_then(|()| authorize_group(permissions, Operation::Delete, &request.group_id));
+    let summary = match authorized {
         Ok(()) => groups.share_group_summary(&request.group_id).await,
         Err(error) => Err(error),
     };

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use crate::api::common::config_resource;
 use crate::api::common::error::code_and_message;
+use crate::api::common::topic_names::distinct;
 use crate::api::{AdminConfig, AdminError, ApiResult, RequestContext};
 use crate::dynamic_config::client_metrics::CLIENT_METRICS_CONFIGS;
 use crate::dynamic_config::group::GROUP_CONFIGS;
@@ -17,6 +18,10 @@ use crate::metadata::{ConfigResourceId, Configs, RootState};
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
 use crate::types::BrokerId;
+
+/// Resources that one request can describe, not counting topics. Groups and client metrics have configs under every
+/// name, so the response to a small request could otherwise have gigabytes. Tools request them one by one.
+const RESOURCES_MAX: usize = 1000;
 
 /// A config of a resource, with its value and all synonyms.
 struct DescribedConfig {
@@ -38,22 +43,15 @@ pub async fn describe_configs(context: &RequestContext, version: i16, body: Byte
     let admin = &context.services.admin;
     let request: DescribeConfigsRequest = decode(version, body)?;
     let view = admin.cluster.view();
-    let mut seen = HashSet::new();
-    // A response is much larger than its request, so duplicate resources are described once.
-    let resources = request.resources.iter();
-    let resources = resources.filter(|r| seen.insert((r.resource_type, r.resource_name.clone())));
-    let results = resources.map(|resource| {
-        let authorized = config_resource::authorize(
-            &context.permissions,
-            Operation::DescribeConfigs,
-            resource.resource_type,
-            &resource.resource_name,
-        );
+    let results = limit_resources(&request.resources).map(|(resource, allowed)| {
+        let operation = Operation::DescribeConfigs;
+        let name = resource.resource_name.as_str();
+        let authorized = allowed
+            .and_then(|()| config_resource::authorize(&context.permissions, operation, resource.resource_type, name));
         let described = authorized.and_then(|()| describe(&view, &admin.config, admin.cluster.broker_id(), resource));
         let (code, message) = code_and_message(&described);
-        let keys = resource.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
-        let is_requested =
-            |config: &DescribedConfig| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == config.name));
+        let keys: HashSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
+        let is_requested = |config: &DescribedConfig| keys.is_empty() || keys.contains(config.name.as_str());
         let configs = described.unwrap_or_default().into_iter().filter(is_requested);
         let configs = configs.map(|c| c.into_response(request.include_synonyms, request.include_documentation));
         DescribeConfigsResult::default()
@@ -64,6 +62,23 @@ pub async fn describe_configs(context: &RequestContext, version: i16, body: Byte
             .with_configs(configs.collect())
     });
     encode(version, &DescribeConfigsResponse::default().with_results(results.collect()))
+}
+
+/// Each requested resource once, with an error for those beyond the limit.
+fn limit_resources(
+    requested: &[DescribeConfigsResource],
+) -> impl Iterator<Item = (&DescribeConfigsResource, Result<(), AdminError>)> {
+    let mut count = 0;
+    let resources = distinct(requested, |resource| (resource.resource_type, resource.resource_name.clone()));
+    resources.map(move |resource| {
+        let is_topic = resource.resource_type == config_resource::TOPIC;
+        count += usize::from(!is_topic);
+        if is_topic || count <= RESOURCES_MAX {
+            return (resource, Ok(()));
+        }
+        let message = format!("A request can describe {RESOURCES_MAX} resources that are not topics.");
+        (resource, Err(AdminError::InvalidRequest(message)))
+    })
 }
 
 fn describe(
@@ -195,6 +210,21 @@ mod tests {
 
     fn find(configs: Vec<DescribedConfig>, name: &str) -> DescribeConfigsResourceResult {
         configs.into_iter().find(|config| config.name == name).expect(name).into_response(true, true)
+    }
+
+    #[test]
+    fn a_request_describes_each_resource_once_and_a_limited_number_of_groups() {
+        let resource = |resource_type, name: String| {
+            let resource = DescribeConfigsResource::default().with_resource_type(resource_type);
+            resource.with_resource_name(StrBytes::from_string(name))
+        };
+        let groups = (0..=RESOURCES_MAX).map(|id| resource(config_resource::GROUP, id.to_string()));
+        let topics = ["t", "t"].map(|name| resource(TOPIC, name.to_owned()));
+        let requested: Vec<DescribeConfigsResource> = groups.chain(topics).collect();
+        let (allowed, rejected): (Vec<_>, Vec<_>) =
+            limit_resources(&requested).partition(|(_, allowed)| allowed.is_ok());
+        assert_eq!((allowed.len(), rejected.len()), (RESOURCES_MAX + 1, 1));
+        assert_eq!(rejected[0].0.resource_name.as_str(), RESOURCES_MAX.to_string());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, Gr
 
 use crate::api::common::authorized_operations::GROUP_OPERATIONS;
 use crate::api::common::groups::error_of;
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, RequestContext};
 use crate::coordinator::group::classic::{ClassicGroupDescription, ClassicGroupRequest, ClassicGroupResponse};
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
@@ -20,8 +21,8 @@ pub async fn describe_groups(context: &RequestContext, version: i16, body: Bytes
     let groups = &context.services.groups;
     let permissions = &context.permissions;
     let request: DescribeGroupsRequest = decode(version, body)?;
-    let mut described_groups = Vec::with_capacity(request.groups.len());
-    for id in request.groups {
+    let mut described_groups = Vec::new();
+    for id in distinct(request.groups, GroupId::clone) {
         let response = if permissions.allows(Operation::Describe, Resource::Group(&id)) {
             groups.call_classic(&id, ClassicGroupRequest::Describe).await
         } else {

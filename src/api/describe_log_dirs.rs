@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kafka_protocol::messages::describe_log_dirs_response::{
@@ -6,6 +6,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
+use crate::api::common::topics::partitions_by_topic;
 use crate::api::{ApiResult, RequestContext};
 use crate::metadata::{RootState, Topic};
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
@@ -32,11 +33,8 @@ pub async fn describe_log_dirs(context: &RequestContext, version: i16, body: Byt
     }
     let view = admin.cluster.view();
     let requested = request.topics.map(|topics| {
-        let mut requested: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for topic in topics {
-            requested.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
-        }
-        requested
+        let topics = topics.into_iter().map(|topic| (topic.topic, topic.partitions));
+        partitions_by_topic(topics)
     });
     let replicated = replicated_partitions(&view, admin.cluster.node_id(), requested.as_ref());
     let topics = replicated.into_iter().filter_map(|(topic, partitions)| {
@@ -62,7 +60,7 @@ pub async fn describe_log_dirs(context: &RequestContext, version: i16, body: Byt
 fn replicated_partitions<'v>(
     view: &'v RootState,
     node: NodeId,
-    requested: Option<&BTreeMap<String, Vec<i32>>>,
+    requested: Option<&BTreeMap<String, BTreeSet<i32>>>,
 ) -> Vec<(&'v Topic, Vec<(i32, ShardId)>)> {
     let has_replica = |shard: &ShardId| view.shard(*shard).is_some_and(|shard| shard.voters.contains(&node));
     let topics = view.live_topics().filter_map(|topic| {
@@ -95,8 +93,8 @@ mod tests {
         sample::topic(&mut view, "t", 1, 3, 3);
         sample::topic(&mut view, "u", 2, 1, 1);
         let indexes = |node, requested: Option<&[(&str, &[i32])]>| {
-            let requested =
-                requested.map(|requested| requested.iter().map(|(n, i)| ((*n).to_owned(), i.to_vec())).collect());
+            let topic = |(name, indexes): &(&str, &[i32])| ((*name).to_owned(), BTreeSet::from_iter(indexes.to_vec()));
+            let requested: Option<BTreeMap<_, _>> = requested.map(|requested| requested.iter().map(topic).collect());
             let replicated = replicated_partitions(&view, node, requested.as_ref()).into_iter();
             replicated
                 .map(|(t, p)| (t.name.clone(), p.into_iter().map(|(i, _)| i).collect()))

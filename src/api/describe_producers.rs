@@ -1,8 +1,11 @@
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
 use crate::api::common::error::error_message;
+use crate::api::common::topic_names;
 use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::fetch::{self, PartitionLookup, look_up_partitions};
 use crate::protocol::{self, ErrorCode, TopicRef};
@@ -16,11 +19,17 @@ use crate::types::LeaderEpoch;
 /// The body does not follow the protocol.
 pub async fn describe_producers(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let service = &context.services.fetch;
-    let request: DescribeProducersRequest = protocol::decode(version, body)?;
+    let mut request: DescribeProducersRequest = protocol::decode(version, body)?;
     let mut lookups = Vec::new();
-    for topic in &request.topics {
+    // A partition can have thousands of producers, so it is described only once.
+    let mut seen = HashSet::new();
+    for topic in &mut request.topics {
+        topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
         let name = TopicRef::Name(topic.name.0.clone());
-        let found = fetch::find_topic(&service.cluster, &name, Operation::Read, &context.permissions);
+        let found = match topic_names::validate(&topic.name) {
+            Ok(()) => fetch::find_topic(&service.cluster, &name, Operation::Read, &context.permissions),
+            Err(e) => Err(e.code()),
+        };
         lookups.extend(topic.partition_indexes.iter().map(|index| PartitionLookup {
             location: found.as_ref().map_err(|e| *e).and_then(|topic| fetch::locate_partition(topic, *index)),
             client_epoch: LeaderEpoch(-1),

@@ -1,7 +1,6 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use futures::future::join_all;
 use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
@@ -13,6 +12,8 @@ use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGr
 
 use crate::api::common::error::error_message;
 use crate::api::common::share_groups::{DENIED_TOPIC_MESSAGE, ShareGroupError, ShareGroupSummary};
+use crate::api::common::topic_names::distinct;
+use crate::api::common::topics::map_concurrently;
 use crate::api::{ApiResult, RequestContext};
 use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::share_partition::offsets::no_offset;
@@ -28,15 +29,15 @@ use crate::types::{Partition, TopicId};
 /// The body does not follow the protocol.
 pub async fn describe_share_group_offsets(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let request: DescribeShareGroupOffsetsRequest = decode(version, body)?;
-    let responses = request.groups.iter().map(async |group| {
+    let groups: Vec<_> = distinct(request.groups, |group| group.group_id.clone()).collect();
+    let responses = map_concurrently(groups, async |group| {
         let response = DescribeShareGroupOffsetsResponseGroup::default().with_group_id(group.group_id.clone());
-        match describe_group(context, group).await {
+        match describe_group(context, &group).await {
             Ok(topics) => response.with_topics(topics),
             Err((error, message)) => response.with_error_code(error.code()).with_error_message(error_message(message)),
         }
     });
-    let responses = join_all(responses).await;
-    encode(version, &DescribeShareGroupOffsetsResponse::default().with_groups(responses))
+    encode(version, &DescribeShareGroupOffsetsResponse::default().with_groups(responses.await))
 }
 
 /// A group that does not exist or is not a share group has no offsets, which is not an error (Kafka:
@@ -46,11 +47,13 @@ async fn describe_group(
     group: &DescribeShareGroupOffsetsRequestGroup,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ShareGroupError> {
     let manager = &context.services.share;
+    let groups = &context.services.groups;
     let permissions = &context.permissions;
+    groups.check_share_groups_enabled()?;
     if !permissions.allows(Operation::Describe, Resource::Group(&group.group_id)) {
         return Err((ErrorCode::GroupAuthorizationFailed, String::new()));
     }
-    let summary = match context.services.groups.share_group_summary(&group.group_id).await {
+    let summary = match groups.share_group_summary(&group.group_id).await {
         Ok(summary) => Some(summary),
         Err((ErrorCode::GroupIdNotFound | ErrorCode::InvalidGroupId, _)) => None,
         Err(error) => return Err(error),

@@ -3,8 +3,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
-use kafka_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+use kafka_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionalId};
 
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, RequestContext, TransactionService};
 use crate::metadata::RootState;
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
@@ -20,8 +21,8 @@ pub async fn describe_transactions(context: &RequestContext, version: i16, body:
     let transactions = &context.services.transactions;
     let permissions = &context.permissions;
     let request: DescribeTransactionsRequest = decode(version, body)?;
-    let mut states = Vec::with_capacity(request.transactional_ids.len());
-    for id in request.transactional_ids {
+    let mut states = Vec::new();
+    for id in distinct(request.transactional_ids, TransactionalId::clone) {
         let state = match transactions.metadata_of(permissions, &id).await {
             Ok(metadata) => encode_transaction(&transactions.cluster.view(), permissions, &metadata),
             Err(error) => TransactionState::default().with_error_code(error.code()),

@@ -3,6 +3,7 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use tokio::time::{Duration, Instant};
 
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::coordinator_partition;
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
@@ -30,12 +31,16 @@ pub async fn find_coordinator(context: &RequestContext, version: i16, body: Byte
         let response = FindCoordinatorResponse::default();
         let response = match groups.find_coordinator_address(context, version, request.key_type, &request.key).await {
             Ok((id, host, port)) => response.with_node_id(id.into()).with_host(host).with_port(port),
-            Err(error) => response.with_error_code(error.code()).with_node_id((-1).into()).with_port(-1),
+            // librdkafka reports the message to the application. Without one, it uses its own text for the error code.
+            Err(error) => {
+                let response = response.with_error_code(error.code()).with_error_message(None);
+                response.with_node_id((-1).into()).with_port(-1)
+            }
         };
         return encode(version, &response);
     }
-    let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
-    for key in request.coordinator_keys {
+    let mut coordinators = Vec::new();
+    for key in distinct(request.coordinator_keys, StrBytes::clone) {
         let result = groups.find_coordinator_address(context, version, request.key_type, &key).await;
         let coordinator = Coordinator::default().with_key(key);
         coordinators.push(match result {

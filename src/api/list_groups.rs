@@ -1,3 +1,5 @@
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
@@ -18,14 +20,13 @@ pub async fn list_groups(context: &RequestContext, version: i16, body: Bytes) ->
         Ok(listings) => listings,
         Err(error) => return encode(version, &response.with_error_code(error.code())),
     };
-    let matches = |filter: &[StrBytes], value: &str| {
-        filter.is_empty() || filter.iter().any(|accepted| accepted.trim().eq_ignore_ascii_case(value))
-    };
+    let states = parse_filter(&request.states_filter);
+    let types = parse_filter(&request.types_filter);
     let permissions = &context.permissions;
     let includes_all = permissions.includes(Operation::Describe, Resource::Cluster);
     let listings = listings.into_iter().filter(|group| {
-        matches(&request.states_filter, group.state)
-            && matches(&request.types_filter, group.group_type)
+        matches(&states, group.state)
+            && matches(&types, group.group_type)
             && (includes_all || permissions.includes(Operation::Describe, Resource::Group(&group.id)))
     });
     let listings = listings.map(|group| {
@@ -36,4 +37,25 @@ pub async fn list_groups(context: &RequestContext, version: i16, body: Bytes) ->
             .with_group_type(StrBytes::from_static_str(group.group_type))
     });
     encode(version, &response.with_groups(listings.collect()))
+}
+
+fn parse_filter(filter: &[StrBytes]) -> HashSet<String> {
+    filter.iter().map(|accepted| accepted.trim().to_ascii_lowercase()).collect()
+}
+
+/// An empty filter accepts every group.
+fn matches(filter: &HashSet<String>, value: &str) -> bool {
+    filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_ignore_case_and_spaces() {
+        let filter = parse_filter(&[StrBytes::from_static_str(" stable"), StrBytes::from_static_str("Dead")]);
+        assert!(matches(&filter, "Stable") && matches(&filter, "Dead") && !matches(&filter, "Empty"));
+        assert!(matches(&parse_filter(&[]), "Empty"));
+    }
 }

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kafka_protocol::messages::list_partition_reassignments_response::{
@@ -9,6 +9,7 @@ use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionR
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::replica_assignment::brokers_of;
+use crate::api::common::topics::partitions_by_topic;
 use crate::api::{ApiResult, RequestContext};
 use crate::metadata::{RootState, Shard};
 use crate::protocol::{StrBytes, decode, encode};
@@ -29,11 +30,8 @@ pub async fn list_partition_reassignments(context: &RequestContext, version: i16
         return encode(version, &response.with_topics(without_replicas(request)));
     }
     let requested = request.topics.map(|topics| {
-        let mut requested: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for topic in topics {
-            requested.entry(topic.name.to_string()).or_default().extend(topic.partition_indexes);
-        }
-        requested
+        let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+        partitions_by_topic(topics)
     });
     let topics = ongoing(&admin.cluster.view(), requested.as_ref());
     encode(version, &ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics))
@@ -50,7 +48,7 @@ fn without_replicas(request: ListPartitionReassignmentsRequest) -> Vec<OngoingTo
 }
 
 /// All ongoing reassignments if none is requested. Partitions that do not move or do not exist are omitted.
-fn ongoing(view: &RootState, requested: Option<&BTreeMap<String, Vec<i32>>>) -> Vec<OngoingTopicReassignment> {
+fn ongoing(view: &RootState, requested: Option<&BTreeMap<String, BTreeSet<i32>>>) -> Vec<OngoingTopicReassignment> {
     let moving: BTreeMap<ShardId, &Shard> =
         view.shards().filter(|shard| shard.is_moving()).map(|shard| (shard.id, shard.as_ref())).collect();
     let topics = view.live_topics().filter_map(|topic| {
@@ -106,7 +104,7 @@ mod tests {
         let ids = |all: &[kafka_protocol::messages::BrokerId]| all.iter().map(|id| id.0).collect::<Vec<_>>();
         assert_eq!((ids(&reassignment.replicas), ids(&reassignment.adding_replicas)), (vec![3, 1, 2, 0], vec![3]));
         assert_eq!(ids(&reassignment.removing_replicas), [0]);
-        let only = BTreeMap::from([("t".to_owned(), vec![1, 7]), ("v".to_owned(), vec![0])]);
+        let only = BTreeMap::from([("t".to_owned(), BTreeSet::from([1, 7])), ("v".to_owned(), BTreeSet::from([0]))]);
         assert_eq!(ongoing(&view, Some(&only)).iter().map(|t| t.partitions.len()).sum::<usize>(), 1);
     }
 }

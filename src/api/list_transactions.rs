@@ -1,8 +1,12 @@
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use tokio::task::yield_now;
 
 use crate::api::{ApiResult, RequestContext};
+use crate::coordinator::group::consumer::TopicPattern;
 use crate::coordinator::wait_for_coordinator_read;
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::runtime::now_ms;
@@ -31,6 +35,11 @@ pub async fn list_transactions(context: &RequestContext, version: i16, body: Byt
     let request: ListTransactionsRequest = decode(version, body)?;
     let unknown = request.state_filters.iter().filter(|state| !STATES.contains(&state.as_str()));
     let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown.cloned().collect());
+    let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
+    let Ok(pattern) = pattern.map(TopicPattern::parse).transpose() else {
+        return encode(version, &response.with_error_code(ErrorCode::InvalidRegularExpression.code()));
+    };
+    let filters = Filters::new(&request);
     let now = now_ms();
     let mut states = Vec::new();
     for shard in transactions.shards.all() {
@@ -41,7 +50,7 @@ pub async fn list_transactions(context: &RequestContext, version: i16, body: Byt
         }
         let ids = shard.replica().read(|state| state.transactions().clone());
         let matching = ids.all().filter(|(_, id, transaction)| {
-            matches_filters(&request, transaction, now)
+            filters.accept(transaction, now)
                 && context.permissions.includes(Operation::Describe, Resource::TransactionalId(id))
         });
         states.extend(matching.map(|(_, id, transaction)| {
@@ -51,16 +60,54 @@ pub async fn list_transactions(context: &RequestContext, version: i16, body: Byt
                 .with_transaction_state(StrBytes::from_static_str(transaction.state.name()))
         }));
     }
+    if let Some(pattern) = pattern {
+        states = match with_matching_id(states, &pattern).await {
+            Ok(matching) => matching,
+            Err(error) => return encode(version, &response.with_error_code(error.code())),
+        };
+    }
     encode(version, &response.with_transaction_states(states))
 }
 
-/// An empty filter accepts every transaction.
-fn matches_filters(request: &ListTransactionsRequest, transaction: &TransactionMetadata, now: i64) -> bool {
-    let states = &request.state_filters;
-    let has_state = states.is_empty() || states.iter().any(|state| state.as_str() == transaction.state.name());
-    let producer_ids = &request.producer_id_filters;
-    let has_producer_id = producer_ids.is_empty() || producer_ids.contains(&transaction.producer_id.into());
-    let duration_ms = now.saturating_sub(transaction.started_at);
-    let has_duration = request.duration_filter < 0 || duration_ms > request.duration_filter;
-    has_state && has_producer_id && has_duration
+/// The transactions whose whole id matches the pattern (KIP-1152). Ids longer than a topic name never match.
+///
+/// # Errors
+/// INVALID_REGULAR_EXPRESSION if the pattern takes too many steps.
+async fn with_matching_id(
+    states: Vec<TransactionState>,
+    pattern: &TopicPattern,
+) -> Result<Vec<TransactionState>, ErrorCode> {
+    let mut matching = Vec::new();
+    for state in states {
+        // A complex pattern takes a millisecond for each id.
+        yield_now().await;
+        if pattern.matches(&state.transactional_id).ok_or(ErrorCode::InvalidRegularExpression)? {
+            matching.push(state);
+        }
+    }
+    Ok(matching)
+}
+
+/// The other filters of a request. An empty one accepts every transaction.
+struct Filters<'a> {
+    states: HashSet<&'a str>,
+    producer_ids: HashSet<i64>,
+    duration_ms: i64,
+}
+
+impl<'a> Filters<'a> {
+    fn new(request: &'a ListTransactionsRequest) -> Filters<'a> {
+        Filters {
+            states: request.state_filters.iter().map(|state| state.as_str()).collect(),
+            producer_ids: request.producer_id_filters.iter().map(|id| id.0).collect(),
+            duration_ms: request.duration_filter,
+        }
+    }
+
+    fn accept(&self, transaction: &TransactionMetadata, now: i64) -> bool {
+        let duration_ms = now.saturating_sub(transaction.started_at);
+        (self.states.is_empty() || self.states.contains(transaction.state.name()))
+            && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer_id))
+            && (self.duration_ms < 0 || duration_ms > self.duration_ms)
+    }
 }

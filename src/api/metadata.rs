@@ -1,4 +1,4 @@
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use crate::api::common::advertised_brokers::rack;
 use crate::api::common::authorized_operations::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::api::common::leader_epochs::{LeaderEpochs, all_live};
 use crate::api::common::topic_description::{TopicDescriber, failed_topic};
+use crate::api::common::topic_names::distinct;
 use crate::api::common::{internal_topics, partition_leaders, topics};
 use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::metadata::{BrokerRegistration, MetadataError, RootRejection, RootState, Topic};
@@ -102,12 +103,11 @@ fn has_unsupported_topic_ids(version: i16, topics: &[MetadataRequestTopic]) -> b
 /// The requested topics without duplicates; `None` requests all topics.
 fn requested_topics(version: i16, topics: Option<Vec<MetadataRequestTopic>>) -> Option<Vec<TopicRef>> {
     let topics = topics.filter(|topics| version >= NULL_MEANS_ALL_SINCE || !topics.is_empty())?;
-    let mut seen = HashSet::new();
     let requested = topics.into_iter().map(|topic| match topic.name {
         _ if version >= IDS_SINCE && !topic.topic_id.is_nil() => TopicRef::Id(topic.topic_id.into()),
         name => TopicRef::Name(name.unwrap_or_default().0),
     });
-    Some(requested.filter(|topic| seen.insert(topic.clone())).collect())
+    Some(distinct(requested, TopicRef::clone).collect())
 }
 
 /// Removes the topics that the client may not see or may not create, and returns them with an error. Unknown ids are

@@ -240,7 +240,7 @@ pub static APIS: &[Api] = &[
     ),
     Api::new(
         ApiKey::ListTransactions,
-        0..=1,
+        0..=2,
         rules::DESCRIBE_TRANSACTIONAL_ID,
         First { since: 0 },
         handler!(list_transactions),

@@ -41,7 +41,7 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
         }
     }
     let mut error = ErrorCode::None;
-    if may_read_group && (validated.is_empty() || validated.has_readable_partition()) {
+    if validated.has_readable_partition() {
         if request.member_id.is_empty() && context.connection.is_new_offset_change(&request.group_id) {
             context.audit.log_change(Operation::Read, Resource::Group(&request.group_id));
         }

@@ -7,6 +7,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
@@ -36,8 +37,8 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
     let permissions = &context.permissions;
     let request: OffsetFetchRequest = decode(version, body)?;
     if version >= BATCHED_SINCE {
-        let mut responses = Vec::with_capacity(request.groups.len());
-        for group in request.groups {
+        let mut responses = Vec::new();
+        for group in distinct(request.groups, |group| group.group_id.clone()) {
             let topics = group.topics.map(|all| all.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
             let member_id = group.member_id.as_ref().map(|member| member.to_string());
             let group_id = &group.group_id;
@@ -138,6 +139,8 @@ impl GroupService {
             let topics = topics.into_iter().map(|(name, offsets)| (StrBytes::from_string(name).into(), offsets));
             return Ok(topics.collect());
         };
+        // The metadata of an offset can be much larger than its partition in the request, so it is returned only once.
+        let mut seen = HashSet::new();
         let topics = requested.into_iter().map(|(name, indexes)| {
             let is_denied = !permissions.allows(Operation::Describe, Resource::Topic(&name));
             let topic = view.topic_by_name(&name).map(|topic| topic.id);
@@ -148,7 +151,9 @@ impl GroupService {
                 let offset = topic.map(|topic| offset_of(&Partition { topic, index }));
                 (index, offset.unwrap_or_else(|| Ok(no_offset())))
             };
-            (name, indexes.into_iter().map(offset_at).collect())
+            let indexes = indexes.into_iter().filter(|index| seen.insert((name.clone(), *index)));
+            let offsets: Vec<(i32, OffsetResult)> = indexes.map(offset_at).collect();
+            (name, offsets)
         });
         Ok(topics.collect())
     }

@@ -113,18 +113,24 @@ async fn handle(
     let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory };
     let acknowledging = manager.acknowledge_partitions(permissions, &key, requested);
     let (acknowledged, mut results) = tokio::join!(acknowledging, fetch.run(partitions, deadline));
-    for (partition, error) in acknowledged {
-        match results.iter_mut().find(|(fetched, _)| *fetched == partition) {
-            Some((_, result)) => result.acknowledge_error = Some(error),
-            None => {
-                results.push((partition, ShareFetchResult { acknowledge_error: Some(error), ..Default::default() }));
-            }
-        }
-    }
+    add_acknowledgements(&mut results, acknowledged);
     if let Some(session) = closed_session {
         manager.release(session).await;
     }
     Ok(results)
+}
+
+/// Adds the results of acknowledgements to those of the fetch.
+fn add_acknowledgements(results: &mut ShareFetchResults, acknowledged: Vec<(Partition, ErrorCode)>) {
+    let fetched = results.iter().enumerate().map(|(index, (partition, _))| (*partition, index));
+    let mut indexes: HashMap<Partition, usize> = fetched.collect();
+    for (partition, error) in acknowledged {
+        let index = *indexes.entry(partition).or_insert_with(|| {
+            results.push((partition, ShareFetchResult::default()));
+            results.len() - 1
+        });
+        results[index].1.acknowledge_error = Some(error);
+    }
 }
 
 /// The fetch part of one request.
@@ -233,4 +239,22 @@ fn partition_response(index: i32, result: ShareFetchResult) -> PartitionData {
         // The generated codec needs contiguous bytes: one copy here, and another into the response.
         .with_records(Some(Bytes::from(data.records.to_vec())))
         .with_acquired_records(data.ranges.iter().map(acquired_records).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn acknowledgements_are_added_to_the_results_of_their_partitions() {
+        let partition = |index| Partition { topic: TopicId::ZERO, index };
+        let mut results: ShareFetchResults =
+            (0..100).map(|index| (partition(index), ShareFetchResult::default())).collect();
+        let acknowledged = (50..150).map(|index| (partition(index), ErrorCode::None));
+        add_acknowledgements(&mut results, acknowledged.collect());
+        assert!((0..150).eq(results.iter().map(|(partition, _)| partition.index)));
+        assert!(
+            results.iter().all(|(partition, result)| result.acknowledge_error.is_some() == (partition.index >= 50))
+        );
+    }
 }

@@ -7,6 +7,7 @@ use kafka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDes
 use crate::api::common::authorized_operations::GROUP_OPERATIONS;
 use crate::api::common::error::error_message;
 use crate::api::common::groups::{DENIED_ASSIGNMENT_MESSAGE, may_describe_all};
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, RequestContext};
 use crate::coordinator::group::share::{ASSIGNOR_NAME, ShareGroupRequest, ShareGroupResponse, ShareMemberDescription};
 use crate::metadata::RootState;
@@ -22,8 +23,8 @@ pub async fn share_group_describe(context: &RequestContext, version: i16, body: 
     let groups = &context.services.groups;
     let permissions = &context.permissions;
     let request: ShareGroupDescribeRequest = decode(version, body)?;
-    let mut described_groups = Vec::with_capacity(request.group_ids.len());
-    for id in request.group_ids {
+    let mut described_groups = Vec::new();
+    for id in distinct(request.group_ids, GroupId::clone) {
         let response = match groups.check_share_groups_enabled() {
             Err((error, message)) => ShareGroupResponse::failed(error, message),
             Ok(()) if !permissions.allows(Operation::Describe, Resource::Group(&id)) => {

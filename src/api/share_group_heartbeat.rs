@@ -11,6 +11,8 @@ use crate::coordinator::group::share::{
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::shard::group::Assignment;
 
+/// As in Kafka, a member id is at most as long as a UUID.
+const MEMBER_ID_CHARS_MAX: usize = 36;
 /// Total length of the topic names that one member may subscribe to.
 const SUBSCRIPTION_BYTES_MAX: usize = 1 << 20;
 
@@ -55,6 +57,9 @@ fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), (ErrorCode, Stri
     let invalid = |message: &str| Err((ErrorCode::InvalidRequest, message.to_owned()));
     if request.member_id.trim().is_empty() {
         return invalid("MemberId can't be empty.");
+    }
+    if request.member_id.chars().count() > MEMBER_ID_CHARS_MAX {
+        return invalid("Invalid member id in the request.");
     }
     if request.group_id.trim().is_empty() {
         return invalid("GroupId can't be empty.");

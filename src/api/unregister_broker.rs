@@ -1,19 +1,14 @@
-use std::time::Duration;
-
 use bytes::Bytes;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use tokio::time::Instant;
 
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
+use crate::api::common::topics::default_deadline;
 use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::metadata::{RootEntry, RootRejection, RootResponse};
 use crate::protocol::{decode, encode};
 use crate::security::Operation;
 use crate::types::BrokerId;
-
-/// The request has no timeout field.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// UnregisterBroker (API 64, KIP-631). Only for brokers that are down. In Kafka a live broker would register again
 /// immediately; in Milepost its data directory would no longer belong to a registered broker.
@@ -30,5 +25,5 @@ async fn unregister(context: &RequestContext, broker: BrokerId) -> Result<RootRe
     authorize_cluster_operation(&context.permissions, Operation::Alter)?;
     let admin = &context.services.admin;
     let epoch = admin.cluster.view().broker(broker).ok_or(RootRejection::UnknownBroker)?.epoch;
-    admin.propose(RootEntry::RemoveBroker { broker, epoch }, Instant::now() + REQUEST_TIMEOUT).await
+    admin.propose(RootEntry::RemoveBroker { broker, epoch }, default_deadline()).await
 }

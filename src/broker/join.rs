@@ -11,12 +11,12 @@ use crate::broker::service::RpcService;
 use crate::broker::snapshots::ObjectSnapshotStore;
 use crate::config::{Config, HostPort};
 use crate::metadata::{
-    Bootstrap, Cluster, DirectoryIdentity, JoinError, RegistrationError, RegistrationRequest, RootStateMachine,
-    raft_dir,
+    Bootstrap, BrokerStart, Cluster, DirectoryIdentity, JoinError, RegistrationError, RegistrationRequest,
+    RootStateMachine, raft_dir,
 };
 use crate::storage::zonal::{CopyRepair, RepairShare};
 use crate::storage::{ObjectPaths, ObjectStore};
-use crate::tls::internal_tls;
+use crate::tls::monitored_internal_tls;
 use crate::types::ROOT_SHARD;
 
 /// The cluster that this broker has joined and registered with.
@@ -39,7 +39,9 @@ pub(super) async fn join_cluster(
     clients: &ClientListeners,
 ) -> Result<JoinedCluster, StartError> {
     let listen = resolve("internal_listen", &config.internal_listen).await?;
-    let tls = config.internal_tls.clone().map(|files| internal_tls(files, Some(config.broker_id))).transpose()?;
+    let tls = config.internal_tls.clone();
+    let tls = tls.map(|files| monitored_internal_tls(files, Some(config.broker_id), &clients.certificates));
+    let tls = tls.transpose()?;
     if tls.is_none() && !listen.ip().is_loopback() {
         warn!(address = %listen, "the internal port accepts every caller: set internal_tls");
     }
@@ -52,6 +54,7 @@ pub(super) async fn join_cluster(
         seeds: &seeds,
         registration: &registration,
         cluster_id: config.cluster_id.as_deref(),
+        initial_credentials: config.initial_credentials_file.as_deref(),
         tls: tls.as_ref(),
     };
     let (mut identity, marker) = bootstrap.resolve_identity().await?;
@@ -72,7 +75,9 @@ pub(super) async fn join_cluster(
     let raft = RaftNode::start(raft_config, node, snapshots, rpc.clone()).await?;
     // This must be on disk before the node votes or accepts entries. No group is open yet.
     identity.record_start(&config.data_dir).map_err(JoinError::from)?;
-    let cluster = match register(&raft, root, &identity, registration, &seeds).await {
+    let initial_credentials = config.initial_credentials_file.as_deref();
+    let start = BrokerStart { identity: &identity, registration, seeds: &seeds, initial_credentials };
+    let cluster = match register(&raft, root, start).await {
         Ok(cluster) => cluster,
         Err(e) => {
             // This node may lead the root shard already, so it transfers leadership first.
@@ -112,18 +117,14 @@ fn raft_config(
     raft_config
 }
 
-async fn register(
-    raft: &RaftNode,
-    root: Arc<RootStateMachine>,
-    identity: &DirectoryIdentity,
-    registration: RegistrationRequest,
-    seeds: &[String],
-) -> Result<Cluster, StartError> {
+async fn register(raft: &RaftNode, root: Arc<RootStateMachine>, start: BrokerStart<'_>) -> Result<Cluster, StartError> {
+    let BrokerStart { identity, registration, seeds, .. } = start;
     let registration = Cluster::register_through_seeds(identity, &raft.client(), registration, seeds).await?;
+    let start = BrokerStart { registration, ..start };
     let root = raft.open_group(ROOT_SHARD, root).await?;
     // Registration needs this node's replica of the root shard and would never return after it has failed.
     tokio::select! {
-        cluster = Cluster::register(raft.clone(), root, identity, registration, seeds) => Ok(cluster?),
+        cluster = Cluster::register(raft.clone(), root, start) => Ok(cluster?),
         reason = raft.wait_for_failure() => Err(StartError::from(NodeError::Stopped(reason))),
     }
 }

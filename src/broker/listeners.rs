@@ -3,6 +3,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::join_all;
+#[cfg(not(feature = "simulation"))]
+use socket2::SockRef;
 use tokio::net::lookup_host;
 use tokio::sync::watch;
 use tracing::warn;
@@ -13,23 +15,32 @@ use crate::metadata::{ListenerEndpoint, RegistrationRequest};
 use crate::runtime::net::TcpListener;
 use crate::security::AuthorizerMode;
 use crate::server::{Jwks, KafkaServer, ListenerSecurity, SaslPolicy};
-use crate::tls::ListenerTls;
+use crate::tls::{CertificateExpiry, ListenerTls};
 use crate::types::NodeId;
+
+/// Connections that the operating system keeps until the broker accepts them (Kafka: `socket.listen.backlog.size`). It
+/// ignores others, and their clients try again after a second. The default is 128.
+#[cfg(not(feature = "simulation"))]
+const LISTEN_BACKLOG: i32 = 4096;
 
 /// The client listeners in the configured order. The first one is the main listener.
 pub(super) struct ClientListeners {
     listeners: Vec<(String, TcpListener, ListenerSecurity)>,
     pub addresses: Vec<SocketAddr>,
+    pub certificates: CertificateExpiry,
 }
 
 impl ClientListeners {
     pub async fn bind(config: &Config) -> Result<ClientListeners, StartError> {
-        let mut bound = ClientListeners { listeners: Vec::new(), addresses: Vec::new() };
+        let certificates = CertificateExpiry::default();
+        let mut bound = ClientListeners { listeners: Vec::new(), addresses: Vec::new(), certificates };
         for settings in &config.client_listeners {
-            let security = security(settings).await?;
+            let security = security(settings, &bound.certificates).await?;
             let address = &settings.listen;
             let listener = TcpListener::bind((address.host.as_str(), address.port)).await;
             let listener = listener.map_err(|e| listen_error("listener", address, e))?;
+            #[cfg(not(feature = "simulation"))]
+            SockRef::from(&listener).listen(LISTEN_BACKLOG).map_err(|e| listen_error("listener", address, e))?;
             bound.addresses.push(listener.local_addr().map_err(|e| listen_error("listener", address, e))?);
             bound.listeners.push((settings.name.clone(), listener, security));
         }
@@ -89,8 +100,8 @@ fn warn_about_authorizer(config: &Config) {
 ///
 /// # Errors
 /// The files with its certificates or keys cannot be used.
-async fn security(listener: &ListenerConfig) -> Result<ListenerSecurity, StartError> {
-    let tls = listener.tls.clone().map(ListenerTls::open).transpose();
+async fn security(listener: &ListenerConfig, certificates: &CertificateExpiry) -> Result<ListenerSecurity, StartError> {
+    let tls = listener.tls.clone().map(|tls| ListenerTls::open(tls, &listener.name, certificates)).transpose();
     let tls = tls.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
     let jwks = match listener.sasl.as_ref().and_then(|sasl| sasl.tokens.clone()) {
         Some(tokens) => Some(Jwks::open(tokens).await),

@@ -179,6 +179,7 @@ impl BrokerServer {
                 uploads: write_path.upload_counters,
                 put_hedges: write_path.put_hedges,
                 server: server.clone(),
+                certificates: clients.certificates.clone(),
                 groups: shard_services.groups.clone(),
                 producers: shard_services.producer_metrics.clone(),
                 lifecycle: shard_services.lifecycle_metrics.clone(),

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{ApiKey, IncrementalAlterConfigsRequest, Increment
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 
-use crate::cli::audit::{BROKER_RESOURCE, send_request};
+use crate::cli::audit::{BROKER_RESOURCE, check_error, send_request};
 use crate::cli::status::{ClusterSnapshot, read_cluster};
 use crate::config::{ClusterArgs, HostPort};
 use crate::controller::next_move;
@@ -99,10 +99,7 @@ async fn set_draining(broker: BrokerId, address: &HostPort, is_draining: bool) -
     let response: IncrementalAlterConfigsResponse =
         send_request(address, ApiKey::IncrementalAlterConfigs, ALTER_CONFIGS_VERSION, &request).await?;
     let result = response.responses.first().context("the broker returned no result")?;
-    if result.error_code != 0 {
-        bail!("error {}: {}", result.error_code, result.error_message.as_deref().unwrap_or_default());
-    }
-    Ok(())
+    check_error(result.error_code, result.error_message.as_deref())
 }
 
 fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> anyhow::Result<Remaining> {

@@ -22,14 +22,17 @@ const CACHE_DISK_BYTES_MIN: usize = 64 * MIB;
 
 /// Costs about $131 per month at full use (S3 Standard).
 const PUTS_PER_SECOND: f64 = 10.0;
-/// Price of one PUT request per second, for 730 hours at $0.005 per 1,000 (S3 Standard).
-const DOLLARS_PER_MONTH: f64 = 13.14;
+/// Price of one PUT request per second for a month (730 hours) and the 25 hours that may be left from the month before,
+/// at $0.005 per 1,000 (S3 Standard). So no month exceeds its budget.
+const DOLLARS_PER_MONTH: f64 = 13.59;
 
 /// An idle connection takes 5.5 KB.
 const CONNECTIONS_MAX: usize = 100_000;
 
 /// About 80 MB in the memory of each replica.
 const THROTTLE_POINTERS_MIN: usize = 5_000_000;
+
+const ASSIGNORS: [GroupAssignor; 2] = [GroupAssignor::Uniform, GroupAssignor::Range];
 
 /// Hides the verbose logs of libraries.
 const LOG_FILTER: &str = "info,openraft=error,foyer_storage=warn";
@@ -62,7 +65,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         data_dir,
         lost_node: settings.lost_node.map(NodeId),
         puts_per_second,
-        puts_burst: settings.puts_burst.unwrap_or_else(|| hourly_puts(puts_per_second)),
+        puts_burst: settings.puts_burst.unwrap_or_else(|| saved_puts(puts_per_second, settings.put_dollars_per_month)),
         hedge_percent: settings.hedge_percent.unwrap_or(5.0),
         object_bytes: buffers.object_bytes,
         memory_bytes_max: buffers.memory_bytes_max,
@@ -79,9 +82,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         group_consumer_session_timeout: duration(settings.group_consumer_session_timeout, Duration::from_secs(45)),
         group_consumer_heartbeat_interval: duration(settings.group_consumer_heartbeat_interval, Duration::from_secs(5)),
         group_consumer_max_size: settings.group_consumer_max_size.unwrap_or(10_000),
-        group_consumer_assignors: settings
-            .group_consumer_assignors
-            .unwrap_or_else(|| vec![GroupAssignor::Uniform, GroupAssignor::Range]),
+        group_consumer_assignors: settings.group_consumer_assignors.unwrap_or_else(|| ASSIGNORS.to_vec()),
         group_consumer_migration_policy: settings
             .group_consumer_migration_policy
             .unwrap_or(GroupMigrationPolicy::Bidirectional),
@@ -108,6 +109,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         zone_cidrs: settings.zone_cidrs.unwrap_or_default(),
         zone_aliases: settings.zone_aliases.unwrap_or_default(),
         authorizer,
+        initial_credentials_file: settings.initial_credentials_file,
         log_filter: settings.log_filter.unwrap_or_else(|| LOG_FILTER.to_owned()),
         log_format: settings.log_format.unwrap_or(LogFormat::Text),
         audit_log: settings.audit_log,
@@ -245,8 +247,10 @@ fn puts_per_second(limit: Option<f64>, dollars: Option<f64>, store: &StoreUrls) 
     }
 }
 
-fn hourly_puts(per_second: Option<f64>) -> u32 {
-    (per_second.unwrap_or(PUTS_PER_SECOND) * 3600.0).ceil() as u32
+/// The requests of an hour are saved for light load, and with a monthly budget those of a day for busy hours.
+fn saved_puts(per_second: Option<f64>, dollars_per_month: Option<f64>) -> u32 {
+    let hours = if dollars_per_month.is_some() { 25.0 } else { 1.0 };
+    (per_second.unwrap_or(PUTS_PER_SECOND) * hours * 3600.0).ceil() as u32
 }
 
 fn check_numbers(config: &Config) -> Result<(), ConfigError> {

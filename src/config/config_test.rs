@@ -71,7 +71,7 @@ fn puts_are_limited_on_s3_and_where_a_limit_is_set() {
     assert_eq!(puts(&["--store=file:///shared"]).0, None);
     assert_eq!(puts(&["--store=s3://bucket"]), (Some(10.0), 36_000));
     assert_eq!(puts(&["--store=file:///shared", "--puts-per-second=2"]), (Some(2.0), 7_200));
-    assert_eq!(puts(&["--store=s3://bucket", "--put-dollars-per-month=26.28"]), (Some(2.0), 7_200));
+    assert_eq!(puts(&["--store=s3://bucket", "--put-dollars-per-month=27.18"]), (Some(2.0), 180_000));
 }
 
 /// A setting, and its value as a flag and in the file.
@@ -141,6 +141,7 @@ const VALUES: &[SettingValue] = &[
     ("authorizer", "report", "\"report\""),
     ("super_users", "User:a;User:b", "[\"User:a\", \"User:b\"]"),
     ("allow_everyone_if_no_acl_found", "true", "true"),
+    ("initial_credentials_file", "/users", "\"/users\""),
     ("log_filter", "debug", "\"debug\""),
     ("log_format", "json", "\"json\""),
     ("audit_log", "/log/audit.json", "\"/log/audit.json\""),

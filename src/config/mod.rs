@@ -110,6 +110,7 @@ pub struct Config {
     pub zone_cidrs: Vec<ZoneCidr>,
     pub zone_aliases: Vec<ZoneAlias>,
     pub authorizer: Authorizer,
+    pub initial_credentials_file: Option<PathBuf>,
     pub log_filter: String,
     pub log_format: LogFormat,
     pub audit_log: Option<PathBuf>,

@@ -152,9 +152,10 @@ settings! {
     lifecycle_cost_percent: f64,
     /// PUT requests per second, averaged over time [default: 10 on S3, otherwise unlimited]
     puts_per_second: f64,
-    /// Price of all PUT requests of this broker per month in dollars, instead of `puts_per_second`, at $0.005 per 1,000
+    /// Price of all PUT requests of this broker per month in dollars, instead of `puts_per_second`, at $0.005 per
+    /// 1,000. Requests that are not used in quiet hours are saved for busy ones
     put_dollars_per_month: f64,
-    /// PUT requests that can be saved up for bursts [default: those of one hour]
+    /// PUT requests that can be saved up for bursts [default: those of one hour; of 25 hours for a monthly price]
     puts_burst: u32,
     /// Maximum share of PUTs, GETs and reads from other brokers that are sent a second time because they are slow, in
     /// percent; 0 disables hedging [default: 5]
@@ -253,6 +254,9 @@ settings! {
     super_users: Vec<Principal>,
     /// Allow all clients to use resources without ACLs [default: false]
     allow_everyone_if_no_acl_found: bool,
+    /// File with the users of a new cluster, one per line, as SCRAM-SHA-512=[name=admin,password=secret]. Only the
+    /// broker that creates the cluster reads it [default: none]
+    initial_credentials_file: PathBuf,
     /// Log level or filter, as info or milepost=debug [default: info]
     log_filter: String,
     /// Log format [default: text]

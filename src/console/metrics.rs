@@ -22,6 +22,7 @@ use crate::replica::{LocalShard, LocalShards};
 use crate::rpc;
 use crate::server::KafkaServer;
 use crate::storage::{HedgeMetrics, zonal};
+use crate::tls::CertificateExpiry;
 use crate::upload;
 
 /// A voter without contact for longer is not counted as caught up.
@@ -37,6 +38,7 @@ pub struct MetricSources {
     pub uploads: Arc<upload::UploadCounters>,
     pub put_hedges: HedgeMetrics,
     pub server: Arc<KafkaServer>,
+    pub certificates: CertificateExpiry,
     pub groups: Arc<GroupCoordinators>,
     pub producers: Arc<ProducerMetrics>,
     pub admin: Arc<AdminService>,
@@ -61,6 +63,7 @@ impl fmt::Debug for MetricSources {
 impl Collector for MetricSources {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_clients(&mut encoder)?;
+        self.encode_certificates(&mut encoder)?;
         self.encode_uploads(&mut encoder)?;
         self.encode_cache(&mut encoder)?;
         self.encode_hedges(&mut encoder)?;
@@ -122,6 +125,15 @@ impl MetricSources {
             ("telemetry_bytes", "Bytes of client metrics, which are discarded", &telemetry.bytes),
         ];
         counters.iter().try_for_each(|(name, help, value)| encode_counter(encoder, name, help, value.load(Relaxed)))
+    }
+
+    fn encode_certificates(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let help = "Time at which the certificate of a listener expires, in seconds since the Unix epoch";
+        let mut metric = encoder.encode_descriptor("certificate_not_after_seconds", help, None, MetricType::Gauge)?;
+        for (listener, expires) in self.certificates.timestamps() {
+            ConstGauge::new(expires).encode(metric.encode_family(&[("listener", listener)])?)?;
+        }
+        Ok(())
     }
 
     fn encode_uploads(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

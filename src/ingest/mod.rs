@@ -13,6 +13,9 @@
 //! the next one has more than [`LIGHT_REQUESTS_MAX`] Produce requests. So a client that waits for each record waits for
 //! PUT and commit only. Heavier load gets larger objects, which adds at most 1/budget to its latency.
 //!
+//! A budget in dollars a month saves the requests of 25 hours. Heavy load spends what exceeds one hour, at up to four
+//! times the mean rate. After a restart only the requests of one hour are left.
+//!
 //! Batches of topics with `milepost.latency=relaxed` do not cause a request for [`RELAXED_WAIT_MAX`]. They are stored in
 //! the next object with others.
 //!

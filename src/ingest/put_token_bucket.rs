@@ -8,10 +8,17 @@ const OVERLAPPING_MAX: f64 = 20.0;
 /// Rate of overlapping uploads for a store with free requests.
 const FREE_OVERLAPPING_PER_SECOND: f64 = 10.0;
 
-/// Limits PUT requests by two token buckets that fill at the same rate. The caller passes the time.
+/// Saved requests of this time are kept for light load.
+const RESERVE_SECS: f64 = 3600.0;
+
+/// Under load, what is saved beyond the reserve is spent at the rate that would use it up in this time. So the requests
+/// of a quiet night last for the next day: a load that is busy ten hours a day gets 2.4 times the rate.
+const SURPLUS_SECS: f64 = 8.0 * 3600.0;
+
+/// Limits PUT requests by two token buckets. The caller passes the time.
 ///
 /// The large bucket saves unused requests. The small one limits overlapping uploads under load: otherwise objects would
-/// be small until all saved requests are spent.
+/// be small until all saved requests are spent. It fills faster while more than the reserve is saved.
 #[derive(Debug)]
 pub struct PutTokenBucket {
     /// The rate that the operator has set for this broker.
@@ -21,19 +28,23 @@ pub struct PutTokenBucket {
     share_ends_at: Option<Instant>,
     capacity: f64,
     saved: f64,
+    /// The part of `saved` that only light load uses.
+    reserve: f64,
     overlapping: f64,
     refilled_at: Instant,
 }
 
 impl PutTokenBucket {
-    /// Both buckets start full.
+    /// Starts with the reserve, but without a surplus: otherwise each restart would add one to the costs.
     pub fn new(per_second: f64, capacity: f64, now: Instant) -> Self {
+        let reserve = capacity.min(per_second * RESERVE_SECS);
         PutTokenBucket {
             configured_per_second: per_second,
             per_second,
             share_ends_at: None,
             capacity,
-            saved: capacity,
+            saved: reserve,
+            reserve,
             overlapping: OVERLAPPING_MAX,
             refilled_at: now,
         }
@@ -54,7 +65,8 @@ impl PutTokenBucket {
 
     /// For a store with free requests: limits only overlapping uploads.
     pub fn for_free_requests(now: Instant) -> Self {
-        PutTokenBucket::new(FREE_OVERLAPPING_PER_SECOND, f64::INFINITY, now)
+        let saved = f64::INFINITY;
+        PutTokenBucket { saved, reserve: saved, ..PutTokenBucket::new(FREE_OVERLAPPING_PER_SECOND, saved, now) }
     }
 
     /// Takes a token if one is available. Under light load all saved tokens may be used.
@@ -78,7 +90,7 @@ impl PutTokenBucket {
         if missing <= 0.0 {
             return Duration::ZERO;
         }
-        Duration::from_secs_f64(missing / self.per_second).max(Duration::from_nanos(1))
+        Duration::from_secs_f64(missing / self.overlapping_per_second()).max(Duration::from_nanos(1))
     }
 
     /// The missing fraction of a token.
@@ -87,10 +99,20 @@ impl PutTokenBucket {
         1.0 - tokens
     }
 
+    /// The rate under load. It is `per_second` if nothing is saved, so it also applies to `saved` when that is empty.
+    fn overlapping_per_second(&self) -> f64 {
+        let surplus = if self.saved > self.reserve { self.saved - self.reserve } else { 0.0 };
+        self.per_second + surplus / SURPLUS_SECS
+    }
+
     fn refill(&mut self, now: Instant) {
-        let new = now.saturating_duration_since(self.refilled_at).as_secs_f64() * self.per_second;
-        self.saved = (self.saved + new).min(self.capacity);
-        self.overlapping = (self.overlapping + new).min(OVERLAPPING_MAX);
+        let elapsed = now.saturating_duration_since(self.refilled_at).as_secs_f64();
+        self.overlapping = (self.overlapping + elapsed * self.overlapping_per_second()).min(OVERLAPPING_MAX);
+        // A broker without load has half of its own rate. The others of its zone spend the whole budget, so it saves no
+        // surplus.
+        let has_load = self.per_second > self.configured_per_second / 2.0;
+        let saved_max = if has_load { self.capacity } else { self.saved.max(self.reserve) };
+        self.saved = (self.saved + elapsed * self.per_second).min(saved_max);
         self.refilled_at = now;
         if self.share_ends_at.is_some_and(|end| end <= now) {
             (self.per_second, self.share_ends_at) = (self.configured_per_second, None);
@@ -141,6 +163,37 @@ mod tests {
         budget.set_share(4.0, start, Duration::from_secs(2));
         assert_eq!([1, 2, 3].map(|number| taken(&mut budget, second(number))), [4, 4, 10]);
         assert_eq!(budget.configured_per_second(), 10.0);
+    }
+
+    #[test]
+    fn requests_saved_in_quiet_hours_are_spent_in_busy_ones() {
+        const HOUR: u64 = 3600;
+        const DAYS: u64 = 30;
+        let start = Instant::now();
+        let per_day = 0.1 * 24.0 * HOUR as f64;
+        let mut budget = PutTokenBucket::new(0.1, 0.1 * 25.0 * HOUR as f64, start);
+        let mut by_day = [0.0; DAYS as usize];
+        for second in (0..DAYS * 24 * HOUR).step_by(10).filter(|second| second / HOUR % 24 >= 14) {
+            while budget.try_take(start + Duration::from_secs(second), false) {
+                by_day[(second / HOUR / 24) as usize] += 1.0;
+            }
+        }
+        let last = by_day[DAYS as usize - 1];
+        assert!(last > 0.98 * per_day, "{last} of {per_day} requests in ten hours");
+        let total: f64 = by_day.iter().sum();
+        let first_hour = 0.1 * HOUR as f64;
+        assert!(total <= DAYS as f64 * per_day + first_hour, "{total} requests");
+    }
+
+    #[test]
+    fn a_broker_without_load_saves_no_surplus_while_others_spend_the_budget() {
+        const DAY: Duration = Duration::from_secs(24 * 3600);
+        let start = Instant::now();
+        let mut budget = PutTokenBucket::new(1.0, 90_000.0, start);
+        budget.set_share(0.5, start, DAY);
+        let mut saved_at = |now| (0..100_000).filter(|_| budget.try_take(now, true)).count();
+        assert_eq!(saved_at(start + DAY), 3600);
+        assert_eq!(saved_at(start + 2 * DAY), 86_400, "the whole zone was quiet");
     }
 
     #[test]

@@ -19,8 +19,9 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::metadata::identity::{DirectoryIdentity, IdentityError};
+use crate::metadata::initial_credentials::read_initial_credentials;
 use crate::metadata::register::call_root_leader;
-use crate::metadata::{RegistrationRequest, RootRejection};
+use crate::metadata::{InitialCredentialsError, RegistrationRequest, RootRejection};
 use crate::rpc::{self, RpcResponse};
 use crate::storage::marker::{self, ClaimResult, ClusterMarker};
 use crate::storage::{self, ObjectStore, paths};
@@ -41,6 +42,8 @@ pub enum JoinError {
     Identity(#[from] IdentityError),
     #[error("object store: {0}")]
     Store(#[from] storage::StorageError),
+    #[error(transparent)]
+    InitialCredentials(#[from] InitialCredentialsError),
     #[error("data_dir belongs to cluster {found}, the bucket to cluster {expected}: wrong data_dir or wrong store")]
     ClusterMismatch { found: String, expected: String },
     #[error(
@@ -97,6 +100,8 @@ pub struct Bootstrap<'a> {
     pub registration: &'a RegistrationRequest,
     /// The configured cluster id.
     pub cluster_id: Option<&'a str>,
+    /// The file with the users of a new cluster.
+    pub initial_credentials: Option<&'a Path>,
     pub tls: Option<&'a TransportTls>,
 }
 
@@ -217,6 +222,10 @@ impl Bootstrap<'_> {
         identity: DirectoryIdentity,
     ) -> Result<(DirectoryIdentity, ClusterMarker), JoinError> {
         self.expect_configured("data_dir", &identity.cluster_id)?;
+        if let Some(file) = self.initial_credentials {
+            // Only to find errors before the bucket belongs to a new cluster. The credentials are created later.
+            read_initial_credentials(file)?;
+        }
         let deadline = Instant::now() + STORE_TIMEOUT;
         let address = &self.registration.internal_address;
         match marker::claim(self.store, &identity.cluster_id, &identity.directory_id, address, deadline).await? {

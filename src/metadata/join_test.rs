@@ -41,9 +41,17 @@ impl Directory {
         let store = &self.store;
         let data_dir = self.dir.path();
         let registration = &registration;
-        Bootstrap { store, store_url: "memory://", data_dir, seeds, registration, cluster_id, tls: None }
-            .resolve_identity()
-            .await
+        let bootstrap = Bootstrap {
+            store,
+            store_url: "memory://",
+            data_dir,
+            seeds,
+            registration,
+            cluster_id,
+            initial_credentials: None,
+            tls: None,
+        };
+        bootstrap.resolve_identity().await
     }
 
     fn identity(&self) -> Option<DirectoryIdentity> {

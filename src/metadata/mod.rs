@@ -18,6 +18,7 @@ mod cluster;
 pub mod entry;
 mod features;
 mod identity;
+mod initial_credentials;
 mod internal_topics;
 mod join;
 mod quorum;
@@ -36,10 +37,11 @@ pub use features::{
     FEATURES, Feature, FeatureLevel, Features, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, TRANSACTION_VERSION,
 };
 pub use identity::{DirectoryIdentity, IdentityError};
+pub use initial_credentials::InitialCredentialsError;
 pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 pub use join::{Bootstrap, JoinError, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
-pub use register::RegistrationError;
+pub use register::{BrokerStart, RegistrationError};
 pub use state::{
     ANY_ZONE, BrokerRegistration, DRAIN_CONFIG, REBALANCE_CONFIG, RootState, SERVING_BROKERS_CONFIG, SLICES, Shard,
     SliceRange, TIMESTAMP_TYPE_CONFIG, Topic, slice_of, to_ranges,

@@ -1,6 +1,7 @@
 //! Registration of a broker in the cluster metadata, and the leader's side of joining.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,9 +15,13 @@ use uuid::Uuid;
 use crate::metadata::addresses::AddressBook;
 use crate::metadata::cluster::decode_response;
 use crate::metadata::identity::DirectoryIdentity;
+use crate::metadata::initial_credentials::read_initial_credentials;
 use crate::metadata::join::{ATTEMPTS_PER_WARNING, JoinRequest, JoinResponse};
-use crate::metadata::{Cluster, RegistrationRequest, RootEntry, RootRejection, RootResponse, RootStateMachine};
+use crate::metadata::{
+    Cluster, InitialCredentialsError, RegistrationRequest, RootEntry, RootRejection, RootResponse, RootStateMachine,
+};
 use crate::rpc::{self, RpcResponse};
+use crate::security::ClusterSecret;
 use crate::types::{BrokerEpoch, BrokerId};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,6 +44,8 @@ pub enum RegistrationError {
          cluster"
     )]
     NotFounder { node: NodeId },
+    #[error(transparent)]
+    InitialCredentials(#[from] InitialCredentialsError),
 }
 
 impl RegistrationError {
@@ -55,6 +62,16 @@ impl RegistrationError {
     }
 }
 
+/// A start of a broker that has to be registered.
+pub struct BrokerStart<'a> {
+    pub identity: &'a DirectoryIdentity,
+    pub registration: RegistrationRequest,
+    /// Internal addresses of other brokers.
+    pub seeds: &'a [String],
+    /// The file with the users of a new cluster. Only read by the broker that creates it.
+    pub initial_credentials: Option<&'a Path>,
+}
+
 /// Inputs for registering a broker.
 struct RegistrationAttempt<'a> {
     node: &'a RaftNode,
@@ -63,6 +80,7 @@ struct RegistrationAttempt<'a> {
     registration: RegistrationRequest,
     seeds: &'a [String],
     addresses: &'a AddressBook,
+    initial_credentials: Option<&'a Path>,
 }
 
 impl Cluster {
@@ -74,10 +92,9 @@ impl Cluster {
     pub async fn register(
         node: RaftNode,
         root: RaftGroup<RootStateMachine>,
-        identity: &DirectoryIdentity,
-        registration: RegistrationRequest,
-        seeds: &[String],
+        start: BrokerStart<'_>,
     ) -> Result<Cluster, RegistrationError> {
+        let BrokerStart { identity, registration, seeds, initial_credentials } = start;
         let broker_id = registration.broker;
         let seeds: Vec<String> = seeds.iter().filter(|seed| **seed != registration.internal_address).cloned().collect();
         let addresses = AddressBook::new(node.clone());
@@ -95,6 +112,7 @@ impl Cluster {
             registration,
             seeds: &seeds,
             addresses: &addresses,
+            initial_credentials,
         };
         let epoch = tokio::select! {
             epoch = attempt.register() => epoch?,
@@ -278,12 +296,25 @@ impl RegistrationAttempt<'_> {
     }
 
     /// Makes sure that this data directory has its node id in the metadata. Only the directory that created the cluster
-    /// has to allocate its own id (1), before the first registration.
+    /// has to allocate its own id (1), before the first registration. It also creates the first users.
     async fn ensure_node_id(&self, leader: Option<NodeId>) -> Result<bool, RegistrationError> {
         let node_id = self.identity.node_id;
-        let has_brokers = || self.root.state_machine().view().brokers().next().is_some();
-        if !self.identity.founder || leader != Some(node_id) || has_brokers() {
+        if !self.identity.founder || leader != Some(node_id) {
             return Ok(true);
+        }
+        // Until the leader is ready, its state may lack brokers and users that are in the log.
+        if !self.root.leadership().borrow().is_ready {
+            return Ok(false);
+        }
+        if self.root.state_machine().view().brokers().next().is_some() {
+            return Ok(true);
+        }
+        if let Some(file) = self.initial_credentials {
+            let changes = read_initial_credentials(file)?;
+            let entry = RootEntry::AlterScramCredentials { changes, secret: Some(ClusterSecret::random()) };
+            if propose_here(self.root, entry).await.is_err() {
+                return Ok(false);
+            }
         }
         let directory = self.identity.directory_id.clone();
         match propose_here(self.root, RootEntry::AllocateNodeId { directory }).await {

@@ -16,8 +16,10 @@ mod oauth_token;
 mod permissions;
 mod plain;
 mod principal;
+mod principal_mapping;
 mod sasl;
 mod scram;
+mod scram_parser;
 mod scram_store;
 
 #[cfg(test)]
@@ -30,7 +32,9 @@ pub use authorizer::{Authorizer, AuthorizerMode};
 pub use oauth_token::{InvalidJwks, TokenRules, TokenVerifier};
 pub use permissions::{Caller, Decision, DecisionLog, Permissions};
 pub use principal::{InvalidPrincipal, Principal};
+pub use principal_mapping::PrincipalMapper;
 pub(crate) use sasl::{AuthenticatedUser, InvalidCredentials};
 pub use sasl::{Credentials, SaslError, SaslMechanism, SaslRequest, SaslResponse, SaslSession};
 pub use scram::{ScramCredential, ScramMechanism};
+pub use scram_parser::{InvalidScramLine, parse_scram_credentials};
 pub use scram_store::{ClusterSecret, ScramChange, ScramStore};

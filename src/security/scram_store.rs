@@ -129,7 +129,7 @@ impl ScramStore {
 }
 
 /// A salt in the format of Kafka's tools: a number of 130 bits to base 36.
-fn kafka_salt(mut number: [u8; 17]) -> Vec<u8> {
+pub(crate) fn kafka_salt(mut number: [u8; 17]) -> Vec<u8> {
     number[0] &= 0b11;
     let mut digits = Vec::new();
     while number.iter().any(|byte| *byte > 0) {

@@ -1,6 +1,8 @@
 use std::io;
+use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -13,8 +15,9 @@ use tracing::{debug, error, info, warn};
 use crate::runtime::net::{TcpListener, TcpStream};
 use crate::server::address_counter::{AddressCounter, CountedConnection};
 use crate::server::handshake::Handshakes;
-use crate::server::memory::{SharedRequestMemory, client_address};
+use crate::server::memory::SharedRequestMemory;
 use crate::server::request_reader::{DECODING_EXPANSION, PENDING_REQUEST_FACTOR};
+use crate::server::unauthenticated::UnauthenticatedConnections;
 use crate::server::{
     CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, Router, SMALL_FRAME_BYTES_MAX,
     SaslPolicy, ServerLimits, ServerMetrics, sasl_gate, session,
@@ -35,8 +38,11 @@ const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// It is less if the memory for requests is small: one byte in this many.
 const UNAUTHENTICATED_MEMORY_SHARE: usize = 16;
 
-/// The unauthenticated connections of one address, as a fraction (one in this many) of all connections.
+/// The connections of clients that have not authenticated yet, as a fraction (one in this many) of all connections.
 const UNAUTHENTICATED_CONNECTIONS_SHARE: usize = 10;
+
+/// There are also at most this many per core. As many TLS handshakes can start within two seconds.
+const UNAUTHENTICATED_CONNECTIONS_PER_CORE: usize = 1000;
 
 /// Memory of either all small or all large requests, or of those before authentication. None waits for the others.
 pub(super) struct MemoryBudget {
@@ -70,8 +76,9 @@ pub struct ListenerSecurity {
 }
 
 impl ListenerSecurity {
-    fn requires_authentication(&self) -> bool {
-        self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.requires_certificate())
+    /// Whether a connection begins with an exchange of messages before the first requests.
+    fn has_handshake(&self) -> bool {
+        self.sasl.is_some() || self.tls.is_some()
     }
 }
 
@@ -86,7 +93,7 @@ pub struct KafkaServer {
     metrics: ServerMetrics,
     handshakes: Handshakes,
     connections: Arc<AddressCounter>,
-    unauthenticated_connections: Arc<AddressCounter>,
+    unauthenticated_connections: Arc<UnauthenticatedConnections>,
     rejection_log: LogLimit,
     closed_log: LogLimit,
     next_client_id: AtomicU64,
@@ -104,6 +111,9 @@ impl KafkaServer {
         let unauthenticated = memory(part, sasl_gate::FRAME_BYTES_MAX * PENDING_REQUEST_FACTOR);
         let decoding = limits.memory_bytes_max.min(CONTROL_FRAME_BYTES_MAX * DECODING_EXPANSION);
         let small_decoding = decoding / SMALL_DECODING_SHARE;
+        let cores = available_parallelism().map_or(1, NonZero::get);
+        let unauthenticated_max = limits.connections_max / UNAUTHENTICATED_CONNECTIONS_SHARE;
+        let unauthenticated_max = unauthenticated_max.clamp(1, UNAUTHENTICATED_CONNECTIONS_PER_CORE * cores);
         Arc::new(KafkaServer {
             router,
             small: MemoryBudget::new(small, small_decoding),
@@ -114,7 +124,7 @@ impl KafkaServer {
             metrics,
             handshakes: Handshakes::new(),
             connections: Arc::default(),
-            unauthenticated_connections: Arc::default(),
+            unauthenticated_connections: UnauthenticatedConnections::new(unauthenticated_max),
             rejection_log: LogLimit::default(),
             closed_log: LogLimit::default(),
             next_client_id: AtomicU64::new(0),
@@ -210,7 +220,7 @@ impl KafkaServer {
         mut shutdown: watch::Receiver<bool>,
     ) {
         let open = OpenConnection::new(self.clone(), client.clone());
-        let admitted = self.admit(&client, open.counted.count, security.requires_authentication());
+        let admitted = self.admit(&client, open.counted.count, security.has_handshake());
         if let Err(ConnectionRejection { reason, close_after }) = admitted {
             self.metrics.connections_refused.fetch_add(1, Relaxed);
             if let Some(omitted) = self.rejection_log.admit() {
@@ -261,25 +271,20 @@ impl KafkaServer {
     ///
     /// # Errors
     /// There are too many connections.
-    fn admit(
-        &self,
-        client: &ClientConnection,
-        count: usize,
-        requires_authentication: bool,
-    ) -> Result<(), ConnectionRejection> {
+    fn admit(&self, client: &ClientConnection, count: usize, has_handshake: bool) -> Result<(), ConnectionRejection> {
         let rejected = |reason| Err(ConnectionRejection { reason, close_after: Duration::ZERO });
         if self.metrics.connections_open.load(Relaxed) > self.limits.connections_max as u64 {
             return rejected("too many connections");
         }
         let address = client.address.ip();
-        if requires_authentication {
-            let unauthenticated = self.unauthenticated_connections.add(client_address(address));
-            if unauthenticated.count > (self.limits.connections_max / UNAUTHENTICATED_CONNECTIONS_SHARE).max(1) {
-                return rejected("too many unauthenticated connections from this address");
+        self.router.admit_connection(address, count)?;
+        if has_handshake {
+            match self.unauthenticated_connections.add(address) {
+                Some(counted) => client.count_until_authenticated(counted),
+                None => return rejected("too many unauthenticated connections"),
             }
-            client.count_until_authenticated(unauthenticated);
         }
-        self.router.admit_connection(address, count)
+        Ok(())
     }
 
     async fn run_plain(
@@ -302,7 +307,9 @@ impl KafkaServer {
         socket.set_nodelay(true)?;
         let stream = tokio::select! {
             () = shutdown_requested(&mut shutdown) => return Ok(()),
-            stream = self.handshakes.accept(&tls, &client, socket) => stream?,
+            error = client.displaced() => return Err(error),
+            // Boxed, so that its memory is free again after the handshake.
+            stream = self.handshakes.accept(&tls, &client, socket).boxed() => stream?,
         };
         session::run(self, client, tokio::io::split(stream), shutdown).await
     }

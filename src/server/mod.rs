@@ -12,8 +12,8 @@
 //!   charged only while it runs.
 //! * Responses have their own budget, and slow readers only get a part of it
 //!   ([`ResponseMemoryPool`](crate::types::ResponseMemoryPool)).
-//! * Clients that have not authenticated yet share a small part of the memory, and one address has only a tenth of the
-//!   connections for them.
+//! * Clients that have not authenticated yet share a small part of the memory, and a limited number of connections. One
+//!   address cannot keep others from connecting ([`unauthenticated`]).
 //! * Invalid data from a client closes its own connection and affects no other.
 //!
 //! **Never:** interprets requests. It only rejects those of clients that have to authenticate first ([`SaslGate`]).
@@ -48,6 +48,7 @@ mod response_writer;
 mod sasl_gate;
 mod sasl_policy;
 mod session;
+mod unauthenticated;
 
 #[cfg(test)]
 mod listener_test;
@@ -55,6 +56,7 @@ mod listener_test;
 mod memory_pool_test;
 
 use std::borrow::Cow;
+use std::future::pending;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -77,7 +79,7 @@ use crate::batch::BufList;
 use crate::config::Config;
 use crate::protocol::{self, ApiKey, StrBytes};
 use crate::security::{AclStore, Authorizer, Caller, Permissions, Principal};
-use crate::server::address_counter::CountedConnection;
+use crate::server::unauthenticated::UnauthenticatedConnection;
 use crate::types::{MemoryPermit, ResponseMemory};
 
 /// Largest frame of any API except Produce.
@@ -124,13 +126,13 @@ pub struct ClientConnection {
 struct ClientIdentity {
     principal: Principal,
     permissions: Permissions,
-    /// Counts the connection until the client has authenticated.
-    _unauthenticated: Option<CountedConnection>,
+    /// Counts the connection until the client has authenticated. `None` also if it does not have to.
+    unauthenticated: Option<UnauthenticatedConnection>,
 }
 
 impl ClientIdentity {
     fn new(principal: Principal) -> ClientIdentity {
-        ClientIdentity { principal, permissions: Permissions::unrestricted(), _unauthenticated: None }
+        ClientIdentity { principal, permissions: Permissions::unrestricted(), unauthenticated: None }
     }
 }
 
@@ -177,8 +179,21 @@ impl ClientConnection {
         self.changed_group.swap(hash, Relaxed) != hash
     }
 
-    fn count_until_authenticated(&self, counted: CountedConnection) {
-        self.identity.lock().expect("no holder panics")._unauthenticated = Some(counted);
+    fn count_until_authenticated(&self, counted: UnauthenticatedConnection) {
+        self.identity.lock().expect("no holder panics").unauthenticated = Some(counted);
+    }
+
+    /// Returns when the connection must be closed in favor of another one. Never after the client has authenticated.
+    async fn displaced(&self) -> ConnectionError {
+        let displaced = {
+            let identity = self.identity.lock().expect("no holder panics");
+            identity.unauthenticated.as_ref().map(|counted| counted.displaced.clone())
+        };
+        match displaced {
+            Some(displaced) => displaced.notified().await,
+            None => pending().await,
+        }
+        ConnectionError::Closed("too many unauthenticated connections".into())
     }
 
     /// What the client may do according to these ACLs.

@@ -1,3 +1,4 @@
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -86,7 +87,12 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         };
         match deadline {
             Some(deadline) => {
-                timeout_at(deadline, self.start_next()).await.unwrap_or_else(|_| Err(sasl_gate::timed_out()))
+                let client = self.client.clone();
+                let started = pin!(timeout_at(deadline, self.start_next()));
+                tokio::select! {
+                    error = client.displaced() => Err(error),
+                    started = started => started.unwrap_or_else(|_| Err(sasl_gate::timed_out())),
+                }
             }
             None => self.start_next().await,
         }

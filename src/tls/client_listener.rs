@@ -18,9 +18,10 @@ use x509_parser::extensions::GeneralName;
 
 use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
 use crate::runtime::spawn_blocking;
-use crate::security::Principal;
-use crate::tls::principal_mapping::{PrincipalMapper, format_subject};
-use crate::tls::{read_certificates, read_private_key};
+use crate::security::{Principal, PrincipalMapper};
+use crate::tls::expiry::ExpiryMonitor;
+use crate::tls::subject::format_subject;
+use crate::tls::{CertificateExpiry, read_certificates, read_private_key};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -44,27 +45,26 @@ fn unusable(setting: &'static str, reason: impl Display) -> ListenerTlsError {
 pub struct ListenerTls {
     configs: watch::Receiver<Arc<ServerConfig>>,
     principals: PrincipalMapper,
-    requires_certificate: bool,
 }
 
 impl ListenerTls {
-    /// Reads the certificates, and reads them again every 10 s as long as the result is in use.
+    /// Reads the certificates, and reads them again every 10 s as long as the result is in use. `expiry` gets the time
+    /// at which that of the listener expires.
     ///
     /// # Errors
     /// A setting or one of the files cannot be used.
-    pub fn open(settings: ListenerTlsConfig) -> Result<ListenerTls, ListenerTlsError> {
+    pub fn open(
+        settings: ListenerTlsConfig,
+        listener: &str,
+        expiry: &CertificateExpiry,
+    ) -> Result<ListenerTls, ListenerTlsError> {
         let principals = settings.principal_mapping_rules.parse::<PrincipalMapper>();
         let principals = principals.map_err(|reason| unusable("ssl_principal_mapping_rules", reason))?;
         let current = Credentials::read(&settings)?;
         let (configs, latest) = watch::channel(Arc::new(current.server_config(&settings)?));
-        let requires_certificate = settings.client_certificates.as_ref().is_some_and(|clients| clients.are_required);
-        tokio::spawn(CertificateReloader { settings, current, configs }.run());
-        Ok(ListenerTls { configs: latest, principals, requires_certificate })
-    }
-
-    /// Whether clients cannot connect without a certificate.
-    pub fn requires_certificate(&self) -> bool {
-        self.requires_certificate
+        let monitor = expiry.monitor(listener, &settings.keystore);
+        tokio::spawn(CertificateReloader { settings, current, configs, monitor }.run());
+        Ok(ListenerTls { configs: latest, principals })
     }
 
     /// The configuration for a new connection.
@@ -89,12 +89,14 @@ struct CertificateReloader {
     settings: ListenerTlsConfig,
     current: Credentials,
     configs: watch::Sender<Arc<ServerConfig>>,
+    monitor: ExpiryMonitor,
 }
 
 impl CertificateReloader {
     async fn run(mut self) {
         let file = self.settings.keystore.display().to_string();
         loop {
+            self.monitor.check(&self.current.chain);
             tokio::select! {
                 () = self.configs.closed() => return,
                 () = sleep(RELOAD_INTERVAL) => {}
@@ -277,11 +279,15 @@ mod tests {
         }
     }
 
+    fn open(settings: &ListenerTlsConfig) -> Result<ListenerTls, ListenerTlsError> {
+        ListenerTls::open(settings.clone(), "SSL", &CertificateExpiry::default())
+    }
+
     #[tokio::test]
     async fn unusable_settings_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(&dir);
-        let rejected = |settings: &ListenerTlsConfig| ListenerTls::open(settings.clone()).unwrap_err().setting;
+        let rejected = |settings: &ListenerTlsConfig| open(settings).unwrap_err().setting;
         assert_eq!(rejected(&settings), KEYSTORE);
         write_keystore(&settings.keystore, &params("a"), false);
         assert_eq!(rejected(&settings), KEYSTORE);
@@ -291,13 +297,13 @@ mod tests {
         assert_eq!(rejected(&settings), KEYSTORE);
 
         write_keystore(&settings.keystore, &params("a"), true);
-        assert!(ListenerTls::open(settings.clone()).is_ok());
+        assert!(open(&settings).is_ok());
         let suites = |names: &[&str]| ListenerTlsConfig {
             cipher_suites: Some(names.iter().map(|&name| name.to_owned()).collect()),
             ..settings.clone()
         };
         let supported = ["TLS_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"];
-        assert!(ListenerTls::open(suites(&supported)).is_ok());
+        assert!(open(&suites(&supported)).is_ok());
         assert_eq!(rejected(&suites(&["TLS_RSA_WITH_AES_128_CBC_SHA"])), "ssl_cipher_suites");
         let rules = ListenerTlsConfig { principal_mapping_rules: "RULE".to_owned(), ..settings.clone() };
         assert_eq!(rejected(&rules), "ssl_principal_mapping_rules");
@@ -312,7 +318,8 @@ mod tests {
         write_keystore(&settings.keystore, &params("a"), true);
         let current = Credentials::read(&settings).unwrap();
         let (configs, mut latest) = watch::channel(Arc::new(current.server_config(&settings).unwrap()));
-        let mut reloader = CertificateReloader { settings: settings.clone(), current, configs };
+        let monitor = CertificateExpiry::default().monitor("SSL", &settings.keystore);
+        let mut reloader = CertificateReloader { settings: settings.clone(), current, configs, monitor };
         let mut reload = |params: &CertificateParams, is_matching| {
             write_keystore(&settings.keystore, params, is_matching);
             let replaced = reloader.replace(Credentials::read(&settings).unwrap());
@@ -334,8 +341,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(&dir);
         write_keystore(&settings.keystore, &params("a"), true);
-        let mut tls = ListenerTls::open(settings.clone()).unwrap();
-        write_keystore(&settings.keystore, &params("a"), true);
+        let expiry = CertificateExpiry::default();
+        let mut tls = ListenerTls::open(settings.clone(), "SSL", &expiry).unwrap();
+        let mut renewed = params("a");
+        renewed.not_after = date_time_ymd(2050, 1, 1);
+        write_keystore(&settings.keystore, &renewed, true);
         tls.configs.changed().await.unwrap();
+        assert_eq!(expiry.timestamps()["SSL"], renewed.not_after.unix_timestamp());
     }
 }

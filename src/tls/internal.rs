@@ -14,20 +14,19 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVeri
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{info, warn};
 use x509_parser::extensions::GeneralName;
-use x509_parser::time::ASN1Time;
 
 use crate::config::InternalTls;
 use crate::runtime::spawn_blocking;
-use crate::tls::{PemError, read_certificates, read_private_key};
+use crate::tls::expiry::ExpiryMonitor;
+use crate::tls::{CertificateExpiry, PemError, read_certificates, read_private_key};
 use crate::types::BrokerId;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
-/// Warnings begin when less than this fraction (one in this many) of a certificate's lifetime is left.
-const EXPIRY_WARNING_SHARE: i64 = 5;
+/// The name of the internal port in [`CertificateExpiry`]. Those of listeners for clients are in upper case.
+const LISTENER: &str = "internal";
 const URI_SCHEME: &str = "milepost://";
 const READER: &str = "reader";
 const BROKER_PREFIX: &str = "broker/";
@@ -66,10 +65,23 @@ fn identify(certificate: &CertificateDer<'_>) -> Option<PeerIdentity> {
 /// # Errors
 /// A file cannot be used, or the certificate does not belong to `broker`. Commands have no broker id.
 pub fn internal_tls(files: InternalTls, broker: Option<BrokerId>) -> Result<TransportTls, InternalTlsError> {
+    monitored_internal_tls(files, broker, &CertificateExpiry::default())
+}
+
+/// As [`internal_tls`]. `expiry` gets the time at which the certificate expires.
+///
+/// # Errors
+/// As for [`internal_tls`].
+pub fn monitored_internal_tls(
+    files: InternalTls,
+    broker: Option<BrokerId>,
+    expiry: &CertificateExpiry,
+) -> Result<TransportTls, InternalTlsError> {
     let (credentials, configs) = read(&files, broker)?;
     let is_required = files.is_required;
     let (renewal, configs) = watch::channel(configs);
-    tokio::spawn(reload(files, broker, credentials, renewal));
+    let monitor = expiry.monitor(LISTENER, &files.certificate);
+    tokio::spawn(reload(files, broker, credentials, renewal, monitor));
     Ok(TransportTls { is_required, configs, identify })
 }
 
@@ -78,9 +90,10 @@ async fn reload(
     broker: Option<BrokerId>,
     mut current: Credentials,
     configs: watch::Sender<TlsConfigs>,
+    mut monitor: ExpiryMonitor,
 ) {
-    let mut last_warning: Option<Instant> = None;
     loop {
+        monitor.check(&current.chain);
         tokio::select! {
             () = configs.closed() => return,
             () = sleep(RELOAD_INTERVAL) => {}
@@ -96,22 +109,7 @@ async fn reload(
             Ok(Err(error)) => warn!(%error, "the old certificate for other brokers stays in use"),
             Err(error) => warn!(%error, "reading the certificate for other brokers failed"),
         }
-        let is_due = last_warning.is_none_or(|last| last.elapsed() >= EXPIRY_WARNING_INTERVAL);
-        if is_due && let Some(expires) = expires_soon(&current.chain[0]) {
-            let certificate = files.certificate.display();
-            warn!(%certificate, %expires, "renew the certificate: without it, brokers cannot connect to each other");
-            last_warning = Some(Instant::now());
-        }
     }
-}
-
-/// Returns when a certificate expires, if most of its lifetime has passed.
-fn expires_soon(certificate: &CertificateDer<'_>) -> Option<ASN1Time> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let validity = certificate.validity();
-    let expires = validity.not_after.timestamp();
-    let lifetime = expires - validity.not_before.timestamp();
-    (expires - ASN1Time::now().timestamp() < lifetime / EXPIRY_WARNING_SHARE).then_some(validity.not_after)
 }
 
 /// The content of the files.
@@ -234,19 +232,6 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 
     use super::*;
-    use crate::runtime::now;
-
-    #[test]
-    fn a_certificate_expires_soon_in_the_last_fifth_of_its_lifetime() {
-        let day = Duration::from_secs(86_400);
-        let expires_soon = |days_left: u32| {
-            let mut params = CertificateParams::default();
-            params.not_before = (now() - day * (30 - days_left)).into();
-            params.not_after = (now() + day * days_left).into();
-            expires_soon(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der()).is_some()
-        };
-        assert!(!expires_soon(10) && !expires_soon(7) && expires_soon(5));
-    }
 
     #[test]
     fn a_certificate_of_another_ca_is_refused() {

@@ -7,10 +7,12 @@
 //! - **Never**: reads or writes sockets.
 
 mod client_listener;
+mod expiry;
 mod internal;
 mod pem;
-mod principal_mapping;
+mod subject;
 
 pub use client_listener::{ListenerTls, ListenerTlsError};
-pub use internal::{InternalTlsError, certificate_uri, internal_tls};
-pub use pem::{PemError, read_certificates, read_private_key};
+pub use expiry::CertificateExpiry;
+pub use internal::{InternalTlsError, certificate_uri, internal_tls, monitored_internal_tls};
+pub use pem::{PemError, is_readable_by_others, read_certificates, read_private_key};

@@ -84,8 +84,9 @@ fn malformed(path: &Path, error: &pem::Error) -> PemError {
     PemError::Malformed { path: path.to_owned(), reason: error.to_string() }
 }
 
+/// Whether users can read the file who are not in its group. Kubernetes gives secrets to a group.
 #[cfg(unix)]
-fn is_readable_by_others(path: &Path) -> bool {
+pub fn is_readable_by_others(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
     std::fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & OTHER_USERS != 0)
 }

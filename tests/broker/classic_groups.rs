@@ -158,8 +158,8 @@ async fn join_alone(client: &mut TestClient, group: &'static str) -> JoinGroupRe
 /// `g` has one member, and `none` does not exist.
 async fn check_describe_groups(client: &mut TestClient) {
     for version in 0..=6 {
-        let request =
-            DescribeGroupsRequest::default().with_groups(vec![str_bytes("g").into(), str_bytes("none").into()]);
+        let ids = ["g", "none", "g"].map(|id| str_bytes(id).into()).to_vec();
+        let request = DescribeGroupsRequest::default().with_groups(ids);
         let request = request.with_include_authorized_operations(version >= 3);
         let response: DescribeGroupsResponse = client.request(ApiKey::DescribeGroups, version, &request).await;
         let [group, none] = &response.groups[..] else { panic!("two groups were requested") };
@@ -168,6 +168,17 @@ async fn check_describe_groups(client: &mut TestClient) {
         let expected = if version < 6 { 0 } else { ErrorCode::GroupIdNotFound.code() };
         assert_eq!((none.group_state.as_str(), none.error_code), ("Dead", expected));
     }
+}
+
+/// Otherwise a small request could have a response of many gigabytes.
+async fn check_that_repeated_offsets_are_returned_once(client: &mut TestClient) {
+    let topic = OffsetFetchRequestTopics::default().with_name(str_bytes("t").into()).with_partition_indexes(vec![1, 1]);
+    let group = OffsetFetchRequestGroup::default().with_group_id(str_bytes("g").into());
+    let group = group.with_topics(Some(vec![topic.clone(), topic]));
+    let request = OffsetFetchRequest::default().with_groups(vec![group.clone(), group]);
+    let response: OffsetFetchResponse = client.request(ApiKey::OffsetFetch, 8, &request).await;
+    let partitions = response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    assert_eq!((response.groups.len(), partitions.count()), (1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -203,6 +214,7 @@ async fn every_version_of_the_group_apis_is_supported() {
         assert_eq!(client.leave(leave_version, "g", &joined.member_id).await, 0, "LeaveGroup {leave_version}");
     }
     assert_eq!(client.fetch_offset(1, "g").await, Ok(9));
+    check_that_repeated_offsets_are_returned_once(&mut client).await;
     for version in 0..=5 {
         let request = ListGroupsRequest::default();
         let request = if version >= 4 { request.with_states_filter(vec![str_bytes("empty")]) } else { request };
@@ -268,6 +280,9 @@ async fn invalid_requests_get_the_error_codes_of_kafka() {
         let response: FindCoordinatorResponse = client.request(ApiKey::FindCoordinator, 6, &request).await;
         assert_eq!(response.coordinators[0].error_code, error.code());
     }
+    let request = FindCoordinatorRequest::default().with_key_type(9).with_key(str_bytes("x"));
+    let response: FindCoordinatorResponse = client.request(ApiKey::FindCoordinator, 2, &request).await;
+    assert_eq!((response.error_code, response.error_message), (ErrorCode::InvalidRequest.code(), None));
     let partition = |index: i32, metadata: &str| {
         let metadata = StrBytes::from_string(metadata.to_owned());
         OffsetCommitRequestPartition::default().with_partition_index(index).with_committed_metadata(Some(metadata))

@@ -1,13 +1,15 @@
-//! The credentials of users are only on the disks of brokers.
+//! The credentials of users are only on the disks of brokers. A new cluster gets its first ones from a file.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use bytes::Bytes;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiKey};
-use milepost::broker::BrokerServer;
+use milepost::broker::{BrokerServer, StartError};
 use milepost::config::RaftLogConfig;
+use milepost::metadata::JoinError;
 use milepost::rpc::{self, RpcResponse};
 use milepost::security::{ScramCredential, ScramMechanism};
 use milepost::types::ROOT_SHARD;
@@ -75,4 +77,36 @@ async fn a_new_broker_gets_credentials_that_neither_the_store_nor_readers_get() 
     shut_down_all(brokers).await;
     assert!(dir_contains(&cluster.data_dir(3), &secrets));
     assert!(!dir_contains(&cluster.data_dir(0).with_file_name("store"), &secrets));
+}
+
+async fn start_with_users(cluster: &TestCluster, broker: usize, file: &Path) -> Result<BrokerServer, StartError> {
+    let mut flags = cluster.flags(broker, "z", &[0]);
+    flags.push(format!("--initial-credentials-file={}", file.display()));
+    BrokerServer::start(config(&cluster.data_dir(broker), &flags)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_broker_that_creates_the_cluster_reads_the_initial_credentials() {
+    let cluster = TestCluster::new(2);
+    let dir = tempfile::tempdir().unwrap();
+    let [alice, bob] = ["alice", "bob"].map(|user| {
+        let file = dir.path().join(user);
+        fs::write(&file, format!("SCRAM-SHA-256=[name={user},password=secret]")).unwrap();
+        fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();
+        file
+    });
+    let refused = start_with_users(&cluster, 0, &alice).await.err().expect("other users can read the passwords");
+    assert!(matches!(refused, StartError::Join(JoinError::InitialCredentials(_))), "{refused}");
+
+    fs::set_permissions(&alice, Permissions::from_mode(0o600)).unwrap();
+    start_with_users(&cluster, 0, &alice).await.unwrap().shut_down().await;
+    fs::remove_file(&alice).unwrap();
+    let first = start_with_users(&cluster, 0, &alice).await.unwrap();
+    let second = start_with_users(&cluster, 1, &bob).await.unwrap();
+    for broker in [&first, &second] {
+        let view = broker.cluster().view();
+        assert_eq!(view.scram_credentials().users().collect::<Vec<_>>(), ["alice"]);
+        assert!(view.scram_credentials().has_secret());
+    }
+    shut_down_all(vec![second, first]).await;
 }

@@ -287,14 +287,16 @@ async fn a_hanging_transaction_can_be_found_and_aborted_through_any_broker() {
     let mut without_replica = TestClient::connect(&test.brokers[test.without_replica]).await;
     let topic = describe_producers_request::TopicRequest::default()
         .with_name(str_bytes(TOPIC).into())
-        .with_partition_indexes(vec![0, 4]);
-    let describe = DescribeProducersRequest::default().with_topics(vec![topic]);
+        .with_partition_indexes(vec![0, 4, 0]);
+    let invalid = topic.clone().with_name(str_bytes("a b").into());
+    let describe = DescribeProducersRequest::default().with_topics(vec![topic, invalid]);
     let described: DescribeProducersResponse = without_replica.request(ApiKey::DescribeProducers, 0, &describe).await;
     let partitions = &described.topics[0].partitions;
     let producer = &partitions[0].active_producers[0];
     assert_eq!((producer.producer_id.0, producer.producer_epoch, producer.last_sequence), (7, 0, 4));
     assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (5, 1));
-    assert_eq!(partitions[1].error_code, ErrorCode::UnknownTopicOrPartition.code());
+    assert_eq!((partitions.len(), partitions[1].error_code), (2, ErrorCode::UnknownTopicOrPartition.code()));
+    assert_eq!(described.topics[1].partitions[0].error_code, ErrorCode::InvalidTopic.code());
 
     let topic = WritableTxnMarkerTopic::default().with_name(str_bytes(TOPIC).into()).with_partition_indexes(vec![0, 4]);
     let marker = |coordinator_epoch| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -100,6 +101,19 @@ async fn share_groups_assign_partitions_and_are_listed_and_described() {
     broker.shut_down().await;
 }
 
+/// The error codes of the APIs for offsets, while share groups are disabled.
+async fn use_disabled_offsets(client: &mut TestClient) -> [i16; 3] {
+    let group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(str_bytes("g").into());
+    let describe = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
+    let described: DescribeShareGroupOffsetsResponse =
+        client.request(ApiKey::DescribeShareGroupOffsets, 0, &describe).await;
+    let alter = AlterShareGroupOffsetsRequest::default().with_group_id(str_bytes("g").into());
+    let altered: AlterShareGroupOffsetsResponse = client.request(ApiKey::AlterShareGroupOffsets, 0, &alter).await;
+    let delete = DeleteShareGroupOffsetsRequest::default().with_group_id(str_bytes("g").into());
+    let deleted: DeleteShareGroupOffsetsResponse = client.request(ApiKey::DeleteShareGroupOffsets, 0, &delete).await;
+    [described.groups[0].error_code, altered.error_code, deleted.error_code]
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_requests_get_the_error_codes_of_kafka() {
     let dir = tempfile::tempdir().unwrap();
@@ -110,6 +124,7 @@ async fn invalid_requests_get_the_error_codes_of_kafka() {
     let cases = [
         (join("a").with_group_id(str_bytes("").into()), ErrorCode::InvalidRequest),
         (join("a").with_member_id(blank.clone()), ErrorCode::InvalidRequest),
+        (join("this id has more characters than a UUID"), ErrorCode::InvalidRequest),
         (join("a").with_rack_id(Some(blank)), ErrorCode::InvalidRequest),
         (join("a").with_subscribed_topic_names(None), ErrorCode::InvalidRequest),
         (join("a").with_subscribed_topic_names(Some(vec![])), ErrorCode::InvalidRequest),
@@ -163,6 +178,7 @@ async fn invalid_requests_get_the_error_codes_of_kafka() {
     let unsupported = ErrorCode::UnsupportedVersion.code();
     assert_eq!(send_heartbeat(&mut client, &heartbeat("a", 1)).await.error_code, unsupported);
     assert_eq!(describe(&mut client, "g").await.error_code, unsupported);
+    assert_eq!(use_disabled_offsets(&mut client).await, [unsupported; 3]);
     broker.shut_down().await;
 }
 

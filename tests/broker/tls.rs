@@ -2,13 +2,14 @@
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, ProduceResponse};
 use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
@@ -17,8 +18,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::metrics::read_gauge;
 use crate::quotas::limit_of;
-use crate::support::{TestClient, TestTopic, batches, config, record_batch, wait_until};
+use crate::support::{ReservedPort, TestClient, TestTopic, batches, config, record_batch, wait_until};
 
 /// A CA that signs the certificates of the broker and its clients. Its directory has the files of the broker.
 struct Certificates {
@@ -153,5 +155,16 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     certificates.renew();
     wait_until("the renewed certificate", async || certificates.shown_by(&broker).await != old).await;
     assert_eq!(visible_topics(&mut client).await, 0, "open connections stay");
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_metric_contains_the_time_at_which_a_certificate_expires() {
+    let certificates = Certificates::new();
+    let port = ReservedPort::new();
+    let address = SocketAddr::from(([127, 0, 0, 1], port.number));
+    let broker = certificates.start_broker(&[&format!("--metrics-listen={address}")]).await;
+    let expires = read_gauge(address, "milepost_certificate_not_after_seconds{listener=\"SSL\"}").await;
+    assert_eq!(expires, date_time_ymd(4096, 1, 1).unix_timestamp() as f64);
     broker.shut_down().await;
 }

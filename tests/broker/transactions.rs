@@ -50,7 +50,7 @@ async fn every_version_of_the_transaction_apis_is_supported() {
         }
         assert_eq!(client.wait_for_completion("x").await.transaction_state.as_str(), "CompleteAbort");
     }
-    for version in 0..=1 {
+    for version in 0..=2 {
         let list = async |client: &mut TestClient, request: ListTransactionsRequest| {
             let response: ListTransactionsResponse = client.request(ApiKey::ListTransactions, version, &request).await;
             assert_eq!(response.error_code, 0);
@@ -62,6 +62,12 @@ async fn every_version_of_the_transaction_apis_is_supported() {
         assert_eq!(list(&mut client, ongoing).await, (0, vec![str_bytes("Odd")]));
         let other = all.with_producer_id_filters(vec![77.into()]);
         assert_eq!(list(&mut client, other).await, (0, vec![]));
+    }
+    let invalid = ErrorCode::InvalidRegularExpression.code();
+    for (pattern, expected) in [("", (0, 1)), ("[xy]", (0, 1)), ("y|xx", (0, 0)), ("(", (invalid, 0))] {
+        let request = ListTransactionsRequest::default().with_transactional_id_pattern(Some(str_bytes(pattern)));
+        let response: ListTransactionsResponse = client.request(ApiKey::ListTransactions, 2, &request).await;
+        assert_eq!((response.error_code, response.transaction_states.len()), expected, "{pattern}");
     }
     broker.shut_down().await;
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Unmodified clients write and read with TLS and SASL, against three brokers that use TLS among themselves. They are
-# rejected without an ACL, with a wrong password and as an unknown user. Kafka's tools create the users and ACLs. Prints
-# a table of clients and protocols.
+# rejected without an ACL, with a wrong password, as an unknown user, and with a forged or expired token. Kafka's tools
+# create the users and ACLs. Prints a table of clients and protocols.
 #
 #   tests/scenarios/secured_clients.sh [CLIENT…]     confluent java franz kafkajs sarama kcat; all by default
 #
@@ -14,17 +14,19 @@
 #   SSL_KEYSTORE                    certificate and private key of the client, or empty
 #   SASL_MECHANISM                  or empty
 #   SASL_USERNAME, SASL_PASSWORD
+#   SASL_OAUTH_TOKEN                for OAUTHBEARER, or empty
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/listeners.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/certificates.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/oauth_tokens.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../clients/lib.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../clients/install.sh"
 
 [ $# -gt 0 ] || set -- confluent java franz kafkajs sarama kcat
-PROTOCOLS=(SSL MUTUAL PLAIN SCRAM-SHA-256 SCRAM-SHA-512)
+PROTOCOLS=(SSL MUTUAL PLAIN SCRAM-SHA-256 SCRAM-SHA-512 OAUTHBEARER)
 declare -A LISTENER_OF=([SSL]=SSL [MUTUAL]=MUTUAL [PLAIN]=SASL_SSL [SCRAM-SHA-256]=SASL_SSL
-    [SCRAM-SHA-512]=SASL_PLAINTEXT)
+    [SCRAM-SHA-512]=SASL_PLAINTEXT [OAUTHBEARER]=SASL_SSL)
 CLASSES=$TEST_DIR/classes
 
 install_client() {
@@ -44,11 +46,12 @@ create_certificates() {
 configure_brokers() {
     add_listeners SSL MUTUAL SASL_SSL SASL_PLAINTEXT || return
     use_broker_certificates
+    use_token_issuer || return
     export MILEPOST_INTERNAL_TLS=require
     export MILEPOST_LISTENER_SECURITY_PROTOCOL_MAP=MUTUAL:SSL MILEPOST_SSL_TRUSTSTORE_LOCATION=$CA
     # shellcheck disable=SC2016 # $1 is a group of the pattern
     export MILEPOST_SSL_PRINCIPAL_MAPPING_RULES='RULE:^CN=(.*)$/$1/'
-    export MILEPOST_SASL_ENABLED_MECHANISMS=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
+    export MILEPOST_SASL_ENABLED_MECHANISMS=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER
     export MILEPOST_AUTHORIZER=acl MILEPOST_SUPER_USERS=User:admin MILEPOST_GROUP_INITIAL_REBALANCE_DELAY=0s
     export MILEPOST_CONFIG=$TEST_DIR/brokers.toml
     printf '[listener_name.mutual]\nssl_client_auth = "required"\n' >"$MILEPOST_CONFIG"
@@ -104,16 +107,25 @@ works() { # CLIENT PROTOCOL
     local listener=${LISTENER_OF[$2]}
     BOOTSTRAP=${LISTENER[$listener]}
     export SECURITY_PROTOCOL=${listener/MUTUAL/SSL} SSL_CERT_FILE=$CA SSL_KEYSTORE=
-    export SASL_MECHANISM= SASL_USERNAME=alice SASL_PASSWORD=secret
+    export SASL_MECHANISM= SASL_USERNAME=alice SASL_PASSWORD=secret SASL_OAUTH_TOKEN=
     case $2 in
     SSL) ;;
     MUTUAL) SSL_KEYSTORE=$CERTIFICATES/alice.pem ;;
+    OAUTHBEARER) SASL_MECHANISM=$2 SASL_OAUTH_TOKEN=$(signed_token issuer 3600) ;;
     *) SASL_MECHANISM=$2 ;;
     esac
     results_in ok "$1" orders && results_in 'not authorized' "$1" salaries || return
-    [ -n "$SASL_MECHANISM" ] || return 0
-    SASL_PASSWORD=wrong results_in 'not authenticated' "$1" orders &&
-        SASL_USERNAME=mallory results_in 'not authenticated' "$1" orders
+    case $2 in
+    SSL | MUTUAL) ;;
+    OAUTHBEARER)
+        SASL_OAUTH_TOKEN=$(signed_token stranger 3600) results_in 'not authenticated' "$1" orders &&
+            SASL_OAUTH_TOKEN=$(signed_token issuer -60) results_in 'not authenticated' "$1" orders
+        ;;
+    *)
+        SASL_PASSWORD=wrong results_in 'not authenticated' "$1" orders &&
+            SASL_USERNAME=mallory results_in 'not authenticated' "$1" orders
+        ;;
+    esac
 }
 
 install_java && mkdir -p "$CLASSES" || fail "installing Kafka's tools"
@@ -132,9 +144,15 @@ table=$(printf '%-14s' client "${PROTOCOLS[@]}")
 for client in "$@"; do
     row=$(printf '%-14s' "$client")
     for protocol in "${PROTOCOLS[@]}"; do
-        failed=$FAILED
-        claim "$client over $protocol" works "$client" "$protocol"
-        row+=$(printf '%-14s' "$([ "$FAILED" -eq "$failed" ] && echo ok || echo FAILED)")
+        result=ok failed=$FAILED
+        # kcat has no setting for a token. It can only get one from an HTTP server.
+        if [ "$client $protocol" = 'kcat OAUTHBEARER' ]; then
+            result=-
+        else
+            claim "$client over $protocol" works "$client" "$protocol"
+            [ "$FAILED" -eq "$failed" ] || result=FAILED
+        fi
+        row+=$(printf '%-14s' "$result")
     done
     table+=$'\n'$row
 done

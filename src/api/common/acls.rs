@@ -14,6 +14,9 @@ use crate::security::{
 /// The most ACLs that one request creates or deletes, as in Kafka.
 pub const ACLS_PER_REQUEST_MAX: usize = 10_000;
 
+/// Limits the names in an ACL, because they are stored in the cluster metadata.
+const NAME_BYTES_MAX: usize = 1024;
+
 /// In filters: every value.
 const ANY: i8 = 1;
 /// In filters: see [`PatternFilter::Match`].
@@ -49,6 +52,9 @@ pub fn binding(creation: &AclCreation) -> Result<AclBinding, AdminError> {
         .ok_or(invalid_code("permissionType", creation.permission_type))?;
     if resource_type == ResourceType::Cluster && creation.resource_name.as_str() != CLUSTER_NAME {
         return Err(invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}")));
+    }
+    if [&creation.resource_name, &creation.principal, &creation.host].iter().any(|name| name.len() > NAME_BYTES_MAX) {
+        return Err(invalid(format!("A name in an ACL has at most {NAME_BYTES_MAX} bytes.")));
     }
     if creation.resource_name.is_empty() {
         return Err(invalid("Invalid empty resource name".into()));
@@ -173,6 +179,7 @@ mod tests {
             creation().with_operation(0),
             creation().with_permission_type(ANY),
             creation().with_resource_name(text("")),
+            creation().with_resource_name(StrBytes::from_string("t".repeat(NAME_BYTES_MAX + 1))),
             creation().with_principal(text("a")),
             creation().with_host(text("")),
         ];

@@ -1,7 +1,6 @@
 //! Changes of configs, for AlterConfigs and IncrementalAlterConfigs. Each resource changes completely or not at all.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -16,8 +15,6 @@ use crate::protocol::StrBytes;
 use crate::security::Operation;
 use crate::types::{BrokerId, TopicId};
 
-/// The requests have no timeout field.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts to apply a change while other clients change the same resource.
 const ATTEMPTS_MAX: usize = 16;
 /// Resources with configs, not counting topics.
@@ -67,7 +64,7 @@ pub async fn alter_resources(
     let keys = resources.iter().map(|resource| (resource.resource_type, resource.name.clone()));
     let duplicates: HashSet<(i8, StrBytes)> = keys.filter(|key| !seen.insert(key.clone())).collect();
     let duplicates = &duplicates;
-    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    let deadline = topics::default_deadline();
     topics::map_concurrently(resources, async |resource| {
         let is_duplicate = duplicates.contains(&(resource.resource_type, resource.name.clone()));
         let result = if is_duplicate {
@@ -192,16 +189,14 @@ fn apply_changes(
             ConfigChange::Set(value) => value.clone(),
             ConfigChange::Append(more) => {
                 let mut elements = list_elements(resource, &configs, name, "APPEND")?;
-                for added in more.split(',') {
-                    if !elements.iter().any(|element| element == added) {
-                        elements.push(added.to_owned());
-                    }
-                }
+                let mut known: HashSet<String> = elements.iter().cloned().collect();
+                elements.extend(more.split(',').map(str::to_owned).filter(|added| known.insert(added.clone())));
                 elements.join(",")
             }
             ConfigChange::Subtract(less) => {
                 let mut elements = list_elements(resource, &configs, name, "SUBTRACT")?;
-                elements.retain(|element| less.split(',').all(|removed| removed != element));
+                let removed: HashSet<&str> = less.split(',').collect();
+                elements.retain(|element| !removed.contains(element.as_str()));
                 elements.join(",")
             }
         };
@@ -328,6 +323,17 @@ mod tests {
         assert_eq!(error.code(), ErrorCode::InvalidConfig);
         let group = ConfigResourceId::Group("g".into());
         assert!(after(&group, &[], ConfigChange::Subtract("1".into()), "no.such").is_err());
+    }
+
+    #[test]
+    fn long_lists_are_changed() {
+        let topic = ConfigResourceId::Topic(TopicId::ZERO);
+        let list = (0..100_000).map(|element| element.to_string()).collect::<Vec<_>>().join(",");
+        let name = "leader.replication.throttled.replicas";
+        let added = after(&topic, &[], ConfigChange::Append(list.clone()), name).unwrap();
+        assert_eq!(added, Some(list.clone()));
+        let removed = after(&topic, &[(name, list.as_str())], ConfigChange::Subtract(list.clone()), name).unwrap();
+        assert_eq!(removed, Some(String::new()));
     }
 
     #[test]

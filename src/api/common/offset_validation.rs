@@ -34,11 +34,6 @@ impl ValidatedOffsets {
         self.offsets.extend(validated);
     }
 
-    /// Whether the request has no offsets at all.
-    pub fn is_empty(&self) -> bool {
-        self.results.is_empty()
-    }
-
     /// As in Kafka, a request without any partition that exists and that the client may read is not sent to the
     /// coordinator.
     pub fn has_readable_partition(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Kafka's rules for topic names (`org.apache.kafka.common.internals.Topic`).
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
 use crate::api::AdminError;
@@ -62,6 +62,16 @@ pub fn mark_duplicates<T, K: Eq + Hash>(
     marked
 }
 
+/// Leaves out elements with the key of an earlier one. For requests whose response can be much larger: otherwise a
+/// small request could fill the memory of the broker by repeating an element.
+pub fn distinct<T, K: Eq + Hash>(
+    elements: impl IntoIterator<Item = T>,
+    key: impl Fn(&T) -> K,
+) -> impl Iterator<Item = T> {
+    let mut seen = HashSet::new();
+    elements.into_iter().filter(move |element| seen.insert(key(element)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,7 +101,8 @@ mod tests {
     }
 
     #[test]
-    fn duplicates_are_marked() {
+    fn duplicates_are_marked_or_left_out() {
         assert_eq!(mark_duplicates(["a", "b", "a", "a"], |name| *name), [("a", true), ("b", false)]);
+        assert!(distinct(["a", "b", "a", "a"], |name| *name).eq(["a", "b"]));
     }
 }

@@ -1,10 +1,11 @@
 //! Validates new topics, proposes changes to the root shard, and waits for their result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -18,6 +19,7 @@ use crate::types::TopicId;
 
 /// Shortest timeout, also for requests with a timeout of zero.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const DEFAULT_REPLICAS: usize = 3;
 
 /// The deadline of a request, within the limits of the broker.
@@ -26,12 +28,26 @@ pub fn deadline(timeout_ms: i32) -> Instant {
     Instant::now() + timeout.clamp(REQUEST_TIMEOUT_MIN, REQUEST_TIMEOUT_MAX)
 }
 
+/// The deadline of a request without a timeout field.
+pub fn default_deadline() -> Instant {
+    Instant::now() + REQUEST_TIMEOUT_DEFAULT
+}
+
 /// Processes the elements concurrently, with a limit. The results keep the order of the elements.
 pub async fn map_concurrently<T, R, F: Future<Output = R>>(
     elements: impl IntoIterator<Item = T>,
     process: impl Fn(T) -> F,
 ) -> Vec<R> {
     stream::iter(elements).map(process).buffered(CONCURRENT_TOPICS_MAX).collect().await
+}
+
+/// The partitions that a request selects, by topic.
+pub fn partitions_by_topic(requested: impl Iterator<Item = (TopicName, Vec<i32>)>) -> BTreeMap<String, BTreeSet<i32>> {
+    let mut topics: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+    for (name, indexes) in requested {
+        topics.entry(name.to_string()).or_default().extend(indexes);
+    }
+    topics
 }
 
 /// The error for a topic name that a request contains twice.

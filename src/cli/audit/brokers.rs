@@ -181,13 +181,23 @@ async fn endpoint(address: &HostPort, broker: BrokerId) -> anyhow::Result<Broker
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let response: DescribeConfigsResponse =
         send_request(address, ApiKey::DescribeConfigs, DESCRIBE_CONFIGS_VERSION, &request).await?;
-    let configs = &response.results.first().context("the broker returned no configs")?.configs;
+    let result = response.results.first().context("the broker returned no configs")?;
+    check_error(result.error_code, result.error_message.as_deref())?;
     let value = |name: &str| {
-        let result = configs.iter().find(|c| c.name.as_str() == name)?;
-        result.value.as_ref().map(|v| v.to_string())
+        let config = result.configs.iter().find(|c| c.name.as_str() == name)?;
+        config.value.as_ref().map(|v| v.to_string())
     };
     let internal = value("milepost.internal.listener").context("not a Milepost broker")?;
     Ok(BrokerEndpoint { broker, internal_address: internal, store_url: value("milepost.store") })
+}
+
+/// # Errors
+/// The error code of a response is not 0.
+pub(crate) fn check_error(code: i16, message: Option<&str>) -> anyhow::Result<()> {
+    if code != 0 {
+        bail!("error {code}: {}", message.unwrap_or_default());
+    }
+    Ok(())
 }
 
 /// Sends one request over a new connection.
@@ -263,4 +273,16 @@ async fn read_state(
         }
     };
     read_replica_state(shard, call).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_code_is_reported_with_its_message() {
+        assert!(check_error(0, None).is_ok());
+        let denied = check_error(31, Some("Cluster authorization failed.")).unwrap_err();
+        assert_eq!(denied.to_string(), "error 31: Cluster authorization failed.");
+    }
 }

@@ -16,7 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail};
 use milepost_raft::{CallError, PeerClient};
 
-pub(crate) use crate::cli::audit::brokers::{BROKER_RESOURCE, any_live_broker, read_root_state, send_request};
+pub(crate) use crate::cli::audit::brokers::{
+    BROKER_RESOURCE, any_live_broker, check_error, read_root_state, send_request,
+};
 use crate::cli::audit::brokers::{BrokerEndpoint, ListedBrokers, contact_brokers, read_shard_state};
 use crate::cli::audit::check::AuditChecker;
 use crate::config::{ClusterArgs, StoreUrl, StoreUrls};

@@ -57,6 +57,20 @@ async fn an_address_has_a_tenth_of_the_connections_before_it_has_authenticated()
 }
 
 #[tokio::test]
+async fn a_client_with_another_address_displaces_the_oldest_connection_that_has_not_authenticated() {
+    let limits = ServerLimits { connections_max: 20, ..ServerLimits::default() };
+    let running = TestServer::with_security(AuthenticatingRouter, limits, sasl()).await;
+    let mut oldest = running.client_from(1).await;
+    let second = running.client_from(1).await;
+    let other = running.client_from(2).await;
+    assert!(closed(&mut oldest).await);
+    for (round, mut client) in (0..).zip([second, other]) {
+        client.write_all(&api_versions(round, b"")).await.unwrap();
+        assert_eq!(read_response(&mut client).await.0, round);
+    }
+}
+
+#[tokio::test]
 async fn requests_before_authentication_share_little_memory() {
     let limits = ServerLimits { memory_bytes_max: 512 << 10, ..ServerLimits::default() };
     let (calls, mut called) = mpsc::unbounded_channel();

@@ -10,7 +10,7 @@ use super::*;
 
 impl TestServer {
     /// Connects a client with its own address.
-    async fn client_from(&self, last: u8) -> TcpStream {
+    pub(super) async fn client_from(&self, last: u8) -> TcpStream {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind((Ipv4Addr::new(127, 0, 1, last), 0).into()).unwrap();
         socket.connect(self.address).await.unwrap()

@@ -11,9 +11,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
+
+// rejectedToken is the only error for an invalid token: the client closes the connection before it gets an error code.
+const rejectedToken = "unexpected data in oauth response"
 
 // secured writes a record and reads it again, for tests/scenarios/secured_clients.sh, which describes the environment.
 //
@@ -69,6 +73,7 @@ func security() ([]kgo.Opt, error) {
 		"PLAIN":         saslplain.Auth{User: user, Pass: password}.AsMechanism(),
 		"SCRAM-SHA-256": scram.Auth{User: user, Pass: password}.AsSha256Mechanism(),
 		"SCRAM-SHA-512": scram.Auth{User: user, Pass: password}.AsSha512Mechanism(),
+		"OAUTHBEARER":   oauth.Auth{Token: os.Getenv("SASL_OAUTH_TOKEN")}.AsMechanism(),
 	}
 	if mechanism, exists := mechanisms[os.Getenv("SASL_MECHANISM")]; exists {
 		options = append(options, kgo.SASL(mechanism))
@@ -81,7 +86,7 @@ func runSecured() {
 	switch {
 	case err == nil:
 		fmt.Println("ok")
-	case errors.Is(err, kerr.SaslAuthenticationFailed):
+	case errors.Is(err, kerr.SaslAuthenticationFailed), strings.Contains(err.Error(), rejectedToken):
 		fmt.Println("not authenticated")
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		fmt.Println("not authorized")

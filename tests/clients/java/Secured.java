@@ -9,6 +9,8 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.AuthenticationException;
 import org.apache.kafka.common.errors.AuthorizationException;
+import org.apache.kafka.common.security.oauthbearer.JwtRetriever;
+import org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -66,12 +68,28 @@ public class Secured {
         }
         String mechanism = environment.get("SASL_MECHANISM");
         if (!mechanism.isEmpty()) {
-            String module = mechanism.equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
+            String module = switch (mechanism) {
+                case "PLAIN" -> "plain.PlainLoginModule";
+                case "OAUTHBEARER" -> "oauthbearer.OAuthBearerLoginModule";
+                default -> "scram.ScramLoginModule";
+            };
             settings.put("sasl.mechanism", mechanism);
             settings.put("sasl.jaas.config", String.format(
                     "org.apache.kafka.common.security.%s required username=\"%s\" password=\"%s\";",
                     module, environment.get("SASL_USERNAME"), environment.get("SASL_PASSWORD")));
+            if (mechanism.equals("OAUTHBEARER")) {
+                settings.put("sasl.login.callback.handler.class", OAuthBearerLoginCallbackHandler.class);
+                settings.put("sasl.oauthbearer.jwt.retriever.class", TokenFromEnvironment.class);
+            }
         }
         return settings;
+    }
+
+    /** Public, because the client creates it by reflection. */
+    public static class TokenFromEnvironment implements JwtRetriever {
+        @Override
+        public String retrieve() {
+            return System.getenv("SASL_OAUTH_TOKEN");
+        }
     }
 }

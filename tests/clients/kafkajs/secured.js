@@ -6,12 +6,14 @@ const { readFileSync } = require("fs");
 const { Kafka, logLevel } = require("kafkajs");
 
 const [bootstrap, topic, value] = process.argv.slice(2);
-const { SECURITY_PROTOCOL, SASL_MECHANISM, SASL_USERNAME, SASL_PASSWORD, SSL_CERT_FILE, SSL_KEYSTORE } = process.env;
+const { SECURITY_PROTOCOL, SSL_CERT_FILE, SSL_KEYSTORE } = process.env;
+const { SASL_MECHANISM, SASL_USERNAME, SASL_PASSWORD, SASL_OAUTH_TOKEN } = process.env;
 
 function security() {
   const keystore = SSL_KEYSTORE && readFileSync(SSL_KEYSTORE);
   const ssl = { ca: readFileSync(SSL_CERT_FILE), ...(keystore && { key: keystore, cert: keystore }) };
-  const sasl = { mechanism: SASL_MECHANISM, username: SASL_USERNAME, password: SASL_PASSWORD };
+  const oauthBearerProvider = async () => ({ value: SASL_OAUTH_TOKEN });
+  const sasl = { mechanism: SASL_MECHANISM, username: SASL_USERNAME, password: SASL_PASSWORD, oauthBearerProvider };
   return { ...(SECURITY_PROTOCOL.endsWith("SSL") && { ssl }), ...(SASL_MECHANISM && { sasl }) };
 }
 
@@ -35,6 +37,8 @@ async function main() {
 function refusal(error) {
   for (let cause = error; cause; cause = cause.cause) {
     if (cause.name === "KafkaJSSASLAuthenticationError") return "not authenticated";
+    // This client ignores the broker's response to an invalid token. The broker rejects its next request.
+    if (SASL_OAUTH_TOKEN && cause.name === "KafkaJSConnectionClosedError") return "not authenticated";
     if (cause.type === "TOPIC_AUTHORIZATION_FAILED") return "not authorized";
   }
   return `failed: ${error}`;

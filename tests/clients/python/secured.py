@@ -6,6 +6,7 @@ usage: secured.py BOOTSTRAP TOPIC VALUE
 
 import os
 import sys
+import time
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
@@ -25,7 +26,11 @@ REFUSALS = {
 
 
 def security_settings():
-    return {name: os.environ[variable] for name, variable in VARIABLES.items() if os.environ.get(variable)}
+    settings = {name: os.environ[variable] for name, variable in VARIABLES.items() if os.environ.get(variable)}
+    if token := os.environ.get("SASL_OAUTH_TOKEN"):
+        # With the real expiry time, the client would not send an expired token.
+        settings["oauth_cb"] = lambda _: (token, time.time() + 3600)
+    return settings
 
 
 def main(bootstrap, topic, value):

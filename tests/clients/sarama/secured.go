@@ -52,12 +52,20 @@ func secure(config *sarama.Config) error {
 	config.Net.SASL.Version = sarama.SASLHandshakeV1
 	config.Net.SASL.Mechanism = sarama.SASLMechanism(mechanism)
 	config.Net.SASL.User, config.Net.SASL.Password = os.Getenv("SASL_USERNAME"), os.Getenv("SASL_PASSWORD")
+	config.Net.SASL.TokenProvider = accessToken(os.Getenv("SASL_OAUTH_TOKEN"))
 	hash := scram.SHA256
 	if mechanism == sarama.SASLTypeSCRAMSHA512 {
 		hash = scram.SHA512
 	}
 	config.Net.SASL.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &scramClient{hash: hash} }
 	return nil
+}
+
+// accessToken is the token for all connections with OAUTHBEARER.
+type accessToken string
+
+func (t accessToken) Token() (*sarama.AccessToken, error) {
+	return &sarama.AccessToken{Token: string(t)}, nil
 }
 
 // scramClient is the implementation of SCRAM from Sarama's example.

@@ -1,5 +1,5 @@
-//! An S3 server over loopback HTTP for tests, examples and benchmarks: one bucket in memory, real signatures, latency,
-//! fault injection and statistics. It is not durable and not for production.
+//! An S3 server over loopback HTTP or HTTPS for tests, examples and benchmarks: one bucket in memory, real signatures,
+//! latency, fault injection and statistics. It is not durable and not for production.
 
 mod body;
 mod bucket;
@@ -18,8 +18,10 @@ use hyper_util::rt::TokioIo;
 use s3s::Body;
 use s3s::auth::SimpleAuth;
 use s3s::service::{S3Service, S3ServiceBuilder};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
+use tokio_rustls::TlsAcceptor;
 
 use self::body::{BodyFault, collect};
 use self::bucket::MemoryBucket;
@@ -57,6 +59,7 @@ impl S3ServerOptions {
 /// A running server; stops accepting connections when dropped.
 #[derive(Debug)]
 pub struct S3Server {
+    scheme: &'static str,
     address: SocketAddr,
     control: Arc<Control>,
     accept: JoinHandle<()>,
@@ -64,6 +67,15 @@ pub struct S3Server {
 
 impl S3Server {
     pub async fn start(options: S3ServerOptions) -> io::Result<S3Server> {
+        S3Server::listen(options, None).await
+    }
+
+    /// Starts a server that uses HTTPS.
+    pub async fn start_with_tls(options: S3ServerOptions, tls: TlsAcceptor) -> io::Result<S3Server> {
+        S3Server::listen(options, Some(tls)).await
+    }
+
+    async fn listen(options: S3ServerOptions, tls: Option<TlsAcceptor>) -> io::Result<S3Server> {
         let listener = TcpListener::bind(options.listen).await?;
         let address = listener.local_addr()?;
         let control = Arc::new(Control::default());
@@ -76,12 +88,13 @@ impl S3Server {
             put_bytes_per_second: options.put_bytes_per_second,
             get_latency: options.get_latency,
         });
-        let accept = tokio::spawn(accept(handler, listener, address));
-        Ok(S3Server { address, control, accept })
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let accept = tokio::spawn(accept(handler, tls, listener, address));
+        Ok(S3Server { scheme, address, control, accept })
     }
 
     pub fn url(&self) -> String {
-        format!("http://{}", self.address)
+        format!("{}://{}", self.scheme, self.address)
     }
 
     /// Request statistics and fault injection.
@@ -102,7 +115,7 @@ impl Drop for S3Server {
 }
 
 /// Accepts connections. During an outage the port is closed.
-async fn accept(handler: Arc<RequestHandler>, listener: TcpListener, address: SocketAddr) {
+async fn accept(handler: Arc<RequestHandler>, tls: Option<TlsAcceptor>, listener: TcpListener, address: SocketAddr) {
     let mut listener = listener;
     loop {
         let mut connections = JoinSet::new();
@@ -110,7 +123,7 @@ async fn accept(handler: Arc<RequestHandler>, listener: TcpListener, address: So
             tokio::select! {
                 accepted = listener.accept() => {
                     let Ok((stream, client)) = accepted else { return };
-                    connections.spawn(serve(handler.clone(), stream, client.ip()));
+                    connections.spawn(serve(handler.clone(), tls.clone(), stream, client.ip()));
                 }
                 outage = handler.control.next_outage() => break outage,
                 Some(_) = connections.join_next() => {}
@@ -124,9 +137,21 @@ async fn accept(handler: Arc<RequestHandler>, listener: TcpListener, address: So
     }
 }
 
-async fn serve(handler: Arc<RequestHandler>, stream: TcpStream, client: IpAddr) {
+async fn serve(handler: Arc<RequestHandler>, tls: Option<TlsAcceptor>, stream: TcpStream, client: IpAddr) {
     // Without TCP_NODELAY a small response waits up to 40 ms for the client's delayed ACK.
     let _ = stream.set_nodelay(true);
+    match tls {
+        None => serve_requests(handler, stream, client).await,
+        Some(tls) => {
+            // Ignore the error: the client sees it too.
+            if let Ok(stream) = tls.accept(stream).await {
+                serve_requests(handler, stream, client).await;
+            }
+        }
+    }
+}
+
+async fn serve_requests(handler: Arc<RequestHandler>, stream: impl AsyncRead + AsyncWrite + Unpin, client: IpAddr) {
     let service = service_fn(move |request| {
         let handler = handler.clone();
         async move { handler.handle(client, request).await }

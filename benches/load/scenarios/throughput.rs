@@ -1,0 +1,137 @@
+//! Throughput and CPU time at full rate.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use futures::future::try_join_all;
+use milepost_test_support::usage;
+
+use crate::cluster::{BROKERS, BenchCluster, CACHE_BYTES, ClusterPlan};
+use crate::consumer::{self, ReadUntil};
+use crate::producer::Pace;
+use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans};
+use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
+use crate::tls::TlsPlan;
+
+/// Maximum throughput: produce through all three brokers, then consume from their caches.
+///
+/// Estimate per GB produced: the kernel copies each byte in and out (0.3 s), two copies in the broker and three
+/// checksums (0.4 s), 16 k frames of 64 KB (0.1 s), 240 PUTs at 0.2 ms, 240 entries on three brokers at 85 µs: about 1
+/// s.
+pub async fn throughput(options: &LoadOptions) -> Result<()> {
+    println!(
+        "\nfull rate, 1 KB records in 64 KB batches, default budget, full caches; CPU-s/GB; targets: 1.2 in, 1.0 out \
+         of cache"
+    );
+    println!(
+        "| producers × batches per request | in: MB/s | brokers | S3 server | clients | ack p50 / p99 ms | out: MB/s \
+         | brokers | clients |"
+    );
+    println!("|---|---|---|---|---|---|---|---|---|");
+    for batches in [1usize, 16] {
+        let mut runs = Vec::new();
+        for _ in 0..options.runs {
+            runs.push(measure_throughput(options, batches, TlsPlan::NONE).await?);
+        }
+        let median_of = |value: fn(&ThroughputRun) -> f64| median_of_runs(&runs, value);
+        println!(
+            "| {} × {batches} | {:.0} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
+            BATCHES_IN_FLIGHT / batches * BROKERS,
+            median_of(|run| run.produce.mb_per_second),
+            median_of(|run| run.produce.broker_cpu_per_gb),
+            median_of(|run| run.produce.store_cpu_per_gb),
+            median_of(|run| run.produce.client_cpu_per_gb),
+            Latencies::new(runs.iter().flat_map(|run| run.ack_latencies.iter().copied()).collect()).format_p50_p99(),
+            median_of(|run| run.consume.mb_per_second),
+            median_of(|run| run.consume.broker_cpu_per_gb),
+            median_of(|run| run.consume.client_cpu_per_gb),
+        );
+    }
+    Ok(())
+}
+
+/// Batches of all producers of a broker. With several requests in flight they are 10 MB, more than an object: objects
+/// are sealed by size and not by the request budget.
+const BATCHES_IN_FLIGHT: usize = 32;
+/// Fits in the cache of every broker.
+const CACHED_BYTES: u64 = 64 * MB;
+
+pub struct ThroughputRun {
+    pub produce: ResourceUse,
+    pub consume: ResourceUse,
+    ack_latencies: Vec<Duration>,
+}
+
+pub struct ResourceUse {
+    mb_per_second: f64,
+    pub broker_cpu_per_gb: f64,
+    pub store_cpu_per_gb: f64,
+    pub client_cpu_per_gb: f64,
+}
+
+pub fn median_of_runs(runs: &[ThroughputRun], value: fn(&ThroughputRun) -> f64) -> f64 {
+    median(runs.iter().map(value).collect())
+}
+
+/// CPU time of the cluster and of this process at the start of a measurement.
+struct ResourceMeter<'a> {
+    cluster: &'a BenchCluster,
+    broker_cpu: Duration,
+    store_cpu: Duration,
+    client_cpu: Duration,
+    started: Instant,
+}
+
+impl ResourceMeter<'_> {
+    fn start(cluster: &BenchCluster) -> Result<ResourceMeter<'_>> {
+        Ok(ResourceMeter {
+            cluster,
+            broker_cpu: cluster.broker_cpu()?,
+            store_cpu: cluster.store_cpu()?,
+            client_cpu: usage::cpu(std::process::id())?,
+            started: Instant::now(),
+        })
+    }
+
+    fn finish(self, bytes: u64) -> Result<ResourceUse> {
+        let elapsed = self.started.elapsed();
+        Ok(ResourceUse {
+            mb_per_second: mb_per_second(bytes, elapsed),
+            broker_cpu_per_gb: cpu_per_gb(self.cluster.broker_cpu()? - self.broker_cpu, bytes),
+            store_cpu_per_gb: cpu_per_gb(self.cluster.store_cpu()? - self.store_cpu, bytes),
+            client_cpu_per_gb: cpu_per_gb(usage::cpu(std::process::id())? - self.client_cpu, bytes),
+        })
+    }
+}
+
+/// Produces and consumes with `batches` batches per request.
+pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsPlan) -> Result<ThroughputRun> {
+    let per_broker = BATCHES_IN_FLIGHT / batches;
+    let clients = BROKERS * per_broker;
+    let plan = ClusterPlan { binary: &options.binary, latency: Duration::ZERO, puts_per_second: None, tls };
+    let cluster = create_topic(BenchCluster::start(plan).await?, (clients * batches) as i32).await?;
+    let partitions = |broker: usize, n: usize| {
+        let first = (broker * per_broker + n) * batches;
+        (first as i32..(first + batches) as i32).collect::<Vec<i32>>()
+    };
+    let pace = |bytes: u64| Pace::Closed { bytes: bytes / clients as u64 };
+    let epoch = Instant::now();
+
+    // First write the bytes that are read later, so that the caches contain all of them. This also warms up the
+    // cluster.
+    produce(producer_plans(&cluster, per_broker, partitions, pace(CACHED_BYTES)), epoch).await?;
+    let meter = ResourceMeter::start(&cluster)?;
+    let until = ReadUntil::Bytes(options.bytes / clients as u64);
+    let consumers = (0..BROKERS)
+        .flat_map(|broker| (0..per_broker).map(move |n| (broker, n)))
+        .map(|(broker, n)| consumer::run(consumer_plan(&cluster, broker, partitions(broker, n), until.clone()), epoch));
+    let reports = try_join_all(consumers).await?;
+    let consume = meter.finish(reports.iter().map(|report| report.bytes).sum())?;
+
+    let fill_bytes = CACHE_BYTES * BROKERS as u64 * 3 / 2;
+    produce(producer_plans(&cluster, per_broker, partitions, pace(fill_bytes)), epoch).await?;
+    let meter = ResourceMeter::start(&cluster)?;
+    let report = produce(producer_plans(&cluster, per_broker, partitions, pace(options.bytes)), epoch).await?;
+    let produce = meter.finish(report.bytes)?;
+    Ok(ThroughputRun { produce, consume, ack_latencies: report.latencies })
+}

@@ -1,0 +1,67 @@
+//! The users of a new cluster, from the file in `initial_credentials_file`.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::security::{InvalidScramLine, ScramChange, parse_scram_credentials};
+use crate::tls::is_readable_by_others;
+
+/// The file cannot be used. The error contains no part of it, because it has passwords.
+#[derive(Debug, thiserror::Error)]
+pub enum InitialCredentialsError {
+    #[error("initial_credentials_file: cannot read {path}: {source}")]
+    Unreadable { path: PathBuf, source: io::Error },
+    #[error("initial_credentials_file: other users can read the passwords in {path}: run `chmod o-rwx {path}`")]
+    ReadableByOthers { path: PathBuf },
+    #[error("initial_credentials_file: {path}, {source}")]
+    Invalid { path: PathBuf, source: InvalidScramLine },
+    #[error("initial_credentials_file: {path} is empty")]
+    Empty { path: PathBuf },
+}
+
+/// Takes milliseconds for each password.
+///
+/// # Errors
+/// The file is unreadable, has another format or no credentials, or other users can read it. That is an error like for
+/// private keys, and not only a warning: whoever can read the file can become an administrator.
+pub(super) fn read_initial_credentials(file: &Path) -> Result<Vec<ScramChange>, InitialCredentialsError> {
+    let path = file.to_owned();
+    let text = match fs::read_to_string(file) {
+        Ok(text) => text,
+        Err(source) => return Err(InitialCredentialsError::Unreadable { path, source }),
+    };
+    if is_readable_by_others(file) {
+        return Err(InitialCredentialsError::ReadableByOthers { path });
+    }
+    match parse_scram_credentials(&text) {
+        Ok(credentials) if credentials.is_empty() => Err(InitialCredentialsError::Empty { path }),
+        Ok(credentials) => Ok(credentials),
+        Err(source) => Err(InitialCredentialsError::Invalid { path, source }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn other_users_must_not_be_able_to_read_the_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |text: &str, mode| {
+            fs::write(&file, text).unwrap();
+            fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();
+            read_initial_credentials(file.path())
+        };
+        let line = "SCRAM-SHA-256=[name=alice,password=secret]";
+        assert!(matches!(read(line, 0o644), Err(InitialCredentialsError::ReadableByOthers { .. })));
+        for mode in [0o600, 0o640] {
+            assert_eq!(read(line, mode).unwrap()[0].user, "alice");
+        }
+        assert!(matches!(read("\n", 0o600), Err(InitialCredentialsError::Empty { .. })));
+        let invalid = read("SCRAM-SHA-256=[name=alice,secret]", 0o600).unwrap_err().to_string();
+        assert!(invalid.contains("line 1: ") && !invalid.contains("secret"), "{invalid}");
+    }
+}
