@@ -22,6 +22,8 @@ if cargo clippy --version; then
 else
     echo "skipped: clippy is not installed (rustup component add clippy)"
 fi
+step "dependencies"
+"$CLUSTER_ROOT/tests/dependencies.sh" || fail "a dependency"
 step "simulated clusters"
 SECONDS_OF_FAULTS=20 "$CLUSTER_ROOT/tests/simulation/run.sh" 2 10 || fail "a simulated cluster"
 step "unit tests of the librdkafka programs"
