@@ -60,6 +60,7 @@ mod state_machine;
 mod sync;
 mod transport;
 mod types;
+mod unauthenticated;
 
 #[cfg(test)]
 mod cluster_test;
@@ -91,6 +92,7 @@ pub use node::{ClosedGroup, LogSyncs, RaftNode};
 pub use service::{Caller, PeerIdentity, Service};
 pub use state_machine::{SnapshotStore, StateMachine, WriteSnapshot};
 pub use transport::{PeerClient, PeerTraffic, TlsConfigs, TransportTls, raft_kind_name};
+pub use unauthenticated::{UnauthenticatedConnection, UnauthenticatedConnections, client_address};
 
 id_type! {
     /// A member of a Raft cluster. The application issues one id per data directory and never reuses the id of a lost

@@ -21,7 +21,8 @@ use crate::snapshot::{LatestSnapshot, SnapshotDir};
 use crate::snapshot_transfer::{SnapshotParts, SnapshotTransfer};
 use crate::sync::lock;
 use crate::transport::{
-    ConnectionClass, FIRST_RAFT_KIND, PeerConnections, PeerListener, PeerTraffic, TrafficCounters, TransportLimits,
+    CallerLimits, ConnectionClass, FIRST_RAFT_KIND, PeerConnections, PeerListener, PeerTraffic, TrafficCounters,
+    TransportLimits,
 };
 use crate::types::{Raft, position};
 use crate::{
@@ -96,6 +97,7 @@ impl RaftNode {
             identity: identity.clone(),
             tls: config.tls.clone(),
             limits,
+            callers: CallerLimits::new(&limits),
             traffic: traffic.clone(),
             dispatcher: dispatcher.clone(),
         };

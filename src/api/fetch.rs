@@ -7,5 +7,9 @@ use crate::api::{ApiResult, RequestContext};
 /// # Errors
 /// The body does not follow the protocol.
 pub async fn fetch(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
-    context.services.fetch.fetch(version, body, &context.response_memory, &context.permissions).await
+    context
+        .services
+        .fetch
+        .fetch(version, body, &context.response_memory, &context.permissions, context.poll_time_max)
+        .await
 }

@@ -67,7 +67,7 @@ async fn handle(
     let manager = &context.services.share;
     let permissions = &context.permissions;
     let max_wait_ms = if request.min_bytes > 0 { request.max_wait_ms.max(0) } else { 0 };
-    let deadline = Instant::now() + Duration::from_millis(max_wait_ms as u64);
+    let deadline = Instant::now() + Duration::from_millis(max_wait_ms as u64).min(context.poll_time_max);
     let key = manager.member_key(permissions, request.group_id.as_ref(), request.member_id.as_ref())?;
     manager.check_renew_allowed(&key.group_id, renews)?;
     let fetch_parameters = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];

@@ -302,6 +302,7 @@ fn start_shard_tasks(
             services.sequencers.clone(),
             store.clone(),
             StaticBrokerConfigs::from(config),
+            services.lifecycle_metrics.retention.clone(),
         )),
         tokio::spawn(garbage_collector.run()),
         tokio::spawn(crate::controller::remove_former_replicas(cluster.clone())),

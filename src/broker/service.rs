@@ -90,7 +90,9 @@ impl Service for RpcService {
             }
             rpc::BROKER_STATUS => {
                 let cache = self.cache.get().map(|cache| cache.metrics());
-                ready(broker_status::handle_broker_status(&handlers.cluster, &handlers.shards, cache).encode()).boxed()
+                let lifecycle = &handlers.shard_services.lifecycle_metrics;
+                let status = broker_status::handle_broker_status(&handlers.cluster, &handlers.shards, cache, lifecycle);
+                ready(status.encode()).boxed()
             }
             rpc::REPORT_LOAD => {
                 let Some(put_share) = self.put_share.get() else { return ready(NOT_LEADER.encode()).boxed() };

@@ -51,6 +51,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
     let data_dir = settings.data_dir.unwrap_or_else(|| PathBuf::from("milepost-data"));
     let seeds = settings.seeds.unwrap_or_default();
     let store = store_urls(settings.store, &data_dir, &seeds)?;
+    check_store_tls(&store, settings.allow_store_without_tls.unwrap_or(false))?;
     let puts_per_second = puts_per_second(settings.puts_per_second, settings.put_dollars_per_month, &store)?;
     let config = Config {
         broker_id: BrokerId(settings.broker_id.unwrap_or(0)),
@@ -180,6 +181,14 @@ pub(super) fn invalid<T>(key: &'static str, reason: impl Into<String>) -> Result
 
 pub(super) fn require(condition: bool, key: &'static str, reason: &str) -> Result<(), ConfigError> {
     if condition { Ok(()) } else { invalid(key, reason) }
+}
+
+fn check_store_tls(store: &StoreUrls, allow_without_tls: bool) -> Result<(), ConfigError> {
+    require(
+        allow_without_tls || !store.endpoints().any(|endpoint| super::is_unprotected(&endpoint)),
+        "store",
+        "an endpoint on another machine must be an https:// URL, unless allow_store_without_tls is true",
+    )
 }
 
 /// Returns the advertised address, or the listen address if it is not set.

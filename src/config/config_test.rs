@@ -34,6 +34,13 @@ fn invalid_key(flags: &[&str]) -> &'static str {
 }
 
 #[test]
+fn a_store_on_another_machine_needs_tls_or_a_setting() {
+    let store = "--store=s3://bucket?endpoint=http://10.0.0.1:9000";
+    assert_eq!(invalid_key(&[store]), "store");
+    assert!(load(&[store, "--allow-store-without-tls=true"], &[], None).is_ok());
+}
+
+#[test]
 fn a_single_broker_starts_without_settings() {
     let config = load(&[], &[], None).unwrap();
     let [listener] = &config.client_listeners[..] else { panic!("{:?}", config.client_listeners) };
@@ -141,6 +148,7 @@ const VALUES: &[SettingValue] = &[
     ("authorizer", "report", "\"report\""),
     ("super_users", "User:a;User:b", "[\"User:a\", \"User:b\"]"),
     ("allow_everyone_if_no_acl_found", "true", "true"),
+    ("allow_store_without_tls", "true", "true"),
     ("initial_credentials_file", "/users", "\"/users\""),
     ("log_filter", "debug", "\"debug\""),
     ("log_format", "json", "\"json\""),

@@ -36,7 +36,7 @@ pub use settings::{PartialConfig, ServeArgs};
 pub use tokens::TokenConfig;
 pub use values::{
     ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, LogFormat, StoreUrl, StoreUrls, ZoneAlias,
-    ZoneCidr, ZoneListener,
+    ZoneCidr, ZoneListener, is_unprotected,
 };
 
 use crate::config::machine::MachineLimits;

@@ -138,6 +138,9 @@ settings! {
     #[arg(value_delimiter = ',')]
     #[serde(deserialize_with = "deserialize_store_urls")]
     store: Vec<StoreUrl>,
+    /// Accept a store with an http:// endpoint on another machine. Records then cross the network unencrypted
+    /// [default: false]
+    allow_store_without_tls: bool,
     /// Interval at which zonal buckets are compared to repair missing copies [default: 1h]
     store_compare_every: HumanDuration,
     /// Time between two garbage collection cycles. An unreferenced object is deleted after two or three of them

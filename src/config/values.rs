@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
-use url::Url;
+use url::{Host, Url};
 
 use crate::types::StorageClass;
 
@@ -27,7 +27,7 @@ impl HostPort {
         self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
 
-    pub(super) fn is_loopback(&self) -> bool {
+    pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 }
@@ -286,6 +286,24 @@ impl StoreUrls {
     pub fn all(&self) -> impl Iterator<Item = &Url> {
         self.regional.iter().chain(self.zonal.values())
     }
+
+    /// The servers that are set instead of those of AWS.
+    pub fn endpoints(&self) -> impl Iterator<Item = String> {
+        let parameters = self.all().flat_map(Url::query_pairs);
+        parameters.filter(|(name, _)| name == "endpoint").map(|(_, value)| value.into_owned())
+    }
+}
+
+/// Whether requests to this endpoint cross a network without TLS.
+pub fn is_unprotected(endpoint: &str) -> bool {
+    let Ok(url) = Url::parse(endpoint) else { return true };
+    let is_loopback = match url.host() {
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.is_loopback(),
+        Some(Host::Domain(name)) => name == "localhost",
+        None => false,
+    };
+    url.scheme() != "https" && !is_loopback
 }
 
 impl fmt::Display for StoreUrls {

@@ -185,8 +185,10 @@ impl MetricSources {
     }
 
     fn encode_lifecycle(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let LifecycleMetrics { compaction, cleaning, garbage_collection } = &self.lifecycle;
+        let LifecycleMetrics { retention, compaction, cleaning, garbage_collection } = &self.lifecycle;
         let jobs = [
+            ([("kind", "retention"), ("result", "complete")], retention.entries.load(Relaxed)),
+            ([("kind", "retention"), ("result", "failed")], retention.failed_entries.load(Relaxed)),
             ([("kind", "compaction"), ("result", "complete")], compaction.jobs.load(Relaxed)),
             ([("kind", "compaction"), ("result", "failed")], compaction.failed_jobs.load(Relaxed)),
             ([("kind", "cleaning"), ("result", "complete")], cleaning.passes.load(Relaxed)),
@@ -215,6 +217,11 @@ impl MetricSources {
             ("compaction_cost_dollars", "List price of the requests of object compaction", dollars(&compaction.spent)),
             ("compaction_budget_dollars", "What they may have cost until now", dollars(&compaction.budget)),
             (
+                "shards_ignoring_budget",
+                "Led shards with so many batch pointers that they are compacted regardless of cost",
+                compaction.shards_ignoring_budget.load(Relaxed) as f64,
+            ),
+            (
                 "throttled_shards",
                 "Led shards whose producers are throttled, because object compaction has fallen behind",
                 compaction.throttled_shards.load(Relaxed) as f64,
@@ -226,6 +233,11 @@ impl MetricSources {
                 garbage_collection.objects_kept.load(Relaxed) as f64,
             ),
             ("gc_bytes", "Bytes of these objects", garbage_collection.bytes_kept.load(Relaxed) as f64),
+            (
+                "gc_unreferenced_bytes",
+                "Of these, bytes that no batch pointer references",
+                garbage_collection.bytes_unreferenced.load(Relaxed) as f64,
+            ),
         ];
         for (name, help, value) in gauges {
             ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;

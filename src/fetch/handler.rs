@@ -53,7 +53,7 @@ impl FetchService {
         FetchService { cluster, replicas, cache, catch_up_cache, zones, sessions, served_bytes, timestamp_searcher }
     }
 
-    /// Handles a Fetch request: waits for `min_bytes`, at most for the time that the client allows.
+    /// Handles a Fetch request: waits for `min_bytes`, at most for the time that the client allows and `poll_time_max`.
     ///
     /// # Errors
     /// The request cannot be decoded: close the connection.
@@ -63,6 +63,7 @@ impl FetchService {
         body: Bytes,
         memory: &ResponseMemory,
         permissions: &Permissions,
+        poll_time_max: Duration,
     ) -> Result<BufList, protocol::ProtocolError> {
         let request: FetchRequest = protocol::decode(version, body)?;
         let fetch = match self.sessions.begin(session_request(version, &request)) {
@@ -70,9 +71,11 @@ impl FetchService {
             Err(error) => return fetch::encode(version, error_response(error)),
         };
         let mut params = FetchParams::new(&request, fetch, self.other_zone(&request.rack_id));
+        // It can be much larger than the memory that is charged during the wait.
+        drop(request);
         let visibility =
             Visibility { read_committed: params.read_committed, permissions_version: permissions.version() };
-        let deadline = Instant::now() + Duration::from_millis(params.wait_ms);
+        let deadline = Instant::now() + Duration::from_millis(params.wait_ms).min(poll_time_max);
         // A reader in another zone must get a preferred read replica as soon as there is one (KIP-392).
         let can_watch = params.other_zone.is_none();
         if let Some(watch) = params.fetch.watch.take().filter(|_| can_watch) {

@@ -14,7 +14,7 @@ use crate::cache::Cache;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::lifecycle::compacted_object::load_inputs;
 use crate::lifecycle::compaction_planner::{CompactionJob, PlannerInput, has_waiting_pointers, next_jobs};
-use crate::lifecycle::cost_budget::CostBudget;
+use crate::lifecycle::cost_budget::{CostBudget, POINTERS_REGARDLESS_OF_COST};
 use crate::lifecycle::metrics::CompactionMetrics;
 use crate::lifecycle::publisher::{ObjectPublisher, PublishError, Published};
 use crate::lifecycle::retention::{RetentionPolicies, RetentionPolicy};
@@ -64,6 +64,7 @@ struct ShardProgress {
     waiting_since: Option<Instant>,
     /// When jobs for extents are planned next. `None` if they are due.
     extents_due: Option<Instant>,
+    ignores_budget: bool,
     is_throttled: bool,
 }
 
@@ -85,6 +86,8 @@ impl Compactor {
             }
             let throttled = progress.values().filter(|progress| progress.is_throttled).count();
             self.metrics.throttled_shards.store(throttled as u64, Ordering::Relaxed);
+            let ignoring = progress.values().filter(|progress| progress.ignores_budget).count();
+            self.metrics.shards_ignoring_budget.store(ignoring as u64, Ordering::Relaxed);
             let planning_time = started.elapsed();
             let has_jobs = !jobs.is_empty();
             stream::iter(jobs)
@@ -125,6 +128,10 @@ impl Compactor {
         }
         let pointers = state.pointer_count();
         self.throttle_producers(shard.id, pointers, progress);
+        let ignored_budget = std::mem::replace(&mut progress.ignores_budget, pointers >= POINTERS_REGARDLESS_OF_COST);
+        if progress.ignores_budget && !ignored_budget {
+            warn!(shard = shard.id.0, pointers, "too many batch pointers: object compaction ignores its cost budget");
+        }
         if !self.budget.allows_jobs(pointers) {
             jobs.clear();
         }

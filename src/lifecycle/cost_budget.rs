@@ -20,7 +20,7 @@ const BUDGET_PER_SECOND: f64 = 1e8 / 86_400.0;
 
 /// From this number of pointers on, a shard is compacted even if the budget is exhausted, because replicas keep all
 /// pointers in memory.
-const POINTERS_REGARDLESS_OF_COST: usize = 1_000_000;
+pub(super) const POINTERS_REGARDLESS_OF_COST: usize = 1_000_000;
 
 /// Limits the price of the requests of object compaction to a part of the price of the write-ahead PUTs.
 #[derive(Debug)]

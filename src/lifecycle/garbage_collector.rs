@@ -35,7 +35,7 @@ use crate::storage::{
     BucketRef, ListStart, ListedObject, ObjectKey, ObjectName, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError,
     buckets, list_pages, retry,
 };
-use crate::types::varint::{MalformedBytes, VarintReader};
+use crate::types::varint::{self, MalformedBytes, VarintReader};
 use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, ShardId, with_causes};
 
 /// How often a broker checks whether it leads the root shard and a cycle is due.
@@ -71,6 +71,7 @@ struct Cycle {
     started: SystemTime,
     settled: BTreeMap<BrokerId, (BrokerEpoch, u64)>,
     referenced: ReferencedObjects,
+    referenced_bytes: u64,
 }
 
 impl Cycle {
@@ -140,11 +141,11 @@ impl GarbageCollector {
 
     async fn run_cycle(&self, previous: Option<&Cycle>) -> Result<Cycle, CycleError> {
         let Some(previous) = previous else { return self.collect_references().await };
-        let mut totals = Totals::default();
         let buckets = buckets(&*self.store);
+        let mut totals = vec![Totals::default(); buckets.len()];
         let mut compacted = Vec::new();
-        for bucket in &buckets {
-            let found = self.find_compacted(bucket.store, previous, &mut totals).await;
+        for (bucket, totals) in buckets.iter().zip(&mut totals) {
+            let found = self.find_compacted(bucket.store, previous, totals).await;
             compacted.push(found.map_err(|e| bucket.annotate_error(e))?);
         }
         let cycle = self.collect_references().await?;
@@ -154,23 +155,35 @@ impl GarbageCollector {
             None => false,
         };
         // Each bucket is listed by itself, because some stores list in no order that could be merged.
-        for (bucket, compacted) in buckets.iter().zip(compacted) {
+        for ((bucket, compacted), totals) in buckets.iter().zip(compacted).zip(&mut totals) {
             for listed in compacted.chunks(PAGE_KEYS_MAX) {
-                self.delete_garbage(&buckets, listed.to_vec(), is_garbage, &mut totals).await?;
+                self.delete_garbage(&buckets, listed.to_vec(), is_garbage, totals).await?;
             }
             for prefix in self.paths.uncompacted_prefixes() {
                 let mut pages = std::pin::pin!(list_pages(bucket.store, &prefix, ListStart::Beginning));
                 while let Some(page) = next_page(pages.as_mut()).await.map_err(|e| bucket.annotate_error(e))? {
                     self.metrics.requests.fetch_add(1, Ordering::Relaxed);
-                    self.delete_garbage(&buckets, page, is_garbage, &mut totals).await?;
+                    self.delete_garbage(&buckets, page, is_garbage, totals).await?;
                 }
             }
         }
-        let Totals { objects_deleted, bytes_deleted, objects_kept, bytes_kept } = totals;
+        self.report(&cycle, &buckets, &totals);
+        Ok(cycle)
+    }
+
+    fn report(&self, cycle: &Cycle, buckets: &[BucketRef<'_>], totals: &[Totals]) {
+        let sum = |of: fn(&Totals) -> u64| totals.iter().map(of).sum::<u64>();
+        let objects_deleted = sum(|bucket| bucket.objects_deleted);
+        let bytes_deleted = sum(|bucket| bucket.bytes_deleted);
+        let objects_kept = sum(|bucket| bucket.objects_kept);
+        let bytes_kept = sum(|bucket| bucket.bytes_kept);
+        let zones = buckets.iter().filter(|bucket| bucket.zone.is_some()).count() as u64;
+        let copies = buckets.iter().map(|bucket| if bucket.zone.is_some() { zones } else { 1 });
+        let one_copy: u64 = totals.iter().zip(copies).map(|(bucket, copies)| bucket.bytes_kept / copies).sum();
         self.metrics.objects_kept.store(objects_kept, Ordering::Relaxed);
         self.metrics.bytes_kept.store(bytes_kept, Ordering::Relaxed);
+        self.metrics.bytes_unreferenced.store(one_copy.saturating_sub(cycle.referenced_bytes), Ordering::Relaxed);
         info!(objects_deleted, bytes_deleted, objects_kept, bytes_kept, "garbage collection complete");
-        Ok(cycle)
     }
 
     /// Fails if a single shard does not respond, because it may reference any object.
@@ -184,6 +197,7 @@ impl GarbageCollector {
             return Err(CycleError::Shard { shard, source: e });
         }
         let mut referenced = ReferencedObjects::default();
+        let mut referenced_bytes = 0u64;
         let view = self.cluster.view();
         let shards = view.shards().map(|shard| shard.id).filter(|id| *id != ROOT_SHARD);
         #[cfg(feature = "simulation")]
@@ -193,10 +207,12 @@ impl GarbageCollector {
             let response = leader.call(rpc::REFERENCED_OBJECTS, with_shard(shard, &[]), REFERENCES_TIMEOUT).await;
             let response = response.map_err(|source| CycleError::Shard { shard, source })?;
             let mut r = VarintReader::new(&response);
-            let of_shard = ReferencedObjects::read(&mut r).and_then(|objects| r.finish().map(|()| objects));
-            referenced.merge(of_shard.map_err(|source| CycleError::Malformed { shard, source })?);
+            let malformed = |source| CycleError::Malformed { shard, source };
+            referenced_bytes = referenced_bytes.saturating_add(r.u64().map_err(malformed)?);
+            referenced.merge(ReferencedObjects::read(&mut r).map_err(malformed)?);
+            r.finish().map_err(malformed)?;
         }
-        Ok(Cycle { started, settled: watermarks.collected().clone(), referenced })
+        Ok(Cycle { started, settled: watermarks.collected().clone(), referenced, referenced_bytes })
     }
 
     /// The compacted objects of a bucket that had no reference in the previous cycle.
@@ -277,7 +293,8 @@ async fn with_timeout<T>(
     retry::with_deadline(operation, Instant::now() + STORE_TIMEOUT, request).await
 }
 
-#[derive(Default)]
+/// The result of a cycle in one bucket.
+#[derive(Clone, Default)]
 struct Totals {
     objects_deleted: u64,
     bytes_deleted: u64,
@@ -292,8 +309,8 @@ impl Totals {
     }
 }
 
-/// Handles [`rpc::REFERENCED_OBJECTS`] on the leader of the shard: all objects that its state references, and those that
-/// running compaction jobs may still publish.
+/// Handles [`rpc::REFERENCED_OBJECTS`] on the leader of the shard: the number of bytes that its state references, their
+/// objects, and the objects that running compaction jobs may still publish.
 pub async fn handle_referenced_objects(shard: &LocalShard, unpublished: &UnpublishedObjects) -> RpcResponse {
     let leadership = *shard.group.leadership().borrow();
     let not_leader = RpcResponse::NotLeader { leader: leadership.leader };
@@ -315,6 +332,7 @@ pub async fn handle_referenced_objects(shard: &LocalShard, unpublished: &Unpubli
             objects.insert(object);
         });
         let mut out = BytesMut::new();
+        varint::put(&mut out, state.partitions().map(|partition| partition.pointers.stored_bytes()).sum());
         objects.into_iter().collect::<ReferencedObjects>().put(&mut out);
         Bytes::from(out)
     };
@@ -335,6 +353,7 @@ mod tests {
     /// A cycle that began after `hours` and found these references. The objects below `settled` were settled.
     fn cycle(hours: u32, settled: u64, referenced: &[ObjectId]) -> Cycle {
         Cycle {
+            referenced_bytes: 0,
             started: SystemTime::UNIX_EPOCH + HOUR * hours,
             settled: BTreeMap::from([(BrokerId(1), (BrokerEpoch(5), settled))]),
             referenced: referenced.iter().copied().collect(),

@@ -4,12 +4,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The work of object compaction, log cleaning and garbage collection on this broker.
+/// The work of retention, object compaction, log cleaning and garbage collection on this broker.
 #[derive(Debug, Clone, Default)]
 pub struct LifecycleMetrics {
+    pub retention: Arc<RetentionMetrics>,
     pub compaction: Arc<CompactionMetrics>,
     pub cleaning: Arc<CleanerMetrics>,
     pub garbage_collection: Arc<GarbageCollectorMetrics>,
+}
+
+/// Log entries that remove expired records.
+#[derive(Debug, Default)]
+pub struct RetentionMetrics {
+    pub entries: AtomicU64,
+    pub failed_entries: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -25,6 +33,8 @@ pub struct CompactionMetrics {
     pub spent: AtomicU64,
     /// The budget until now, in the same unit.
     pub budget: AtomicU64,
+    /// Shards with so many batch pointers that they are compacted regardless of the budget.
+    pub shards_ignoring_budget: AtomicU64,
     /// Shards with so many batch pointers that their producers are throttled.
     pub throttled_shards: AtomicU64,
 }
@@ -47,6 +57,8 @@ pub struct GarbageCollectorMetrics {
     /// Objects and their bytes that the last cycle found and did not delete.
     pub objects_kept: AtomicU64,
     pub bytes_kept: AtomicU64,
+    /// Of these bytes, those that no batch pointer references. Copies in the buckets of several zones count once.
+    pub bytes_unreferenced: AtomicU64,
     /// List and delete requests.
     pub requests: AtomicU64,
     last_complete: Mutex<Option<Instant>>,

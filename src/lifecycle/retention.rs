@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -9,10 +10,12 @@ use tracing::debug;
 
 use crate::commit::Sequencers;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs, split_list};
+use crate::lifecycle::metrics::RetentionMetrics;
 use crate::lifecycle::store_clock::StoreClock;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::metadata::{Cluster, Topic};
 use crate::replica::{LocalShard, LocalShards};
+use crate::rpc::RpcResponse;
 use crate::runtime::spawn_blocking;
 use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot};
 use crate::storage::ObjectStore;
@@ -82,6 +85,7 @@ pub async fn apply_retention(
     sequencers: Arc<Sequencers>,
     store: Arc<dyn ObjectStore>,
     static_configs: StaticBrokerConfigs,
+    metrics: Arc<RetentionMetrics>,
 ) {
     let mut clock = StoreClock::default();
     let mut policies = TopicConfigs::new(cluster, static_configs, RetentionPolicy::of);
@@ -96,7 +100,7 @@ pub async fn apply_retention(
         match clock.now_ms(&*store).await {
             Ok(Some(now)) => {
                 for shard in shards.all() {
-                    check_shard(&shard, &sequencers, &policies, now).await;
+                    check_shard(&shard, &sequencers, &policies, now, &metrics).await;
                 }
             }
             Ok(None) => {}
@@ -116,7 +120,13 @@ fn check_interval(policies: &RetentionPolicies) -> Duration {
 
 /// Advances the log start offsets of a shard's partitions, if this broker leads it. A failed entry is repeated by the
 /// next check.
-async fn check_shard(shard: &LocalShard, sequencers: &Sequencers, policies: &Arc<RetentionPolicies>, now: Timestamp) {
+async fn check_shard(
+    shard: &LocalShard,
+    sequencers: &Sequencers,
+    policies: &Arc<RetentionPolicies>,
+    now: Timestamp,
+    metrics: &RetentionMetrics,
+) {
     if !shard.group.leadership().borrow().is_ready {
         return;
     }
@@ -133,6 +143,9 @@ async fn check_shard(shard: &LocalShard, sequencers: &Sequencers, policies: &Arc
     for log_start_offsets in expired.chunks(PARTITIONS_MAX) {
         let entry = ShardEntry::AdvanceLogStart { log_start_offsets: log_start_offsets.to_vec() };
         let response = sequencers.propose(shard.id, entry.encode()).await;
+        let counter =
+            if matches!(response, Ok(RpcResponse::Done(_))) { &metrics.entries } else { &metrics.failed_entries };
+        counter.fetch_add(1, Ordering::Relaxed);
         debug!(shard = shard.id.0, partitions = log_start_offsets.len(), ?response, "expired records removed");
     }
 }

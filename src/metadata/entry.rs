@@ -289,6 +289,12 @@ pub enum RootRejection {
     /// Read the configs again and retry.
     #[error("the configs were changed by another request at the same time")]
     ConfigsChanged,
+    #[error("the cluster has the maximum number of topics or partitions: delete some")]
+    TooManyPartitions,
+    #[error("the configs of all resources together have the maximum size: delete some")]
+    TooManyConfigs,
+    #[error("the cluster has the maximum number of ACLs: delete some, or use prefixes")]
+    TooManyAcls,
 }
 
 #[derive(Debug, thiserror::Error)]

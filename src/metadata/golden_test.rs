@@ -131,7 +131,7 @@ fn root_entries_and_snapshots_keep_their_bytes() {
     assert_eq!(RootStateMachine::read_snapshot(&golden::read("metadata/root_snapshot")[..]).unwrap(), *machine.view());
 }
 
-const REJECTIONS: [RootRejection; 18] = [
+const REJECTIONS: [RootRejection; 21] = [
     RootRejection::TopicExists,
     RootRejection::UnknownTopic,
     RootRejection::NoShard,
@@ -150,6 +150,9 @@ const REJECTIONS: [RootRejection; 18] = [
     RootRejection::BrokerAlive,
     RootRejection::MajorityWouldBeLost,
     RootRejection::ConfigsChanged,
+    RootRejection::TooManyPartitions,
+    RootRejection::TooManyConfigs,
+    RootRejection::TooManyAcls,
 ];
 
 #[test]

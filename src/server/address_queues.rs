@@ -1,10 +1,9 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::server::memory::client_address;
 use crate::types::PrunedMap;
+use milepost_raft::client_address;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A queue for each address, before the one for all clients. So many clients of one address delay others only a little.
 pub struct AddressQueues {

@@ -6,7 +6,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use futures::FutureExt;
-use milepost_raft::LogLimit;
+use milepost_raft::{LogLimit, UnauthenticatedConnections};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -17,7 +17,6 @@ use crate::server::address_counter::{AddressCounter, CountedConnection};
 use crate::server::handshake::Handshakes;
 use crate::server::memory::SharedRequestMemory;
 use crate::server::request_reader::{DECODING_EXPANSION, PENDING_REQUEST_FACTOR};
-use crate::server::unauthenticated::UnauthenticatedConnections;
 use crate::server::{
     CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, Router, SMALL_FRAME_BYTES_MAX,
     SaslPolicy, ServerLimits, ServerMetrics, sasl_gate, session,

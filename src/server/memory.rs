@@ -1,11 +1,12 @@
 use std::future::poll_fn;
 use std::mem::replace;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
+use milepost_raft::client_address;
 use tokio::time::timeout;
 
 use crate::server::ConnectionError;
@@ -14,6 +15,11 @@ use crate::server::memory_pool::{ChargeTarget, MemoryClaim, MemoryPool, STEP_BYT
 /// A connection is closed when its request waits longer than this for memory. Otherwise stalled frames with unread last
 /// bytes could hold memory for hours. Kafka's producers also give up after two minutes (`delivery.timeout.ms`).
 const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// The longest wait of a fetch for new records. Clients choose the time, and the request holds its memory until then. Short
+/// waits under pressure keep them from blocking all other requests with long polls.
+const POLL_TIME_MAX: Duration = Duration::from_secs(600);
+pub(super) const POLL_TIME_UNDER_PRESSURE: Duration = Duration::from_millis(100);
 
 /// Memory that all requests share. A request holds memory from the first bytes of its frame until it is processed.
 pub(super) struct SharedRequestMemory {
@@ -54,6 +60,11 @@ impl RequestMemory {
         self.shared.pool().read_size_max(&self.claim, missing)
     }
 
+    /// How long the request may wait for new records.
+    pub(super) fn poll_time_max(&self) -> Duration {
+        if self.shared.pool().is_under_pressure() { POLL_TIME_UNDER_PRESSURE } else { POLL_TIME_MAX }
+    }
+
     /// Charges an incomplete frame in steps for the bytes that have arrived.
     ///
     /// # Errors
@@ -91,14 +102,6 @@ impl RequestMemory {
 impl Drop for RequestMemory {
     fn drop(&mut self) {
         self.shared.pool().release(&self.claim);
-    }
-}
-
-/// The part of an address that identifies a client. A client with an IPv6 address usually owns the whole /64 network.
-pub(super) fn client_address(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address => address,
     }
 }
 

@@ -183,6 +183,11 @@ impl MemoryPool {
         if fits { step } else { missing.min(STEP_BYTES_MIN) }
     }
 
+    /// Whether more than a quarter is used.
+    pub(super) fn is_under_pressure(&self) -> bool {
+        self.used > self.capacity / 4
+    }
+
     fn fits(&self, claim: &MemoryClaim, target: ChargeTarget) -> bool {
         let additional = claim.missing_bytes(target);
         if self.favoured.contains_key(&claim.id) {

@@ -5,7 +5,7 @@
 //!
 //! **Promises**
 //! * Requests of one connection start in the order in which they arrive and may run concurrently. Their responses are
-//!   sent in the same order.
+//!   sent in the same order. A fetch starts only when all earlier responses are written.
 //! * A request is charged for the bytes of its frame that have arrived, until it is processed. The announced size of a
 //!   frame costs nothing. When there is no memory left, the broker stops reading.
 //! * Small requests never wait for large frames ([`memory_pool`]). Decoding has a separate memory budget, which is
@@ -13,7 +13,7 @@
 //! * Responses have their own budget, and slow readers only get a part of it
 //!   ([`ResponseMemoryPool`](crate::types::ResponseMemoryPool)).
 //! * Clients that have not authenticated yet share a small part of the memory, and a limited number of connections. One
-//!   address cannot keep others from connecting ([`unauthenticated`]).
+//!   address cannot keep others from connecting ([`milepost_raft::UnauthenticatedConnections`]).
 //! * Invalid data from a client closes its own connection and affects no other.
 //!
 //! **Never:** interprets requests. It only rejects those of clients that have to authenticate first ([`SaslGate`]).
@@ -48,7 +48,6 @@ mod response_writer;
 mod sasl_gate;
 mod sasl_policy;
 mod session;
-mod unauthenticated;
 
 #[cfg(test)]
 mod listener_test;
@@ -67,6 +66,7 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use milepost_raft::UnauthenticatedConnection;
 
 pub use address_queues::AddressQueues;
 pub use jwks::{Jwks, JwksError};
@@ -79,7 +79,6 @@ use crate::batch::BufList;
 use crate::config::Config;
 use crate::protocol::{self, ApiKey, StrBytes};
 use crate::security::{AclStore, Authorizer, Caller, Permissions, Principal};
-use crate::server::unauthenticated::UnauthenticatedConnection;
 use crate::types::{MemoryPermit, ResponseMemory};
 
 /// Largest frame of any API except Produce.
@@ -103,6 +102,8 @@ pub struct KafkaRequest {
     pub memory: MemoryPermit,
     /// Memory for the response. Handlers with large responses acquire it before they load the data.
     pub response_memory: ResponseMemory,
+    /// How long a fetch may wait for new records.
+    pub poll_time_max: Duration,
 }
 
 /// The connection of a Kafka client.

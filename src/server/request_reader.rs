@@ -104,6 +104,9 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             return Ok(None);
         };
         let (api, version) = self.check_frame(arriving)?;
+        if matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) && !self.wait_for_earlier_responses().await {
+            return Ok(None);
+        }
         let permits = permits(api, self.server.limits().pipeline_max);
         let pipeline = self.pipeline.clone().acquire_many_owned(permits).await.expect(OPEN);
         if !self.wait_until_unmuted().await {
@@ -118,6 +121,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         let mut memory = budget.memory.request(self.client.address.ip(), charged_bytes(api, arriving.bytes));
         let frame = self.frames.read_frame(arriving, &mut memory).await?;
         memory.charge_complete().await?;
+        let poll_time_max = memory.poll_time_max();
         let memory: MemoryPermit = Arc::new(memory);
         let metrics = self.server.metrics();
         metrics.bytes_in.fetch_add(frame.len() as u64 + 4, Relaxed);
@@ -142,6 +146,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             body,
             memory: memory.clone(),
             response_memory: response_memory.clone(),
+            poll_time_max,
         };
         let response = self.server.router().start(&self.client, request).await;
         drop(decoding);
@@ -166,6 +171,18 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
                 Err(_) if self.pipeline.available_permits() < self.server.limits().pipeline_max => {}
                 Err(_) => return Ok(None),
             }
+        }
+    }
+
+    /// Waits until all earlier responses are written; false at shutdown. Fetches acquire the memory of their response
+    /// themselves. Behind a long poll they would hold it for as long as the client likes, and the response to that poll
+    /// could wait for it for ever. Kafka also processes the fetches of a connection one at a time.
+    async fn wait_for_earlier_responses(&mut self) -> bool {
+        let all = u32::try_from(self.server.limits().pipeline_max).unwrap_or(u32::MAX);
+        tokio::select! {
+            biased;
+            _ = self.pipeline.acquire_many(all) => true,
+            () = shutdown_requested(&mut self.shutdown) => false,
         }
     }
 

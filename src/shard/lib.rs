@@ -8,7 +8,7 @@
 //!   Rejections are results, not errors.
 //! - **Never**: async, clocks, wire formats of Kafka, the object store, record bytes.
 //! - **Limits**: the state has the last five appended batches and at most five held batches of each producer in a
-//!   partition, 16 leader epochs of each partition, and the results of each broker's last 128 objects.
+//!   partition, 16 leader epochs of each partition, and the results of each broker's last 512 objects.
 //!
 //! The state also contains groups with their committed offsets ([`group`]), transactional ids ([`transaction`]) and the
 //! delivery state of share groups ([`share`]).

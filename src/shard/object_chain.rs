@@ -6,7 +6,7 @@ use crate::commit_result::CommitResult;
 use milepost_types::{BrokerEpoch, ObjectId};
 
 /// The results of a broker's latest objects are kept, up to this number. Brokers have fewer objects in flight.
-pub const OBJECTS_REMEMBERED_MAX: u64 = 128;
+pub const OBJECTS_REMEMBERED_MAX: u64 = 512;
 
 /// The order of one broker's objects in this shard. Each append contains the sequence of the previous object, so
 /// objects are applied in order and without gaps. A repeated request gets the results of the first one.

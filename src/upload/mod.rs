@@ -29,14 +29,15 @@ use crate::commit::CommitResultSender;
 use crate::shard::{BatchTransaction, OBJECTS_REMEMBERED_MAX, ProducerSequence};
 use crate::types::{MemoryPermit, Partition, ShardId, Slot};
 
-/// The most concurrent uploads. Only full objects use all of them, which a store with slow PUTs needs at high rates.
-pub const UPLOADS_MAX: usize = 96;
+/// The most concurrent uploads. Only full objects use all of them, which a store with slow PUTs needs at high rates:
+/// with PUTs of 1.5 s they carry 1 GB/s. Usually the memory for requests is the lower limit.
+pub const UPLOADS_MAX: usize = 384;
 /// While this many uploads are in progress, a buffer waits until it is full. So a slow store gets larger objects, not more
 /// of them.
 pub const PARTIAL_UPLOADS_MAX: usize = 16;
 
 /// The most objects between the start of their upload and their last commit result.
-pub const OBJECTS_IN_FLIGHT_MAX: usize = 112;
+pub const OBJECTS_IN_FLIGHT_MAX: usize = 448;
 
 // A shard must still have the results of an object when its submission is repeated.
 const _: () = assert!((OBJECTS_IN_FLIGHT_MAX as u64) < OBJECTS_REMEMBERED_MAX);

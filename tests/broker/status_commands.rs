@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::support::{
-    TOPIC, TestClient, TestCluster, TestTopic, config, record_batch, shut_down_all, wait_for_metadata,
+    FAST, TOPIC, TestClient, TestCluster, TestTopic, config, record_batch, shut_down_all, wait_for_metadata, wait_until,
 };
 
 /// The JSON output of the program. The first bootstrap address is unreachable.
@@ -71,4 +71,23 @@ async fn an_audit_reports_an_unreachable_broker_and_checks_the_others() {
     let summary = String::from_utf8_lossy(&audit.stdout);
     assert!(summary.contains(" 10 records, ") && summary.ends_with(": 1 faults\n"), "{summary}");
     shut_down_all(vec![unreachable, first]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_bytes_are_either_live_or_unreferenced() {
+    let cluster = TestCluster::new(1);
+    let mut flags = cluster.flags(0, "z0", &[0]);
+    flags.extend(FAST.iter().map(ToString::to_string));
+    let broker = BrokerServer::start(config(&cluster.data_dir(0), &flags)).await.unwrap();
+    let mut client = TestClient::connect(&broker).await;
+    let topic = TestTopic::create(&mut client, 1, &[("retention.ms", "-1")]).await;
+    assert_eq!(topic.produce_records(&mut client, 10).await.error_code, 0);
+    wait_until("a garbage collection after the last change", async || {
+        let status = run_milepost(&["topic", TOPIC], broker.address().port()).await;
+        let store = |name: &str| status["store"][name].as_u64().unwrap_or(0);
+        // The footer of an object is never referenced.
+        store("unreferenced_bytes") > 0 && status["bytes"] == store("bytes") - store("unreferenced_bytes")
+    })
+    .await;
+    broker.shut_down().await;
 }

@@ -147,7 +147,8 @@ impl SegmentUsage {
     /// copies at least twice as many bytes die as are copied, so each byte is copied a limited number of times.
     pub(super) fn oldest_if_mostly_unused(&self, segment_bytes: u64) -> Option<u64> {
         let (sequence, _) = self.segments.first_key_value()?;
-        let total: u64 = self.segments.values().map(|segment| segment.bytes).sum();
+        // Every start begins a segment. With a minimum size, many tiny ones are removed too.
+        let total: u64 = self.segments.values().map(|segment| segment.bytes.max(segment_bytes / 16)).sum();
         let live: u64 = self.segments.values().map(|segment| segment.live_bytes).sum();
         (self.segments.len() > 2 && total > 2 * live + 2 * segment_bytes).then_some(*sequence)
     }
@@ -208,5 +209,20 @@ impl LiveRecords {
     fn location_mut(&mut self, index: u64) -> Option<&mut RecordLocation> {
         let at = usize::try_from(index.checked_sub(self.first_index)?).ok()?;
         self.entries.get_mut(at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tiny_segments_of_many_starts_are_cleaned() {
+        let mut usage = SegmentUsage::default();
+        let cleaned_at = (1..1000).find(|sequence| {
+            usage.add_segment(*sequence, 100);
+            usage.oldest_if_mostly_unused(64 << 20).is_some()
+        });
+        assert_eq!(cleaned_at, Some(33));
     }
 }

@@ -1,8 +1,5 @@
-//! Limits the connections and the CPU time for TLS of callers without a node id. No caller has one until its handshake is
-//! complete.
+//! Limits that all incoming connections share.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::thread::available_parallelism;
@@ -11,80 +8,89 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-/// The connections that these callers can have from one address, as a fraction (one in this many) of all connections.
-const ADDRESS_SHARE: usize = 10;
+use super::handshake::NO_NODE;
+use super::{CONNECTION_CLASSES, ConnectionClass, TransportLimits};
+use crate::{NodeId, UnauthenticatedConnections};
+
+/// The connections of callers without a node id, as a fraction (one in this many) of all connections.
+const WITHOUT_NODE_SHARE: usize = 4;
 
 /// Time between the starts of two TLS handshakes per core. They use a few percent of the CPU time.
 const TLS_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The callers without a node id. Those of a single address cannot keep nodes from connecting.
-pub(super) struct CallerLimits {
-    address_max: usize,
-    by_address: HashMap<IpAddr, Arc<Semaphore>>,
-    /// One permit per core.
-    tls_starts: Arc<Semaphore>,
-}
+/// The memory for the requests of one connection class, in frames of the largest size.
+const FRAMES_IN_MEMORY: usize = 4;
 
-/// A caller that counts until this is dropped.
-pub(super) struct CountedCaller {
-    _permit: OwnedSemaphorePermit,
-    tls_starts: Arc<Semaphore>,
+pub(crate) struct CallerLimits {
+    /// No caller has a node id until its handshake is complete.
+    pub(super) without_node: Arc<UnauthenticatedConnections>,
+    /// One permit per core.
+    tls_starts: Semaphore,
+    /// Each class has its own, because requests of the application wait for those of Raft.
+    memory: [Arc<Semaphore>; CONNECTION_CLASSES],
+    memory_without_node: Arc<Semaphore>,
 }
 
 impl CallerLimits {
-    pub(super) fn new(connections_max: usize) -> CallerLimits {
+    pub(crate) fn new(limits: &TransportLimits) -> CallerLimits {
+        let memory = |frames: usize| Arc::new(Semaphore::new(frames * limits.frame_bytes_max));
         CallerLimits {
-            address_max: connections_max.div_ceil(ADDRESS_SHARE),
-            by_address: HashMap::new(),
-            tls_starts: Arc::new(Semaphore::new(available_parallelism().map_or(1, NonZero::get))),
+            without_node: UnauthenticatedConnections::new(limits.connections_max.div_ceil(WITHOUT_NODE_SHARE)),
+            tls_starts: Semaphore::new(available_parallelism().map_or(1, NonZero::get)),
+            memory: [FRAMES_IN_MEMORY; CONNECTION_CLASSES].map(memory),
+            memory_without_node: memory(1),
         }
     }
 
-    /// `None` if the address has too many of them.
-    pub(super) fn add(&mut self, address: IpAddr) -> Option<CountedCaller> {
-        let address_max = self.address_max;
-        self.by_address.retain(|_, permits| permits.available_permits() < address_max);
-        let permits = self.by_address.entry(address).or_insert_with(|| Arc::new(Semaphore::new(address_max)));
-        let permit = permits.clone().try_acquire_owned().ok()?;
-        Some(CountedCaller { _permit: permit, tls_starts: self.tls_starts.clone() })
-    }
-}
-
-impl CountedCaller {
     /// Returns when TLS may start.
     pub(super) async fn wait_for_tls(&self) {
         let _start = self.tls_starts.acquire().await;
         sleep(TLS_INTERVAL).await;
     }
+
+    /// Waits for the memory of a request, which is at most as long as the largest frame.
+    pub(super) async fn acquire_memory(
+        &self,
+        caller: NodeId,
+        class: ConnectionClass,
+        bytes: usize,
+    ) -> OwnedSemaphorePermit {
+        let memory = if caller == NO_NODE { &self.memory_without_node } else { &self.memory[class as usize] };
+        memory.clone().acquire_many_owned(bytes as u32).await.expect("never closed")
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use futures::future::join_all;
     use tokio::time::Instant;
 
     use super::*;
+    use crate::RaftConfig;
 
-    #[test]
-    fn an_address_with_many_callers_does_not_keep_others_out() {
-        let mut limits = CallerLimits::new(20);
-        let [one, other] = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
-        let first = limits.add(one);
-        let second = limits.add(one);
-        assert!(first.is_some() && second.is_some() && limits.add(one).is_none());
-        assert!(limits.add(other).is_some());
-        drop(first);
-        assert!(limits.add(one).is_some());
+    fn transport() -> TransportLimits {
+        TransportLimits::of(&RaftConfig::new(([127, 0, 0, 1], 0).into(), std::path::PathBuf::new()))
+    }
+
+    #[tokio::test]
+    async fn all_nodes_share_the_memory_of_a_class() {
+        let limits = CallerLimits::new(&transport());
+        let acquire = |node, class| limits.acquire_memory(node, class, transport().frame_bytes_max).now_or_never();
+        let mut held: Vec<_> = (1..10).filter_map(|node| acquire(NodeId(node), ConnectionClass::Application)).collect();
+        assert_eq!(held.len(), FRAMES_IN_MEMORY);
+        assert!(acquire(NodeId(1), ConnectionClass::Raft).is_some());
+        assert!(acquire(NO_NODE, ConnectionClass::Application).is_some());
+        held.pop();
+        assert!(acquire(NodeId(1), ConnectionClass::Application).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn tls_handshakes_start_at_a_limited_rate() {
-        let mut limits = CallerLimits::new(10_000);
-        let callers: Vec<CountedCaller> = (0..1000).filter_map(|_| limits.add(IpAddr::from([10, 0, 0, 1]))).collect();
-        assert_eq!(callers.len(), 1000);
+        let limits = CallerLimits::new(&transport());
         let cores = limits.tls_starts.available_permits();
         let started = Instant::now();
-        join_all(callers.iter().map(|caller| caller.wait_for_tls())).await;
+        join_all((0..1000).map(|_| limits.wait_for_tls())).await;
         assert!(started.elapsed() >= TLS_INTERVAL * 1000 / cores as u32);
     }
 }

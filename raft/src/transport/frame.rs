@@ -69,21 +69,41 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(frame) = self.parse()? {
                 return Ok(Some(frame));
             }
-            // Memory grows with the received data, never by the announced length.
-            self.buffer.reserve(READ_BYTES);
-            let received = match self.read.read_buf(&mut self.buffer).await {
-                // A TLS connection was closed without its closing message.
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
-                received => received?,
-            };
-            if received == 0 {
-                let clean = self.buffer.is_empty();
-                return if clean { Ok(None) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
+            if !self.fill().await? {
+                return Ok(None);
             }
         }
     }
 
-    fn parse(&mut self) -> io::Result<Option<(PeerFrame, usize)>> {
+    /// Returns the length of the next frame without waiting for the rest of it. `None` as for [`Self::next`].
+    pub(super) async fn peek_length(&mut self) -> io::Result<Option<usize>> {
+        loop {
+            if let Some((_, length)) = self.parse_length()? {
+                return Ok(Some(length));
+            }
+            if !self.fill().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Reads once. Returns false if the peer has closed the connection between two frames.
+    async fn fill(&mut self) -> io::Result<bool> {
+        // Memory grows with the received data, never by the announced length.
+        self.buffer.reserve(READ_BYTES);
+        let received = match self.read.read_buf(&mut self.buffer).await {
+            // A TLS connection was closed without its closing message.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
+            received => received?,
+        };
+        if received == 0 && !self.buffer.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(received > 0)
+    }
+
+    /// The size of the length field, and its value.
+    fn parse_length(&self) -> io::Result<Option<(usize, usize)>> {
         let mut length = 0u64;
         let mut length_bytes = 0;
         loop {
@@ -103,11 +123,20 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if length > self.frame_bytes_max {
             return Err(malformed("frame exceeds the size limit"));
         }
+        Ok(Some((length_bytes, length)))
+    }
+
+    fn parse(&mut self) -> io::Result<Option<(PeerFrame, usize)>> {
+        let Some((length_bytes, length)) = self.parse_length()? else { return Ok(None) };
         if self.buffer.len() < length_bytes + length {
             return Ok(None);
         }
         self.buffer.advance(length_bytes);
         let mut rest = self.buffer.split_to(length).freeze();
+        if length > READ_BYTES {
+            // Otherwise the connection would keep the memory of its largest frame.
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
         let frame_type = match codec::take_u8(&mut rest).map_err(io::Error::other)? {
             0 => FrameType::Request,
             1 => FrameType::Response,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::admission::{CallerLimits, CountedCaller};
+use super::admission::CallerLimits;
 use super::connection::KEEP_ALIVE;
 use super::frame::{FRAME_HEADER_BYTES_MAX, FrameReader, FrameType};
 use super::handshake::{IncomingHandshake, NO_NODE};
@@ -20,7 +20,7 @@ use super::traffic::TrafficCounters;
 use super::{ConnectionClass, FIRST_RAFT_KIND, TransportLimits, handshake, kind};
 use crate::dispatch::{ConnectionRequests, RequestDispatcher};
 use crate::runtime::net::{TcpListener, TcpStream};
-use crate::{LogLimit, NodeIdentity, PeerIdentity};
+use crate::{LogLimit, NodeIdentity, PeerIdentity, UnauthenticatedConnection};
 
 /// The longest request of callers without a node id, which only join the cluster or read its state.
 const SHORT_FRAME_BYTES_MAX: usize = 64 << 10;
@@ -31,6 +31,7 @@ pub(crate) struct PeerResponder {
     kind: u8,
     id: u32,
     body_bytes_max: usize,
+    _request_memory: OwnedSemaphorePermit,
 }
 
 impl PeerResponder {
@@ -65,6 +66,7 @@ pub(crate) struct PeerListener {
     pub(crate) identity: Arc<NodeIdentity>,
     pub(crate) tls: Option<TransportTls>,
     pub(crate) limits: TransportLimits,
+    pub(crate) callers: CallerLimits,
     pub(crate) traffic: TrafficCounters,
     pub(crate) dispatcher: Arc<RequestDispatcher>,
 }
@@ -79,7 +81,6 @@ impl PeerListener {
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
         let permits = Arc::new(Semaphore::new(self.limits.connections_max));
-        let mut callers = CallerLimits::new(self.limits.connections_max);
         let rejection_log = LogLimit::default();
         let closed_log = LogLimit::default();
         // Dropped with this task, which closes all connections.
@@ -105,7 +106,7 @@ impl PeerListener {
                     continue;
                 }
             };
-            let admitted = callers.add(from.ip()).zip(permits.clone().try_acquire_owned().ok());
+            let admitted = self.callers.without_node.add(from.ip()).zip(permits.clone().try_acquire_owned().ok());
             let Some((counted, permit)) = admitted else {
                 if let Some(omitted) = rejection_log.admit() {
                     tracing::warn!(%from, omitted, "connection rejected: too many connections");
@@ -114,16 +115,21 @@ impl PeerListener {
             };
             let this = self.clone();
             connections.spawn(async move {
-                let result = this.run_connection(stream, counted).await;
+                let displaced = counted.displaced.clone();
+                let result = tokio::select! {
+                    biased;
+                    () = displaced.notified() => Err(io::Error::other("too many callers without a node id")),
+                    result = this.run_connection(stream, counted) => result,
+                };
                 drop(permit);
                 (from, result)
             });
         }
     }
 
-    async fn run_connection(&self, stream: TcpStream, counted: CountedCaller) -> io::Result<()> {
+    async fn run_connection(&self, stream: TcpStream, counted: UnauthenticatedConnection) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        let (stream, handshake) = timeout(self.limits.connect_timeout, self.complete_handshake(stream, &counted))
+        let (stream, handshake) = timeout(self.limits.connect_timeout, self.complete_handshake(stream))
             .await
             .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"))??;
         let _counted = (handshake.caller.node == NO_NODE).then_some(counted);
@@ -143,16 +149,12 @@ impl PeerListener {
         result
     }
 
-    async fn complete_handshake(
-        &self,
-        mut stream: TcpStream,
-        counted: &CountedCaller,
-    ) -> io::Result<(PeerStream, IncomingHandshake)> {
+    async fn complete_handshake(&self, mut stream: TcpStream) -> io::Result<(PeerStream, IncomingHandshake)> {
         let accepts = |caller| self.dispatcher.accepts(caller);
         if let Some(tls) = &self.tls
             && tls.applies_to(&mut stream).await?
         {
-            counted.wait_for_tls().await;
+            self.callers.wait_for_tls().await;
             let (mut stream, identity) = tls.accept(stream).await?;
             let handshake = handshake::accept(&mut stream, &self.identity, identity, accepts).await?;
             return Ok((PeerStream::Tls(Box::new(stream)), handshake));
@@ -180,8 +182,13 @@ impl PeerListener {
             let mut reader = FrameReader::new(read, frame_bytes_max);
             let mut requests = ConnectionRequests::new(self.dispatcher.clone(), caller, self.limits.requests_max);
             loop {
-                let next = timeout(KEEP_ALIVE * 3, reader.next()).await;
-                let Some((frame, bytes)) =
+                let read = async {
+                    let Some(length) = reader.peek_length().await? else { return Ok(None) };
+                    let memory = self.callers.acquire_memory(caller.node, class, length).await;
+                    io::Result::Ok(reader.next().await?.map(|(frame, bytes)| (frame, bytes, memory)))
+                };
+                let next = timeout(KEEP_ALIVE * 3, read).await;
+                let Some((frame, bytes, memory)) =
                     next.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no keep-alive received"))??
                 else {
                     return Ok(());
@@ -210,6 +217,7 @@ impl PeerListener {
                     kind: frame.kind,
                     id: frame.id,
                     body_bytes_max: self.limits.frame_bytes_max - FRAME_HEADER_BYTES_MAX,
+                    _request_memory: memory,
                 };
                 if frame.kind == kind::PING {
                     responder.send(Bytes::new(), false);

@@ -41,6 +41,7 @@ use tokio::time::Instant;
 
 use crate::RaftConfig;
 
+pub(crate) use admission::CallerLimits;
 pub use client::PeerClient;
 pub(crate) use connection::SentRequest;
 pub(crate) use listener::{PeerListener, PeerResponder};

@@ -269,3 +269,22 @@ async fn a_node_counts_as_exited_while_its_machine_refuses_connections() {
     let _back = TcpListener::bind(address).await.expect("the port is free");
     assert!(!one.has_exited(NodeId(2)).await);
 }
+
+#[tokio::test]
+async fn silent_callers_from_many_addresses_do_not_keep_a_node_from_connecting() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(NodeId(1), dir.path(), |_| {}).await;
+    let two = node(NodeId(2), dir.path(), |config| {
+        config.connections_max = 100;
+        config.connect_timeout = TEST_TIMEOUT * 2;
+    })
+    .await;
+    let mut silent = Vec::new();
+    for number in 0..100 {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 1, 1 + number % 10], 0).into()).expect("bound");
+        silent.push(socket.connect(two.listen_addr()).await.expect("connected"));
+    }
+    one.set_address(NodeId(2), two.listen_addr().to_string());
+    assert_eq!(one.call(NodeId(2), 5, Bytes::new(), TEST_TIMEOUT).await, Ok(echoed(1, b"")));
+}

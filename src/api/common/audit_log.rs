@@ -20,10 +20,10 @@ const ALLOWED: &str = "allowed";
 
 /// A line that is repeated within this time is only counted. The count is written at the end.
 const REPETITION_TIME: Duration = Duration::from_secs(10);
-/// Different lines about denials and failures within that time. Further ones have no names, which limits the
-/// size of the log.
+/// Different lines with the same principal and outcome within that time. Further ones have no names, which limits the
+/// size of the log. So nobody can hide the lines of others.
 const LINES_MAX: usize = 500;
-/// As [`LINES_MAX`], for the changes of one principal. So it cannot hide those of others.
+/// As [`LINES_MAX`], for permitted changes.
 const CHANGES_MAX: usize = 10_000;
 /// Longer names are cut. They come from clients and are not validated.
 const NAME_CHARS_MAX: usize = 256;
@@ -39,8 +39,8 @@ pub struct AuditLog {
 struct RecentLines {
     /// With the number of their repetitions.
     lines: HashMap<AuditLine, u64>,
-    /// The number of changes by each principal. All other lines count as `None`.
-    counts: HashMap<Option<String>, usize>,
+    /// The number of lines by principal and outcome.
+    counts: HashMap<(String, &'static str), usize>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -64,11 +64,10 @@ impl AuditLog {
     }
 
     fn log(self: &Arc<Self>, mut line: AuditLine) {
-        let (principal, max) =
-            if line.outcome == ALLOWED { (Some(line.principal.clone()), CHANGES_MAX) } else { (None, LINES_MAX) };
+        let max = if line.outcome == ALLOWED { CHANGES_MAX } else { LINES_MAX };
         let mut recent = self.recent.lock().expect("no holder panics");
         let RecentLines { lines, counts } = &mut *recent;
-        let count = counts.entry(principal).or_default();
+        let count = counts.entry((line.principal.clone(), line.outcome)).or_default();
         if *count >= max && !lines.contains_key(&line) {
             line = AuditLine { address: None, client_id: None, resource: None, reason: None, ..line };
         }
@@ -291,5 +290,17 @@ mod tests {
         assert_eq!(lines.len(), CHANGES_MAX + 3);
         assert_eq!(lines[CHANGES_MAX]["resource"], Value::Null);
         assert!(lines[CHANGES_MAX + 1..].iter().all(|line| line["resource"] == "Topic:orders"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_logins_are_limited_and_do_not_hide_denials() {
+        let request = LoggedRequest::new();
+        for user in 0..LINES_MAX * 2 {
+            request.audit.log_failed_login(Some(&user.to_string()), "wrong password");
+        }
+        request.delete("orders", Decision::Denied);
+        let lines = request.lines();
+        assert_eq!(lines.len(), LINES_MAX + 2);
+        assert_eq!(lines[LINES_MAX + 1]["resource"], "Topic:orders");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::api::common::admin::AdminService;
 use crate::api::common::audit_log::RequestAudit;
@@ -45,6 +46,8 @@ pub struct RequestContext {
     pub request_memory: MemoryPermit,
     /// Handlers with large responses reserve memory here before they load the data.
     pub response_memory: ResponseMemory,
+    /// How long a fetch may wait for new records.
+    pub poll_time_max: Duration,
 }
 
 /// The client that has sent a request.

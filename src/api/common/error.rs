@@ -160,7 +160,10 @@ fn rejection_error_code(rejection: RootRejection) -> ErrorCode {
         RootRejection::ShardChanged => ErrorCode::InvalidReplicaAssignment,
         RootRejection::UnknownBroker => ErrorCode::BrokerIdNotRegistered,
         RootRejection::BrokerAlive | RootRejection::MajorityWouldBeLost => ErrorCode::InvalidRequest,
-        RootRejection::TooManyShards => ErrorCode::PolicyViolation,
+        RootRejection::TooManyShards
+        | RootRejection::TooManyPartitions
+        | RootRejection::TooManyConfigs
+        | RootRejection::TooManyAcls => ErrorCode::PolicyViolation,
     }
 }
 

@@ -105,7 +105,7 @@ impl Router for ApiRouter {
 
 impl ApiRouter {
     async fn start_handler(&self, connection: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture {
-        let KafkaRequest { api, version, client_id, body, memory, response_memory, .. } = request;
+        let KafkaRequest { api, version, client_id, body, memory, response_memory, poll_time_max, .. } = request;
         let client = ClientInfo {
             client_id,
             address: connection.address,
@@ -131,8 +131,16 @@ impl ApiRouter {
         };
         let permissions = permissions.with_log(audit.clone());
         let request_memory = memory;
-        let context =
-            RequestContext { services, client, connection, permissions, audit, request_memory, response_memory };
+        let context = RequestContext {
+            services,
+            client,
+            connection,
+            permissions,
+            audit,
+            request_memory,
+            response_memory,
+            poll_time_max,
+        };
         let api = find_api(api as i16).expect("the server only starts requests of supported APIs");
         match api.handler {
             Handler::Concurrent(handler) => handler(context, version, body),

@@ -21,7 +21,7 @@ pub(crate) use crate::cli::audit::brokers::{
 };
 use crate::cli::audit::brokers::{BrokerEndpoint, ListedBrokers, contact_brokers, read_shard_state};
 use crate::cli::audit::check::AuditChecker;
-use crate::config::{ClusterArgs, StoreUrl, StoreUrls};
+use crate::config::{ClusterArgs, HostPort, StoreUrl, StoreUrls};
 use crate::metadata::RootState;
 use crate::storage::{self, marker};
 use crate::types::{BrokerId, ShardId, with_causes};
@@ -30,13 +30,10 @@ use crate::types::{BrokerId, ShardId, with_causes};
 pub async fn run(cluster: ClusterArgs, store: Option<Vec<StoreUrl>>, print_copies: bool) -> anyhow::Result<()> {
     let ListedBrokers { client, responsive: brokers, unreachable } = contact_brokers(&cluster).await?;
     let urls = match (store, &brokers[0].store_url) {
-        (Some(urls), _) => urls,
-        (None, Some(url_list)) => {
-            url_list.split(',').map(str::parse).collect::<Result<_, _>>().map_err(anyhow::Error::msg)?
-        }
+        (Some(urls), _) => StoreUrls::new(urls).map_err(anyhow::Error::msg)?,
+        (None, Some(url_list)) => store_of_broker(url_list, &cluster.bootstrap)?,
         (None, None) => bail!("the brokers don't disclose their store: set --store"),
     };
-    let urls = StoreUrls::new(urls).map_err(anyhow::Error::msg)?;
     let store = storage::open_cluster_store(&urls, None).await?;
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(30);
     let marker = marker::read(&*store, deadline).await.context("the store contains no cluster")?;
@@ -52,6 +49,21 @@ pub async fn run(cluster: ClusterArgs, store: Option<Vec<StoreUrl>>, print_copie
         audit_shard(&mut checker, &client, shard.id, &root, &brokers).await?;
     }
     checker.finish()
+}
+
+/// The store that a broker has returned.
+///
+/// # Errors
+/// It is not in AWS, and the broker is on another machine. A false broker could otherwise have requests with the
+/// operator's credentials sent to a server of its own.
+fn store_of_broker(url_list: &str, bootstrap: &[HostPort]) -> anyhow::Result<StoreUrls> {
+    let urls: Result<Vec<StoreUrl>, String> = url_list.split(',').map(str::parse).collect();
+    let urls = urls.and_then(StoreUrls::new).map_err(anyhow::Error::msg)?;
+    let is_in_aws = urls.endpoints().next().is_none() && urls.all().all(|url| url.scheme() == "s3");
+    if !is_in_aws && !bootstrap.iter().all(HostPort::is_loopback) {
+        bail!("the brokers use the store {url_list:?}: if you trust it, set --store");
+    }
+    Ok(urls)
 }
 
 async fn audit_shard(
@@ -87,4 +99,18 @@ async fn audit_shard(
         checker.report_fault(format!("shard {shard}: replicas differ at index {applied}: {digests:?}"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_broker_on_this_machine_can_choose_a_store_outside_of_aws() {
+        let accepts = |url, broker: &str| store_of_broker(url, &[broker.parse().unwrap()]).is_ok();
+        assert!(accepts("s3://bucket?region=eu-west-1", "broker:9092"));
+        for url in ["s3://bucket?endpoint=https://other", "file:///directory"] {
+            assert!(accepts(url, "127.0.0.1:9092") && !accepts(url, "broker:9092"), "{url}");
+        }
+    }
 }

@@ -1,11 +1,13 @@
 //! The status that a broker reports to `milepost cluster` and `milepost topic`.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 use milepost_raft::{NodeId, RaftGroup, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::cache;
+use crate::lifecycle::LifecycleMetrics;
 use crate::metadata::{Cluster, Quorum};
 use crate::replica::{LocalShard, LocalShards};
 use crate::rpc::RpcResponse;
@@ -20,6 +22,16 @@ pub(crate) struct BrokerStatus {
     pub store_get_bytes: u64,
     /// Including the root shard.
     pub shards: Vec<ShardStatus>,
+    /// `None` until the garbage collection of this broker has found objects.
+    pub store: Option<StoreUsage>,
+}
+
+/// The objects of all topics after a garbage collection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoreUsage {
+    pub bytes: u64,
+    /// They wait for deletion, or share an object with live records.
+    pub unreferenced_bytes: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +63,7 @@ pub(crate) fn handle_broker_status(
     cluster: &Cluster,
     shards: &LocalShards,
     cache: Option<&cache::CacheMetrics>,
+    lifecycle: &LifecycleMetrics,
 ) -> RpcResponse {
     let node = cluster.node_id();
     let root = ShardStatus { can_serve_reads: true, ..group_status(node, cluster.root()) };
@@ -60,11 +73,14 @@ pub(crate) fn handle_broker_status(
         .chain([root])
         .collect();
     all.sort_by_key(|status| status.shard);
+    let bytes = lifecycle.garbage_collection.bytes_kept.load(Relaxed);
+    let unreferenced_bytes = lifecycle.garbage_collection.bytes_unreferenced.load(Relaxed);
     let status = BrokerStatus {
         broker: cluster.broker_id(),
         store_gets: cache.map_or(0, |metrics| metrics.gets.get()),
         store_get_bytes: cache.map_or(0, |metrics| metrics.get_bytes.get()),
         shards: all,
+        store: (bytes > 0).then_some(StoreUsage { bytes, unreferenced_bytes }),
     };
     RpcResponse::Done(rmp_serde::to_vec(&status).expect("writing to memory does not fail").into())
 }

@@ -9,6 +9,7 @@ use crate::types::{BrokerEpoch, BrokerId, NodeId, ROOT_SHARD, ShardId};
 #[derive(Serialize)]
 struct ClusterReport {
     cluster: String,
+    rebalancing_paused: bool,
     brokers: Vec<BrokerReport>,
     zones: Vec<ZoneReport>,
     shards: Vec<ShardReport>,
@@ -100,7 +101,13 @@ fn cluster_report(snapshot: &ClusterSnapshot) -> ClusterReport {
             store_get_bytes,
         }
     });
-    ClusterReport { cluster: snapshot.client.cluster_id.clone(), zones: zones.collect(), brokers, shards }
+    ClusterReport {
+        cluster: snapshot.client.cluster_id.clone(),
+        rebalancing_paused: !snapshot.root.is_rebalancing_enabled(),
+        zones: zones.collect(),
+        brokers,
+        shards,
+    }
 }
 
 fn broker_report(snapshot: &ClusterSnapshot, broker: &BrokerRegistration, shards: &[ShardReport]) -> BrokerReport {
@@ -206,7 +213,8 @@ fn format_tables(report: &ClusterReport) -> String {
         (&["SHARD", "PARTITIONS", "LEADER", "TERM", "COMMITTED", "REPLICAS (LAG)", ""], shards.collect()),
     ];
     let tables: Vec<String> = lists.iter().map(|(header, rows)| table(header, rows)).collect();
-    format!("cluster {}\n\n{}", report.cluster, tables.join("\n"))
+    let remark = if report.rebalancing_paused { "  rebalancing is paused" } else { "" };
+    format!("cluster {}{remark}\n\n{}", report.cluster, tables.join("\n"))
 }
 
 /// `2` for a replica without lag, `2(14)` for one that is 14 entries behind, `2(?)` for one with unknown lag.
@@ -245,7 +253,7 @@ mod tests {
         };
         let status = |broker, quorum| {
             let shards = vec![ShardStatus { shard: ShardId(1), applied: 20, can_serve_reads: true, quorum }];
-            (broker, BrokerStatus { broker, store_gets: 5, store_get_bytes: 5000, shards })
+            (broker, BrokerStatus { broker, store_gets: 5, store_get_bytes: 5000, shards, store: None })
         };
         // Broker 1 was the leader in term 7 and has not received the new term yet.
         let statuses =

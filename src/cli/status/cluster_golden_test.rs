@@ -32,6 +32,12 @@ fn json_field_names_are_stable() {
         replicas: vec![ReplicaReport { broker: Some(BrokerId(1)), voter: true, lag: Some(7), silent_ms: Some(8) }],
         moving: true,
     };
-    let cluster = ClusterReport { cluster: "id".into(), brokers: vec![broker], zones: vec![zone], shards: vec![shard] };
+    let cluster = ClusterReport {
+        cluster: "id".into(),
+        rebalancing_paused: false,
+        brokers: vec![broker],
+        zones: vec![zone],
+        shards: vec![shard],
+    };
     golden::check("cli/cluster_json", &serde_json::to_vec_pretty(&cluster).unwrap());
 }

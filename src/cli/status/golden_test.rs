@@ -2,7 +2,7 @@
 
 use milepost_test_support::golden;
 
-use crate::cli::status::broker_status::{BrokerStatus, PartitionStatus, ShardStatus};
+use crate::cli::status::broker_status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage};
 use crate::metadata::{Quorum, QuorumMember};
 use crate::types::{BrokerId, NodeId, Offset, ShardId};
 
@@ -14,7 +14,8 @@ fn broker_status_has_stable_bytes() {
         ShardStatus { shard: ShardId(0), applied: 70_000, can_serve_reads: true, quorum },
         ShardStatus { shard: ShardId(300), applied: 2, can_serve_reads: false, quorum: None },
     ];
-    let status = BrokerStatus { broker: BrokerId(2), store_gets: 5, store_get_bytes: 5000, shards };
+    let store = Some(StoreUsage { bytes: 900, unreferenced_bytes: 70 });
+    let status = BrokerStatus { broker: BrokerId(2), store_gets: 5, store_get_bytes: 5000, shards, store };
     golden::check("cli/broker_status", &rmp_serde::to_vec(&status).unwrap());
     let read: BrokerStatus = rmp_serde::from_slice(&golden::read("cli/broker_status")).unwrap();
     assert_eq!(read, status);

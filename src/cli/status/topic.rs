@@ -5,12 +5,12 @@ use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use serde::Serialize;
 
-use crate::cli::status::broker_status::PartitionStatus;
+use crate::cli::status::broker_status::{PartitionStatus, StoreUsage};
 use crate::cli::status::table::{bytes, table};
 use crate::cli::status::{ClusterSnapshot, call_broker, read_cluster};
 use crate::config::ClusterArgs;
 use crate::rpc;
-use crate::types::{BrokerId, ShardId, TopicId, varint, with_causes};
+use crate::types::{BrokerId, ROOT_SHARD, ShardId, TopicId, varint, with_causes};
 
 #[derive(Serialize)]
 struct TopicReport {
@@ -22,6 +22,7 @@ struct TopicReport {
     bytes: u64,
     /// GET requests for all topics since the brokers started, because an object contains many topics.
     zones: Vec<ZoneGets>,
+    store: Option<StoreUsage>,
 }
 
 #[derive(Serialize)]
@@ -78,6 +79,7 @@ pub async fn topic(name: &str, cluster: ClusterArgs, json: bool) -> anyhow::Resu
         pointers: sum(|status| status.pointers),
         bytes: sum(|status| status.bytes),
         zones: zones.collect(),
+        store: snapshot.leader(ROOT_SHARD).and_then(|(controller, _)| snapshot.statuses[&controller].store),
         partitions,
     };
     if json {
@@ -129,8 +131,11 @@ fn format_tables(topic: &TopicReport) -> String {
     let zones = zones.map(|zone| vec![zone.zone.clone(), zone.store_gets.to_string(), bytes(zone.store_get_bytes)]);
     let header =
         ["PARTITION", "SHARD", "LEADER", "REPLICAS", "START", "END", "POINTERS", "BY LEVEL", "OBJECTS", "BYTES"];
+    let store = topic.store.map_or("not measured yet".to_owned(), |store| {
+        format!("{} stored, {} unreferenced", bytes(store.bytes), bytes(store.unreferenced_bytes))
+    });
     format!(
-        "topic {}  id {}  {} pointers  {}\n\n{}\n{}",
+        "topic {}  id {}  {} pointers  {}\n\n{}\n{}\nall topics at the last garbage collection: {store}\n",
         topic.topic,
         topic.id,
         topic.pointers,

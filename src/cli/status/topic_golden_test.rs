@@ -31,6 +31,7 @@ fn json_field_names_are_stable() {
         pointers: 3,
         bytes: 5,
         zones: vec![ZoneGets { zone: "az1".into(), store_gets: 4, store_get_bytes: 5 }],
+        store: Some(StoreUsage { bytes: 900, unreferenced_bytes: 70 }),
     };
     golden::check("cli/topic_json", &serde_json::to_vec_pretty(&topic).unwrap());
 }

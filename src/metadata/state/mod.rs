@@ -14,6 +14,7 @@ use crate::protocol::TopicRef;
 use crate::security::{AclStore, ScramStore};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, ROOT_SHARD, ShardId, TopicId, arc_map};
 
+mod configs;
 mod moves;
 mod registration;
 mod serving;
@@ -60,8 +61,11 @@ pub struct RootState {
     #[serde(default)]
     features_epoch: i64,
     /// Configs of all resources except topics.
-    #[serde(default)]
-    configs: BTreeMap<ConfigResourceId, Configs>,
+    #[serde(with = "arc_map")]
+    configs: OrdMap<ConfigResourceId, Arc<Configs>>,
+    /// Memory of all configs. Derived from `topics` and `configs`.
+    #[serde(skip)]
+    config_bytes: usize,
     #[serde(default)]
     quotas: BTreeMap<QuotaEntity, BTreeMap<String, QuotaLimit>>,
     /// Number of quota changes.
@@ -203,11 +207,7 @@ impl RootState {
                 }
             }),
             RootEntry::AlterQuotas { entity, changes } => self.alter_quotas(entity, changes),
-            RootEntry::ChangeAcls { created, deleted } => {
-                deleted.iter().for_each(|acl| self.acls.remove(acl));
-                created.into_iter().for_each(|acl| self.acls.insert(acl));
-                RootResponse::Done
-            }
+            RootEntry::ChangeAcls { created, deleted } => self.change_acls(created, &deleted),
             RootEntry::AlterScramCredentials { changes, secret } => {
                 self.scram_credentials.alter(changes, secret);
                 RootResponse::Done
@@ -343,13 +343,13 @@ impl RootState {
     pub fn configs(&self, resource: &ConfigResourceId) -> Option<&Configs> {
         match resource {
             ConfigResourceId::Topic(id) => self.topics.get(id).map(|topic| &topic.configs),
-            other => self.configs.get(other),
+            other => self.configs.get(other).map(Arc::as_ref),
         }
     }
 
     /// All resources except topics that have configs.
     pub fn configured_resources(&self) -> impl Iterator<Item = (&ConfigResourceId, &Configs)> {
-        self.configs.iter()
+        self.configs.iter().map(|(resource, configs)| (resource, &**configs))
     }
 
     pub fn quotas(&self) -> &BTreeMap<QuotaEntity, BTreeMap<String, QuotaLimit>> {
@@ -368,8 +368,9 @@ impl RootState {
     /// metadata depends on, because others may be passwords, such as `ssl.key.password`.
     pub fn without_secrets(&self) -> RootState {
         let mut state = RootState { scram_credentials: ScramStore::default(), ..self.clone() };
-        for (resource, configs) in &mut state.configs {
+        for resource in self.configs.keys() {
             if matches!(resource, ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers) {
+                let configs = Arc::make_mut(&mut state.configs[resource]);
                 configs.retain(|name, _| name.starts_with("milepost.") || name == TIMESTAMP_TYPE_CONFIG);
             }
         }
@@ -379,63 +380,6 @@ impl RootState {
     /// Increases with every quota change.
     pub fn quotas_version(&self) -> u64 {
         self.quotas_version
-    }
-
-    fn alter_configs(&mut self, resource: ConfigResourceId, before: &Configs, after: Configs) -> RootResponse {
-        let topic = match resource {
-            ConfigResourceId::Topic(id) => match self.topics.get(&id) {
-                Some(topic) if !topic.deleting => Some(id),
-                _ => return RootResponse::Rejected(RootRejection::UnknownTopic),
-            },
-            _ => None,
-        };
-        let empty = Configs::new();
-        let current = self.configs(&resource).unwrap_or(&empty);
-        if *current == after {
-            // A retry after a lost response.
-            return RootResponse::Done;
-        }
-        if current != before {
-            return RootResponse::Rejected(RootRejection::ConfigsChanged);
-        }
-        let default_append_time = uses_append_time_by_default(self.configs(&ConfigResourceId::AllBrokers));
-        match topic {
-            Some(id) => self.change_topic(id, |topic| {
-                let previous_append_time = topic.append_time().unwrap_or(default_append_time);
-                topic.configs = after;
-                topic.append_time_version +=
-                    u64::from(topic.append_time().unwrap_or(default_append_time) != previous_append_time);
-            }),
-            None => {
-                if after.is_empty() {
-                    self.configs.remove(&resource);
-                } else {
-                    self.configs.insert(resource, after);
-                }
-                if uses_append_time_by_default(self.configs(&ConfigResourceId::AllBrokers)) != default_append_time {
-                    let affected = self.topics.values().filter(|topic| topic.append_time().is_none());
-                    for id in affected.map(|topic| topic.id).collect::<Vec<_>>() {
-                        self.change_topic(id, |topic| topic.append_time_version += 1);
-                    }
-                }
-                RootResponse::Done
-            }
-        }
-    }
-
-    fn alter_quotas(&mut self, entity: QuotaEntity, changes: BTreeMap<String, Option<QuotaLimit>>) -> RootResponse {
-        let limits = self.quotas.entry(entity.clone()).or_default();
-        for (key, limit) in changes {
-            match limit {
-                Some(limit) => limits.insert(key, limit),
-                None => limits.remove(&key),
-            };
-        }
-        if limits.is_empty() {
-            self.quotas.remove(&entity);
-        }
-        self.quotas_version += 1;
-        RootResponse::Done
     }
 
     /// Ignores changes for an older broker epoch.

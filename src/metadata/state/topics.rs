@@ -7,6 +7,7 @@ use milepost_raft::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::entry::{Configs, NewTopic, RootRejection, RootResponse};
+use crate::metadata::state::configs::bytes_of;
 use crate::metadata::state::{LOG_APPEND_TIME, without_dots};
 use crate::metadata::{RootState, Shard, is_internal};
 use crate::protocol::{ErrorCode, TopicRef};
@@ -64,6 +65,9 @@ impl Topic {
 pub(super) const CONSECUTIVE_PARTITIONS: usize = 256;
 /// Limits the memory that shards need on a broker.
 const SHARDS_MAX: usize = 1000;
+/// Limit the memory of the cluster metadata: twice the sizes that the benchmarks measure.
+const TOPICS_MAX: usize = 200_000;
+const CLUSTER_PARTITIONS_MAX: u64 = 2_000_000;
 
 impl RootState {
     /// As [`RootState::resolve_topic`], for a client that wants to do this with the topic.
@@ -98,6 +102,15 @@ impl RootState {
                 RootResponse::Rejected(RootRejection::TopicExists)
             };
         }
+        // Groups and transactions must still work in a full cluster.
+        if !is_internal(&new.name) {
+            if self.topics.len() >= TOPICS_MAX || !self.has_room_for_partitions(new.partitions as u64) {
+                return RootResponse::Rejected(RootRejection::TooManyPartitions);
+            }
+            if !self.has_room_for_configs(bytes_of(&new.configs)) {
+                return RootResponse::Rejected(RootRejection::TooManyConfigs);
+            }
+        }
         let placement = if new.assignments.is_empty() {
             self.place(new.replication_factor, &[], new.partitions as usize, run_length(&new.name))
         } else {
@@ -119,6 +132,7 @@ impl RootState {
             append_time_version: 0,
             applied_append_time_version: 0,
         };
+        self.config_bytes += bytes_of(&topic.configs);
         self.names.insert(without_dots(&topic.name).into_owned(), new.id);
         self.topics.insert(new.id, Arc::new(topic));
         self.pending_topics.insert(new.id);
@@ -137,7 +151,9 @@ impl RootState {
         if added < 0 {
             return RootResponse::Rejected(RootRejection::PartitionCountNotIncreased);
         }
-        let placement = if assignments.is_empty() {
+        let placement = if !self.has_room_for_partitions(added as u64) {
+            Err(RootRejection::TooManyPartitions)
+        } else if assignments.is_empty() {
             self.place(topic.replication_factor, &topic.placement, added as usize, run_length(&topic.name))
         } else if assignments.len() as i64 != added {
             // Other partitions were added in the meantime, so the assignments don't match.
@@ -155,6 +171,11 @@ impl RootState {
             // applied to them.
             topic.applied_append_time_version = 0;
         })
+    }
+
+    fn has_room_for_partitions(&self, added: u64) -> bool {
+        let existing: u64 = self.shards().map(|shard| shard.partition_count).sum();
+        existing.saturating_add(added) <= CLUSTER_PARTITIONS_MAX
     }
 
     /// Places a topic's next partitions in shards of its replication factor: `run` consecutive partitions per shard,
@@ -240,6 +261,7 @@ impl RootState {
     pub(super) fn remove_topic(&mut self, id: TopicId) -> RootResponse {
         let Some(topic) = self.topics.remove(&id) else { return RootResponse::Done };
         self.pending_topics.remove(&id);
+        self.config_bytes -= bytes_of(&topic.configs);
         for shard in &topic.placement {
             if let Some(shard) = self.shards.get_mut(shard) {
                 let shard = Arc::make_mut(shard);
@@ -273,9 +295,29 @@ impl RootState {
         self.names = named.map(|topic| (without_dots(&topic.name).into_owned(), topic.id)).collect();
         let pending = self.topics.values().filter(|topic| topic.has_pending_changes());
         self.pending_topics = pending.map(|topic| topic.id).collect();
+        let of_topics = self.topics.values().map(|topic| &topic.configs);
+        self.config_bytes = of_topics.chain(self.configs.values().map(Arc::as_ref)).map(bytes_of).sum();
     }
 }
 
 fn run_length(topic: &str) -> usize {
     if is_internal(topic) { 1 } else { CONSECUTIVE_PARTITIONS }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::{CONSUMER_OFFSETS, sample};
+
+    #[test]
+    fn a_full_cluster_only_accepts_internal_topics() {
+        let mut state = sample::cluster(&["a", "b", "c"]);
+        let max = CLUSTER_PARTITIONS_MAX as i32;
+        let large = sample::topic(&mut state, "large", 1, max - 1, 0);
+        assert_eq!(state.add_partitions(large, max + 1, &[]), RootResponse::Rejected(RootRejection::TooManyPartitions));
+        assert_eq!(state.add_partitions(large, max, &[]), RootResponse::Done);
+        let other = sample::topic(&mut state, "other", 2, 1, 0);
+        let internal = sample::topic(&mut state, CONSUMER_OFFSETS, 3, 1, 0);
+        assert!(state.topic(other).is_none() && state.topic(internal).is_some());
+    }
 }

@@ -31,11 +31,11 @@ async fn no_frame_is_read_beyond_the_memory_budget() {
 async fn a_long_poll_holds_little_request_memory() {
     let limits = ServerLimits { memory_bytes_max: 400_000, ..ServerLimits::default() };
     let (running, mut calls) = TestServer::scripted(limits).await;
-    let mut client = running.client().await;
     let mut waiting = Vec::new();
     for round in 0..20 {
+        let mut client = running.client().await;
         client.write_all(&frame(1, 4, round, &[0; 900])).await.unwrap();
-        waiting.push(calls.recv().await.unwrap());
+        waiting.push((client, calls.recv().await.unwrap()));
     }
     assert_eq!(running.server.metrics().memory_waits.load(Relaxed), 0);
 }
@@ -202,7 +202,7 @@ async fn at_most_eight_requests_without_acquired_response_memory_run_at_once() {
     let limits = ServerLimits { pipeline_max: 16, ..ServerLimits::default() };
     let (running, mut calls) = TestServer::scripted(limits).await;
     let mut client = running.client().await;
-    let all: Vec<Bytes> = (0..9).map(metadata).chain((9..25).map(|round| frame(1, 4, round, b""))).collect();
+    let all: Vec<Bytes> = (0..9).map(metadata).chain((9..25).map(|round| frame(0, 3, round, b""))).collect();
     client.write_all(&all.concat()).await.unwrap();
     let mut started = std::collections::VecDeque::new();
     for _ in 0..8 {

@@ -1,4 +1,4 @@
-//! Incomplete frames do not block the requests of other clients.
+//! Incomplete frames and long polls do not block the requests of other clients.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,6 +7,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpSocket;
 
 use super::*;
+use crate::server::memory::POLL_TIME_UNDER_PRESSURE;
 
 impl TestServer {
     /// Connects a client with its own address.
@@ -67,4 +68,32 @@ async fn incomplete_frames_do_not_block_complete_requests() {
         running.until(|metrics| metrics.memory_waits.load(Relaxed) > waits).await;
     }
     exchange(&mut running.client().await, &mut calls, &small_requests()).await;
+}
+
+#[tokio::test]
+async fn long_polls_hold_at_most_a_quarter_of_the_memory() {
+    let limits = ServerLimits { memory_bytes_max: 8 << 20, request_bytes_max: 1 << 20, ..ServerLimits::default() };
+    let (running, mut calls) = TestServer::scripted(limits).await;
+    let mut polls = Vec::new();
+    for last in 1..=6 {
+        let mut client = running.client_from(last).await;
+        // Takes 240 KB of the 4 MiB for small requests.
+        client.write_all(&frame(1, 4, 1, &[0; 60_000])).await.unwrap();
+        polls.push((client, calls.recv().await.unwrap()));
+    }
+    let are_long = polls.iter().map(|(_, poll)| poll.request.poll_time_max > POLL_TIME_UNDER_PRESSURE);
+    assert!(are_long.eq([true, true, true, true, false, false]));
+}
+
+#[tokio::test]
+async fn a_fetch_behind_a_long_poll_does_not_start_and_so_takes_no_memory() {
+    let (running, mut calls) = TestServer::scripted(ServerLimits::default()).await;
+    let mut client = running.client().await;
+    client.write_all(&[frame(1, 4, 7, b""), frame(1, 4, 8, b"")].concat()).await.unwrap();
+    let poll = calls.recv().await.unwrap();
+    let mut other = running.client().await;
+    other.write_all(&metadata(1)).await.unwrap();
+    assert_eq!(calls.recv().await.unwrap().request.api, ApiKey::Metadata);
+    poll.respond(b"");
+    assert_eq!(calls.recv().await.unwrap().request.correlation_id, 8);
 }

@@ -11,7 +11,6 @@ use aws_smithy_http_client::Connector;
 use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
 use aws_smithy_runtime_api::client::http::{HttpConnectorSettings, SharedHttpConnector, http_client_fn};
 use tokio::time::timeout;
-use url::{Host, Url};
 
 use crate::storage::StorageError;
 use crate::storage::s3::S3Config;
@@ -24,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Number of idle connections kept open. More may be in use.
-const IDLE_CONNECTIONS_MAX: usize = 256;
+const IDLE_CONNECTIONS_MAX: usize = 512;
 
 /// The ends of the names of directory buckets (S3 Express One Zone) and of their access points. Their requests need credentials
 /// of a session, which only the SDK's own requests use.
@@ -87,16 +86,4 @@ async fn locate_objects(client: &Client, config: &S3Config) -> Result<ObjectLoca
     let presigned = presigned.map_err(|e| StorageError::refused("open", with_causes(&e)))?;
     let location = ObjectLocation::of_presigned(presigned.uri(), KEY);
     location.ok_or_else(|| StorageError::refused("open", "the SDK has signed a request in an unknown form"))
-}
-
-/// Whether the payload must be signed: on an unencrypted network only a signature protects it from changes.
-pub fn needs_signed_payload(endpoint: &str) -> bool {
-    let Ok(url) = Url::parse(endpoint) else { return true };
-    let is_loopback = match url.host() {
-        Some(Host::Ipv4(ip)) => ip.is_loopback(),
-        Some(Host::Ipv6(ip)) => ip.is_loopback(),
-        Some(Host::Domain(name)) => name == "localhost",
-        None => false,
-    };
-    url.scheme() != "https" && !is_loopback
 }

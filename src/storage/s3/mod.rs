@@ -20,6 +20,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
 
+use crate::config::is_unprotected;
 use crate::storage::s3::direct::{DirectClient, ObjectRequest, SendError};
 use crate::storage::s3::errors::{RequestKind, classify};
 use crate::storage::{
@@ -68,7 +69,8 @@ impl S3Store {
     pub async fn open(config: S3Config) -> Result<S3Store, StorageError> {
         let (client, direct) = client::connect(&config).await?;
         let prefix = if config.prefix.is_empty() { String::new() } else { config.prefix + "/" };
-        let sign_payload = config.endpoint.as_deref().is_some_and(client::needs_signed_payload);
+        // Without TLS, only a signature protects the payload from changes.
+        let sign_payload = config.endpoint.as_deref().is_some_and(is_unprotected);
         Ok(S3Store { client, direct, bucket: config.bucket, prefix, sign_payload })
     }
 

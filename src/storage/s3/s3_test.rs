@@ -152,10 +152,10 @@ async fn the_server_stores_the_checksum_of_the_header() {
 #[test]
 fn only_unencrypted_remote_endpoints_need_a_signed_payload() {
     for protected in ["https://s3.example.com", "http://127.0.0.1:9000", "http://[::1]:9000", "http://localhost:1"] {
-        assert!(!client::needs_signed_payload(protected), "{protected}");
+        assert!(!is_unprotected(protected), "{protected}");
     }
     for unprotected in ["http://10.0.0.1", "http://s3.example.com:9000", "http://localhost.example.com", "nonsense"] {
-        assert!(client::needs_signed_payload(unprotected), "{unprotected}");
+        assert!(is_unprotected(unprotected), "{unprotected}");
     }
 }
 

@@ -1,29 +1,27 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
-use crate::server::memory::client_address;
-
-/// Limits the connections of clients that have not authenticated yet, on all listeners together. If there are too many,
+/// Limits the connections of clients that have not authenticated yet. If there are too many,
 /// a new one displaces the oldest of the address with the most. So one address cannot keep others from connecting.
 ///
 /// A connection never displaces one of an address that has as few. Otherwise nobody could finish when very many clients
 /// connect at the same time.
 #[derive(Debug)]
-pub(super) struct UnauthenticatedConnections {
+pub struct UnauthenticatedConnections {
     max: usize,
     open: Mutex<OpenConnections>,
 }
 
 /// A connection that counts until this is dropped.
 #[derive(Debug)]
-pub(super) struct UnauthenticatedConnection {
+pub struct UnauthenticatedConnection {
     all: Arc<UnauthenticatedConnections>,
     key: (IpAddr, u64),
     /// Notified when the connection must be closed in favor of another one.
-    pub(super) displaced: Arc<Notify>,
+    pub displaced: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -37,12 +35,12 @@ struct OpenConnections {
 }
 
 impl UnauthenticatedConnections {
-    pub(super) fn new(max: usize) -> Arc<UnauthenticatedConnections> {
+    pub fn new(max: usize) -> Arc<UnauthenticatedConnections> {
         Arc::new(UnauthenticatedConnections { max, open: Mutex::default() })
     }
 
     /// Returns `None` if there are too many, and this address has as many as any other.
-    pub(super) fn add(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedConnection> {
+    pub fn add(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedConnection> {
         let address = client_address(address);
         let mut open = self.open.lock().expect("no holder panics");
         if open.connections.len() >= self.max && !open.displace_for(address) {
@@ -100,6 +98,14 @@ impl OpenConnections {
         let Some(displaced) = oldest.and_then(|key| self.remove(key)) else { return false };
         displaced.notify_one();
         true
+    }
+}
+
+/// The part of an address that identifies a client. A client with an IPv6 address usually owns the whole /64 network.
+pub fn client_address(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
     }
 }
 
