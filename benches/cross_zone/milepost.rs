@@ -76,6 +76,7 @@ impl Milepost {
         if let Some(bytes) = self.config.object_bytes {
             command.args(["--object-bytes", &bytes.to_string()]);
         }
+        command.env("MILEPOST_ALLOW_STORE_WITHOUT_TLS", "true");
         command.env("AWS_ACCESS_KEY_ID", store::ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", store::SECRET_KEY);
         let log = fs::File::create(self.data.path().join(format!("{name}.log")))?;
         command.stdout(log.try_clone()?).stderr(log).stdin(Stdio::null());

@@ -33,6 +33,15 @@ pub struct ClusterPlan<'a> {
     /// Limit per broker; `None` for the default.
     pub puts_per_second: Option<u32>,
     pub tls: TlsPlan,
+    /// More arguments of the brokers.
+    pub arguments: &'a [&'a str],
+}
+
+impl ClusterPlan<'_> {
+    /// Default settings, and a store without latency.
+    pub fn new(binary: &str) -> ClusterPlan<'_> {
+        ClusterPlan { binary, latency: Duration::ZERO, puts_per_second: None, tls: TlsPlan::NONE, arguments: &[] }
+    }
 }
 
 pub struct BenchCluster {
@@ -78,6 +87,7 @@ impl BenchCluster {
             if let Some(puts) = plan.puts_per_second {
                 command.args(["--puts-per-second", &puts.to_string(), "--puts-burst", &puts.to_string()]);
             }
+            command.args(plan.arguments);
             tls.configure_broker(&mut command, n + 1, address);
             command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
             command.stdout(Stdio::null());

@@ -14,7 +14,7 @@ use milepost::types::Offset;
 use crate::frame::read_send_time;
 use crate::wire::{BenchConnection, BrokerAddress};
 
-const VERSION: i16 = 12;
+pub const VERSION: i16 = 12;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
 #[derive(Clone)]
@@ -87,7 +87,7 @@ pub async fn run(plan: ConsumerPlan, epoch: Instant) -> Result<ConsumerReport> {
     }
 }
 
-fn fetch_request(plan: &ConsumerPlan, offsets: &[Offset]) -> FetchRequest {
+pub fn fetch_request(plan: &ConsumerPlan, offsets: &[Offset]) -> FetchRequest {
     let partitions = plan.partitions.iter().zip(offsets).map(|(index, offset)| {
         FetchPartition::default()
             .with_partition(*index)

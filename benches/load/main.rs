@@ -3,7 +3,7 @@
 //! ```text
 //! $ cargo bench --bench load                      all scenarios, about fifteen minutes
 //! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, tls, single,
-//!                                                 sequential, transactional, partitions
+//!                                                 sequential, transactional, partitions, polls, slow-store
 //!       --runs N      number of runs, of which the median is printed [default: 3]
 //!       --seconds N   duration of paced load, sequential load and idle measurements [default: 10]
 //!       --rate N      MB/s of paced load [default: 5]
@@ -32,8 +32,18 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::scenarios::LoadOptions;
 
-const SCENARIOS: [&str; 8] =
-    ["paced", "objects", "throughput", "tls", "single", "sequential", "transactional", "partitions"];
+const SCENARIOS: [&str; 10] = [
+    "paced",
+    "objects",
+    "throughput",
+    "tls",
+    "single",
+    "sequential",
+    "transactional",
+    "partitions",
+    "polls",
+    "slow-store",
+];
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -65,6 +75,8 @@ async fn run(options: &LoadOptions, scenarios: Vec<String>) -> Result<()> {
             "sequential" => scenarios::sequential(options).await,
             "transactional" => scenarios::transactional(options).await,
             "partitions" => scenarios::partitions(options).await,
+            "polls" => scenarios::polls(options).await,
+            "slow-store" => scenarios::slow_store(options).await,
             other => bail!("unknown scenario {other}, expected one of {SCENARIOS:?}"),
         }
         .with_context(|| format!("scenario {scenario}"))?;

@@ -20,10 +20,17 @@ fail() {
     exit 1
 }
 
+# wait_all PID…: fails if any of them fails. `wait` only returns the status of the last one.
+wait_all() {
+    local pid
+    for pid in "$@"; do wait "$pid" || return; done
+}
+
 finish() {
     local code=$?
     [ -n "${TEST_CHILD:-}" ] && kill "$TEST_CHILD" 2>/dev/null
     cluster_stop
+    jobs -p | xargs -r kill 2>/dev/null
     if [ "$code" -ne 0 ]; then
         cluster_logs >&2
         echo "logs and data are in $TEST_DIR" >&2

@@ -27,7 +27,7 @@ for zone in az1 az2 az3 none; do
         >"$TEST_DIR/$zone.out" 2>&1 &
     producers+=($!)
 done
-wait "${producers[@]}" || fail "a producer: $(tail -n 3 "$TEST_DIR"/*.out)"
+wait_all "${producers[@]}" || fail "a producer: $(tail -n 3 "$TEST_DIR"/*.out)"
 
 echo "| broker | zone | MB received |"
 echo "|---|---|---|"

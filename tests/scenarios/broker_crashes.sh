@@ -6,12 +6,14 @@
 #   tests/scenarios/broker_crashes.sh [TIMES]
 #
 # Settings: SEED (random by default), RATE=500 (records per second and writer), KINDS="kill empty freeze stop",
-# PROFILE=dev.
+# PROFILE=dev. With LIFECYCLE=1, object compaction, log cleaning and garbage collection run every second, and
+# compacted_topic.py checks a compacted topic.
 #
 # Only one broker is down at a time: the next fault waits until every broker sees all three, and every shard has three
 # voters with the complete log.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../clients/install.sh"
 
 TIMES=${1:-10} SEED=${SEED:-$((($(date +%s%N) / 1000) % 32768))} RATE=${RATE:-500}
 read -ra KINDS <<<"${KINDS:-kill kill kill empty empty freeze stop}"
@@ -57,7 +59,15 @@ wait_replicated() {
 
 echo "SEED=$SEED $0 $TIMES"
 build_rdkafka_cases || fail "building the client"
+if [ -n "${LIFECYCLE:-}" ]; then
+    install_python || fail "installing the Python clients"
+    export MILEPOST_COMPACTION_DELAY_MAX=1s MILEPOST_GC_INTERVAL=1s
+fi
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
+if [ -n "${LIFECYCLE:-}" ]; then
+    "$STOCK_BUILD/python/bin/python" "$CLUSTER_ROOT/tests/scenarios/compacted_topic.py" "$CLUSTER_BOOTSTRAP" &
+    KEY_WRITER=$!
+fi
 "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" --zones "$CLUSTER_ZONES" --history "$HISTORY_FILE" \
     --records-per-second "$RATE" --seed "$SEED" >"$TEST_DIR/run.out" 2>&1 &
 TEST_CHILD=$!
@@ -85,6 +95,9 @@ wait "$TEST_CHILD" || fail "the recorder: $(cat "$TEST_DIR/run.out")"
 TEST_CHILD=
 cat "$TEST_DIR/run.out"
 "$RDKAFKA_HISTORY" check --history "$HISTORY_FILE" --faults "$FAULTS" || fail "checking the history, with SEED=$SEED"
+if [ -n "${LIFECYCLE:-}" ]; then
+    kill "$KEY_WRITER" && wait "$KEY_WRITER" || fail "the compacted topic, with SEED=$SEED"
+fi
 audit || fail "auditing the store, with SEED=$SEED"
 for n in 1 2 3; do
     kill -0 "${CLUSTER_PIDS[n]}" 2>/dev/null || fail "broker $n exited unexpectedly"

@@ -79,7 +79,7 @@ done
 sleep 15
 
 touch "$TEST_DIR/halt"
-wait "${producers[@]}" || fail "a producer: $(tail -n 3 "$TEST_DIR"/*.out)"
+wait_all "${producers[@]}" || fail "a producer: $(tail -n 3 "$TEST_DIR"/*.out)"
 for zone in az1 az2 az3 none; do
     tail -n 1 "$TEST_DIR/$zone.out" | python3 -c '
 import json, sys

@@ -2,8 +2,8 @@
 
 usage: hostile_connections.py PLAINTEXT_HOST:PORT SSL_HOST:PORT CA_FILE SECONDS
 
-The ordinary client sends one Produce request after the other (acks=all) over TLS. The others come from one other
-address, and connect again when the broker closes them. Exits with 1 if a request of the ordinary client fails.
+The ordinary client sends one Produce request after the other (acks=all) over TLS. The others come from three other
+addresses, and connect again when the broker closes them. Exits with 1 if a request of the ordinary client fails.
 """
 
 import asyncio
@@ -14,14 +14,17 @@ import struct
 import sys
 import time
 
-from kafka_client import Client, batch, frame, record
+from kafka_client import Client, batch, fetch_body, frame, record
 
 MIB = 1 << 20
-SOURCE = "127.0.0.2"
-TOPIC = "ordinary"
+SOURCES = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
+TOPIC, EMPTY_TOPIC = "ordinary", "empty"
 RECONNECT_SECONDS = 1
 REQUEST = frame(0, 8, bytes(1000))
 REQUEST_OF_100_MIB = struct.pack(">i", 100 * MIB) + REQUEST[4:12]
+# Fetches that wait for 24 days, each with a client id of 30 KB.
+LONG_POLL = struct.pack(">hhih", 1, 4, 7, 30_000) + b"x" * 30_000 + fetch_body(EMPTY_TOPIC, 0, MIB, 2**31 - 1)
+LONG_POLLS = (struct.pack(">i", len(LONG_POLL)) + LONG_POLL) * 2
 
 
 def client_hello():
@@ -40,13 +43,14 @@ ATTACKS = {
     "one byte per second": (1_000, {"PLAINTEXT": REQUEST, "SSL": HELLO}, 1),
     "TLS to PLAINTEXT, and the reverse": (1_000, {"PLAINTEXT": HELLO, "SSL": REQUEST}, MIB),
     "12 bytes of a frame of 100 MiB": (100, {"PLAINTEXT": REQUEST_OF_100_MIB}, MIB),
+    "long polls of 30 KB": (6_000, {"PLAINTEXT": LONG_POLLS}, MIB),
 }
 
 
-async def send(address, data, bytes_per_second, opened):
+async def send(source, address, data, bytes_per_second, opened):
     """Returns when the broker has closed the connection."""
     host, port = address.rsplit(":", 1)
-    reader, writer = await asyncio.open_connection(host, int(port), local_addr=(SOURCE, 0))
+    reader, writer = await asyncio.open_connection(host, int(port), local_addr=(source, 0))
     opened.value += 1
     closed = asyncio.ensure_future(reader.read())
     try:
@@ -67,7 +71,7 @@ async def attack(addresses, name, opened):
         listener = list(data)[number % len(data)]
         while True:
             with contextlib.suppress(OSError):
-                await send(addresses[listener], data[listener], bytes_per_second, opened)
+                await send(SOURCES[number % len(SOURCES)], addresses[listener], data[listener], bytes_per_second, opened)
             await asyncio.sleep(RECONNECT_SECONDS)
 
     await asyncio.gather(*(one(number) for number in range(connections)))
@@ -101,7 +105,7 @@ def measure(client, seconds):
 
 def main(plaintext, encrypted, ca, seconds):
     client = connect(encrypted, ca)
-    if code := client.create(TOPIC, []):
+    if code := client.create(TOPIC, []) or client.create(EMPTY_TOPIC, []):
         sys.exit(f"creating a topic: error {code}")
     # The topic has no leader yet.
     while client.produce(TOPIC, batch([record(0)])) in (3, 5, 6):

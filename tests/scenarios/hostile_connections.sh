@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints the latency of an ordinary client before and during attacks: 10,000 TLS handshakes that never finish, requests
-# with one byte per second, TLS to a PLAINTEXT listener and the reverse, and frames of 100 MiB that stop after 12 bytes.
-# No request of this client may fail.
+# with one byte per second, TLS to a PLAINTEXT listener and the reverse, frames of 100 MiB that stop after 12 bytes, and
+# long polls. No request of this client may fail.
 #
 #   tests/scenarios/hostile_connections.sh
 #

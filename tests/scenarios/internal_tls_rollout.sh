@@ -95,7 +95,7 @@ for mode in accept require accept off; do
 done
 
 touch "$TEST_DIR/halt"
-wait "${loads[@]}" || fail "a client: $(cat "$TEST_DIR"/az?.err)"
+wait_all "${loads[@]}" || fail "a client: $(cat "$TEST_DIR"/az?.err)"
 loads=()
 for zone in az1 az2 az3; do check_load "$zone" || fail "a client in $zone got errors"; done
 kill -TERM "$TEST_CHILD"

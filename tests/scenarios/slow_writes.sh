@@ -12,7 +12,7 @@ export PROFILE=${PROFILE:-release}
 
 MINUTES=${1:-30} RATE=${RATE:-3333333} PARTITIONS=256 SAMPLES=${SAMPLES:-$TEST_DIR/samples.csv}
 PYTHON=$STOCK_BUILD/python/bin/python
-export CLUSTER_S3_ARGS="--put-bytes-per-second 9000000"
+export CLUSTER_S3_ARGS="--put-bytes-per-second 9000000" MILEPOST_GC_INTERVAL=30s
 
 install_python || fail "installing the Python clients"
 build_rdkafka_cases || fail "building the client"
@@ -22,7 +22,8 @@ cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 import sys
 from confluent_kafka.admin import AdminClient, NewTopic
 topic = NewTopic("wide", int(sys.argv[2]), 3, config={"retention.ms": "300000"})
-AdminClient({"bootstrap.servers": sys.argv[1]}).create_topics([topic])["wide"].result()
+admin = AdminClient({"bootstrap.servers": sys.argv[1]})
+admin.create_topics([topic])["wide"].result()
 CREATE
 
 mkfifo "$TEST_DIR/stop-samples"
@@ -39,7 +40,7 @@ for zone in az1 az2 az3; do
         --bytes-per-second "$RATE" --linger-ms 100 >"$TEST_DIR/$zone.out" 2>&1 9>&- &
     producers+=($!)
 done
-wait "${producers[@]}" || fail "a producer: $(tail -n 3 "$TEST_DIR"/*.out)"
+wait_all "${producers[@]}" || fail "a producer: $(tail -n 3 "$TEST_DIR"/*.out)"
 exec 9>&-
 wait "$SAMPLER" || fail "measuring: $(tail -n 30 "$TEST_DIR/samples.out")"
 cat "$TEST_DIR/samples.out"

@@ -2,8 +2,10 @@
 
 mod paced;
 mod partitions;
+mod polls;
 mod sequential;
 mod single;
+mod slow_store;
 mod throughput;
 mod tls;
 mod transactional;
@@ -16,8 +18,10 @@ use milepost::batch::NO_PRODUCER;
 
 pub use self::paced::{objects, paced};
 pub use self::partitions::partitions;
+pub use self::polls::polls;
 pub use self::sequential::sequential;
 pub use self::single::single;
+pub use self::slow_store::slow_store;
 pub use self::throughput::throughput;
 pub use self::tls::tls;
 pub use self::transactional::transactional;
@@ -26,7 +30,6 @@ use crate::cluster::{BROKERS, BenchCluster, ClusterPlan};
 use crate::consumer::{ConsumerPlan, ReadUntil};
 use crate::frame::{BatchShape, send_time_position};
 use crate::producer::{self, Pace, ProducerPlan, ProducerReport};
-use crate::tls::TlsPlan;
 use crate::topics;
 
 /// Latencies that the S3 server adds to every request.
@@ -99,7 +102,7 @@ async fn start(
     puts_per_second: Option<u32>,
     partitions: i32,
 ) -> Result<BenchCluster> {
-    let plan = ClusterPlan { binary: &options.binary, latency, puts_per_second, tls: TlsPlan::NONE };
+    let plan = ClusterPlan { latency, puts_per_second, ..ClusterPlan::new(&options.binary) };
     create_topic(BenchCluster::start(plan).await?, partitions).await
 }
 

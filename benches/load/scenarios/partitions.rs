@@ -9,7 +9,6 @@ use milepost_test_support::usage;
 use crate::cluster::{BenchCluster, ClusterPlan};
 use crate::scenarios::LoadOptions;
 use crate::statistics::ms;
-use crate::tls::TlsPlan;
 use crate::topics;
 use crate::wire::BenchConnection;
 
@@ -26,8 +25,7 @@ pub async fn partitions(options: &LoadOptions) -> Result<()> {
     println!("|---|---|---|---|---|---|---|");
     for topic_count in [1, 10, 1000] {
         let partitions = 10_000 / topic_count;
-        let plan =
-            ClusterPlan { binary: &options.binary, latency: Duration::ZERO, puts_per_second: None, tls: TlsPlan::NONE };
+        let plan = ClusterPlan::new(&options.binary);
         let cluster = BenchCluster::start(plan).await?;
         let (cpu_without_partitions, _) = idle_usage(&cluster, options.seconds).await?;
         let names: Vec<String> = (0..topic_count).map(|n| format!("idle-{n}")).collect();

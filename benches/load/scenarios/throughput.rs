@@ -108,7 +108,7 @@ impl ResourceMeter<'_> {
 pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsPlan) -> Result<ThroughputRun> {
     let per_broker = BATCHES_IN_FLIGHT / batches;
     let clients = BROKERS * per_broker;
-    let plan = ClusterPlan { binary: &options.binary, latency: Duration::ZERO, puts_per_second: None, tls };
+    let plan = ClusterPlan { tls, ..ClusterPlan::new(&options.binary) };
     let cluster = create_topic(BenchCluster::start(plan).await?, (clients * batches) as i32).await?;
     let partitions = |broker: usize, n: usize| {
         let first = (broker * per_broker + n) * batches;
