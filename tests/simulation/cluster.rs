@@ -1,4 +1,4 @@
-//! The simulated hosts: five brokers in three zones, each with its own data directory, and a client host per zone.
+//! The simulated hosts: brokers in three zones, each with its own data directory, and a client host per zone.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ use milepost::types::{BrokerId, NodeId, ROOT_SHARD};
 use rand::Rng;
 use tokio::sync::Notify;
 use tokio::time::sleep;
+use turmoil::Sim;
 
 use crate::connection::SimulatedConnection;
 use crate::history::ClientHistory;
@@ -34,8 +35,6 @@ pub const EXPIRING_TOPIC: &str = "t2";
 pub const RETENTION_MS: i64 = 6_000;
 const LATE_TOPIC: &str = "t1";
 pub const TOPIC_PARTITIONS: i32 = 2;
-/// Total of all topics. Clients use consecutive numbers; [`topic_partition`] converts them.
-pub const PARTITIONS: i32 = TOPICS.len() as i32 * TOPIC_PARTITIONS;
 pub const CLIENT_PORT: u16 = 9092;
 const INTERNAL_PORT: u16 = 9192;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,17 +47,49 @@ pub fn zone_of(broker: i32) -> i32 {
     (broker - 1) % ZONES + 1
 }
 
-pub fn topic_partition(partition: i32) -> (&'static str, i32) {
-    (TOPICS[(partition / TOPIC_PARTITIONS) as usize], partition % TOPIC_PARTITIONS)
-}
-
-/// Whether the records of a partition expire.
-pub fn has_retention(partition: i32) -> bool {
-    topic_partition(partition).0 == EXPIRING_TOPIC
-}
-
 pub fn client_host(zone: i32) -> String {
     format!("clients{zone}")
+}
+
+/// The brokers and topics of a run.
+#[derive(Clone, Copy)]
+pub struct Setup {
+    /// Number of brokers at the start and at the end. They are the seeds.
+    pub brokers: i32,
+    pub brokers_max: i32,
+    pub topics: &'static [&'static str],
+    pub topic_partitions: i32,
+    /// Whether object compaction and garbage collection run at intervals of seconds instead of hours.
+    pub has_fast_lifecycle: bool,
+}
+
+impl Setup {
+    pub const FAULTS: Setup = Setup {
+        brokers: BROKERS,
+        brokers_max: BROKERS,
+        topics: &TOPICS,
+        topic_partitions: TOPIC_PARTITIONS,
+        has_fast_lifecycle: true,
+    };
+
+    /// Total of all topics. Clients use consecutive numbers; [`Setup::topic_partition`] converts them.
+    pub fn partitions(self) -> i32 {
+        self.topics.len() as i32 * self.topic_partitions
+    }
+
+    pub fn topic_partition(self, partition: i32) -> (&'static str, i32) {
+        (self.topics[(partition / self.topic_partitions) as usize], partition % self.topic_partitions)
+    }
+
+    /// The number of the first partition of a topic.
+    pub fn first_partition(self, topic: &str) -> i32 {
+        self.topics.iter().position(|name| *name == topic).expect("a requested topic") as i32 * self.topic_partitions
+    }
+
+    /// Whether the records of a partition expire.
+    pub fn has_retention(self, partition: i32) -> bool {
+        self.topic_partition(partition).0 == EXPIRING_TOPIC
+    }
 }
 
 /// A deliberate bug, which the simulation has to detect.
@@ -85,6 +116,7 @@ impl Mutant {
 
 /// State that is shared by all simulated processes and by the driver of the simulation.
 pub struct SimulatedCluster {
+    pub setup: Setup,
     pub mutant: Option<Mutant>,
     pub store: Arc<SimulatedStore>,
     pub history: ClientHistory,
@@ -110,8 +142,9 @@ pub struct RunningBroker {
 }
 
 impl SimulatedCluster {
-    pub fn new(seed: u64, mutant: Option<Mutant>) -> Rc<SimulatedCluster> {
+    pub fn new(setup: Setup, seed: u64, mutant: Option<Mutant>) -> Rc<SimulatedCluster> {
         Rc::new(SimulatedCluster {
+            setup,
             store: SimulatedStore::new(seed, mutant == Some(Mutant::Store)),
             mutant,
             history: ClientHistory::default(),
@@ -122,7 +155,7 @@ impl SimulatedCluster {
             has_topics: Cell::new(false),
             brokers: RefCell::default(),
             exited: RefCell::default(),
-            termination_signals: (1..=BROKERS).map(|broker| (broker, Rc::default())).collect(),
+            termination_signals: (1..=setup.brokers_max).map(|broker| (broker, Rc::default())).collect(),
         })
     }
 
@@ -140,7 +173,7 @@ impl SimulatedCluster {
     pub fn has_recovered(&self) -> bool {
         let brokers = self.brokers.borrow();
         let nodes: BTreeSet<NodeId> = brokers.values().map(|broker| broker.cluster.node_id()).collect();
-        brokers.len() == BROKERS as usize && brokers.values().all(|broker| broker.has_recovered(&nodes))
+        brokers.len() == self.setup.brokers as usize && brokers.values().all(|broker| broker.has_recovered(&nodes))
     }
 
     /// Whether every committed entry is in more than one data directory, so that one of them can be emptied: every
@@ -165,8 +198,20 @@ impl SimulatedCluster {
         }
     }
 
+    /// Adds the host of a broker to the simulation, which starts it.
+    pub fn add_broker(self: &Rc<Self>, sim: &mut Sim<'static>, broker: i32) {
+        let cluster = self.clone();
+        sim.host(host(broker), move || {
+            let process = cluster.clone().run_broker(broker);
+            async move {
+                process.await;
+                Ok(())
+            }
+        });
+    }
+
     /// Runs a broker process until it exits.
-    pub async fn run_broker(self: Rc<Self>, id: i32) {
+    async fn run_broker(self: Rc<Self>, id: i32) {
         let mut is_orderly = false;
         let termination = self.termination_signals[&id].clone();
         match BrokerServer::start_with_store(self.store.clone(), self.config(id)).await {
@@ -194,7 +239,7 @@ impl SimulatedCluster {
             advertise: Some(address(host(broker), CLIENT_PORT)),
             internal_listen: any_interface(INTERNAL_PORT),
             internal_advertise: Some(address(host(broker), INTERNAL_PORT)),
-            seeds: Some((1..=BROKERS).map(|seed| address(host(seed), INTERNAL_PORT)).collect()),
+            seeds: Some((1..=self.setup.brokers).map(|seed| address(host(seed), INTERNAL_PORT)).collect()),
             data_dir: Some(self.data_dir(broker)),
             store: Some(vec!["file:///simulated".parse().expect("valid URL")]),
             ..PartialConfig::default()
@@ -202,18 +247,23 @@ impl SimulatedCluster {
         let mut config = Config::load_from(ServeArgs { config: None, settings }, []).expect("valid configuration");
         // 1/200 of the defaults, because a shard has only about a thousand entries in a run.
         config.raft_log = Some(RaftLogConfig { snapshot_entries: 100, kept_entries: 25, caught_up_entries: 5 });
-        // Seconds instead of hours, so that compaction and garbage collection run all the time.
-        config.compaction_delay_max = Duration::from_millis(500);
-        config.compacted_object_bytes = 32 * 1024;
-        config.gc_interval = Duration::from_secs(1);
+        if self.setup.has_fast_lifecycle {
+            config.compaction_delay_max = Duration::from_millis(500);
+            config.compacted_object_bytes = 32 * 1024;
+            config.gc_interval = Duration::from_secs(1);
+        }
         config
     }
 
     /// Creates all topics. The shards of [`LATE_TOPIC`] are created while garbage collection runs.
     pub async fn create_topics(&self) {
-        let (late, first): (Vec<&str>, Vec<&str>) = TOPICS.into_iter().partition(|name| *name == LATE_TOPIC);
+        let (late, first): (Vec<&str>, Vec<&str>) =
+            self.setup.topics.iter().copied().partition(|name| *name == LATE_TOPIC);
         self.create(&first).await;
         self.has_topics.set(true);
+        if late.is_empty() {
+            return;
+        }
         sleep(Duration::from_millis(rand::rng().random_range(1_000..12_000))).await;
         self.create(&late).await;
     }
@@ -229,7 +279,7 @@ impl SimulatedCluster {
             CreatableTopic::default()
                 .with_configs(vec![retention])
                 .with_name(StrBytes::from_static_str(name).into())
-                .with_num_partitions(TOPIC_PARTITIONS)
+                .with_num_partitions(self.setup.topic_partitions)
                 .with_replication_factor(REPLICAS as i16)
         };
         let topics = names.iter().map(topic).collect();
@@ -262,7 +312,7 @@ impl RunningBroker {
                 !target.has_pending_voter_change() && voters.is_subset(running_nodes) && shard.group.voters() == voters
             })
         };
-        view.brokers().filter(|broker| broker.alive).count() == BROKERS as usize
+        view.brokers().filter(|broker| broker.alive).count() == running_nodes.len()
             && root_voters.len() == REPLICAS
             && root_voters.is_subset(running_nodes)
             && local_shards.len() == view.shards().filter(|shard| shard.voters.contains(&node)).count()

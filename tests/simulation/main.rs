@@ -2,6 +2,7 @@
 //! processes, disks, network and object store.
 //!
 //!     cargo run --features simulation --example simulation -- SEED [--seconds N] [--trace FILE] [--mutant KIND]
+//!     cargo run --features simulation --example simulation -- SEED --growth [--trace FILE]
 //!
 //! The same seed produces the same trace, byte for byte. `tests/simulation/run.sh` runs many seeds. `--mutant` adds a
 //! bug that the simulation must detect: with `store` the store loses acknowledged objects, with `producer` producers
@@ -9,6 +10,8 @@
 //!
 //! Retention, object compaction and garbage collection run at intervals of seconds. Every deletion is compared with the
 //! states of all replicas ([`garbage`]).
+//!
+//! With `--growth` there are no faults. The cluster grows from 3 to 12 brokers and shrinks back ([`growth`]).
 //!
 //! # Decisions
 //! **The simulation replaces the environment, not the code.** Five complete brokers, listeners included, run on
@@ -25,8 +28,10 @@ mod connection;
 mod entropy;
 mod faults;
 mod garbage;
+mod growth;
 mod history;
 mod invariants;
+mod leaders;
 mod producer;
 mod reader;
 mod reassignments;
@@ -43,7 +48,7 @@ use futures::future::join_all;
 use nix::sys::resource::{UsageWho, getrusage};
 use turmoil::Sim;
 
-use crate::cluster::{BROKERS, Mutant, SimulatedCluster, ZONES, client_host, host, zone_of};
+use crate::cluster::{BROKERS, Mutant, Setup, SimulatedCluster, ZONES, client_host, zone_of};
 use crate::faults::FaultInjector;
 use crate::garbage::DeletionChecker;
 use crate::invariants::InvariantChecker;
@@ -67,16 +72,18 @@ struct SimulationArgs {
     seconds: u64,
     trace: PathBuf,
     mutant: Option<Mutant>,
+    is_growth: bool,
 }
 
 fn parse_args() -> Option<SimulationArgs> {
     let trace = std::env::temp_dir().join("milepost-simulation.log");
-    let mut parsed = SimulationArgs { seed: 1, seconds: FAULT_SECONDS, trace, mutant: None };
+    let mut parsed = SimulationArgs { seed: 1, seconds: FAULT_SECONDS, trace, mutant: None, is_growth: false };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--seconds" => parsed.seconds = args.next()?.parse().ok()?,
             "--mutant" => parsed.mutant = Some(Mutant::from_name(&args.next()?)?),
+            "--growth" => parsed.is_growth = true,
             "--trace" => parsed.trace = args.next()?.into(),
             seed => parsed.seed = seed.parse().ok()?,
         }
@@ -86,7 +93,7 @@ fn parse_args() -> Option<SimulationArgs> {
 
 fn main() -> ExitCode {
     let Some(args) = parse_args() else {
-        eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant store|producer|gc]");
+        eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant store|producer|gc] [--growth]");
         return ExitCode::from(2);
     };
     entropy::seed(args.seed);
@@ -101,10 +108,33 @@ fn main() -> ExitCode {
     let dir = tempfile::tempdir().expect("the temporary directory is writable");
     std::env::set_current_dir(dir.path()).expect("the directory exists");
     let started = Instant::now();
-    let simulation = Simulation::new(args.seed, args.mutant);
-    let exit_code = simulation.run(Duration::from_secs(args.seconds), started, args.seed);
+    let exit_code = if args.is_growth {
+        growth::run(args.seed, args.mutant)
+    } else {
+        let simulation = Simulation::new(args.seed, args.mutant);
+        simulation.run(Duration::from_secs(args.seconds), started, args.seed)
+    };
     trace::finish().expect("the trace file is writable");
     exit_code
+}
+
+fn new_sim(seed: u64, tick: Duration) -> Sim<'static> {
+    turmoil::Builder::new()
+        .epoch(SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000))
+        .simulation_duration(Duration::from_secs(100_000))
+        .tick_duration(tick)
+        .min_message_latency(Duration::from_millis(1))
+        .max_message_latency(Duration::from_millis(4))
+        .tcp_capacity(65_536)
+        // Connections that were cut by a fault keep their ports.
+        .ephemeral_ports(1024..=65_535)
+        .rng_seed(seed)
+        .build()
+}
+
+fn cpu_seconds() -> f64 {
+    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("resource usage is available");
+    [usage.user_time(), usage.system_time()].iter().map(|t| t.tv_sec() as f64 + t.tv_usec() as f64 / 1e6).sum()
 }
 
 struct Simulation {
@@ -119,30 +149,13 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64, mutant: Option<Mutant>) -> Simulation {
-        let mut sim = turmoil::Builder::new()
-            .epoch(SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000))
-            .simulation_duration(Duration::from_secs(100_000))
-            .tick_duration(Duration::from_millis(1))
-            .min_message_latency(Duration::from_millis(1))
-            .max_message_latency(Duration::from_millis(4))
-            .tcp_capacity(65_536)
-            // Connections that were cut by a fault keep their ports.
-            .ephemeral_ports(1024..=65_535)
-            .rng_seed(seed)
-            .build();
+        let mut sim = new_sim(seed, Duration::from_millis(1));
         if mutant == Some(Mutant::Gc) {
             milepost::lifecycle::simulation::ignore_a_shard();
         }
-        let cluster = SimulatedCluster::new(seed, mutant);
+        let cluster = SimulatedCluster::new(Setup::FAULTS, seed, mutant);
         for broker in 1..=BROKERS {
-            let cluster = cluster.clone();
-            sim.host(host(broker), move || {
-                let process = cluster.clone().run_broker(broker);
-                async move {
-                    process.await;
-                    Ok(())
-                }
-            });
+            cluster.add_broker(&mut sim, broker);
         }
         for zone in 1..=ZONES {
             let cluster = cluster.clone();
@@ -222,9 +235,7 @@ impl Simulation {
     fn print_report(&self, started: Instant, seed: u64) -> ExitCode {
         let simulated = self.now.as_secs_f64();
         let elapsed = started.elapsed().as_secs_f64();
-        let usage = getrusage(UsageWho::RUSAGE_SELF).expect("resource usage is available");
-        let cpu: f64 =
-            [usage.user_time(), usage.system_time()].iter().map(|t| t.tv_sec() as f64 + t.tv_usec() as f64 / 1e6).sum();
+        let cpu = cpu_seconds();
         let history = &self.cluster.history;
         let outcome = if self.has_failed() { "FAILED" } else { "ok" };
         println!(

@@ -1,7 +1,8 @@
 //! An idempotent producer that behaves as librdkafka: up to five batches in flight per partition, the same sequence
 //! number for all attempts of a batch, retries in order, and changes of the broker when metadata changes.
 
-use std::collections::VecDeque;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,10 +20,11 @@ use milepost::protocol::ErrorCode;
 use milepost::runtime::now_ms;
 use milepost::types::Producer;
 use rand::Rng;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, interval, sleep, sleep_until};
 
-use crate::cluster::{BROKERS, Mutant, PARTITIONS, SimulatedCluster, topic_partition};
+use crate::cluster::{BROKERS, Mutant, Setup, SimulatedCluster};
 use crate::connection::{ConnectionLost, SimulatedConnection};
+use crate::leaders::PartitionLeaders;
 
 const IN_FLIGHT_MAX: usize = 5;
 const QUEUED_BATCHES_MAX: usize = 20;
@@ -35,6 +37,24 @@ const RETRIABLE: [ErrorCode; 4] = [
     ErrorCode::UnknownTopicOrPartition,
 ];
 const BACKOFF: Duration = Duration::from_millis(100);
+/// The default of `delivery.timeout.ms` in the Java client. After it, the application gets an error.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Acknowledged records of one broker.
+#[derive(Default, Clone, Copy)]
+pub struct BrokerLoad {
+    pub records: usize,
+    pub bytes: usize,
+}
+
+/// Totals of the producers that follow partition leaders.
+#[derive(Default)]
+pub struct ProducerStats {
+    pub loads: BTreeMap<i32, BrokerLoad>,
+    /// Failed attempts by error code; `None` is a lost connection.
+    pub errors: BTreeMap<Option<i16>, u64>,
+    pub delivery_time_max: Duration,
+}
 
 enum BatchStatus {
     Queued { not_before: Instant },
@@ -47,10 +67,12 @@ struct QueuedBatch {
     values: Vec<String>,
     bytes: Bytes,
     status: BatchStatus,
+    queued_at: Instant,
 }
 
 /// The result of one attempt to send a batch.
 struct AttemptResult {
+    broker: i32,
     partition: usize,
     sequence: i32,
     attempt: u64,
@@ -74,22 +96,58 @@ pub struct SimulatedProducer {
 impl SimulatedProducer {
     /// Runs until production has ended and all records are acknowledged.
     pub async fn run(cluster: Rc<SimulatedCluster>, name: String) {
+        SimulatedProducer::new(cluster, name).await.produce().await;
+    }
+
+    /// Like [`Self::run`], but sends to the partition leaders. The load is even: in each `period`, the next partition
+    /// gets two pipelined batches.
+    pub async fn follow_leaders(
+        cluster: Rc<SimulatedCluster>,
+        name: String,
+        period: Duration,
+        stats: &RefCell<ProducerStats>,
+    ) {
+        let mut leaders = PartitionLeaders::new(cluster.setup, name.clone());
+        let mut producer = SimulatedProducer::new(cluster.clone(), name).await;
+        let mut ticks = interval(period);
+        let mut partition = rand::rng().random_range(0..producer.queues.len());
+        while cluster.is_producing.get() || producer.queues.iter().any(|queue| !queue.is_empty()) {
+            producer.send_to_leaders(&mut leaders).await;
+            tokio::select! {
+                Some(result) = producer.responses.next() => {
+                    if !matches!(result.response, Ok((0, _))) {
+                        leaders.request_refresh();
+                    }
+                    producer.count_result(&result, &mut stats.borrow_mut());
+                    producer.handle_result(result);
+                }
+                _ = ticks.tick(), if cluster.is_producing.get() => {
+                    partition = (partition + 1) % producer.queues.len();
+                    producer.queue_batch(partition, 1);
+                    producer.queue_batch(partition, 2);
+                }
+                () = sleep(BACKOFF) => {}
+            }
+        }
+    }
+
+    async fn new(cluster: Rc<SimulatedCluster>, name: String) -> SimulatedProducer {
         let id = init_producer_id(&cluster, &name).await;
-        let queues = (0..PARTITIONS).map(|_| VecDeque::new()).collect();
-        let broker = rand::rng().random_range(1..=BROKERS);
-        let mut producer = SimulatedProducer {
+        let partitions = cluster.setup.partitions();
+        let queues = (0..partitions).map(|_| VecDeque::new()).collect();
+        let broker = rand::rng().random_range(1..=cluster.setup.brokers);
+        SimulatedProducer {
             cluster,
             name,
             producer: Producer { id, epoch: 0 },
             broker,
             connection: None,
             queues,
-            next_sequences: vec![0; PARTITIONS as usize],
+            next_sequences: vec![0; partitions as usize],
             attempts: 0,
             record_count: 0,
             responses: FuturesUnordered::new(),
-        };
-        producer.produce().await;
+        }
     }
 
     async fn produce(&mut self) {
@@ -99,14 +157,16 @@ impl SimulatedProducer {
                 self.connect().await;
             }
             if Instant::now() >= next_batch && self.cluster.is_producing.get() {
-                self.queue_batch();
+                self.queue_random_batch();
                 next_batch = Instant::now() + Duration::from_millis(rand::rng().random_range(10..200));
                 // Simulate a metadata change. Requests in flight to the old broker are not cancelled.
                 if rand::rng().random_bool(0.01) {
                     self.change_broker();
                 }
             }
-            self.send_batches();
+            if let Some(connection) = self.connection.clone() {
+                (0..self.queues.len()).for_each(|partition| self.send_batches(partition, self.broker, &connection));
+            }
             tokio::select! {
                 Some(result) = self.responses.next() => self.handle_result(result),
                 () = sleep_until(next_batch.max(Instant::now() + Duration::from_millis(5))) => {}
@@ -129,12 +189,14 @@ impl SimulatedProducer {
         }
     }
 
-    fn queue_batch(&mut self) {
-        let partition = rand::rng().random_range(0..PARTITIONS) as usize;
-        if self.queues[partition].len() >= QUEUED_BATCHES_MAX {
-            return;
+    fn queue_random_batch(&mut self) {
+        let partition = rand::rng().random_range(0..self.cluster.setup.partitions()) as usize;
+        if self.queues[partition].len() < QUEUED_BATCHES_MAX {
+            self.queue_batch(partition, rand::rng().random_range(1..=4));
         }
-        let count = rand::rng().random_range(1..=4);
+    }
+
+    fn queue_batch(&mut self, partition: usize, count: i32) {
         let values: Vec<String> = (0..count)
             .map(|_| {
                 self.record_count += 1;
@@ -151,40 +213,67 @@ impl SimulatedProducer {
         };
         let bytes = batch(&records, &options);
         let status = BatchStatus::Queued { not_before: Instant::now() };
-        self.queues[partition].push_back(QueuedBatch { sequence, values, bytes, status });
+        self.queues[partition].push_back(QueuedBatch { sequence, values, bytes, status, queued_at: Instant::now() });
     }
 
-    /// Sends queued batches among the oldest five of each partition, in order, up to the first that has to wait for its
-    /// backoff.
-    fn send_batches(&mut self) {
-        let Some(connection) = self.connection.clone() else { return };
+    async fn send_to_leaders(&mut self, leaders: &mut PartitionLeaders) {
+        leaders.refresh_if_due().await;
         for partition in 0..self.queues.len() {
-            for batch in self.queues[partition].iter_mut().take(IN_FLIGHT_MAX) {
-                match batch.status {
-                    BatchStatus::Queued { not_before } if not_before > Instant::now() => break,
-                    BatchStatus::Queued { .. } => {}
-                    _ => continue,
-                }
-                self.attempts += 1;
-                let sequence = batch.sequence;
-                let attempt = self.attempts;
-                batch.status = BatchStatus::InFlight { attempt };
-                let request = produce_request(partition as i32, &batch.bytes);
-                let response =
-                    connection.send_request::<_, ProduceResponse>(ApiKey::Produce, 9, &request, REQUEST_TIMEOUT);
-                self.responses.push(Box::pin(async move {
-                    let response = response.await.map(|response| {
-                        let partition = &response.responses[0].partition_responses[0];
-                        (partition.error_code, partition.base_offset)
-                    });
-                    AttemptResult { partition, sequence, attempt, response }
-                }));
+            let Some(oldest) = self.queues[partition].front() else { continue };
+            if oldest.queued_at.elapsed() > DELIVERY_TIMEOUT {
+                self.cluster.history.report_violation(format!("{} partition {partition}: delivery timeout", self.name));
+            }
+            if let Some(broker) = leaders.leader(partition as i32)
+                && let Ok(connection) = leaders.connect(broker).await
+            {
+                self.send_batches(partition, broker, &connection);
+            } else {
+                // Refresh first, so that each partition of a stopped broker does not cost a connect timeout.
+                return leaders.request_refresh();
             }
         }
     }
 
+    /// Sends queued batches among the oldest five of a partition, in order, up to the first that has to wait for its
+    /// backoff.
+    fn send_batches(&mut self, partition: usize, broker: i32, connection: &Rc<SimulatedConnection>) {
+        for batch in self.queues[partition].iter_mut().take(IN_FLIGHT_MAX) {
+            match batch.status {
+                BatchStatus::Queued { not_before } if not_before > Instant::now() => break,
+                BatchStatus::Queued { .. } => {}
+                _ => continue,
+            }
+            self.attempts += 1;
+            let sequence = batch.sequence;
+            let attempt = self.attempts;
+            batch.status = BatchStatus::InFlight { attempt };
+            let request = produce_request(self.cluster.setup, partition as i32, &batch.bytes);
+            let response = connection.send_request::<_, ProduceResponse>(ApiKey::Produce, 9, &request, REQUEST_TIMEOUT);
+            self.responses.push(Box::pin(async move {
+                let response = response.await.map(|response| {
+                    let partition = &response.responses[0].partition_responses[0];
+                    (partition.error_code, partition.base_offset)
+                });
+                AttemptResult { broker, partition, sequence, attempt, response }
+            }));
+        }
+    }
+
+    fn count_result(&self, result: &AttemptResult, stats: &mut ProducerStats) {
+        let code = result.response.ok().map(|(code, _)| code);
+        let queue = &self.queues[result.partition];
+        if code != Some(0) {
+            *stats.errors.entry(code).or_default() += 1;
+        } else if let Some(batch) = queue.iter().find(|batch| batch.sequence == result.sequence) {
+            let load = stats.loads.entry(result.broker).or_default();
+            load.records += batch.values.len();
+            load.bytes += batch.bytes.len();
+            stats.delivery_time_max = stats.delivery_time_max.max(batch.queued_at.elapsed());
+        }
+    }
+
     fn handle_result(&mut self, result: AttemptResult) {
-        let AttemptResult { partition, sequence, attempt, response } = result;
+        let AttemptResult { partition, sequence, attempt, response, .. } = result;
         let queue = &mut self.queues[partition];
         let Some(position) = queue.iter().position(|batch| batch.sequence == sequence) else { return };
         let BatchStatus::InFlight { attempt: current_attempt } = queue[position].status else { return };
@@ -228,8 +317,8 @@ fn queued_after_backoff() -> BatchStatus {
     BatchStatus::Queued { not_before: Instant::now() + BACKOFF }
 }
 
-fn produce_request(partition: i32, bytes: &Bytes) -> ProduceRequest {
-    let (name, index) = topic_partition(partition);
+fn produce_request(setup: Setup, partition: i32, bytes: &Bytes) -> ProduceRequest {
+    let (name, index) = setup.topic_partition(partition);
     let data = PartitionProduceData::default().with_index(index).with_records(Some(bytes.clone()));
     let topic =
         TopicProduceData::default().with_name(StrBytes::from_static_str(name).into()).with_partition_data(vec![data]);
@@ -243,7 +332,7 @@ fn produce_request(partition: i32, bytes: &Bytes) -> ProduceRequest {
 async fn init_producer_id(cluster: &SimulatedCluster, name: &str) -> i64 {
     loop {
         cluster.wait_for_topics().await;
-        let broker = rand::rng().random_range(1..=BROKERS);
+        let broker = rand::rng().random_range(1..=cluster.setup.brokers);
         if let Ok(connection) = SimulatedConnection::open(broker, name).await {
             let request = InitProducerIdRequest::default().with_transactional_id(None).with_producer_id((-1).into());
             let response = connection.send_request::<_, InitProducerIdResponse>(

@@ -1,6 +1,6 @@
 //! Consumers that each read from one broker only, and a client that requests end offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,10 +19,9 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{
-    BROKERS, PARTITIONS, RETENTION_MS, SimulatedCluster, TOPIC_PARTITIONS, TOPICS, has_retention, topic_partition,
-};
+use crate::cluster::{BROKERS, RETENTION_MS, Setup, SimulatedCluster};
 use crate::connection::{ConnectionLost, SimulatedConnection};
+use crate::leaders::PartitionLeaders;
 use crate::store::SimulatedStoreFault;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
@@ -41,6 +40,8 @@ pub struct BrokerReader {
     cluster: Rc<SimulatedCluster>,
     broker: i32,
     connection: Option<Rc<SimulatedConnection>>,
+    /// The partitions to fetch.
+    partitions: BTreeSet<i32>,
     /// The first offset that was read from each partition, if it is not 0.
     starts: BTreeMap<i32, i64>,
     /// The values of each partition by offset, from its start to the position.
@@ -61,13 +62,33 @@ impl BrokerReader {
         }
     }
 
+    /// Fetches each partition from its leader until production has ended. Reads from the beginning at a new leader.
+    pub async fn follow_leaders(cluster: Rc<SimulatedCluster>, client_id: String, pause: Duration) {
+        let mut leaders = PartitionLeaders::new(cluster.setup, client_id);
+        let mut readers = BTreeMap::new();
+        cluster.wait_for_topics().await;
+        while cluster.is_producing.get() {
+            leaders.refresh_if_due().await;
+            for (broker, partitions) in leaders.partitions_by_broker() {
+                let reader = readers.entry(broker).or_insert_with(|| BrokerReader::new(cluster.clone(), broker));
+                reader.partitions = partitions;
+                reader.connection = leaders.connect(broker).await.ok();
+                if reader.connection.is_none() || reader.fetch().await.is_err() {
+                    leaders.request_refresh();
+                }
+            }
+            sleep(pause).await;
+        }
+    }
+
     /// Reads everything from the beginning again and again, while pointers are compacted and objects deleted.
     pub async fn read_repeatedly(cluster: Rc<SimulatedCluster>, brokers: Vec<i32>) {
         cluster.wait_for_topics().await;
         while cluster.is_producing.get() {
             let broker = *brokers.choose(&mut rand::rng()).expect("a zone has brokers");
             let mut reader = BrokerReader::new(cluster.clone(), broker);
-            let ends: Vec<i64> = (0..PARTITIONS).map(|partition| cluster.history.end_offset(partition)).collect();
+            let ends: Vec<i64> =
+                (0..cluster.setup.partitions()).map(|partition| cluster.history.end_offset(partition)).collect();
             let is_behind = |reader: &BrokerReader| (0..).zip(&ends).any(|(p, end)| reader.position(p) < *end);
             while cluster.is_producing.get() && is_behind(&reader) {
                 if reader.fetch().await.is_err() {
@@ -83,20 +104,23 @@ impl BrokerReader {
     pub async fn scan(cluster: Rc<SimulatedCluster>, broker: i32, time_max: Duration) {
         let mut reader = BrokerReader::new(cluster.clone(), broker);
         let read_all = async {
-            while (0..PARTITIONS).any(|partition| reader.position(partition) < cluster.history.end_offset(partition)) {
+            while (0..cluster.setup.partitions())
+                .any(|partition| reader.position(partition) < cluster.history.end_offset(partition))
+            {
                 if reader.fetch().await.is_err() {
                     sleep(BACKOFF).await;
                 }
             }
         };
         if timeout(time_max, read_all).await.is_err() {
-            let progress = (0..PARTITIONS).map(|p| format!("{}/{}", reader.position(p), cluster.history.end_offset(p)));
+            let progress = (0..cluster.setup.partitions())
+                .map(|p| format!("{}/{}", reader.position(p), cluster.history.end_offset(p)));
             let progress: Vec<String> = progress.collect();
             let violation = format!("A5: broker {broker} did not serve all records in time: {progress:?}");
             cluster.history.report_violation(violation);
             return;
         }
-        for partition in 0..PARTITIONS {
+        for partition in 0..cluster.setup.partitions() {
             let start = reader.start(partition);
             cluster.history.check_scan(broker, partition, start, reader.logs.entry(partition).or_default());
         }
@@ -104,6 +128,7 @@ impl BrokerReader {
 
     fn new(cluster: Rc<SimulatedCluster>, broker: i32) -> Self {
         BrokerReader {
+            partitions: (0..cluster.setup.partitions()).collect(),
             cluster,
             broker,
             connection: None,
@@ -134,16 +159,16 @@ impl BrokerReader {
         let connection = self.connection().await?;
         let request = self.fetch_request();
         let response: FetchResponse = connection.send_request(ApiKey::Fetch, 11, &request, REQUEST_TIMEOUT).await?;
+        let setup = self.cluster.setup;
         let mut has_error = response.error_code != 0;
         let partitions = response.responses.into_iter().flat_map(|topic| {
-            let number = TOPICS.iter().position(|name| *topic.topic == **name).expect("a requested topic");
-            let first = number as i32 * TOPIC_PARTITIONS;
+            let first = setup.first_partition(&topic.topic);
             topic.partitions.into_iter().map(move |partition| (first + partition.partition_index, partition))
         });
         for (partition, fetched) in partitions {
             if fetched.error_code != 0 {
                 has_error = true;
-                if fetched.error_code == ErrorCode::OffsetOutOfRange.code() && has_retention(partition) {
+                if fetched.error_code == ErrorCode::OffsetOutOfRange.code() && setup.has_retention(partition) {
                     self.continue_at_log_start(partition, &connection).await?;
                 } else if fetched.error_code == ErrorCode::OffsetOutOfRange.code() {
                     let position = self.position(partition);
@@ -158,11 +183,13 @@ impl BrokerReader {
     }
 
     fn fetch_request(&self) -> FetchRequest {
-        let topics = (0..).step_by(TOPIC_PARTITIONS as usize).zip(TOPICS).map(|(first, name)| {
-            let partitions = (0..TOPIC_PARTITIONS).map(|index| {
+        let setup = self.cluster.setup;
+        let topics = setup.topics.iter().map(|&name| {
+            let first = setup.first_partition(name);
+            let partitions = self.partitions.range(first..first + setup.topic_partitions).map(|&partition| {
                 FetchPartition::default()
-                    .with_partition(index)
-                    .with_fetch_offset(self.position(first + index))
+                    .with_partition(partition - first)
+                    .with_fetch_offset(self.position(partition))
                     .with_partition_max_bytes(1 << 20)
             });
             let name = StrBytes::from_static_str(name).into();
@@ -182,7 +209,7 @@ impl BrokerReader {
         partition: i32,
         connection: &Rc<SimulatedConnection>,
     ) -> Result<(), FetchFailed> {
-        let request = list_offset_request(partition, -2);
+        let request = list_offset_request(self.cluster.setup, partition, -2);
         let response: ListOffsetsResponse =
             connection.send_request(ApiKey::ListOffsets, 6, &request, REQUEST_TIMEOUT).await?;
         let log_start = &response.topics[0].partitions[0];
@@ -247,11 +274,11 @@ pub async fn check_end_offsets(cluster: Rc<SimulatedCluster>) {
     cluster.wait_for_topics().await;
     while cluster.is_producing.get() {
         let broker = rand::rng().random_range(1..=BROKERS);
-        let partition = rand::rng().random_range(0..PARTITIONS);
+        let partition = rand::rng().random_range(0..cluster.setup.partitions());
         let started = Instant::now();
         if let Ok(connection) = SimulatedConnection::open(broker, "lister").await {
             let acked = cluster.history.last_acked_offset(partition);
-            let request = list_offset_request(partition, -1);
+            let request = list_offset_request(cluster.setup, partition, -1);
             let response =
                 connection.send_request::<_, ListOffsetsResponse>(ApiKey::ListOffsets, 6, &request, REQUEST_TIMEOUT);
             if let Ok(response) = response.await {
@@ -266,8 +293,8 @@ pub async fn check_end_offsets(cluster: Rc<SimulatedCluster>) {
     }
 }
 
-fn list_offset_request(partition: i32, timestamp: i64) -> ListOffsetsRequest {
-    let (name, index) = topic_partition(partition);
+fn list_offset_request(setup: Setup, partition: i32, timestamp: i64) -> ListOffsetsRequest {
+    let (name, index) = setup.topic_partition(partition);
     let requested = ListOffsetsPartition::default().with_partition_index(index).with_timestamp(timestamp);
     let topic =
         ListOffsetsTopic::default().with_name(StrBytes::from_static_str(name).into()).with_partitions(vec![requested]);

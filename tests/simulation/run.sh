@@ -3,6 +3,7 @@
 # new ones. Every tenth seed runs twice and must produce the same trace.
 #
 #   tests/simulation/run.sh [SEEDS] [FIRST]      default: 20 seeds from 1 on; SECONDS_OF_FAULTS=45, JOBS=2
+#   tests/simulation/run.sh --growth [SEED]      instead, one cluster that grows from 3 to 12 brokers and shrinks back
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 seeds=${1:-20} first=${2:-1}
@@ -22,6 +23,11 @@ simulate() {
     [ -w /dev/shm ] && data=/dev/shm
     TMPDIR=$data "$binary" "$@"
 }
+
+if [ "${1:-}" = --growth ]; then
+    simulate "$@" --trace "${TMPDIR:-/tmp}/milepost-simulation-growth.log"
+    exit
+fi
 
 # Runs one seed. Keeps the trace if it fails.
 run_seed() {
