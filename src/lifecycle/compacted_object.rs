@@ -10,8 +10,8 @@ use crate::shard::{AbortedTxn, BatchPointer, Extent, ShardState};
 use crate::storage::layout::{LayoutError, ObjectBuilder, Section};
 use crate::types::{Partition, ShardId};
 
-/// Ranges that a job reads at the same time.
-const READS_MAX: usize = 8;
+/// Objects that a job reads at the same time. Several ranges of one object would only wait for the same GET.
+const OBJECT_READS_MAX: usize = 8;
 
 /// A new extent, and the number of pointers that it replaces.
 pub type BuiltExtent = (Extent, usize);
@@ -34,8 +34,15 @@ pub(crate) async fn load_inputs(cache: &Cache, state: &ShardState, inputs: Vec<C
         reads.extend(input.pointers.iter().map(|pointer| (index, *pointer)));
     }
     reads.sort_unstable_by_key(|(_, pointer)| (pointer.object, pointer.start));
-    let load = async |(index, pointer): (usize, BatchPointer)| (index, pointer, load_pointer(cache, &pointer).await);
-    let mut results = stream::iter(reads.into_iter().map(load)).buffer_unordered(READS_MAX);
+    let by_object: Vec<Vec<_>> = reads.chunk_by(|(_, a), (_, b)| a.object == b.object).map(<[_]>::to_vec).collect();
+    let load = async |of_object: Vec<(usize, BatchPointer)>| {
+        let mut results = Vec::with_capacity(of_object.len());
+        for (index, pointer) in of_object {
+            results.push((index, pointer, load_pointer(cache, &pointer).await));
+        }
+        stream::iter(results)
+    };
+    let mut results = stream::iter(by_object.into_iter().map(load)).buffer_unordered(OBJECT_READS_MAX).flatten();
     let with_partition = |input: CompactionInput| {
         let partition = state.partition_in_slot(input.slot)?;
         let aborted = partition.transactions.aborted_between(input.base_offset(), input.last_offset() + 1);
@@ -96,4 +103,47 @@ pub(crate) fn assemble(shard: ShardId, mut loaded: Vec<LoadedInput>) -> Result<(
         (Extent::replacing(input.slot, &input.pointers, section.range), input.pointers.len())
     };
     Ok((bytes, inputs.iter().zip(&sections).map(extent).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::cache::{CacheConfig, NoZonePeers};
+    use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
+    use crate::storage::{HedgeConfig, InMemoryStore, ObjectPaths};
+    use crate::types::{LeaderEpoch, ObjectId, Offset, Slot};
+
+    /// Otherwise GETs of 30 ms would limit a shard to 33 objects per second.
+    #[tokio::test(start_paused = true)]
+    async fn several_objects_are_read_at_once_however_many_partitions_they_have() {
+        let store = FaultyStore::new(Arc::new(InMemoryStore::new()), 1);
+        store.inject_at_rate(StoreOperation::Get, 1.0, StoreFault::Hang);
+        let config = CacheConfig { hedging: HedgeConfig::from_percent(0.0), ..CacheConfig::default() };
+        let paths = ObjectPaths::new("cluster", 1).unwrap();
+        let cache = Cache::open(Arc::new(store.clone()), paths, Arc::new(NoZonePeers), config).await.unwrap();
+        let input = |slot: u32| {
+            let pointer = |sequence: u64| BatchPointer {
+                base_offset: Offset(sequence as i64),
+                last_offset: Offset(sequence as i64),
+                leader_epoch: LeaderEpoch(0),
+                object: ObjectId { sequence, ..ObjectId::default() },
+                start: slot.into(),
+                len: 1,
+                max_timestamp: 0,
+                append_time: None,
+                control: None,
+                level: 0,
+            };
+            CompactionInput { slot: Slot(slot), pointers: (0..20).map(pointer).collect() }
+        };
+        let state = ShardState::default();
+        let load = load_inputs(&cache, &state, (0..50).map(input).collect());
+        assert!(timeout(Duration::from_millis(100), load).await.is_err());
+        assert_eq!(store.call_count(StoreOperation::Get), OBJECT_READS_MAX as u64);
+    }
 }

@@ -228,7 +228,8 @@ fn newest_objects(
 fn fill_objects(level: u8, inputs: impl Iterator<Item = CompactionInput>, object_bytes: u64) -> Vec<CompactionJob> {
     let inputs: Vec<CompactionInput> = inputs.map(|input| limit_pointers(input, object_bytes)).collect();
     let total: u64 = inputs.iter().map(CompactionInput::bytes).sum();
-    let objects = (total / object_bytes).clamp(1, OBJECTS_MAX) as usize;
+    // Inputs that were selected for three objects are often slightly smaller than three.
+    let objects = ((total + object_bytes / 4) / object_bytes).clamp(1, OBJECTS_MAX) as usize;
     let mut jobs: Vec<CompactionJob> = Vec::new();
     let mut bytes = 0;
     for input in inputs {

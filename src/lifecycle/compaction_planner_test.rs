@@ -295,3 +295,11 @@ fn partitions_with_few_records_keep_few_objects() {
         assert!(objects_max <= 120, "{objects_max} objects with a retention time of {retention_ms:?}");
     }
 }
+
+#[test]
+fn no_partition_is_left_out_of_inputs_for_nearly_three_objects() {
+    let mut shard = Shard::new(29);
+    shard.append(0, &Vec::from_iter(0..29), 100, 0);
+    shard.settle(0, 1);
+    assert_eq!(ranges(shard.plan(0)).len(), 29);
+}
