@@ -65,7 +65,8 @@ impl Client {
             b'p' => {
                 let (first, response) = &self.exchanged;
                 let proof = self.scram.and_then(|mechanism| scram_proof(mechanism, content, first, response));
-                let user = find_user(|_, password| password.as_bytes() == content);
+                // HMAC pads its key with zeros, so zeros after a password result in the same proof.
+                let user = find_user(|_, password| password == text.trim_end_matches('\0'));
                 self.authenticate(proof.unwrap_or_default().as_bytes(), user);
             }
             // Sends a token of this user.
