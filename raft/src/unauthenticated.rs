@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 /// Limits the connections of clients that have not authenticated yet. If there are too many,
 /// a new one displaces the oldest of the address with the most. So one address cannot keep others from connecting.
 ///
-/// A connection never displaces one of an address that has as few. Otherwise nobody could finish when very many clients
+/// A connection never displaces one of an address that has as few. Otherwise none could finish when very many clients
 /// connect at the same time.
 #[derive(Debug)]
 pub struct UnauthenticatedConnections {

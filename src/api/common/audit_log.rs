@@ -21,7 +21,7 @@ const ALLOWED: &str = "allowed";
 /// A line that is repeated within this time is only counted. The count is written at the end.
 const REPETITION_TIME: Duration = Duration::from_secs(10);
 /// Different lines with the same principal and outcome within that time. Further ones have no names, which limits the
-/// size of the log. So nobody can hide the lines of others.
+/// size of the log. So one principal cannot hide the lines of another.
 const LINES_MAX: usize = 500;
 /// As [`LINES_MAX`], for permitted changes.
 const CHANGES_MAX: usize = 10_000;
