@@ -42,6 +42,7 @@ mod group;
 mod heartbeat;
 #[macro_use]
 mod id;
+mod address_shares;
 pub mod inspect;
 mod log;
 mod log_limit;
@@ -60,7 +61,6 @@ mod state_machine;
 mod sync;
 mod transport;
 mod types;
-mod unauthenticated;
 
 #[cfg(test)]
 mod cluster_test;
@@ -83,6 +83,7 @@ mod storm_test;
 #[cfg(test)]
 mod testing;
 
+pub use address_shares::{AddressShare, AddressShares, client_address};
 pub use checksum::Divergence;
 pub use config::{NodeIdentity, RaftConfig};
 pub use error::{CallError, NodeError, ProposeError, ReadError, StateMachineError, WaitError};
@@ -92,7 +93,6 @@ pub use node::{ClosedGroup, LogSyncs, RaftNode};
 pub use service::{Caller, PeerIdentity, Service};
 pub use state_machine::{SnapshotStore, StateMachine, WriteSnapshot};
 pub use transport::{PeerClient, PeerTraffic, TlsConfigs, TransportTls, raft_kind_name};
-pub use unauthenticated::{UnauthenticatedConnection, UnauthenticatedConnections, client_address};
 
 id_type! {
     /// A member of a Raft cluster. The application issues one id per data directory and never reuses the id of a lost

@@ -110,6 +110,8 @@ async fn handle(
         records: u32::try_from(request.max_records).unwrap_or(0),
         bytes: (request.max_bytes.max(0) as u64).min(RESPONSE_BYTES_MAX as u64),
     };
+    // It can be much larger than its frame, and the wait can be long.
+    drop(request);
     let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory };
     let acknowledging = manager.acknowledge_partitions(permissions, &key, requested);
     let (acknowledged, mut results) = tokio::join!(acknowledging, fetch.run(partitions, deadline));

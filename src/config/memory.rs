@@ -29,8 +29,8 @@ pub(super) fn divide(memory: Option<usize>, cache_bytes: Option<usize>) -> Memor
     let cache_share = 0.1 + 0.4 * ((memory as f64 / GIB - 2.0) / 14.0).clamp(0.0, 1.0);
     let cache_bytes = cache_bytes.unwrap_or((memory as f64 * cache_share) as usize);
     let rest = memory.saturating_sub(cache_bytes).saturating_sub(UNLIMITED_MIN.max(memory / 8));
-    // For each byte of requests there are up to 3/8 for responses, 1 for decoding and 1/2 for recompression.
-    MemoryShares { memory_bytes_max: (rest / 23 * 8).max(REQUESTS_MIN), cache_bytes }
+    // For each byte of requests there are up to 3/8 for responses, 1 for decoding, 1/4 for rebalances and 1/2 for recompression.
+    MemoryShares { memory_bytes_max: (rest / 25 * 8).max(REQUESTS_MIN), cache_bytes }
 }
 
 #[cfg(test)]
@@ -42,10 +42,10 @@ mod tests {
         let shares = [512, 1024, 2048, 8192, 16_384, 65_536].map(|mib| {
             let memory = mib * MIB;
             let MemoryShares { memory_bytes_max, cache_bytes } = divide(Some(memory), None);
-            assert!(memory_bytes_max / 8 * 23 + cache_bytes + UNLIMITED_MIN <= memory);
+            assert!(memory_bytes_max / 8 * 25 + cache_bytes + UNLIMITED_MIN <= memory);
             (memory_bytes_max / MIB, cache_bytes / MIB)
         });
-        assert_eq!(shares, [(115, 51), (276, 102), (552, 204), (1719, 2223), (2137, 8192), (8548, 32_768)]);
+        assert_eq!(shares, [(106, 51), (253, 102), (507, 204), (1582, 2223), (1966, 8192), (7864, 32768)]);
         assert_eq!(divide(Some(0), None), MemoryShares { memory_bytes_max: REQUESTS_MIN, cache_bytes: 0 });
     }
 

@@ -166,7 +166,7 @@ settings! {
     /// Size at which a write-ahead object is sealed and uploaded [default: 4MiB]
     object_bytes: ByteSize,
     /// Memory of the whole process, which is divided among the read cache and all buffers [default: the limit of the
-    /// control group; without one 2.6GiB]
+    /// control group; without one 2.9GiB]
     memory: ByteSize,
     /// Memory for requests in progress. Responses use up to 3/8 as much in addition, decoding up to 768MiB for short
     /// times [default: a share of memory]

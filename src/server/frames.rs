@@ -8,14 +8,19 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::protocol::{REQUEST_PREFIX_BYTES, RequestPrefix};
+use crate::server::ConnectionError;
 use crate::server::memory::RequestMemory;
-use crate::server::{ConnectionError, SMALL_FRAME_BYTES_MAX};
 
 /// Size of the length field before a frame.
 const PREFIX_BYTES: usize = 4;
 
 /// Buffer size of an idle connection. A small request fits into it and is read with one call.
 const LOOKAHEAD_BYTES: usize = 512;
+
+/// The buffer of a larger frame is allocated only after [`FIRST_STEP_BYTES`] have arrived, at the cost of copying these. An
+/// unwritten buffer takes only address space, but its first byte may take a huge page of 2 MiB.
+const ONE_STEP_BYTES_MAX: usize = 128 * 1024;
+const FIRST_STEP_BYTES: usize = 64 * 1024;
 
 /// A connection is closed if an incomplete frame receives no data for this time.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -76,11 +81,11 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
         memory: &mut RequestMemory,
     ) -> Result<Bytes, ConnectionError> {
         self.start += PREFIX_BYTES;
-        // The buffer of a large frame is allocated once as many bytes as in a small frame have arrived, at the cost of
-        // copying these. An unwritten buffer takes only address space, but its first byte may take a huge page of 2
-        // MiB.
-        let mut frame = BytesMut::with_capacity(arriving.bytes.min(SMALL_FRAME_BYTES_MAX));
         let ready = (self.end - self.start).min(arriving.bytes);
+        // The last read also takes the first bytes of the next frame, which saves a system call.
+        let capacity = arriving.bytes + if ready < arriving.bytes { PREFIX_BYTES + REQUEST_PREFIX_BYTES } else { 0 };
+        let mut frame =
+            BytesMut::with_capacity(if capacity <= ONE_STEP_BYTES_MAX { capacity } else { FIRST_STEP_BYTES });
         frame.extend_from_slice(&self.lookahead[self.start..self.start + ready]);
         self.start += ready;
         let mut deadline = Instant::now() + DELAY_MAX;
@@ -89,7 +94,7 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
             memory.charge_arrived(frame.len()).await?;
             let now = Instant::now();
             deadline += now - wait_start;
-            let missing = arriving.bytes - frame.len();
+            let missing = capacity - frame.len();
             if frame.len() == frame.capacity() {
                 frame.reserve(missing);
             }
@@ -102,6 +107,11 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
             }
             let gained = Duration::from_secs(read as u64) / BYTES_PER_SECOND_MIN;
             deadline = (deadline + gained).min(Instant::now() + DELAY_MAX);
+        }
+        if frame.len() > arriving.bytes {
+            (self.start, self.end) = (0, frame.len() - arriving.bytes);
+            self.lookahead[..self.end].copy_from_slice(&frame[arriving.bytes..]);
+            frame.truncate(arriving.bytes);
         }
         Ok(frame.freeze())
     }
@@ -157,8 +167,10 @@ mod tests {
 
     #[tokio::test]
     async fn cuts_small_and_large_frames_from_one_stream() {
-        let bodies: Vec<Vec<u8>> =
-            [0, 1, 500, 503, 504, 505, 5_000, 3, 0, 100_000].iter().map(|&n| vec![n as u8; n]).collect();
+        let bodies: Vec<Vec<u8>> = [0, 1, 500, 503, 504, 505, 5_000, 3, 0, 100_000, 0, 200_000, 600]
+            .iter()
+            .map(|&n| vec![n as u8; n])
+            .collect();
         let stream: Vec<u8> = bodies.iter().flat_map(|body| frame(body)).collect();
         let mut frames = RequestFrameReader::new(stream.as_slice());
         for body in &bodies {

@@ -6,7 +6,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use futures::FutureExt;
-use milepost_raft::{LogLimit, UnauthenticatedConnections};
+use milepost_raft::{AddressShares, LogLimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -42,6 +42,9 @@ const UNAUTHENTICATED_CONNECTIONS_SHARE: usize = 10;
 
 /// There are also at most this many per core. As many TLS handshakes can start within two seconds.
 const UNAUTHENTICATED_CONNECTIONS_PER_CORE: usize = 1000;
+
+/// Requests that wait for a rebalance have this much in addition to the memory for requests: one byte in this many.
+const REBALANCE_MEMORY_SHARE: usize = 4;
 
 /// Memory of either all small or all large requests, or of those before authentication. None waits for the others.
 pub(super) struct MemoryBudget {
@@ -88,11 +91,12 @@ pub struct KafkaServer {
     small: MemoryBudget,
     large: MemoryBudget,
     unauthenticated: MemoryBudget,
+    pub(super) rebalance_memory: Arc<AddressShares>,
     response_pool: Arc<ResponseMemoryPool>,
     metrics: ServerMetrics,
     handshakes: Handshakes,
     connections: Arc<AddressCounter>,
-    unauthenticated_connections: Arc<UnauthenticatedConnections>,
+    unauthenticated_connections: Arc<AddressShares>,
     rejection_log: LogLimit,
     closed_log: LogLimit,
     next_client_id: AtomicU64,
@@ -118,12 +122,13 @@ impl KafkaServer {
             small: MemoryBudget::new(small, small_decoding),
             large: MemoryBudget::new(large, decoding - 2 * small_decoding),
             unauthenticated: MemoryBudget::new(unauthenticated, small_decoding),
+            rebalance_memory: AddressShares::new(limits.memory_bytes_max / REBALANCE_MEMORY_SHARE),
             response_pool: ResponseMemoryPool::new(limits.response_bytes_max),
             limits,
             metrics,
             handshakes: Handshakes::new(),
             connections: Arc::default(),
-            unauthenticated_connections: UnauthenticatedConnections::new(unauthenticated_max),
+            unauthenticated_connections: AddressShares::new(unauthenticated_max),
             rejection_log: LogLimit::default(),
             closed_log: LogLimit::default(),
             next_client_id: AtomicU64::new(0),
@@ -278,7 +283,7 @@ impl KafkaServer {
         let address = client.address.ip();
         self.router.admit_connection(address, count)?;
         if has_handshake {
-            match self.unauthenticated_connections.add(address) {
+            match self.unauthenticated_connections.add(address, 1) {
                 Some(counted) => client.count_until_authenticated(counted),
                 None => return rejected("too many unauthenticated connections"),
             }

@@ -10,10 +10,12 @@
 //!   frame costs nothing. When there is no memory left, the broker stops reading.
 //! * Small requests never wait for large frames ([`memory_pool`]). Decoding has a separate memory budget, which is
 //!   charged only while it runs.
+//! * Requests that wait for a rebalance have a separate budget. When it is used up, the address with the most loses its
+//!   oldest ones.
 //! * Responses have their own budget, and slow readers only get a part of it
 //!   ([`ResponseMemoryPool`](crate::types::ResponseMemoryPool)).
 //! * Clients that have not authenticated yet share a small part of the memory, and a limited number of connections. One
-//!   address cannot keep others from connecting ([`milepost_raft::UnauthenticatedConnections`]).
+//!   address cannot keep others from connecting ([`milepost_raft::AddressShares`]).
 //! * Invalid data from a client closes its own connection and affects no other.
 //!
 //! **Never:** interprets requests. It only rejects those of clients that have to authenticate first ([`SaslGate`]).
@@ -66,7 +68,7 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use milepost_raft::UnauthenticatedConnection;
+use milepost_raft::AddressShare;
 
 pub use address_queues::AddressQueues;
 pub use jwks::{Jwks, JwksError};
@@ -84,7 +86,7 @@ use crate::types::{MemoryPermit, ResponseMemory};
 /// Largest frame of any API except Produce.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Larger frames use a separate part of the memory, and their buffer is allocated in two steps.
+/// Larger frames use a separate part of the memory.
 const SMALL_FRAME_BYTES_MAX: usize = 64 * 1024;
 
 /// One request without its header.
@@ -128,7 +130,7 @@ struct ClientIdentity {
     principal: Principal,
     permissions: Permissions,
     /// Counts the connection until the client has authenticated. `None` also if it does not have to.
-    unauthenticated: Option<UnauthenticatedConnection>,
+    unauthenticated: Option<AddressShare>,
 }
 
 impl ClientIdentity {
@@ -180,7 +182,7 @@ impl ClientConnection {
         self.changed_group.swap(hash, Relaxed) != hash
     }
 
-    fn count_until_authenticated(&self, counted: UnauthenticatedConnection) {
+    fn count_until_authenticated(&self, counted: AddressShare) {
         self.identity.lock().expect("no holder panics").unauthenticated = Some(counted);
     }
 
@@ -305,7 +307,7 @@ pub struct ServerLimits {
     pub request_bytes_max: usize,
     /// Budget for all requests in progress on all connections: half for small ones, half for large ones. Decoding uses
     /// up to 768 MiB in addition, but never more than this value. Clients that have not authenticated yet use up to 64
-    /// MiB in addition.
+    /// MiB in addition, and requests that wait for a rebalance a quarter of this value.
     pub memory_bytes_max: usize,
     /// Budget for all responses that are being loaded or written. Slow readers have half as much in addition.
     pub response_bytes_max: usize,

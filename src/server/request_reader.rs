@@ -4,12 +4,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use tokio::io::AsyncRead;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::protocol::{ApiKey, RequestHeader};
 use crate::server::frames::{IncomingFrame, RequestFrameReader};
 use crate::server::listener::shutdown_requested;
+use crate::server::memory::RequestMemory;
 use crate::server::{
     ApiSupport, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, KafkaRequest, KafkaServer, ResponseFuture,
     SMALL_FRAME_BYTES_MAX, UNSUPPORTED_VERSION, sasl_gate,
@@ -51,6 +52,8 @@ pub(super) struct StartedRequest {
     pub(super) response: ResponseFuture,
     /// Memory of the frame, held until the result of the request is known.
     pub(super) memory: MemoryPermit,
+    /// Notified when another client needs this memory.
+    pub(super) displaced: Option<Arc<Notify>>,
 }
 
 /// Data for encoding and sending the response to a request.
@@ -122,7 +125,6 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         let frame = self.frames.read_frame(arriving, &mut memory).await?;
         memory.charge_complete().await?;
         let poll_time_max = memory.poll_time_max();
-        let memory: MemoryPermit = Arc::new(memory);
         let metrics = self.server.metrics();
         metrics.bytes_in.fetch_add(frame.len() as u64 + 4, Relaxed);
         metrics.count_request(api);
@@ -134,6 +136,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             ApiKey::Produce => None,
             _ => Some(budget.acquire_decoding(frame.len()).await),
         };
+        let (memory, displaced) = self.memory_until_processed(api, frame.len(), memory)?;
         let RequestHeader { client_id, body } = match version {
             UNSUPPORTED_VERSION => RequestHeader { client_id: None, body: Bytes::new() },
             _ => RequestHeader::parse(api, version, frame)?,
@@ -156,7 +159,25 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             correlation_id: arriving.prefix.correlation_id,
             charge: RequestCharge { response_memory, _pipeline: pipeline },
         };
-        Ok(Some(StartedRequest { context, response, memory }))
+        Ok(Some(StartedRequest { context, response, memory, displaced }))
+    }
+
+    /// JoinGroup and SyncGroup wait for other members, for as long as these choose. So they move to a separate budget, in
+    /// which other clients can displace them.
+    fn memory_until_processed(
+        &self,
+        api: ApiKey,
+        frame_bytes: usize,
+        memory: RequestMemory,
+    ) -> Result<(MemoryPermit, Option<Arc<Notify>>), ConnectionError> {
+        if !matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup) {
+            return Ok((Arc::new(memory), None));
+        }
+        // The frame, and the coordinator's copy.
+        let share = self.server.rebalance_memory.add(self.client.address.ip(), 2 * frame_bytes);
+        let share = share.ok_or(ConnectionError::NoMemory)?;
+        let displaced = share.displaced.clone();
+        Ok((Arc::new(share), Some(displaced)))
     }
 
     async fn arriving(&mut self) -> Result<Option<IncomingFrame>, ConnectionError> {

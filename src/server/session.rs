@@ -49,9 +49,8 @@ pub(super) async fn run(
     loop {
         let drain_at = ended.as_ref().map(|(_, drain_at)| *drain_at);
         tokio::select! {
-            written = writer.write(), if !writer.is_empty() => {
-                server.metrics().bytes_out.fetch_add(written? as u64, Relaxed);
-            }
+            // All responses that are ready are queued first, so that one system call writes them.
+            biased;
             (response, charge) = wait_for_memory(&mut waiting), if waiting.is_some() => {
                 waiting = None;
                 writer.push(response, charge)?;
@@ -76,6 +75,9 @@ pub(super) async fn run(
                         ended = Some((Err(error), Instant::now() + limits.drain_timeout));
                     }
                 }
+            }
+            written = writer.write(), if !writer.is_empty() => {
+                server.metrics().bytes_out.fetch_add(written? as u64, Relaxed);
             }
             request = next(&mut requests), if requests.is_some() => match request {
                 Some(Ok(started)) => pending.push_back(finish(started)),
@@ -113,8 +115,16 @@ async fn next(
 
 /// Releases the memory of the frame when the request is processed, because its response may wait very long for the
 /// responses to earlier requests.
-async fn finish(StartedRequest { context, response, memory }: StartedRequest) -> (ResponseContext, RequestOutcome) {
-    let outcome = response.await;
+async fn finish(started: StartedRequest) -> (ResponseContext, RequestOutcome) {
+    let StartedRequest { context, response, memory, displaced } = started;
+    let outcome = match displaced {
+        None => response.await,
+        Some(displaced) => tokio::select! {
+            biased;
+            outcome = response => outcome,
+            () = displaced.notified() => RequestOutcome::Close("too many requests wait for a rebalance".into()),
+        },
+    };
     drop(memory);
     (context, outcome)
 }

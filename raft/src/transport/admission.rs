@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::handshake::NO_NODE;
 use super::{CONNECTION_CLASSES, ConnectionClass, TransportLimits};
-use crate::{NodeId, UnauthenticatedConnections};
+use crate::{AddressShares, NodeId};
 
 /// The connections of callers without a node id, as a fraction (one in this many) of all connections.
 const WITHOUT_NODE_SHARE: usize = 4;
@@ -23,7 +23,7 @@ const FRAMES_IN_MEMORY: usize = 4;
 
 pub(crate) struct CallerLimits {
     /// No caller has a node id until its handshake is complete.
-    pub(super) without_node: Arc<UnauthenticatedConnections>,
+    pub(super) without_node: Arc<AddressShares>,
     /// One permit per core.
     tls_starts: Semaphore,
     /// Each class has its own, because requests of the application wait for those of Raft.
@@ -35,7 +35,7 @@ impl CallerLimits {
     pub(crate) fn new(limits: &TransportLimits) -> CallerLimits {
         let memory = |frames: usize| Arc::new(Semaphore::new(frames * limits.frame_bytes_max));
         CallerLimits {
-            without_node: UnauthenticatedConnections::new(limits.connections_max.div_ceil(WITHOUT_NODE_SHARE)),
+            without_node: AddressShares::new(limits.connections_max.div_ceil(WITHOUT_NODE_SHARE)),
             tls_starts: Semaphore::new(available_parallelism().map_or(1, NonZero::get)),
             memory: [FRAMES_IN_MEMORY; CONNECTION_CLASSES].map(memory),
             memory_without_node: memory(1),

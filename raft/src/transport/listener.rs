@@ -20,7 +20,7 @@ use super::traffic::TrafficCounters;
 use super::{ConnectionClass, FIRST_RAFT_KIND, TransportLimits, handshake, kind};
 use crate::dispatch::{ConnectionRequests, RequestDispatcher};
 use crate::runtime::net::{TcpListener, TcpStream};
-use crate::{LogLimit, NodeIdentity, PeerIdentity, UnauthenticatedConnection};
+use crate::{AddressShare, LogLimit, NodeIdentity, PeerIdentity};
 
 /// The longest request of callers without a node id, which only join the cluster or read its state.
 const SHORT_FRAME_BYTES_MAX: usize = 64 << 10;
@@ -106,7 +106,7 @@ impl PeerListener {
                     continue;
                 }
             };
-            let admitted = self.callers.without_node.add(from.ip()).zip(permits.clone().try_acquire_owned().ok());
+            let admitted = self.callers.without_node.add(from.ip(), 1).zip(permits.clone().try_acquire_owned().ok());
             let Some((counted, permit)) = admitted else {
                 if let Some(omitted) = rejection_log.admit() {
                     tracing::warn!(%from, omitted, "connection rejected: too many connections");
@@ -127,7 +127,7 @@ impl PeerListener {
         }
     }
 
-    async fn run_connection(&self, stream: TcpStream, counted: UnauthenticatedConnection) -> io::Result<()> {
+    async fn run_connection(&self, stream: TcpStream, counted: AddressShare) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let (stream, handshake) = timeout(self.limits.connect_timeout, self.complete_handshake(stream))
             .await

@@ -97,3 +97,28 @@ async fn a_fetch_behind_a_long_poll_does_not_start_and_so_takes_no_memory() {
     poll.respond(b"");
     assert_eq!(calls.recv().await.unwrap().request.correlation_id, 8);
 }
+
+#[tokio::test]
+async fn requests_that_wait_for_a_rebalance_do_not_block_other_clients() {
+    let limits = ServerLimits { memory_bytes_max: 2 << 20, request_bytes_max: 1 << 20, ..ServerLimits::default() };
+    for api in [ApiKey::JoinGroup, ApiKey::SyncGroup] {
+        let (running, mut calls) = TestServer::scripted(limits.clone()).await;
+        // Four of them fill the memory.
+        let request = frame(api as i16, 2, 1, &[0; 65_000]);
+        let mut waiting = Vec::new();
+        for _ in 0..4 {
+            let mut client = running.client_from(1).await;
+            client.write_all(&request).await.unwrap();
+            waiting.push((client, calls.recv().await.unwrap()));
+        }
+        let mut fifth = running.client_from(1).await;
+        fifth.write_all(&request).await.unwrap();
+        assert!(closed(&mut fifth).await);
+
+        let mut other = running.client_from(2).await;
+        exchange(&mut other, &mut calls, &small_requests()).await;
+        exchange(&mut other, &mut calls, &[request]).await;
+        assert!(closed(&mut waiting[0].0).await);
+        assert_eq!(running.server.metrics().memory_waits.load(Relaxed), 0);
+    }
+}

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::coordinator::group::classic::messages::{
-    ClassicGroupDescription, ClassicMemberDescription, JoinGroup, JoinGroupResult, MemberIdentity,
+    ClassicGroupDescription, ClassicMemberDescription, JoinGroup, JoinGroupResult, MemberIdentity, protocol_bytes,
 };
 use crate::coordinator::group::classic::subscription::{self, CONSUMER_PROTOCOL_TYPE};
 use crate::coordinator::group::timed_groups::TimedGroup;
@@ -248,7 +248,7 @@ impl ClassicGroup {
         let joining = join.current_member_id(&self.static_members);
         let others = self.members.iter().filter(|(id, _)| Some(*id) != joining);
         let protocols = others.flat_map(|(_, member)| &member.protocols);
-        protocols.map(|(_, metadata)| metadata.len()).sum::<usize>() + join.metadata_bytes()
+        protocols.map(protocol_bytes).sum::<usize>() + join.metadata_bytes()
     }
 
     /// # Errors

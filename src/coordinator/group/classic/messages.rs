@@ -53,7 +53,7 @@ pub struct JoinGroup {
 
 impl JoinGroup {
     pub fn metadata_bytes(&self) -> usize {
-        self.protocols.iter().map(|(_, metadata)| metadata.len()).sum()
+        self.protocols.iter().map(protocol_bytes).sum()
     }
 
     /// The id that the member has in the group if it joins again. A static member that has restarted sends only its
@@ -157,4 +157,9 @@ pub struct ClassicMemberDescription {
     pub client_host: String,
     pub metadata: Bytes,
     pub assignment: Bytes,
+}
+
+/// The memory of one protocol of a member.
+pub fn protocol_bytes((name, metadata): &(String, impl AsRef<[u8]>)) -> usize {
+    size_of::<(String, Bytes)>() + name.len() + metadata.as_ref().len()
 }

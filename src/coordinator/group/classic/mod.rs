@@ -35,6 +35,6 @@ pub use coordinator::{ClassicGroupCommand, ClassicGroupConfig, ClassicGroups, Cl
 pub use group::{ClassicGroup, ClassicGroupMember, ClassicGroupState, check_instance_id};
 pub use messages::{
     ClassicGroupDescription, ClassicGroupRequest, ClassicGroupResponse, ClassicMemberDescription, JoinGroup,
-    JoinGroupResult, LeavingMember, MemberIdentity, OffsetCommit, ProducerTransaction, SyncGroup,
+    JoinGroupResult, LeavingMember, MemberIdentity, OffsetCommit, ProducerTransaction, SyncGroup, protocol_bytes,
 };
 pub(super) use subscription::CONSUMER_PROTOCOL_TYPE;

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use crate::coordinator::group::classic::{
     CONSUMER_PROTOCOL_TYPE, ClassicGroupResponse, JoinGroup, JoinGroupResult, LeavingMember, MemberIdentity, SyncGroup,
-    check_instance_id,
+    check_instance_id, protocol_bytes,
 };
 use crate::coordinator::group::consumer::consumer_protocol;
 use crate::coordinator::group::consumer::coordinator::ConsumerGroupContext;
@@ -196,7 +196,7 @@ impl ConsumerGroup {
         let others = self.members.iter().filter(|(id, _)| Some(*id) != joining);
         let protocols =
             others.filter_map(|(_, member)| member.metadata.classic.as_ref()).flat_map(|classic| &classic.protocols);
-        protocols.map(|(_, metadata)| metadata.len()).sum::<usize>() + join.metadata_bytes()
+        protocols.map(protocol_bytes).sum::<usize>() + join.metadata_bytes()
     }
 
     /// Whether the joining member and all others with the classic protocol have an assignment protocol in common.

@@ -238,11 +238,11 @@ fn a_full_group_rejects_new_members() {
     harness.request_member_id("b");
     assert_eq!(error_of(harness.request(join("c", ""))), ErrorCode::GroupMaxSizeReached, "pending joins count");
     let mut harness = ClassicHarness::with_config(|config| config.metadata_bytes_max = 100);
-    let large = vec![("range".to_owned(), Bytes::from(vec![0; 101]))];
-    assert_eq!(
-        error_of(harness.request(ClassicGroupRequest::Join(JoinGroup { protocols: large, ..join_group("a", "") }))),
-        ErrorCode::GroupMaxSizeReached
-    );
+    for (count, name_bytes, metadata_bytes) in [(1, 5, 101), (1, 101, 0), (101, 0, 0)] {
+        let protocols = vec![("p".repeat(name_bytes), Bytes::from(vec![0; metadata_bytes])); count];
+        let large = ClassicGroupRequest::Join(JoinGroup { protocols, ..join_group("a", "") });
+        assert_eq!(error_of(harness.request(large)), ErrorCode::GroupMaxSizeReached);
+    }
 }
 
 #[test]

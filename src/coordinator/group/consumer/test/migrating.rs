@@ -323,7 +323,7 @@ fn members_with_the_classic_protocol_can_join_a_consumer_group() {
 
 #[test]
 fn members_with_the_classic_protocol_can_rejoin_a_group_at_its_metadata_limit() {
-    let member_bytes = metadata(&[]).len();
+    let member_bytes = classic_join_with("", &[]).metadata_bytes();
     let mut harness = GroupHarness::with_config(2, |config| config.consumer.metadata_bytes_max = member_bytes);
     harness.join("a");
     let first_join = JoinGroup { instance_id: Some("i".into()), ..classic_join_with("", &[]) };
