@@ -193,29 +193,41 @@ impl Plan {
 
     /// Moves slices from the busiest broker to the least loaded one until all are within the limits.
     fn balance(&mut self) {
+        let mean = self.mean;
+        let (load_min, load_max) = ((mean * 3).div_ceil(4), mean * 5 / 4);
+        // A new broker lowers the mean, so that many others may be slightly above the limit. Together they give up its share.
+        let overloaded = self.loads.values().filter(|load| **load > load_max).count() as u64;
+        let is_slight = self.loads[&self.busiest()] <= load_max + 2 * mean / self.loads.len() as u64;
+        let step = if is_slight { mean / overloaded.max(1) } else { mean };
+        // New brokers get at least 90 %, because loads are only estimates.
+        let new_brokers: Vec<BrokerId> = self.live.iter().copied().filter(|id| self.loads[id] < mean / 2).collect();
         for _ in 0..MOVES_MAX {
-            let (from, to) = (self.busiest(), self.least_loaded());
-            let (most, least) = (self.loads[&from], self.loads[&to]);
-            if most * 4 <= self.mean * 5 && least * 4 >= self.mean * 3 {
-                return;
-            }
-            let Some((shard, count)) = self.best_move(from, to) else { return };
+            let (from, least_loaded) = (self.busiest(), self.least_loaded());
+            let excess = self.loads[&from].saturating_sub(load_max);
+            let is_unbalanced = excess > 0 || self.loads[&least_loaded] < load_min;
+            let unfilled = new_brokers.iter().copied().filter(|id| self.loads[id] * 10 < mean * 9);
+            let unfilled = unfilled.min_by_key(|id| self.loads[id]);
+            let targets = unfilled.into_iter().chain(is_unbalanced.then_some(least_loaded));
+            let mut moves = targets.filter_map(|to| Some((to, self.best_move(from, to, step.max(excess))?)));
+            let Some((to, (shard, count))) = moves.next() else { return };
             self.move_slices(shard, Some(from), to, count);
         }
     }
 
-    /// The shard and the number of slices to move. Prefers the largest part that can move as a whole.
-    fn best_move(&self, from: BrokerId, to: BrokerId) -> Option<(usize, u64)> {
+    /// The shard and the number of slices to move, with at most `load_max` or one slice. Prefers the largest part that can
+    /// move as a whole.
+    fn best_move(&self, from: BrokerId, to: BrokerId, load_max: u64) -> Option<(usize, u64)> {
         let (most, least) = (self.loads[&from], self.loads[&to]);
         let parts = self.shards.iter().enumerate().map(|(index, shard)| (index, shard.slices_of(Some(from))));
         let parts: Vec<(usize, u64)> = parts.filter(|(_, slices)| *slices > 0).collect();
         let load_of = |(index, slices): &(usize, u64)| self.shards[*index].slice_load * slices;
         // The source or the target gets the mean. A single slice may be larger than that, but has to be an improvement.
-        let wanted = most.saturating_sub(self.mean).min(self.mean.saturating_sub(least));
+        let wanted = most.saturating_sub(self.mean).min(self.mean.saturating_sub(least)).min(load_max);
         // Small parts stay, because many of them would have to move.
         let moves_whole = |part: &&(usize, u64)| {
             let load = load_of(part);
-            least + load <= self.mean && (most - load) * 4 >= self.mean * 3 && load * 2 >= wanted
+            let keeps_limits = least + load <= self.mean && (most - load) * 4 >= self.mean * 3;
+            keeps_limits && load <= load_max && load * 2 >= wanted
         };
         if let Some(whole) = parts.iter().filter(moves_whole).max_by_key(|part| load_of(part)) {
             return Some(*whole);
@@ -314,7 +326,8 @@ mod tests {
                 apply_changes(&mut view);
                 let before = view.clone();
                 let alive: Vec<BrokerId> = view.brokers().filter(|b| b.alive).map(|b| b.id).collect();
-                if joins || alive.len() <= 6 {
+                let joins = joins || alive.len() <= 6;
+                if joins {
                     sample::join(&mut view, next, ZONES[next as usize % 3]);
                     next += 1;
                 } else {
@@ -325,14 +338,15 @@ mod tests {
                     let loads = loads(&view, zone);
                     let Some(most) = loads.values().max() else { continue };
                     let mean = loads.values().sum::<u64>() as f64 / loads.len() as f64;
-                    // Rounded to whole slices of the largest shard.
+                    // Slices are not divided. That matters only if more than 32 brokers share one busy shard.
                     let slice = view.shards().map(|shard| load_of(&view, shard, zone)).max().unwrap() as f64;
-                    prop_assert!(*most as f64 <= 1.25 * mean + slice, "{zone}: {loads:?}");
+                    prop_assert!(*most as f64 <= mean + slice.max(0.25 * mean), "{zone}: {loads:?}");
                     let share = moved(&before, &view, zone);
                     let brokers = loads.len() as f64;
-                    // Unequal loads are balanced less exactly, so that more of them are too large for another mean.
-                    let share_max = if has_measured_loads { (2.5 / brokers).max(0.1) } else { 1.5 / brokers };
-                    prop_assert!(share <= share_max + 0.01, "{zone}: {share} of {} moved", loads.len());
+                    // When a broker leaves, the mean rises, and several others with equal loads may fall below the limit.
+                    let is_exact = joins || (!has_measured_loads && brokers <= 32.0);
+                    let share_max = if is_exact { 1.5 / brokers } else { (2.5 / brokers).max(0.1) + 0.01 };
+                    prop_assert!(share <= share_max, "{zone}: {share} of {} moved", loads.len());
                 }
             }
         }
