@@ -12,9 +12,11 @@
 //! The last job is needed because an object is only deleted as a whole: a partition with few records would keep the
 //! expired or merged records of all others.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
+
+use foldhash::fast::FixedState;
 
 use crate::cache::DEFAULT_LAYOUT;
 use crate::lifecycle::retention::RetentionPolicy;
@@ -56,7 +58,7 @@ impl CompactionJob {
         let pointers = self.inputs.iter().flat_map(|input| &input.pointers).filter(|pointer| pointer.control.is_none());
         let parts =
             pointers.flat_map(|pointer| DEFAULT_LAYOUT.parts(pointer.byte_range()).map(|part| (pointer.object, part)));
-        parts.collect::<BTreeSet<_>>().len() as u64
+        parts.collect::<HashSet<_, FixedState>>().len() as u64
     }
 }
 
@@ -164,7 +166,7 @@ fn first_level_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<Compact
     if !is_due(pointers, bytes, input) {
         return Vec::new();
     }
-    let mut bytes_by_object: HashMap<(BrokerId, BrokerEpoch, u64), u64> = HashMap::new();
+    let mut bytes_by_object: HashMap<(BrokerId, BrokerEpoch, u64), u64, FixedState> = HashMap::default();
     let (mut bytes, mut pointers) = (0, 0);
     for partition in input.partitions(state) {
         for pointer in waiting_pointers(state, partition).filter(|pointer| pointer.control.is_none()) {
@@ -328,14 +330,14 @@ fn covers_short_time(extents: &[BatchPointer], policy: Option<&RetentionPolicy>)
 fn release_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJob> {
     let class_of = |partition: &PartitionState| RetentionClass::of(input.policies.get(&partition.id.topic));
     let partitions = || input.partitions(state).filter(|partition| Some(partition.slot) != input.in_cleaning);
-    let mut groups: BTreeMap<(RetentionClass, u8), HashMap<ObjectId, u64>> = BTreeMap::new();
+    let mut groups: BTreeMap<(RetentionClass, u8), HashMap<ObjectId, u64, FixedState>> = BTreeMap::new();
     for partition in partitions() {
         let class = class_of(partition);
         for extent in extents(partition) {
             *groups.entry((class, extent.level)).or_default().entry(extent.object).or_default() += extent.len;
         }
     }
-    let is_due = |objects: &HashMap<ObjectId, u64>| {
+    let is_due = |objects: &HashMap<ObjectId, u64, FixedState>| {
         objects.len() as u64 > EMPTY_OBJECTS_MAX + 2 * objects.values().sum::<u64>() / input.object_bytes
     };
     let due = groups.into_iter().find(|((_, level), objects)| *level < u8::MAX && is_due(objects));

@@ -86,9 +86,11 @@ impl ShardState {
             if is_replaced {
                 let partition = self.partition_mut(extent.slot).expect("found above");
                 // Readers find the aborted transactions of an extent in its index.
-                let first_write_ahead = pointers.from_write_ahead().next();
-                let extents_end = first_write_ahead.map_or(partition.high_watermark, |pointer| pointer.base_offset);
-                partition.transactions.drop_below(extents_end);
+                if partition.transactions.has_aborted() {
+                    let first_write_ahead = pointers.from_write_ahead().next();
+                    let extents_end = first_write_ahead.map_or(partition.high_watermark, |pointer| pointer.base_offset);
+                    partition.transactions.drop_below(extents_end);
+                }
                 partition.pointers = pointers;
             }
             is_replaced
@@ -99,7 +101,7 @@ impl ShardState {
 
 /// The checksum of the locations in the object store that pointers refer to.
 pub(super) fn checksum(pointers: &[BatchPointer]) -> u32 {
-    let mut locations = BytesMut::with_capacity(pointers.len() * 16);
+    let mut locations = Vec::with_capacity(pointers.len() * 16);
     for pointer in pointers {
         let (broker, epoch, sequence, attempt) = pointer.object.to_packed();
         for number in [broker.0 as u64, epoch.0, sequence, attempt.into(), pointer.start] {

@@ -100,21 +100,23 @@ impl PointerLog {
         let mut end_page = self.page_of(extent.last_offset);
         let includes_newest = end_page == self.pages.len();
         end_page += usize::from(!includes_newest);
-        let in_pages = (first_page..end_page).flat_map(|index| self.pages[index].iter());
-        let pointers: Vec<BatchPointer> = in_pages.chain(self.newest.filter(|_| includes_newest)).collect();
+        let mut pointers = Vec::with_capacity(end_page.saturating_sub(first_page) * PAGE_POINTERS_MAX + 1);
+        (first_page..end_page).for_each(|index| pointers.extend(self.pages[index].iter()));
+        pointers.extend(self.newest.filter(|_| includes_newest));
         let first = pointers.iter().position(|pointer| pointer.base_offset == extent.base_offset);
         let last = pointers.iter().position(|pointer| pointer.last_offset == extent.last_offset);
         let (Some(first), Some(last)) = (first, last) else { return false };
-        let Some(replaced) = pointers.get(first..=last).filter(|replaced| are_replaceable(replaced)) else {
+        let Some(replaced) = pointers.get(first..=last).filter(|replaced| first <= last && are_replaceable(replaced))
+        else {
             return false;
         };
         extent.leader_epoch = pointers[last].leader_epoch;
         extent.max_timestamp = replaced.iter().map(|pointer| pointer.max_timestamp).max().unwrap_or_default();
-        let mut remaining = [&pointers[..first], &[extent], &pointers[last + 1..]].concat();
+        pointers.splice(first..=last, [extent]);
         if includes_newest {
-            self.newest = remaining.pop();
+            self.newest = pointers.pop();
         }
-        self.replace_pages(first_page, end_page, remaining);
+        self.replace_pages(first_page, end_page, pointers);
         true
     }
 
@@ -136,9 +138,7 @@ impl PointerLog {
         self.pages.truncate(first);
         let mut page_end = None;
         for pointers in pointers.chunks(PAGE_POINTERS_MAX) {
-            let mut page = PointerPage::new(pointers[0].base_offset);
-            let mut previous = PreviousPointer::before(page.base_offset);
-            pointers.iter().for_each(|pointer| page.push(&mut previous, pointer));
+            let (page, previous) = PointerPage::of(pointers);
             self.pages.push_back(Arc::new(page));
             page_end = Some(previous);
         }

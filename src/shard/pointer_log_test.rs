@@ -153,6 +153,16 @@ proptest! {
     }
 
     #[test]
+    fn an_extent_that_ends_before_it_begins_is_rejected(pointer in pointer()) {
+        let mut log = PointerLog::default();
+        let second = placed(pointer, pointer.last_offset + 1);
+        log.push(pointer);
+        log.push(second);
+        let inverted = BatchPointer { last_offset: pointer.last_offset, ..second };
+        prop_assert!(!log.replace(inverted, |_| true));
+    }
+
+    #[test]
     fn pointers_between_brokers_keep_their_values(pointers in vec((pointer(), any::<i64>()), 0..20)) {
         let place = |(pointer, at): (BatchPointer, i64)| placed(pointer, Offset(at >> 1));
         let pointers: Vec<BatchPointer> = pointers.into_iter().map(place).collect();

@@ -101,6 +101,7 @@ impl PreviousPointer {
         self.advance(pointer);
     }
 
+    #[inline]
     pub(super) fn read_next(&mut self, r: &mut VarintReader) -> Result<BatchPointer, MalformedBytes> {
         let flags = r.byte()?;
         let has = |flag: u8| flags & flag != 0;
@@ -144,6 +145,7 @@ impl PreviousPointer {
         Ok(pointer)
     }
 
+    #[inline]
     fn read_object(&self, r: &mut VarintReader, is_new_writer: bool) -> Result<ObjectId, MalformedBytes> {
         let (mut broker, mut epoch, sequence, mut attempt) = self.object.to_packed();
         if is_new_writer {
@@ -209,6 +211,20 @@ impl PointerPage {
             write_ahead_bytes: 0,
             encoded: Vec::new(),
         }
+    }
+
+    /// A page of at least one pointer, and the state that the next one is encoded against.
+    pub fn of(pointers: &[BatchPointer]) -> (PointerPage, PreviousPointer) {
+        const USUAL_POINTER_BYTES_MAX: usize = 24;
+        let mut page = PointerPage::new(pointers[0].base_offset);
+        let mut previous = PreviousPointer::before(page.base_offset);
+        page.encoded.reserve(pointers.len() * USUAL_POINTER_BYTES_MAX);
+        for pointer in pointers {
+            previous.put_next(&mut page.encoded, pointer);
+            page.count(pointer);
+        }
+        page.encoded.shrink_to_fit();
+        (page, previous)
     }
 
     pub fn is_full(&self) -> bool {
@@ -294,5 +310,9 @@ impl Iterator for PageIter<'_> {
     fn next(&mut self) -> Option<BatchPointer> {
         self.remaining = self.remaining.checked_sub(1)?;
         Some(self.previous.read_next(&mut self.encoded).expect("pages are checked when they are read from a snapshot"))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.remaining.into(), Some(self.remaining.into()))
     }
 }

@@ -54,6 +54,10 @@ impl TransactionIndex {
         }
     }
 
+    pub(super) fn has_aborted(&self) -> bool {
+        !self.aborted.is_empty()
+    }
+
     /// Removes aborted transactions that ended before `start`.
     pub(super) fn drop_below(&mut self, start: Offset) {
         let removed = self.aborted.partition_point(|entry| entry.aborted.last_offset < start);

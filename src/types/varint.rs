@@ -8,6 +8,7 @@ use bytes::BufMut;
 #[error("malformed bytes")]
 pub struct MalformedBytes;
 
+#[inline]
 pub fn put(out: &mut impl BufMut, mut value: u64) {
     while value >= 0x80 {
         out.put_u8(value as u8 | 0x80);
@@ -17,6 +18,7 @@ pub fn put(out: &mut impl BufMut, mut value: u64) {
 }
 
 /// Zigzag encoding: small positive and negative numbers take few bytes.
+#[inline]
 pub fn put_signed(out: &mut impl BufMut, value: i64) {
     put(out, ((value << 1) ^ (value >> 63)) as u64);
 }
@@ -50,14 +52,16 @@ impl<'a> VarintReader<'a> {
 
     #[inline]
     pub fn u64(&mut self) -> Result<u64, MalformedBytes> {
+        let bits = |byte: &u8| u64::from(byte & 0x7f);
         // Most numbers are small.
-        match self.rest.split_first() {
-            Some((byte, rest)) if *byte < 0x80 => {
-                self.rest = rest;
-                Ok(u64::from(*byte))
-            }
-            _ => self.long_u64(),
-        }
+        let (value, rest) = match self.rest {
+            [a @ ..0x80, rest @ ..] => (bits(a), rest),
+            [a, b @ ..0x80, rest @ ..] => (bits(a) | bits(b) << 7, rest),
+            [a, b, c @ ..0x80, rest @ ..] => (bits(a) | bits(b) << 7 | bits(c) << 14, rest),
+            _ => return self.long_u64(),
+        };
+        self.rest = rest;
+        Ok(value)
     }
 
     fn long_u64(&mut self) -> Result<u64, MalformedBytes> {
