@@ -132,6 +132,7 @@ pub fn section_contents(partitions: i32, bytes: usize) -> Vec<SectionContents> {
         shard: ShardId(1),
         partition: Partition { topic: TOPIC, index },
         slices: vec![records.clone()],
+        crc32c: None,
         batch_count: 1,
         record_count: 10,
         min_timestamp: NOW,

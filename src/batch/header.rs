@@ -22,7 +22,7 @@ pub(super) const MAX_TIMESTAMP: Range<usize> = 35..43;
 pub(super) const RECORD_COUNT: Range<usize> = 57..61;
 
 /// The first byte that the CRC covers.
-pub(super) const CRC_START: usize = CRC.end;
+pub const CRC_START: usize = CRC.end;
 
 /// The producer of batches that are neither idempotent nor transactional.
 pub const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };

@@ -249,6 +249,7 @@ fn decoding_stored_objects_allocates_in_proportion_to_their_size() {
             shard: ShardId(1),
             partition: at(3, index),
             slices: vec![Bytes::from_static(b"some records")],
+            crc32c: None,
             batch_count: 1,
             record_count: 1,
             min_timestamp: 1,

@@ -62,5 +62,14 @@ pub(super) fn build_extent(
     }
     let mut slices = vec![encode_index(base_offset, aborted, &entries)];
     slices.extend(batches.into_chunks());
-    Ok(SectionContents { shard, partition, slices, batch_count, record_count, min_timestamp, max_timestamp })
+    Ok(SectionContents {
+        shard,
+        partition,
+        slices,
+        crc32c: None,
+        batch_count,
+        record_count,
+        min_timestamp,
+        max_timestamp,
+    })
 }

@@ -52,6 +52,7 @@ fn a_write_ahead_object_keeps_its_bytes() {
             shard: ShardId(shard),
             partition: Partition { topic: TopicId::from_bytes([topic; 16]), index },
             slices: vec![Bytes::from_static(b"first"), Bytes::from_static(b"second")],
+            crc32c: None,
             batch_count: 2,
             record_count: 1000,
             min_timestamp: 1_700_000_000_000,

@@ -21,6 +21,7 @@ fn object(partitions: i32) -> Bytes {
             shard: ShardId(5),
             partition,
             slices: vec![Bytes::from_static(b"records")],
+            crc32c: None,
             batch_count: 1,
             record_count: 9,
             min_timestamp: 1000,

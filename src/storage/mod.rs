@@ -24,6 +24,7 @@ use bytes::Bytes;
 use crate::types::ByteRange;
 
 mod class_router;
+mod crc;
 mod directory;
 mod durable;
 mod error;
@@ -48,6 +49,7 @@ mod conformance;
 mod golden_test;
 
 pub use class_router::{BucketRef, ClassRouter, CopyState, buckets, copy_states};
+pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
 pub use directory::DirectoryStore;
 pub use durable::Durable;
 pub use error::StorageError;
@@ -179,10 +181,4 @@ pub fn list_pages<'a>(
         let page = store.list(prefix, start).await?;
         Ok(Some((page.objects, page.next.map(ListStart::Next))))
     })
-}
-
-/// CRC-32C (Castagnoli), the checksum of objects, their sections and Kafka's record batches.
-pub fn crc32c(bytes: &[u8]) -> u32 {
-    // `checksum` returns a 32-bit checksum in the low half.
-    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }

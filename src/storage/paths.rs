@@ -46,6 +46,11 @@ impl ObjectKey {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Whether this is the key of a write-ahead or compacted object.
+    pub(super) fn has_batches(&self) -> bool {
+        matches!(self.0.split('/').nth(1), Some(REGIONAL | ZONAL | COMPACTED))
+    }
 }
 
 fn is_valid_segment(segment: &str) -> bool {

@@ -2,9 +2,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::batch::CRC_START;
 use crate::commit::CommitResultSender;
 use crate::shard::{BatchMetadata, PartitionBatches, ProducerSequence};
 use crate::storage::layout::{LayoutError, ObjectBuilder, Section, SectionContents};
+use crate::storage::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
 use crate::types::{Partition, ShardId, Slot, Timestamp};
 use crate::upload::PendingBatch;
 
@@ -29,10 +31,23 @@ pub(super) struct ShardBatches {
 struct PartitionGroup {
     slot: Slot,
     slices: Vec<Bytes>,
+    /// The verified checksum in the header of each batch.
+    crcs: Vec<u32>,
     batches: Vec<BatchMetadata>,
     result_senders: Vec<CommitResultSender>,
     record_count: u32,
     min_timestamp: Timestamp,
+}
+
+impl PartitionGroup {
+    /// The checksum of all batches, without reading their records again. `None` if that would be faster.
+    fn crc32c(&self) -> Option<u32> {
+        let bytes: usize = self.slices.iter().map(Bytes::len).sum();
+        let parts = self.slices.iter().zip(&self.crcs).flat_map(|(batch, crc)| {
+            [(crc32c(&batch[..CRC_START]), CRC_START as u64), (*crc, (batch.len() - CRC_START) as u64)]
+        });
+        (bytes >= self.slices.len() * CONCAT_BYTES_MIN).then(|| concat_crc32c(parts))
+    }
 }
 
 /// Orders the batches by shard and partition, keeps the order within a partition, and builds the object. This is the
@@ -58,6 +73,7 @@ pub(super) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (L
             sequence: pending_batch.sequence(),
         });
         group.slices.push(batch.bytes().clone());
+        group.crcs.push(batch.header().crc);
         group.result_senders.push(pending_batch.result_sender);
     }
     let mut builder = ObjectBuilder::new();
@@ -65,6 +81,7 @@ pub(super) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (L
         let contents = SectionContents {
             shard: *shard,
             partition: *partition,
+            crc32c: group.crc32c(),
             slices: std::mem::take(&mut group.slices),
             batch_count: group.batches.len() as u32,
             record_count: group.record_count,

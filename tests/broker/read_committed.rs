@@ -102,6 +102,7 @@ impl TransactionTest {
             shard: self.shard,
             partition: self.partition,
             slices,
+            crc32c: None,
             batch_count: 1,
             record_count: 1,
             min_timestamp: 0,

@@ -14,6 +14,8 @@ pub struct SectionContents {
     pub partition: Partition,
     /// The section is their concatenation. The slices are shared, not copied, until [`ObjectBuilder::finish`].
     pub slices: Vec<Bytes>,
+    /// The checksum of the section, if it is known.
+    pub crc32c: Option<u32>,
     pub batch_count: u32,
     pub record_count: u32,
     pub min_timestamp: Timestamp,
@@ -95,6 +97,7 @@ fn copy_section(object: &mut BytesMut, contents: SectionContents) -> Section {
         object.put_slice(slice);
     }
     let bytes = &object[start..];
+    debug_assert!(contents.crc32c.is_none_or(|known| known == crc32c(bytes)));
     Section {
         shard: contents.shard,
         partition: contents.partition,
@@ -104,7 +107,7 @@ fn copy_section(object: &mut BytesMut, contents: SectionContents) -> Section {
         min_timestamp: contents.min_timestamp,
         max_timestamp: contents.max_timestamp,
         // Computed while the copied bytes are still in the processor's cache.
-        crc32c: crc32c(bytes),
+        crc32c: contents.crc32c.unwrap_or_else(|| crc32c(bytes)),
     }
 }
 

@@ -18,6 +18,7 @@ fn contents(shard: ShardId, topic: u8, index: i32, slices: &[&'static [u8]]) -> 
         shard,
         partition: partition(topic, index),
         slices: slices.iter().map(|slice| Bytes::from_static(slice)).collect(),
+        crc32c: None,
         batch_count: slices.len() as u32,
         record_count: 10,
         min_timestamp: 1_700_000_000_000,
@@ -35,6 +36,16 @@ fn sample() -> (Bytes, Vec<Section>) {
 
 fn parse(object: &[u8]) -> Result<Footer, LayoutError> {
     Footer::parse(object, object.len() as u64)
+}
+
+#[test]
+fn the_checksum_of_an_object_does_not_depend_on_how_it_is_computed() {
+    let mut builder = ObjectBuilder::new();
+    builder.push(contents(ShardId(1), 7, 0, &[&[1; 50_000], b"beta"])).unwrap();
+    builder.push(contents(ShardId(1), 7, 3, &[b"gamma"])).unwrap();
+    for object in [builder.finish().0, sample().0, Bytes::from_static(b"another format")] {
+        assert_eq!(object_crc32c(&object), crc32c(&object));
+    }
 }
 
 #[test]
@@ -139,7 +150,7 @@ proptest! {
             let slices = slices.into_iter().map(Bytes::from).collect();
             let partition = partition(topic, index);
             builder.push(SectionContents {
-                shard: ShardId(shard), partition, slices, batch_count, record_count, min_timestamp, max_timestamp,
+                shard: ShardId(shard), partition, slices, crc32c: None, batch_count, record_count, min_timestamp, max_timestamp,
             }).unwrap();
         }
         let (object, sections) = builder.finish();

@@ -27,6 +27,7 @@ mod footer_reader;
 pub use builder::{ObjectBuilder, SectionContents};
 pub use footer::Footer;
 
+use crate::storage::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
 use crate::types::{ByteRange, Partition, ShardId, Timestamp};
 
 pub const VERSION: u32 = 1;
@@ -70,6 +71,18 @@ pub enum LayoutError {
     /// The sections passed to the builder do not fit the format.
     #[error("{0}")]
     InvalidInput(&'static str),
+}
+
+/// The checksum of a whole object. If it has large sections, their checksums are taken from the footer. Then the store also
+/// rejects records that were damaged in the memory of the broker.
+pub fn object_crc32c(object: &[u8]) -> u32 {
+    let footer = Footer::parse(object, object.len() as u64).ok();
+    let Some(footer) = footer.filter(|footer| footer.sections.len() * CONCAT_BYTES_MIN <= object.len()) else {
+        return crc32c(object);
+    };
+    let index = &object[object.len() - footer.index_bytes as usize..];
+    let sections = footer.sections.iter().map(|section| (section.crc32c, section.range.len));
+    concat_crc32c(sections.chain([(crc32c(index), footer.index_bytes)]))
 }
 
 /// The checksum in the trailer: covers the footer, its length and the version.

@@ -25,7 +25,7 @@ use crate::storage::s3::direct::{DirectClient, ObjectRequest, SendError};
 use crate::storage::s3::errors::{RequestKind, classify};
 use crate::storage::{
     KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, OBJECT_BYTES_MAX, ObjectKey, ObjectMetadata, ObjectStore,
-    PAGE_KEYS_MAX, StorageError, crc32c, paths,
+    PAGE_KEYS_MAX, StorageError, crc32c, layout, paths,
 };
 use crate::types::{ByteRange, with_causes};
 
@@ -151,7 +151,9 @@ impl S3Store {
 #[async_trait]
 impl ObjectStore for S3Store {
     async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
-        let crc32c = BASE64_STANDARD.encode(crc32c(&bytes).to_be_bytes());
+        // A part of a snapshot may end with bytes of a client, which only look like a footer.
+        let crc32c = if key.has_batches() { layout::object_crc32c(&bytes) } else { crc32c(&bytes) };
+        let crc32c = BASE64_STANDARD.encode(crc32c.to_be_bytes());
         let len = bytes.len() as u64;
         if let Some(direct) = &self.direct {
             let headers = vec![("if-none-match", "*".to_owned()), ("x-amz-checksum-crc32c", crc32c)];

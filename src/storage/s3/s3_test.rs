@@ -5,6 +5,7 @@ use milepost_test_support::s3::{Operation, S3Fault, S3Server, S3ServerOptions};
 
 use super::*;
 use crate::storage::put_idempotent;
+use crate::types::{Partition, ShardId, TopicId};
 
 fn key(text: &str) -> ObjectKey {
     ObjectKey::parse(text).unwrap()
@@ -208,4 +209,26 @@ fn cpu_time() -> Duration {
     let usage = nix::sys::resource::getrusage(nix::sys::resource::UsageWho::RUSAGE_SELF).unwrap();
     let seconds = |t: nix::sys::time::TimeVal| Duration::new(t.tv_sec() as u64, t.tv_usec() as u32 * 1000);
     seconds(usage.user_time()) + seconds(usage.system_time())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_store_rejects_records_that_were_damaged_in_memory() {
+    let (_server, store) = start().await;
+    let mut builder = layout::ObjectBuilder::new();
+    let contents = layout::SectionContents {
+        shard: ShardId(1),
+        partition: Partition { topic: TopicId::ZERO, index: 0 },
+        slices: vec![vec![0; 50_000].into()],
+        crc32c: None,
+        batch_count: 1,
+        record_count: 1,
+        min_timestamp: 0,
+        max_timestamp: 0,
+    };
+    builder.push(contents).unwrap();
+    let (object, _) = builder.finish();
+    let damaged = Bytes::from([&[1], &object[1..]].concat());
+    store.put_if_absent(&key("cluster/wal/1"), object).await.unwrap();
+    assert!(store.put_if_absent(&key("cluster/wal/2"), damaged.clone()).await.is_err());
+    store.put_if_absent(&key("cluster/snap/1"), damaged).await.expect("a snapshot may contain any bytes");
 }
