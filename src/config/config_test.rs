@@ -269,8 +269,8 @@ fn memory_is_divided_unless_its_parts_are_set() {
         [config.memory_bytes_max, config.cache_bytes, config.request_bytes_max].map(|bytes| bytes >> 20)
     };
     assert_eq!(sizes(&[]), [1024, 256, 100]);
-    assert_eq!(sizes(&["--memory=512MiB"]), [115, 51, 57]);
-    assert_eq!(sizes(&["--memory=16GiB", "--cache-bytes=1GiB"]), [4630, 1024, 100]);
+    assert_eq!(sizes(&["--memory=512MiB"]), [106, 51, 53]);
+    assert_eq!(sizes(&["--memory=16GiB", "--cache-bytes=1GiB"]), [4259, 1024, 100]);
     // A small container still starts.
     assert_eq!(sizes(&["--memory=50MiB"]), [16, 5, 8]);
     assert_eq!(sizes(&["--memory=512MiB", "--request-bytes-max=100MiB"]), [200, 51, 100]);
