@@ -37,8 +37,17 @@ pub(crate) async fn load_inputs(cache: &Cache, state: &ShardState, inputs: Vec<C
     let by_object: Vec<Vec<_>> = reads.chunk_by(|(_, a), (_, b)| a.object == b.object).map(<[_]>::to_vec).collect();
     let load = async |of_object: Vec<(usize, BatchPointer)>| {
         let mut results = Vec::with_capacity(of_object.len());
+        // The cache does not store failures, so each further read of the object would wait for its own timeout.
+        let mut object_error = None;
         for (index, pointer) in of_object {
-            results.push((index, pointer, load_pointer(cache, &pointer).await));
+            let result = match object_error {
+                Some(error) => Err(error),
+                None => load_pointer(cache, &pointer).await,
+            };
+            if let Err(error @ (LoadError::Unavailable | LoadError::NotFound)) = result {
+                object_error = Some(error);
+            }
+            results.push((index, pointer, result));
         }
         stream::iter(results)
     };
@@ -110,7 +119,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use tokio::time::timeout;
+    use tokio::time::{Instant, timeout};
 
     use super::*;
     use crate::cache::{CacheConfig, NoZonePeers};
@@ -118,14 +127,16 @@ mod tests {
     use crate::storage::{HedgeConfig, InMemoryStore, ObjectPaths};
     use crate::types::{LeaderEpoch, ObjectId, Offset, Slot};
 
-    /// Otherwise GETs of 30 ms would limit a shard to 33 objects per second.
-    #[tokio::test(start_paused = true)]
-    async fn several_objects_are_read_at_once_however_many_partitions_they_have() {
+    async fn cache_of_hanging_store() -> (Cache, FaultyStore) {
         let store = FaultyStore::new(Arc::new(InMemoryStore::new()), 1);
         store.inject_at_rate(StoreOperation::Get, 1.0, StoreFault::Hang);
         let config = CacheConfig { hedging: HedgeConfig::from_percent(0.0), ..CacheConfig::default() };
         let paths = ObjectPaths::new("cluster", 1).unwrap();
-        let cache = Cache::open(Arc::new(store.clone()), paths, Arc::new(NoZonePeers), config).await.unwrap();
+        (Cache::open(Arc::new(store.clone()), paths, Arc::new(NoZonePeers), config).await.unwrap(), store)
+    }
+
+    /// Each partition has one byte in each object.
+    fn inputs(partitions: u32, objects: u64) -> Vec<CompactionInput> {
         let input = |slot: u32| {
             let pointer = |sequence: u64| BatchPointer {
                 base_offset: Offset(sequence as i64),
@@ -139,11 +150,29 @@ mod tests {
                 control: None,
                 level: 0,
             };
-            CompactionInput { slot: Slot(slot), pointers: (0..20).map(pointer).collect() }
+            CompactionInput { slot: Slot(slot), pointers: (0..objects).map(pointer).collect() }
         };
+        (0..partitions).map(input).collect()
+    }
+
+    /// Otherwise GETs of 30 ms would limit a shard to 33 objects per second.
+    #[tokio::test(start_paused = true)]
+    async fn several_objects_are_read_at_once_however_many_partitions_they_have() {
+        let (cache, store) = cache_of_hanging_store().await;
         let state = ShardState::default();
-        let load = load_inputs(&cache, &state, (0..50).map(input).collect());
+        let load = load_inputs(&cache, &state, inputs(50, 20));
         assert!(timeout(Duration::from_millis(100), load).await.is_err());
         assert_eq!(store.call_count(StoreOperation::Get), OBJECT_READS_MAX as u64);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unavailable_object_delays_a_job_once_however_many_partitions_it_has() {
+        let load_time = async |partitions| {
+            let (cache, _) = cache_of_hanging_store().await;
+            let started = Instant::now();
+            load_inputs(&cache, &ShardState::default(), inputs(partitions, 1)).await;
+            started.elapsed()
+        };
+        assert!(load_time(100).await < 2 * load_time(1).await);
     }
 }
