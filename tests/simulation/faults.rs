@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use crate::cluster::{BROKERS, SimulatedCluster, ZONES, client_host, host};
-use crate::store::SimulatedStoreFault;
+use crate::store::{JobStep, SimulatedStoreFault};
 
 /// Faults of processes, disks and the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,15 +69,26 @@ impl ClusterFault {
 const TORN_WRITE: &str = "crash with unsynced bytes";
 const UNEXPECTED_EXIT: &str = "broker exited by itself";
 
+fn job_crash_name(step: JobStep) -> &'static str {
+    match step {
+        JobStep::BeforePut => "leader crash before the PUT of a compaction job",
+        JobStep::AfterPut => "leader crash after the PUT of a compaction job",
+        JobStep::Publishing => "leader crash while a compaction job is published",
+    }
+}
+
 /// The names of all faults except those of the store.
 pub fn fault_names() -> impl Iterator<Item = &'static str> {
-    CLUSTER_FAULTS.iter().map(|(fault, _)| fault.name()).chain([TORN_WRITE, UNEXPECTED_EXIT])
+    let job_crashes = [JobStep::BeforePut, JobStep::AfterPut, JobStep::Publishing].map(job_crash_name);
+    CLUSTER_FAULTS.iter().map(|(fault, _)| fault.name()).chain(job_crashes).chain([TORN_WRITE, UNEXPECTED_EXIT])
 }
 
 const LATENCY_MAX: Duration = Duration::from_millis(4);
 /// Share of the requests that fail while a fault of the store is active.
 const STORE_FAULT_RATE: f64 = 0.25;
 const LIFECYCLE_FAULT_RATE: f64 = 0.1;
+/// Probability of a crash at each step of a compaction job, if no broker is stopped.
+const JOB_CRASH_RATE: f64 = 0.03;
 
 /// The action that ends a fault.
 enum FaultEnd {
@@ -147,6 +158,13 @@ impl FaultInjector {
         }
         let due: Vec<_> = self.scheduled_ends.extract_if(.., |(at, _)| *at <= now).collect();
         due.into_iter().for_each(|(_, end)| self.end_fault(sim, end));
+        for (broker, step) in self.cluster.store.take_job_steps() {
+            if new_faults && self.stopped_brokers.is_empty() && self.rng.random_bool(JOB_CRASH_RATE) {
+                tracing::warn!(fault = job_crash_name(step), broker = broker.0, "fault started");
+                self.count(job_crash_name(step));
+                self.start_process_fault(sim, now, ClusterFault::Crash, broker.0);
+            }
+        }
         if new_faults && now >= self.next_fault_at {
             self.start_fault(sim, now);
             let pause_ms = self.rng.random_range(50..1_800);

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milepost::shard::ShardState;
-use milepost::storage::paths::parse_key;
-use milepost::storage::{ObjectKey, ObjectName};
 use milepost::types::{ObjectId, ShardId};
 
 use crate::cluster::SimulatedCluster;
+use crate::store::object_id;
 
 /// Keeps the newest state of each shard that any replica has applied. A replica that has applied less may reference
 /// deleted objects; its readers look up the pointers again.
@@ -61,12 +60,5 @@ impl DeletionChecker {
 
     pub fn counts(&self) -> [(&'static str, u64); 2] {
         [("write-ahead objects deleted", self.counts.0), ("compacted objects deleted", self.counts.1)]
-    }
-}
-
-fn object_id(key: &ObjectKey) -> Option<ObjectId> {
-    match parse_key(key)?.2 {
-        ObjectName::Batches(object) => Some(object),
-        ObjectName::Snapshot { .. } => None,
     }
 }

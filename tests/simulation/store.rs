@@ -7,10 +7,11 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost::storage::paths::parse_key;
 use milepost::storage::{
-    InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
+    InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, StorageError,
 };
-use milepost::types::ByteRange;
+use milepost::types::{BrokerId, ByteRange, ObjectId, ObjectKind};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
@@ -31,6 +32,8 @@ pub enum SimulatedStoreFault {
     DelayedPut,
     /// The PUT takes effect, but the response is 412, as after a repeated request.
     PutRejectedAfterEffect,
+    /// The PUT succeeds, and is repeated up to 40 seconds later. The object may have been deleted by then.
+    RepeatedPut,
     /// A GET takes seconds.
     SlowGet,
     /// A listing omits a third of the objects, and returns others twice.
@@ -48,13 +51,14 @@ pub enum SimulatedStoreFault {
 }
 
 impl SimulatedStoreFault {
-    pub const ALL: [SimulatedStoreFault; 13] = [
+    pub const ALL: [SimulatedStoreFault; 14] = [
         SimulatedStoreFault::SlowDown,
         SimulatedStoreFault::InternalError,
         SimulatedStoreFault::Hang,
         SimulatedStoreFault::LostResponse,
         SimulatedStoreFault::DelayedPut,
         SimulatedStoreFault::PutRejectedAfterEffect,
+        SimulatedStoreFault::RepeatedPut,
         SimulatedStoreFault::SlowGet,
         SimulatedStoreFault::IncompleteList,
         SimulatedStoreFault::DelayedDelete,
@@ -82,6 +86,7 @@ impl SimulatedStoreFault {
             SimulatedStoreFault::LostResponse => "PUT response lost",
             SimulatedStoreFault::DelayedPut => "PUT delayed",
             SimulatedStoreFault::PutRejectedAfterEffect => "PUT returned 412 after taking effect",
+            SimulatedStoreFault::RepeatedPut => "PUT repeated",
             SimulatedStoreFault::SlowGet => "slow GET",
             SimulatedStoreFault::IncompleteList => "incomplete listing",
             SimulatedStoreFault::DelayedDelete => "DELETE delayed",
@@ -97,6 +102,7 @@ impl SimulatedStoreFault {
             SimulatedStoreFault::SlowDown | SimulatedStoreFault::InternalError | SimulatedStoreFault::Hang => true,
             SimulatedStoreFault::LostResponse
             | SimulatedStoreFault::DelayedPut
+            | SimulatedStoreFault::RepeatedPut
             | SimulatedStoreFault::PutRejectedAfterEffect => request == StoreRequest::Put,
             SimulatedStoreFault::SlowGet => request == StoreRequest::Get,
             SimulatedStoreFault::IncompleteList => request == StoreRequest::List,
@@ -119,6 +125,17 @@ enum StoreRequest {
     Now,
 }
 
+/// The steps of a compaction job that the store can observe.
+#[derive(Debug, Clone, Copy)]
+pub enum JobStep {
+    /// The inputs were read. The PUT has had no effect yet.
+    BeforePut,
+    /// The object is stored. The broker has not received the response.
+    AfterPut,
+    /// The broker has received the response, and proposes the entry that replaces the pointers.
+    Publishing,
+}
+
 #[derive(Debug)]
 pub struct SimulatedStore {
     objects: InMemoryStore,
@@ -135,6 +152,7 @@ struct SimulatedStoreState {
     delayed_deletes: Vec<(Duration, Vec<ObjectKey>)>,
     /// Deleted objects that were not checked yet.
     deleted: Vec<ObjectKey>,
+    job_steps: Vec<(BrokerId, JobStep)>,
 }
 
 impl SimulatedStore {
@@ -146,6 +164,7 @@ impl SimulatedStore {
             delayed_puts: Vec::new(),
             delayed_deletes: Vec::new(),
             deleted: Vec::new(),
+            job_steps: Vec::new(),
         };
         Arc::new(SimulatedStore { objects: InMemoryStore::new(), loses_objects, state: Mutex::new(state) })
     }
@@ -165,6 +184,41 @@ impl SimulatedStore {
     /// The objects that were deleted since the last call.
     pub fn take_deleted(&self) -> Vec<ObjectKey> {
         self.with_state(|state| std::mem::take(&mut state.deleted))
+    }
+
+    /// The steps that compaction jobs have reached since the last call, with the brokers that run them.
+    pub fn take_job_steps(&self) -> Vec<(BrokerId, JobStep)> {
+        self.with_state(|state| std::mem::take(&mut state.job_steps))
+    }
+
+    async fn put_with_faults(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+        match self.start_request(StoreRequest::Put).await? {
+            Some(SimulatedStoreFault::DelayedPut) => {
+                self.put_later(key, bytes);
+                Err(response_lost())
+            }
+            Some(SimulatedStoreFault::RepeatedPut) => {
+                self.put_later(key, bytes.clone());
+                self.objects.put_if_absent(key, bytes).await
+            }
+            Some(SimulatedStoreFault::LostResponse) => {
+                self.objects.put_if_absent(key, bytes).await?;
+                Err(response_lost())
+            }
+            Some(SimulatedStoreFault::PutRejectedAfterEffect) => {
+                self.objects.put_if_absent(key, bytes).await?;
+                Err(StorageError::AlreadyExists { key: key.clone() })
+            }
+            _ if self.loses_objects && self.with_state(|state| state.rng.random_bool(0.05)) => Ok(()),
+            _ => self.objects.put_if_absent(key, bytes).await,
+        }
+    }
+
+    fn put_later(&self, key: &ObjectKey, bytes: Bytes) {
+        self.with_state(|state| {
+            let due = trace::now() + Duration::from_millis(state.rng.random_range(100..40_000));
+            state.delayed_puts.push((due, key.clone(), bytes));
+        });
     }
 
     async fn delete_now(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
@@ -219,7 +273,7 @@ impl SimulatedStore {
         let now = trace::now();
         let due: Vec<_> = self.with_state(|state| state.delayed_puts.extract_if(.., |(at, ..)| *at <= now).collect());
         for (_, key, bytes) in due {
-            // The caller received `OutcomeUnknown` long ago.
+            // The caller received its response long ago.
             let result = self.objects.put_if_absent(&key, bytes).await;
             tracing::debug!(%key, ?result, "delayed PUT took effect");
         }
@@ -232,6 +286,13 @@ impl SimulatedStore {
     }
 }
 
+pub fn object_id(key: &ObjectKey) -> Option<ObjectId> {
+    match parse_key(key)?.2 {
+        ObjectName::Batches(object) => Some(object),
+        ObjectName::Snapshot { .. } => None,
+    }
+}
+
 fn response_lost() -> StorageError {
     StorageError::OutcomeUnknown { operation: "put", reason: "response lost".into() }
 }
@@ -239,25 +300,17 @@ fn response_lost() -> StorageError {
 #[async_trait]
 impl ObjectStore for SimulatedStore {
     async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
-        match self.start_request(StoreRequest::Put).await? {
-            Some(SimulatedStoreFault::DelayedPut) => {
-                self.with_state(|state| {
-                    let due = trace::now() + Duration::from_millis(state.rng.random_range(100..40_000));
-                    state.delayed_puts.push((due, key.clone(), bytes));
-                });
-                Err(response_lost())
-            }
-            Some(SimulatedStoreFault::LostResponse) => {
-                self.objects.put_if_absent(key, bytes).await?;
-                Err(response_lost())
-            }
-            Some(SimulatedStoreFault::PutRejectedAfterEffect) => {
-                self.objects.put_if_absent(key, bytes).await?;
-                Err(StorageError::AlreadyExists { key: key.clone() })
-            }
-            _ if self.loses_objects && self.with_state(|state| state.rng.random_bool(0.05)) => Ok(()),
-            _ => self.objects.put_if_absent(key, bytes).await,
-        }
+        let Some(compacted) = object_id(key).filter(|object| object.kind == ObjectKind::Compacted) else {
+            return self.put_with_faults(key, bytes).await;
+        };
+        let record = |step| self.with_state(|state| state.job_steps.push((compacted.broker, step)));
+        record(JobStep::BeforePut);
+        self.put_with_faults(key, bytes).await?;
+        record(JobStep::AfterPut);
+        // Longer than a step of the simulation, so that the broker can crash before it receives the response.
+        sleep(Duration::from_millis(3)).await;
+        record(JobStep::Publishing);
+        Ok(())
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {
