@@ -334,6 +334,12 @@ fn start_compaction(
         in_cleaning: Mutex::default(),
         last_sequence: AtomicU64::new(0),
     });
+    let budget = Arc::new(CostBudget {
+        uploads,
+        percent: config.lifecycle_cost_percent,
+        metrics: services.lifecycle_metrics.compaction.clone(),
+        started: Instant::now(),
+    });
     let compactor = Compactor {
         cluster: cluster.clone(),
         shards: shards.clone(),
@@ -344,12 +350,7 @@ fn start_compaction(
         jobs_max: concurrent_jobs(config.memory_bytes_max, config.compacted_object_bytes),
         delay_max: config.compaction_delay_max,
         throttle_pointers_min: config.throttle_pointers_min,
-        budget: CostBudget {
-            uploads,
-            percent: config.lifecycle_cost_percent,
-            metrics: services.lifecycle_metrics.compaction.clone(),
-            started: Instant::now(),
-        },
+        budget: budget.clone(),
         metrics: services.lifecycle_metrics.compaction.clone(),
         unreadable: Mutex::default(),
     };
@@ -361,6 +362,7 @@ fn start_compaction(
         static_configs: StaticBrokerConfigs::from(config),
         object_bytes: config.compacted_object_bytes as u64,
         backoff: CLEANER_BACKOFF.min(config.compaction_delay_max),
+        budget,
         metrics: services.lifecycle_metrics.cleaning.clone(),
     };
     [tokio::spawn(compactor.run()), tokio::spawn(cleaner.run())]

@@ -16,6 +16,7 @@ use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs, split_list};
 use crate::fetch::{Block, LoadError, load_index, load_unshared};
 use crate::lifecycle::compacted_object::LoadedInput;
 use crate::lifecycle::compaction_planner::{CompactionInput, extents};
+use crate::lifecycle::cost_budget::CostBudget;
 use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::lifecycle::log_cleaner::{
     AbortedTransaction, CleaningError, CleaningPlan, CleaningPolicy, KeyMapping, KeyOffsetMap, LogFilter, LogRange,
@@ -49,6 +50,8 @@ pub struct LogCleaner {
     pub object_bytes: u64,
     /// Pause when no partition is due, and after a failure (Kafka: `log.cleaner.backoff.ms`).
     pub backoff: Duration,
+    /// Is charged for the requests of each pass, but never delays one.
+    pub budget: Arc<CostBudget>,
     pub metrics: Arc<CleanerMetrics>,
 }
 
@@ -249,6 +252,7 @@ impl LogCleaner {
         partition: &PartitionState,
         extent: &BatchPointer,
     ) -> Result<(Bytes, Vec<AbortedTransaction>), PassError> {
+        self.budget.spend_on_read(extent);
         let load = async {
             let index = load_index(&self.catch_up_cache, extent).await?;
             let mut bytes = BytesMut::with_capacity(extent.len as usize);
@@ -276,6 +280,7 @@ impl LogCleaner {
         let input = CompactionInput { slot: partition.slot, pointers: cleaned.extents };
         // The filter has removed the records of aborted transactions.
         let loaded = vec![LoadedInput { partition: partition.id, input, blocks: cleaned.blocks, aborted: Vec::new() }];
+        self.budget.spend_on_put();
         let published = self.publisher.publish(shard.id, term, cleaned.level, loaded).await?;
         if published.replaced == 1 { Ok(()) } else { Err(PassError::PointersChanged) }
     }

@@ -50,7 +50,7 @@ pub struct Compactor {
     /// From this number of pointers in a shard on, producers are throttled, because replicas keep all pointers in
     /// memory.
     pub throttle_pointers_min: usize,
-    pub budget: CostBudget,
+    pub budget: Arc<CostBudget>,
     pub metrics: Arc<CompactionMetrics>,
     /// Partitions with batches that could not be read, and the time of the failure. Jobs leave them out for a while, so
     /// that they do not prevent the compaction of other partitions.

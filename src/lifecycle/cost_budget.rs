@@ -3,8 +3,10 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
+use crate::cache::DEFAULT_LAYOUT;
 use crate::lifecycle::compaction_planner::CompactionJob;
 use crate::lifecycle::metrics::CompactionMetrics;
+use crate::shard::BatchPointer;
 use crate::upload::UploadCounters;
 
 // List prices of S3 Standard in us-east-1, in billionths of a dollar.
@@ -22,7 +24,10 @@ const BUDGET_PER_SECOND: f64 = 1e8 / 86_400.0;
 /// pointers in memory.
 pub(super) const POINTERS_REGARDLESS_OF_COST: usize = 1_000_000;
 
-/// Limits the price of the requests of object compaction to a part of the price of the write-ahead PUTs.
+/// Limits the price of the requests of object compaction and log cleaning to a part of the price of the write-ahead PUTs.
+///
+/// Only object compaction waits for the budget. That limits log cleaning too, which reads new records only after they were
+/// compacted. If both waited, object compaction could spend the whole budget, and no topic would be cleaned.
 #[derive(Debug)]
 pub struct CostBudget {
     pub uploads: Arc<UploadCounters>,
@@ -53,6 +58,16 @@ impl CostBudget {
     /// Adds the price of a job: one PUT, and the GETs if readers have not fetched the objects yet.
     pub fn spend(&self, job: &CompactionJob) {
         self.metrics.spent.fetch_add(PUT_PRICE + job.gets() * GET_PRICE, Ordering::Relaxed);
+    }
+
+    /// Adds the price of reading an extent that is not in the cache.
+    pub(super) fn spend_on_read(&self, extent: &BatchPointer) {
+        let gets = DEFAULT_LAYOUT.parts(extent.byte_range()).count() as u64;
+        self.metrics.spent.fetch_add(gets * GET_PRICE, Ordering::Relaxed);
+    }
+
+    pub(super) fn spend_on_put(&self) {
+        self.metrics.spent.fetch_add(PUT_PRICE, Ordering::Relaxed);
     }
 }
 

@@ -29,7 +29,7 @@ pub struct CompactionMetrics {
     pub extents_written: AtomicU64,
     /// Extents whose pointers had changed when they were published.
     pub extents_unused: AtomicU64,
-    /// The price of its requests, in billionths of a dollar.
+    /// The price of its requests and those of log cleaning, in billionths of a dollar.
     pub spent: AtomicU64,
     /// The budget until now, in the same unit.
     pub budget: AtomicU64,
