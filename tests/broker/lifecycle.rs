@@ -1,5 +1,6 @@
 //! Retention, object compaction and garbage collection of a whole broker.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +14,11 @@ use milepost::storage::fault::{FaultGate, FaultyStore, StoreFault};
 use milepost::types::Offset;
 use tokio::time::{sleep, timeout};
 
-use crate::configs::{SET, TOPIC_RESOURCE, alter};
+use crate::configs::{BROKER_RESOURCE, SET, TOPIC_RESOURCE, alter};
+use crate::metrics::read_gauge;
 use crate::support::{
-    FAST, T0, TEST_TIMEOUT, TOPIC, TestClient, TestTopic, record_batch, start_broker_in, start_broker_with_store,
-    wait_until,
+    FAST, ReservedPort, T0, TEST_TIMEOUT, TOPIC, TestClient, TestTopic, record_batch, start_broker_in,
+    start_broker_with_store, wait_until,
 };
 
 /// The number of objects with record batches below the store's directory, by the segment of their keys.
@@ -94,7 +96,27 @@ async fn expired_records_and_deleted_topics_free_their_objects() {
     assert_eq!((empty.error_code, empty.log_start_offset, empty.high_watermark), (0, 15, 15));
     let count_all = || objects(dir.path(), "wal") + objects(dir.path(), "data");
     wait_until("the deletion of all objects", async || count_all() == 0).await;
+
+    assert_eq!(alter(&mut client, TOPIC_RESOURCE, TOPIC, ("retention.ms", SET, "-1")).await, 0);
     assert_eq!(expiring.produce_records(&mut client, 1).await.base_offset, 15);
+    wait_until("object compaction", async || levels(&broker) == [1]).await;
+    assert!(objects(dir.path(), "data") > 0);
+    client.delete_topic(TOPIC).await;
+    wait_until("the deletion of the topic's objects", async || count_all() == 0).await;
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_expire_after_the_broker_default_of_retention_was_changed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (broker, mut client) = start_broker_in(dir.path(), FAST).await;
+    assert_eq!(alter(&mut client, BROKER_RESOURCE, "", ("log.retention.ms", SET, "-1")).await, 0);
+    let topic = TestTopic::create(&mut client, 1, &[]).await;
+    assert_eq!(topic.produce_records(&mut client, 3).await.error_code, 0);
+    wait_until("object compaction", async || levels(&broker) == [1]).await;
+    assert_eq!(alter(&mut client, BROKER_RESOURCE, "", ("log.retention.ms", SET, "1000")).await, 0);
+    wait_until("retention", async || levels(&broker).is_empty()).await;
+    assert_eq!(topic.fetch_partition(&mut client, 12, 3, 1 << 20).await.log_start_offset, 3);
     broker.shut_down().await;
 }
 
@@ -177,6 +199,26 @@ async fn wait_for_keys(client: &mut TestClient, topic: &TestTopic, expected: &st
 
 async fn read_keys(client: &mut TestClient, topic: &TestTopic) -> String {
     read_records(topic, client).await.0.into_iter().map(|(_, key)| key).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_cleaning_is_charged_to_the_cost_budget() {
+    let port = ReservedPort::new();
+    let metrics = SocketAddr::from(([127, 0, 0, 1], port.number));
+    let metrics_flag = format!("--metrics-listen={metrics}");
+    let dir = tempfile::tempdir().unwrap();
+    let (broker, mut client) = start_broker_in(dir.path(), &[FAST, &[metrics_flag.as_str()]].concat()).await;
+    // No partition exceeds this ratio.
+    let configs = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "1")];
+    let topic = TestTopic::create(&mut client, 1, &configs).await;
+    write_keys(&broker, &mut client, &topic, &[("a", Some("1")), ("a", Some("2")), ("b", Some("3"))]).await;
+    let cost = async || read_gauge(metrics, "milepost_compaction_cost_dollars").await;
+    let cost_before = cost().await;
+    assert_eq!(alter(&mut client, TOPIC_RESOURCE, TOPIC, ("min.cleanable.dirty.ratio", SET, "0")).await, 0);
+    wait_for_keys(&mut client, &topic, "ab").await;
+    // One PUT and at least one GET.
+    assert!(cost().await - cost_before > 5.3e-6);
+    broker.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

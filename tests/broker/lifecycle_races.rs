@@ -105,8 +105,9 @@ impl ObjectStore for ScriptedStore {
             while self.count(prefix).await <= self.compacted.load(Ordering::Relaxed) && Instant::now() < deadline {
                 sleep(Duration::from_millis(5)).await;
             }
-            self.compacted.store(self.count(prefix).await, Ordering::Relaxed);
-            self.listings.fetch_add(1, Ordering::Relaxed);
+            let count = self.count(prefix).await;
+            let has_new_object = count > self.compacted.swap(count, Ordering::Relaxed);
+            self.listings.fetch_add(has_new_object.into(), Ordering::Relaxed);
         }
         if self.acknowledges_late && prefix.as_str().ends_with("/data/") {
             self.listings.fetch_add(1, Ordering::Relaxed);
@@ -149,12 +150,12 @@ async fn an_object_that_is_written_during_a_cycle_is_kept_even_if_the_date_is_wr
     let topic = TestTopic::create(&mut client, 1, &[("retention.ms", "-1")]).await;
     let mut end = 0;
     let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(8) {
+    while started.elapsed() < Duration::from_secs(8) || store.listings.load(Ordering::Relaxed) <= 2 {
+        assert!(started.elapsed() < TEST_TIMEOUT, "several cycles list new objects");
         assert_eq!(topic.produce_records(&mut client, 1).await.error_code, 0);
         end += 1;
         sleep(Duration::from_millis(20)).await;
     }
-    assert!(store.listings.load(Ordering::Relaxed) > 2, "several cycles have listed new objects");
     broker.shut_down().await;
 
     let broker = start_broker_with_store(store, dir.path(), FAST).await.unwrap();
