@@ -58,7 +58,7 @@ pub struct RaftConfig {
     pub inbound_requests_max: usize,
     /// Inbound connections that are open at the same time.
     pub connections_max: usize,
-    /// A connection that has unanswered requests and receives no byte for this long is closed.
+    /// A connection that has unanswered requests or an incomplete request and receives no byte for this long is closed.
     pub progress_timeout: Duration,
     pub connect_timeout: Duration,
     /// A snapshot transfer fails when it makes no progress for this long.

@@ -9,6 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
 use super::handshake::NO_NODE;
+use super::sender::FRAME_OVERHEAD_BYTES;
 use super::{CONNECTION_CLASSES, ConnectionClass, TransportLimits};
 use crate::{AddressShares, NodeId};
 
@@ -21,6 +22,26 @@ const TLS_INTERVAL: Duration = Duration::from_millis(2);
 /// The memory for the requests of one connection class, in frames of the largest size.
 const FRAMES_IN_MEMORY: usize = 4;
 
+/// The memory for responses that each connection has for itself, so that slow callers cannot block the small responses
+/// to other callers, such as those of Raft.
+const RESERVED_RESPONSE_BYTES: usize = 64 << 10;
+
+/// The memory for the queued responses of one connection.
+#[derive(Clone)]
+pub(super) struct ResponseMemory {
+    reserved: Arc<Semaphore>,
+    shared: Arc<Semaphore>,
+}
+
+impl ResponseMemory {
+    /// Never waits, because the response already exists and would use its memory while waiting.
+    pub(super) fn try_acquire(&self, body_bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let bytes = u32::try_from(body_bytes + FRAME_OVERHEAD_BYTES).ok()?;
+        let acquire = |memory: &Arc<Semaphore>| memory.clone().try_acquire_many_owned(bytes).ok();
+        acquire(&self.reserved).or_else(|| acquire(&self.shared))
+    }
+}
+
 pub(crate) struct CallerLimits {
     /// No caller has a node id until its handshake is complete.
     pub(super) without_node: Arc<AddressShares>,
@@ -29,17 +50,30 @@ pub(crate) struct CallerLimits {
     /// Each class has its own, because requests of the application wait for those of Raft.
     memory: [Arc<Semaphore>; CONNECTION_CLASSES],
     memory_without_node: Arc<Semaphore>,
+    responses: [Arc<Semaphore>; CONNECTION_CLASSES],
+    responses_without_node: Arc<Semaphore>,
 }
 
 impl CallerLimits {
     pub(crate) fn new(limits: &TransportLimits) -> CallerLimits {
         let memory = |frames: usize| Arc::new(Semaphore::new(frames * limits.frame_bytes_max));
+        let response_bytes_max = limits.frame_bytes_max + FRAME_OVERHEAD_BYTES;
+        // A stalled connection holds at most its queue and the frame being written. One more frame fits beside them.
+        let class_response_bytes = limits.queue_bytes_max.max(response_bytes_max) + 2 * response_bytes_max;
         CallerLimits {
             without_node: AddressShares::new(limits.connections_max.div_ceil(WITHOUT_NODE_SHARE)),
             tls_starts: Semaphore::new(available_parallelism().map_or(1, NonZero::get)),
             memory: [FRAMES_IN_MEMORY; CONNECTION_CLASSES].map(memory),
             memory_without_node: memory(1),
+            responses: [class_response_bytes; CONNECTION_CLASSES].map(|bytes| Arc::new(Semaphore::new(bytes))),
+            responses_without_node: Arc::new(Semaphore::new(response_bytes_max)),
         }
+    }
+
+    /// Returns the memory for the responses of a new connection.
+    pub(super) fn response_memory(&self, caller: NodeId, class: ConnectionClass) -> ResponseMemory {
+        let shared = if caller == NO_NODE { &self.responses_without_node } else { &self.responses[class as usize] };
+        ResponseMemory { reserved: Arc::new(Semaphore::new(RESERVED_RESPONSE_BYTES)), shared: shared.clone() }
     }
 
     /// Returns when TLS may start.
@@ -83,6 +117,22 @@ mod tests {
         assert!(acquire(NO_NODE, ConnectionClass::Application).is_some());
         held.pop();
         assert!(acquire(NodeId(1), ConnectionClass::Application).is_some());
+    }
+
+    #[tokio::test]
+    async fn stalled_nodes_block_neither_small_responses_nor_other_classes() {
+        let limits = CallerLimits::new(&transport());
+        let memory = |node, class| limits.response_memory(NodeId(node), class);
+        let stalled = memory(1, ConnectionClass::Raft);
+        let healthy = memory(2, ConnectionClass::Raft);
+        let largest = transport().frame_bytes_max;
+        let _queued = stalled.try_acquire(transport().queue_bytes_max).expect("a full queue");
+        let _writing = stalled.try_acquire(largest).expect("the frame being written");
+        assert!(healthy.try_acquire(largest - FRAME_OVERHEAD_BYTES).is_some());
+        let _rest: Vec<_> = std::iter::from_fn(|| stalled.try_acquire(1 << 10)).collect();
+        assert!(healthy.try_acquire(RESERVED_RESPONSE_BYTES).is_none());
+        assert!(healthy.try_acquire(1 << 10).is_some());
+        assert!(memory(2, ConnectionClass::Bulk).try_acquire(largest).is_some());
     }
 
     #[tokio::test(start_paused = true)]

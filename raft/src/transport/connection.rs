@@ -140,7 +140,8 @@ impl PeerConnection {
             id
         };
         let request = SentRequest { id, shared: self.shared.clone(), response };
-        match self.sender.send(OutgoingFrame { frame_type: FrameType::Request, kind, id, body, may_linger }) {
+        let frame = OutgoingFrame { frame_type: FrameType::Request, kind, id, body, may_linger, _memory: None };
+        match self.sender.send(frame) {
             Ok(()) => Ok(request),
             Err(EnqueueError::Full) => Err(CallError::Unreachable("the queue of the peer is full".into())),
             Err(EnqueueError::Closed) => Err(CallError::Unreachable("connection is closed".into())),
@@ -240,6 +241,7 @@ async fn read_responses<R: AsyncRead + Unpin>(
                         id: PING_ID,
                         body: Bytes::new(),
                         may_linger: false,
+                        _memory: None,
                     };
                     match sender.send(ping) {
                         Ok(()) => ping_sent = Some(now),

@@ -1,9 +1,11 @@
 //! A frame: `length varint | type u8 | kind u8 | request id varint | body`. The length covers everything after it.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::timeout;
 
 use crate::codec;
 
@@ -70,6 +72,22 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 return Ok(Some(frame));
             }
             if !self.fill().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Like [`Self::next`], but fails if no bytes arrive for `progress_timeout`.
+    pub(super) async fn next_with_progress(
+        &mut self,
+        progress_timeout: Duration,
+    ) -> io::Result<Option<(PeerFrame, usize)>> {
+        loop {
+            if let Some(frame) = self.parse()? {
+                return Ok(Some(frame));
+            }
+            let filled = timeout(progress_timeout, self.fill()).await;
+            if !filled.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no progress within a frame"))?? {
                 return Ok(None);
             }
         }

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::admission::CallerLimits;
+use super::admission::{CallerLimits, ResponseMemory};
 use super::connection::KEEP_ALIVE;
 use super::frame::{FRAME_HEADER_BYTES_MAX, FrameReader, FrameType};
 use super::handshake::{IncomingHandshake, NO_NODE};
@@ -31,11 +31,12 @@ pub(crate) struct PeerResponder {
     kind: u8,
     id: u32,
     body_bytes_max: usize,
+    response_memory: ResponseMemory,
     _request_memory: OwnedSemaphorePermit,
 }
 
 impl PeerResponder {
-    /// If the connection is closed, or if the caller reads so slowly that the queue is full, the response is dropped
+    /// If the connection is closed, or if its queue or the memory for responses is full, the response is dropped
     /// and the request of the caller times out.
     ///
     /// The caller would close the connection, with all other requests on it, if it received a frame above the limit. So
@@ -54,7 +55,11 @@ impl PeerResponder {
     }
 
     fn queue(self, frame_type: FrameType, body: Bytes, may_linger: bool) {
-        let frame = OutgoingFrame { frame_type, kind: self.kind, id: self.id, body, may_linger };
+        let Some(memory) = self.response_memory.try_acquire(body.len()) else {
+            tracing::debug!(kind = self.kind, bytes = body.len(), "response dropped: memory for responses is full");
+            return;
+        };
+        let frame = OutgoingFrame { frame_type, kind: self.kind, id: self.id, body, may_linger, _memory: Some(memory) };
         if let Err(error) = self.sender.send(frame) {
             tracing::debug!(kind = self.kind, ?error, "response dropped");
         }
@@ -174,6 +179,7 @@ impl PeerListener {
         counters.received(kind::HANDSHAKE, bytes_received);
         counters.sent(kind::HANDSHAKE, bytes_sent);
         let (sender, queue) = frame_queue(self.limits.queue_bytes_max);
+        let response_memory = self.callers.response_memory(caller.node, class);
         let timing = WriteTiming::of(&self.limits);
         let writing = write_frames(write, queue, timing, counters.clone(), |_| true);
         let reading = async {
@@ -185,7 +191,9 @@ impl PeerListener {
                 let read = async {
                     let Some(length) = reader.peek_length().await? else { return Ok(None) };
                     let memory = self.callers.acquire_memory(caller.node, class, length).await;
-                    io::Result::Ok(reader.next().await?.map(|(frame, bytes)| (frame, bytes, memory)))
+                    // A caller that stops within a frame must not keep the memory from other callers.
+                    let frame = reader.next_with_progress(self.limits.progress_timeout).await?;
+                    io::Result::Ok(frame.map(|(frame, bytes)| (frame, bytes, memory)))
                 };
                 let next = timeout(KEEP_ALIVE * 3, read).await;
                 let Some((frame, bytes, memory)) =
@@ -217,6 +225,7 @@ impl PeerListener {
                     kind: frame.kind,
                     id: frame.id,
                     body_bytes_max: self.limits.frame_bytes_max - FRAME_HEADER_BYTES_MAX,
+                    response_memory: response_memory.clone(),
                     _request_memory: memory,
                 };
                 if frame.kind == kind::PING {

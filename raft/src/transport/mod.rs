@@ -15,7 +15,7 @@
 //! **Never:** retries a request, or trusts a length in received data.
 //!
 //! **Limits:** frame length, queued bytes per connection, connections, concurrent requests per connection: see
-//! [`crate::RaftConfig`]. [`admission`] has those for callers without a node id.
+//! [`crate::RaftConfig`]. [`admission`] has those that all incoming connections share.
 
 mod admission;
 mod client;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, timeout};
 
 use super::TransportLimits;
@@ -18,7 +18,7 @@ use super::traffic::PeerCounters;
 const JOINED_BYTES_MAX: usize = 256 << 10;
 
 /// Added to the length of each queued body, for the limit on queued bytes.
-const FRAME_OVERHEAD_BYTES: usize = 64;
+pub(super) const FRAME_OVERHEAD_BYTES: usize = 64;
 
 pub(super) struct OutgoingFrame {
     pub(super) frame_type: FrameType,
@@ -27,6 +27,8 @@ pub(super) struct OutgoingFrame {
     pub(super) body: Bytes,
     /// The frame may wait for the next tick of the connection's clock.
     pub(super) may_linger: bool,
+    /// The memory of a response, released when the frame is written or dropped. `None` for requests.
+    pub(super) _memory: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -228,6 +228,46 @@ async fn a_caller_without_a_node_id_cannot_send_large_requests() {
     response_until_closed(one.listen_addr(), &request).await;
 }
 
+#[tokio::test]
+async fn a_node_that_stops_within_a_frame_is_disconnected() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(NodeId(1), dir.path(), |config| config.progress_timeout = Duration::from_millis(100)).await;
+    let mut request = b"MPRT\x04\x00\x00".to_vec();
+    request.extend_from_slice(&[2u64.to_le_bytes(), 1u64.to_le_bytes()].concat());
+    request.extend_from_slice(b"\x04test");
+    frame::encode_header(&mut request, frame::FrameType::Request, kind::APPEND, 0, 64 << 20);
+    response_until_closed(one.listen_addr(), &request).await;
+    assert!(one.traffic().iter().any(|line| line.peer == NodeId(2)), "the handshake was accepted");
+}
+
+#[tokio::test]
+async fn callers_without_a_node_id_share_their_own_memory_for_responses() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(NodeId(1), dir.path(), |config| config.progress_timeout = TEST_TIMEOUT).await;
+    let two = node(NodeId(2), dir.path(), |_| {}).await;
+    let address = one.listen_addr().to_string();
+    two.set_address(NodeId(1), address.clone());
+    // Requests with kind 10 contain the length of their response.
+    let length = |bytes: u32| Bytes::copy_from_slice(&bytes.to_be_bytes());
+    let mut request = b"MPRT\x04\x00\x01".to_vec();
+    request.extend_from_slice(&[0; 16]);
+    request.extend_from_slice(b"\x04test");
+    frame::encode_header(&mut request, frame::FrameType::Request, 10, 0, 4);
+    request.extend_from_slice(&length(64 << 20));
+    let mut slow = TcpStream::connect(&address).await.expect("accepted");
+    slow.write_all(&request).await.expect("sent");
+    slow.read_exact(&mut [0; 1024]).await.expect("the start of the response");
+
+    let client = two.client();
+    let large = || client.call(&address, 10, length(1 << 20), Duration::from_millis(500));
+    assert!(large().await.is_err(), "the slow caller holds the memory");
+    assert!(client.call(&address, 10, length(100), TEST_TIMEOUT).await.is_ok());
+    assert!(two.call(NodeId(1), 10, length(1 << 20), TEST_TIMEOUT).await.is_ok());
+    drop(slow);
+    let released = async { while large().await.is_err() {} };
+    tokio::time::timeout(TEST_TIMEOUT, released).await.expect("the memory is released");
+}
+
 /// Sends these bytes and returns the response. The listener must close the connection, with or without a reset.
 pub(super) async fn response_until_closed(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.expect("accepted");
