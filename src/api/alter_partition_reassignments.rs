@@ -24,8 +24,8 @@ use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
 use crate::types::{BrokerId, NodeId, ShardId};
 
-/// (topic name, partition index, new replicas). `None` cancels a reassignment.
-type RequestedReplicas = (String, i32, Option<Vec<BrokerId>>);
+/// (partition index, new replicas) by topic name. `None` cancels a reassignment.
+type RequestedReplicas = BTreeMap<StrBytes, Vec<(i32, Option<Vec<BrokerId>>)>>;
 
 /// The partition's shard, and the nodes of its new replicas.
 type ResolvedReplicas = (ShardId, Option<Vec<NodeId>>);
@@ -53,18 +53,17 @@ pub async fn alter_partition_reassignments(context: &RequestContext, version: i1
     let admin = &context.services.admin;
     let request: AlterPartitionReassignmentsRequest = decode(version, body)?;
     let deadline = topics::deadline(request.timeout_ms);
-    let requested = request.topics.into_iter().flat_map(|topic| {
-        let name = topic.name.to_string();
-        topic.partitions.into_iter().map(move |partition| {
+    let mut requested = RequestedReplicas::new();
+    for topic in request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
+        requested.entry(topic.name.0).or_default().extend(topic.partitions.into_iter().map(|partition| {
             let replicas = partition.replicas.map(|all| all.into_iter().map(|id| BrokerId(id.0)).collect());
-            (name.clone(), partition.partition_index, replicas)
-        })
-    });
-    let requested: Vec<RequestedReplicas> = requested.collect();
+            (partition.partition_index, replicas)
+        }));
+    }
     let authorized = authorize_cluster_operation(&context.permissions, Operation::Alter);
     let actions = match &authorized {
         Ok(()) => plan(&admin.cluster.view(), &requested),
-        Err(e) => requested.iter().map(|_| Err(e.clone())).collect(),
+        Err(e) => requested.values().flatten().map(|_| Err(e.clone())).collect(),
     };
     let mut entries: BTreeMap<ShardId, RootEntry> = BTreeMap::new();
     for action in actions.iter().flatten() {
@@ -80,20 +79,19 @@ pub async fn alter_partition_reassignments(context: &RequestContext, version: i1
     }
     let results = entries.into_iter().map(async |(shard, entry)| (shard, admin.propose(entry, deadline).await));
     let results: BTreeMap<ShardId, _> = join_all(results).await.into_iter().collect();
-    let mut by_topic: BTreeMap<String, Vec<ReassignablePartitionResponse>> = BTreeMap::new();
-    for ((name, index, _), action) in requested.into_iter().zip(&actions) {
-        let (code, message) = match action {
-            Ok(ReassignmentAction::Move { shard, .. } | ReassignmentAction::Cancel { shard }) => {
-                code_and_message(&results[shard])
-            }
-            other => code_and_message(other),
-        };
-        let response = ReassignablePartitionResponse::default().with_partition_index(index);
-        by_topic.entry(name).or_default().push(response.with_error_code(code).with_error_message(message));
-    }
-    let responses = by_topic.into_iter().map(|(name, partitions)| {
-        let name = StrBytes::from_string(name).into();
-        ReassignableTopicResponse::default().with_name(name).with_partitions(partitions)
+    let mut actions = actions.iter();
+    let responses = requested.into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter().zip(&mut actions).map(|((index, _), action)| {
+            let (code, message) = match action {
+                Ok(ReassignmentAction::Move { shard, .. } | ReassignmentAction::Cancel { shard }) => {
+                    code_and_message(&results[shard])
+                }
+                other => code_and_message(other),
+            };
+            let response = ReassignablePartitionResponse::default().with_partition_index(index);
+            response.with_error_code(code).with_error_message(message)
+        });
+        ReassignableTopicResponse::default().with_name(name.into()).with_partitions(partitions.collect())
     });
     let (code, message) = code_and_message(&authorized);
     let response = AlterPartitionReassignmentsResponse::default()
@@ -104,20 +102,21 @@ pub async fn alter_partition_reassignments(context: &RequestContext, version: i1
     encode(version, &if version >= 1 { response.with_allow_replication_factor_change(false) } else { response })
 }
 
-/// The action for each partition, in the order of the request.
-fn plan(view: &RootState, requested: &[RequestedReplicas]) -> Vec<Result<ReassignmentAction, AdminError>> {
-    let mut seen = BTreeSet::new();
-    let resolved: Vec<Result<ResolvedReplicas, AdminError>> = requested
-        .iter()
-        .map(|(name, index, replicas)| {
-            if !seen.insert((name, index)) {
+/// The action for each partition, in the order of `requested`.
+fn plan(view: &RootState, requested: &RequestedReplicas) -> Vec<Result<ReassignmentAction, AdminError>> {
+    let mut resolved: Vec<Result<ResolvedReplicas, AdminError>> = Vec::new();
+    for (name, partitions) in requested {
+        let topic = view.topic_by_name(name);
+        let mut seen = BTreeSet::new();
+        resolved.extend(partitions.iter().map(|(index, replicas)| {
+            if !seen.insert(*index) {
                 return Err(AdminError::InvalidRequest("The request contains this partition more than once.".into()));
             }
-            let topic = view.topic_by_name(name).ok_or(RootRejection::UnknownTopic)?;
+            let topic = topic.ok_or(RootRejection::UnknownTopic)?;
             let shard = locate_partition(topic, *index).map_err(|_| RootRejection::UnknownTopic)?.shard;
             Ok((shard, replicas.as_ref().map(|replicas| resolve(view, replicas)).transpose()?))
-        })
-        .collect();
+        }));
+    }
     let in_shard = count(view.topics().flat_map(|topic| &topic.placement));
     let moved_together = count(resolved.iter().flatten());
     let action_of = |partition: &Result<ResolvedReplicas, AdminError>| {
@@ -185,8 +184,13 @@ mod tests {
     use crate::api::common::sample::{cluster_with_a_spare_broker, nodes, topic};
     use crate::protocol::ErrorCode;
 
-    fn requested(all: &[(&str, i32, Option<&[BrokerId]>)]) -> Vec<RequestedReplicas> {
-        all.iter().map(|(name, index, to)| ((*name).to_owned(), *index, to.map(<[_]>::to_vec))).collect()
+    fn requested(all: &[(&str, i32, Option<&[BrokerId]>)]) -> RequestedReplicas {
+        let mut requested = RequestedReplicas::new();
+        for (name, index, to) in all {
+            let partitions = requested.entry(StrBytes::from_string((*name).to_owned())).or_default();
+            partitions.push((*index, to.map(<[_]>::to_vec)));
+        }
+        requested
     }
 
     fn codes(steps: &[Result<ReassignmentAction, AdminError>]) -> Vec<Option<ErrorCode>> {
@@ -258,8 +262,17 @@ mod tests {
                 .into_iter()
                 .all(|step| step.unwrap() == ReassignmentAction::Cancel { shard: ShardId(1) })
         );
-        assert_eq!(codes(&plan(&view, &cancel[..1])), [Some(ErrorCode::InvalidReplicaAssignment)]);
+        assert_eq!(codes(&plan(&view, &requested(&[("t", 0, None)]))), [Some(ErrorCode::InvalidReplicaAssignment)]);
         view.apply(RootEntry::CancelMove { shard: ShardId(1) });
         assert_eq!(codes(&plan(&view, &cancel)), [Some(ErrorCode::NoReassignmentInProgress); 3]);
+    }
+
+    /// A copy of the name for each partition would take 3 GB.
+    #[test]
+    fn many_partitions_of_a_topic_with_a_long_name_are_unknown() {
+        let name = StrBytes::from_string("x".repeat(32_767));
+        let requested = RequestedReplicas::from([(name, (0..100_000).map(|index| (index, None)).collect())]);
+        let codes = codes(&plan(&cluster_with_a_spare_broker(), &requested));
+        assert_eq!(codes, vec![Some(ErrorCode::UnknownTopicOrPartition); 100_000]);
     }
 }

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
@@ -8,7 +9,7 @@ use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsRe
 
 use crate::api::{ApiResult, RequestContext};
 use crate::fetch::locate_partition;
-use crate::metadata::RootState;
+use crate::metadata::{RootState, Topic};
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::security::{Operation, Resource};
 use crate::types::NodeId;
@@ -26,9 +27,10 @@ pub async fn alter_replica_log_dirs(context: &RequestContext, version: i16, body
     let mut results: BTreeMap<String, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
+            let found = view.topic_by_name(&topic.name).map(Arc::as_ref);
             let move_result = |index: &i32| {
                 let code = if is_allowed {
-                    move_to(&view, admin.cluster.node_id(), &admin.config.store_url, &dir.path, &topic.name, *index)
+                    move_to(&view, admin.cluster.node_id(), &admin.config.store_url, &dir.path, found, *index)
                 } else {
                     ErrorCode::ClusterAuthorizationFailed
                 };
@@ -45,11 +47,11 @@ pub async fn alter_replica_log_dirs(context: &RequestContext, version: i16, body
 }
 
 /// The result of moving the replica on this node to the directory `path`.
-fn move_to(view: &RootState, node: NodeId, store: &str, path: &str, name: &str, index: i32) -> ErrorCode {
+fn move_to(view: &RootState, node: NodeId, store: &str, path: &str, topic: Option<&Topic>, index: i32) -> ErrorCode {
     if path != store {
         return ErrorCode::LogDirNotFound;
     }
-    let Some(Ok(location)) = view.topic_by_name(name).map(|topic| locate_partition(topic, index)) else {
+    let Some(Ok(location)) = topic.map(|topic| locate_partition(topic, index)) else {
         return ErrorCode::UnknownTopicOrPartition;
     };
     let shard = view.shard(location.shard);
@@ -70,7 +72,8 @@ mod tests {
         let mut view = sample::cluster(&["a"]);
         let outsider = sample::join(&mut view, 1, "b");
         sample::topic(&mut view, "t", 1, 1, 1);
-        let code = |node, path, index| move_to(&view, node, "s3://b/p", path, "t", index);
+        let topic = view.topic_by_name("t").map(Arc::as_ref);
+        let code = |node, path, index| move_to(&view, node, "s3://b/p", path, topic, index);
         assert_eq!(code(NodeId(1), "/var/lib/kafka", 0), ErrorCode::LogDirNotFound);
         assert_eq!(code(NodeId(1), "s3://b/p", 0), ErrorCode::None);
         assert_eq!(code(NodeId(1), "s3://b/p", 1), ErrorCode::UnknownTopicOrPartition);

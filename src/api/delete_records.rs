@@ -11,7 +11,7 @@ use crate::api::{ApiResult, RequestContext};
 use crate::commit::{self, DeleteRecordsResult};
 use crate::dynamic_config::{ConfigResolver, split_list};
 use crate::fetch::{PartitionLocation, locate_partition};
-use crate::metadata::{RootState, is_internal};
+use crate::metadata::{RootState, Topic, is_internal};
 use crate::protocol::{ErrorCode, decode, encode};
 use crate::rpc::LeaderError;
 use crate::security::{Operation, Resource};
@@ -41,14 +41,13 @@ pub async fn delete_records(context: &RequestContext, version: i16, body: Bytes)
     let mut results: Vec<Result<Offset, ErrorCode>> = Vec::new();
     let mut by_shard: BTreeMap<ShardId, ShardRequest> = BTreeMap::new();
     for topic in &request.topics {
-        let is_allowed = context.permissions.allows(Operation::Delete, Resource::Topic(&topic.name));
+        let found = if context.permissions.allows(Operation::Delete, Resource::Topic(&topic.name)) {
+            find_topic(&view, resolver, &topic.name)
+        } else {
+            Err(ErrorCode::TopicAuthorizationFailed)
+        };
         for requested in &topic.partitions {
-            let location = if is_allowed {
-                locate(&view, resolver, &topic.name, requested.partition_index)
-            } else {
-                Err(ErrorCode::TopicAuthorizationFailed)
-            };
-            match location {
+            match found.and_then(|topic| locate_partition(topic, requested.partition_index)) {
                 Ok(PartitionLocation { partition, shard }) => {
                     let shard_request = by_shard.entry(shard).or_default();
                     shard_request.result_indexes.push(results.len());
@@ -87,13 +86,8 @@ pub async fn delete_records(context: &RequestContext, version: i16, body: Bytes)
     encode(version, &DeleteRecordsResponse::default().with_topics(topics.collect()))
 }
 
-/// Finds the partition and its shard. Like Kafka, rejects internal topics and topics with `cleanup.policy=compact`.
-fn locate(
-    view: &RootState,
-    resolver: ConfigResolver<'_>,
-    name: &str,
-    index: i32,
-) -> Result<PartitionLocation, ErrorCode> {
+/// Finds the topic. Like Kafka, rejects internal topics and topics with `cleanup.policy=compact`.
+fn find_topic<'v>(view: &'v RootState, resolver: ConfigResolver<'_>, name: &str) -> Result<&'v Topic, ErrorCode> {
     let topic = view.topic_by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if is_internal(name) {
         return Err(ErrorCode::InvalidTopic);
@@ -103,7 +97,7 @@ fn locate(
     if has_policy("compact") && !has_policy("delete") {
         return Err(ErrorCode::PolicyViolation);
     }
-    locate_partition(topic, index)
+    Ok(topic.as_ref())
 }
 
 fn new_log_start(result: DeleteRecordsResult) -> Result<Offset, ErrorCode> {
@@ -121,6 +115,15 @@ mod tests {
     use crate::dynamic_config::StaticBrokerConfigs;
     use crate::metadata::{CONSUMER_OFFSETS, ConfigResourceId, Configs, NewTopic, RootEntry};
     use crate::types::BrokerId;
+
+    fn locate(
+        view: &RootState,
+        resolver: ConfigResolver<'_>,
+        name: &str,
+        index: i32,
+    ) -> Result<PartitionLocation, ErrorCode> {
+        locate_partition(find_topic(view, resolver, name)?, index)
+    }
 
     /// Creates a topic with this cleanup policy, which is also its name.
     fn create_topic_with_policy(view: &mut RootState, id: u8, policy: &str) {

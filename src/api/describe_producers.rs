@@ -1,11 +1,9 @@
-use std::collections::HashSet;
-
 use bytes::Bytes;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
 use crate::api::common::error::error_message;
-use crate::api::common::topic_names;
+use crate::api::common::topic_names::{self, PartitionsByName};
 use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::fetch::{self, PartitionLookup, look_up_partitions};
 use crate::protocol::{self, ErrorCode, TopicRef};
@@ -22,9 +20,10 @@ pub async fn describe_producers(context: &RequestContext, version: i16, body: By
     let mut request: DescribeProducersRequest = protocol::decode(version, body)?;
     let mut lookups = Vec::new();
     // A partition can have thousands of producers, so it is described only once.
-    let mut seen = HashSet::new();
+    let mut seen = PartitionsByName::default();
     for topic in &mut request.topics {
-        topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
+        let seen = seen.of(&topic.name);
+        topic.partition_indexes.retain(|index| seen.insert(*index));
         let name = TopicRef::Name(topic.name.0.clone());
         let found = match topic_names::validate(&topic.name) {
             Ok(()) => fetch::find_topic(&service.cluster, &name, Operation::Read, &context.permissions),

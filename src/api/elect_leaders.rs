@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use tokio::time::Instant;
@@ -24,8 +25,8 @@ const UNCLEAN: i8 = 1;
 /// Also returned for an unclean election when the partition has a leader.
 const NOT_NEEDED: &str = "Leader election not needed for topic partition.";
 
-/// (topic name, partition index, the partition's shard or an error).
-type RequestedElection = (String, i32, Result<ShardId, (ErrorCode, &'static str)>);
+/// (partition index, the partition's shard or an error) by topic name.
+type RequestedElections = BTreeMap<StrBytes, Vec<(i32, Result<ShardId, (ErrorCode, &'static str)>)>>;
 type ElectionStatus = (ErrorCode, Option<&'static str>);
 
 /// ElectLeaders (API 43, KIP-460). The leader of a shard leads all partitions in it, so an election moves the
@@ -42,16 +43,9 @@ pub async fn elect_leaders(context: &RequestContext, version: i16, body: Bytes) 
         return encode(version, &reject(version, request, &e));
     }
     let deadline = topics::deadline(request.timeout_ms);
-    let requested = request.topic_partitions.map(|topics| {
-        let partitions = topics.into_iter().flat_map(|topic| {
-            let name = topic.topic.to_string();
-            topic.partitions.into_iter().map(move |index| (name.clone(), index))
-        });
-        partitions.collect::<Vec<_>>()
-    });
-    let is_for_all = requested.is_none();
-    let elections = requested_elections(&admin.cluster.view(), requested);
-    let mut shards: Vec<ShardId> = elections.iter().filter_map(|(_, _, shard)| shard.as_ref().ok().copied()).collect();
+    let is_for_all = request.topic_partitions.is_none();
+    let elections = requested_elections(&admin.cluster.view(), request.topic_partitions);
+    let mut shards: Vec<ShardId> = elections.values().flatten().filter_map(|(_, shard)| shard.ok()).collect();
     shards.sort_unstable();
     shards.dedup();
     let elected = join_all(shards.into_iter().map(async |shard| {
@@ -59,25 +53,24 @@ pub async fn elect_leaders(context: &RequestContext, version: i16, body: Bytes) 
         (shard, elect(admin, shard, request.election_type, timeout).await)
     }));
     let elected: BTreeMap<ShardId, ElectionStatus> = elected.await.into_iter().collect();
-    let mut by_topic: BTreeMap<String, Vec<PartitionResult>> = BTreeMap::new();
-    for (name, index, shard) in elections {
-        let (code, message) = match shard {
-            Ok(shard) => elected[&shard],
-            Err((code, message)) => (code, Some(message)),
-        };
+    let mut results = Vec::new();
+    for (name, partitions) in elections {
+        let statuses = partitions.into_iter().map(|(index, shard)| match shard {
+            Ok(shard) => (index, elected[&shard]),
+            Err((code, message)) => (index, (code, Some(message))),
+        });
         // As in Kafka, the response to a request for all partitions leaves out those that needed no election.
-        if is_for_all && code == ErrorCode::ElectionNotNeeded {
-            continue;
+        let statuses = statuses.filter(|(_, (code, _))| !is_for_all || *code != ErrorCode::ElectionNotNeeded);
+        let partitions = statuses.map(|(index, (code, message))| {
+            let result = PartitionResult::default().with_partition_id(index).with_error_code(code.code());
+            result.with_error_message(message.map(StrBytes::from_static_str))
+        });
+        let partitions: Vec<PartitionResult> = partitions.collect();
+        if !partitions.is_empty() {
+            results.push(ReplicaElectionResult::default().with_topic(name.into()).with_partition_result(partitions));
         }
-        let result = PartitionResult::default().with_partition_id(index).with_error_code(code.code());
-        let result = result.with_error_message(message.map(StrBytes::from_static_str));
-        by_topic.entry(name).or_default().push(result);
     }
-    let results = by_topic.into_iter().map(|(name, results)| {
-        let name = StrBytes::from_string(name).into();
-        ReplicaElectionResult::default().with_topic(name).with_partition_result(results)
-    });
-    encode(version, &ElectLeadersResponse::default().with_replica_election_results(results.collect()))
+    encode(version, &ElectLeadersResponse::default().with_replica_election_results(results))
 }
 
 fn check_election_type(election_type: i8) -> Result<(), AdminError> {
@@ -104,26 +97,26 @@ fn reject(version: i16, request: ElectLeadersRequest, error: &AdminError) -> Ele
 }
 
 /// The requested partitions. `None` requests all live partitions.
-fn requested_elections(view: &RootState, requested: Option<Vec<(String, i32)>>) -> Vec<RequestedElection> {
-    match requested {
-        None => {
-            let live = view.live_topics().filter(|topic| !topic.deleting);
-            let each = live.flat_map(|topic| {
-                let placed = (0..topic.live_partitions).zip(&topic.placement);
-                placed.map(|(index, shard)| (topic.name.clone(), index, Ok(*shard)))
-            });
-            each.collect()
+fn requested_elections(view: &RootState, requested: Option<Vec<TopicPartitions>>) -> RequestedElections {
+    let mut elections = RequestedElections::new();
+    let Some(requested) = requested else {
+        for topic in view.live_topics().filter(|topic| !topic.deleting) {
+            let placed = (0..topic.live_partitions).zip(&topic.placement).map(|(index, shard)| (index, Ok(*shard)));
+            elections.insert(StrBytes::from_string(topic.name.clone()), placed.collect());
         }
-        Some(requested) => {
-            let find = |name: &str, index: i32| {
-                let unknown = |message| (ErrorCode::UnknownTopicOrPartition, message);
-                let topic = view.topic_by_name(name).ok_or(unknown("No such topic"))?;
-                let location = locate_partition(topic, index).map_err(|_| unknown("No such partition"))?;
-                Ok(location.shard)
-            };
-            requested.into_iter().map(|(name, index)| (name.clone(), index, find(&name, index))).collect()
-        }
+        return elections;
+    };
+    for requested in requested {
+        let topic = view.topic_by_name(&requested.topic);
+        let find = |index: i32| -> Result<ShardId, (ErrorCode, &'static str)> {
+            let unknown = |message| (ErrorCode::UnknownTopicOrPartition, message);
+            let topic = topic.ok_or(unknown("No such topic"))?;
+            Ok(locate_partition(topic, index).map_err(|_| unknown("No such partition"))?.shard)
+        };
+        let partitions = requested.partitions.into_iter().map(|index| (index, find(index)));
+        elections.entry(requested.topic.0).or_default().extend(partitions);
     }
+    elections
 }
 
 async fn elect(admin: &AdminService, shard: ShardId, election: i8, timeout: Duration) -> ElectionStatus {
@@ -149,9 +142,12 @@ mod tests {
     use super::*;
     use crate::api::common::sample;
 
+    fn requested(name: &str, partitions: Vec<i32>) -> TopicPartitions {
+        TopicPartitions::default().with_topic(StrBytes::from_string(name.to_owned()).into()).with_partitions(partitions)
+    }
+
     #[test]
     fn a_rejected_request_has_the_error_for_each_partition() {
-        use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
         let topic = TopicPartitions::default().with_topic(StrBytes::from_static_str("t").into());
         let topic = topic.with_partitions(vec![0, 5]);
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
@@ -170,12 +166,21 @@ mod tests {
     fn a_request_without_partitions_is_for_all_live_partitions() {
         let mut view = sample::cluster(&["a", "b"]);
         sample::topic(&mut view, "t", 1, 3, 2);
-        let all: Vec<_> = requested_elections(&view, None).into_iter().map(|(name, index, _)| (name, index)).collect();
-        assert_eq!(all, [("t".to_owned(), 0), ("t".to_owned(), 1)]);
-        let requested = [("t", 1), ("t", 2), ("t", -1), ("u", 0)].map(|(name, index)| (name.to_owned(), index));
-        let found = requested_elections(&view, Some(requested.into()));
-        let codes: Vec<_> = found.iter().map(|(_, _, shard)| shard.as_ref().err().map(|(code, _)| *code)).collect();
+        let all = requested_elections(&view, None);
+        let all = all.iter().flat_map(|(name, all)| all.iter().map(move |(index, _)| (name.as_str(), *index)));
+        assert_eq!(all.collect::<Vec<_>>(), [("t", 0), ("t", 1)]);
+        let found = requested_elections(&view, Some(vec![requested("t", vec![1, 2, -1]), requested("u", vec![0])]));
+        let codes: Vec<_> = found.values().flatten().map(|(_, shard)| shard.err().map(|(code, _)| code)).collect();
         let unknown = Some(ErrorCode::UnknownTopicOrPartition);
         assert_eq!(codes, [None, unknown, unknown, unknown]);
+    }
+
+    #[test]
+    fn a_topic_name_is_not_copied() {
+        let topic = requested(&"x".repeat(32_767), (0..1000).collect());
+        let name = topic.topic.clone();
+        let found = requested_elections(&sample::cluster(&["a"]), Some(vec![topic]));
+        let found: Vec<_> = found.iter().map(|(name, partitions)| (name.as_str().as_ptr(), partitions.len())).collect();
+        assert_eq!(found, [(name.as_str().as_ptr(), 1000)]);
     }
 }

@@ -1,11 +1,10 @@
-use std::collections::HashSet;
-
 use bytes::Bytes;
 use futures::future::join_all;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsTopic;
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
+use crate::api::common::topic_names::PartitionsByName;
 use crate::api::{ApiResult, RequestContext};
 use crate::fetch::timestamp_search::{
     EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP, NO_OFFSET, query_kind,
@@ -32,16 +31,17 @@ const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
 pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let service = &context.services.fetch;
     let request: ListOffsetsRequest = protocol::decode(version, body)?;
-    let (topics, duplicates) = without_duplicates(request.topics);
+    let (topics, mut duplicates) = without_duplicates(request.topics);
     let mut lookups = Vec::new();
     for topic in &topics {
         let name = TopicRef::Name(topic.name.0.clone());
         let found = fetch::find_topic(&service.cluster, &name, Operation::Describe, &context.permissions);
+        let duplicates = duplicates.of(&topic.name);
         lookups.extend(topic.partitions.iter().map(|requested| {
             let found = found.as_ref().map_err(|e| *e);
             let location = match requested.partition_index {
                 _ if found == Err(ErrorCode::TopicAuthorizationFailed) => Err(ErrorCode::TopicAuthorizationFailed),
-                index if duplicates.contains(&(topic.name.clone(), index)) => Err(ErrorCode::InvalidRequest),
+                index if duplicates.contains(&index) => Err(ErrorCode::InvalidRequest),
                 _ if !is_supported(version, requested.timestamp) => Err(ErrorCode::UnsupportedVersion),
                 index => found.and_then(|topic| fetch::locate_partition(topic, index)),
             };
@@ -100,15 +100,16 @@ async fn list_partition(
 }
 
 /// Returns each partition once, and the set of those that the request contains several times.
-fn without_duplicates(mut topics: Vec<ListOffsetsTopic>) -> (Vec<ListOffsetsTopic>, HashSet<(TopicName, i32)>) {
-    let mut seen = HashSet::new();
-    let mut duplicates = HashSet::new();
+fn without_duplicates(mut topics: Vec<ListOffsetsTopic>) -> (Vec<ListOffsetsTopic>, PartitionsByName) {
+    let mut seen = PartitionsByName::default();
+    let mut duplicates = PartitionsByName::default();
     for topic in &mut topics {
+        let seen = seen.of(&topic.name);
+        let duplicates = duplicates.of(&topic.name);
         topic.partitions.retain(|requested| {
-            let partition = (topic.name.clone(), requested.partition_index);
-            let is_first = seen.insert(partition.clone());
+            let is_first = seen.insert(requested.partition_index);
             if !is_first {
-                duplicates.insert(partition);
+                duplicates.insert(requested.partition_index);
             }
             is_first
         });
@@ -130,6 +131,8 @@ fn is_supported(version: i16, timestamp: Timestamp) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 
     use super::*;
@@ -151,12 +154,12 @@ mod tests {
             let name = StrBytes::from_static_str(name).into();
             ListOffsetsTopic::default().with_name(name).with_partitions(partitions.collect())
         };
-        let (topics, duplicates) =
+        let (topics, mut duplicates) =
             without_duplicates(vec![topic("a", &[0, 1, 0]), topic("b", &[0]), topic("a", &[1, 2]), topic("b", &[0])]);
         let indexes = |topic: &ListOffsetsTopic| topic.partitions.iter().map(|p| p.partition_index).collect::<Vec<_>>();
         let remaining: Vec<_> = topics.iter().map(|topic| (topic.name.as_str(), indexes(topic))).collect();
         assert_eq!(remaining, [("a", vec![0, 1]), ("b", vec![0]), ("a", vec![2])]);
-        let name = |name| StrBytes::from_static_str(name).into();
-        assert_eq!(duplicates, HashSet::from([(name("a"), 0), (name("a"), 1), (name("b"), 0)]));
+        assert_eq!(*duplicates.of(&StrBytes::from_static_str("a")), HashSet::from([0, 1]));
+        assert_eq!(*duplicates.of(&StrBytes::from_static_str("b")), HashSet::from([0]));
     }
 }

@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
@@ -10,6 +10,7 @@ use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupRespon
 use crate::fetch::locate_partition;
 use crate::protocol::{ErrorCode, TopicRef, decode, encode};
 use crate::security::{Operation, Resource};
+use crate::types::Partition;
 
 /// OffsetDelete (API 47, KIP-496).
 ///
@@ -25,18 +26,15 @@ pub async fn offset_delete(context: &RequestContext, version: i16, body: Bytes) 
     }
     let view = groups.cluster.view();
     let mut known = Vec::new();
-    let mut topic_errors: HashMap<&str, ErrorCode> = HashMap::new();
+    let mut seen = HashSet::new();
+    let mut topic_ids = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
-        let name = TopicRef::Name(topic.name.0.clone());
-        let found = match view.authorized_topic(&name, Operation::Read, permissions) {
-            Ok(found) => found,
-            Err(error) => {
-                topic_errors.insert(&topic.name, error);
-                continue;
-            }
-        };
+        let found = view.authorized_topic(&TopicRef::Name(topic.name.0.clone()), Operation::Read, permissions);
+        topic_ids.push(found.map(|found| found.id));
+        let Ok(found) = found else { continue };
         let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
         let locations = indexes.filter_map(|index| locate_partition(found, index).ok());
+        let locations = locations.filter(|location| seen.insert(location.partition));
         known.extend(locations.map(|location| (topic.name.to_string(), location.partition)));
     }
     // Sent even without any known partition, because an error of the group takes precedence.
@@ -45,14 +43,12 @@ pub async fn offset_delete(context: &RequestContext, version: i16, body: Bytes) 
         ClassicGroupResponse::ErrorCodes(errors) => errors,
         other => return encode(version, &response.with_error_code(error_of(other).code())),
     };
-    let deleted = known.iter().map(|(topic, partition)| (topic.as_str(), partition.index));
-    let errors: HashMap<(&str, i32), ErrorCode> = deleted.zip(errors).collect();
-    let topics = request.topics.iter().map(|topic| {
-        let topic_error = topic_errors.get(topic.name.as_str()).copied();
-        let topic_error = topic_error.unwrap_or(ErrorCode::UnknownTopicOrPartition);
+    let errors: HashMap<Partition, ErrorCode> = known.iter().map(|(_, partition)| *partition).zip(errors).collect();
+    let topics = request.topics.iter().zip(topic_ids).map(|(topic, topic_id)| {
+        let topic_error = topic_id.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            let error = errors.get(&(topic.name.as_str(), index)).copied();
+            let error = topic_id.ok().and_then(|topic| errors.get(&Partition { topic, index })).copied();
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(index)
                 .with_error_code(error.unwrap_or(topic_error).code())

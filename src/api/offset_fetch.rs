@@ -7,7 +7,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 
-use crate::api::common::topic_names::distinct;
+use crate::api::common::topic_names::{PartitionsByName, distinct};
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
@@ -140,7 +140,7 @@ impl GroupService {
             return Ok(topics.collect());
         };
         // The metadata of an offset can be much larger than its partition in the request, so it is returned only once.
-        let mut seen = HashSet::new();
+        let mut seen = PartitionsByName::default();
         let topics = requested.into_iter().map(|(name, indexes)| {
             let is_denied = !permissions.allows(Operation::Describe, Resource::Topic(&name));
             let topic = view.topic_by_name(&name).map(|topic| topic.id);
@@ -151,7 +151,8 @@ impl GroupService {
                 let offset = topic.map(|topic| offset_of(&Partition { topic, index }));
                 (index, offset.unwrap_or_else(|| Ok(no_offset())))
             };
-            let indexes = indexes.into_iter().filter(|index| seen.insert((name.clone(), *index)));
+            let seen = seen.of(&name);
+            let indexes = indexes.into_iter().filter(|index| seen.insert(*index));
             let offsets: Vec<(i32, OffsetResult)> = indexes.map(offset_at).collect();
             (name, offsets)
         });

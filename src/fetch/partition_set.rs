@@ -41,12 +41,27 @@ pub(super) struct PartitionSet {
 
 impl PartitionSet {
     /// Adds a partition, or changes it without changing its place. Sets `partition.topic`.
-    pub fn put(&mut self, topic: &TopicRef, mut partition: RequestedPartition) {
-        let topics = &mut self.topics;
-        partition.topic = *self.topic_indexes.entry(topic.clone()).or_insert_with(|| {
-            topics.push(topic.clone());
-            topics.len() - 1
-        });
+    pub fn put(&mut self, topic: &TopicRef, partition: RequestedPartition) {
+        self.put_all(topic, [partition]);
+    }
+
+    /// As [`PartitionSet::put`] for each partition. The name of the topic can be long, and is hashed only once.
+    pub fn put_all(&mut self, topic: &TopicRef, partitions: impl IntoIterator<Item = RequestedPartition>) {
+        let mut topic_index = None;
+        for partition in partitions {
+            let topic = *topic_index.get_or_insert_with(|| self.add_topic(topic));
+            self.insert(RequestedPartition { topic, ..partition });
+        }
+    }
+
+    fn add_topic(&mut self, topic: &TopicRef) -> usize {
+        *self.topic_indexes.entry(topic.clone()).or_insert_with(|| {
+            self.topics.push(topic.clone());
+            self.topics.len() - 1
+        })
+    }
+
+    fn insert(&mut self, partition: RequestedPartition) {
         match self.positions.entry((partition.topic, partition.index)) {
             Entry::Vacant(entry) => {
                 entry.insert(self.partitions.len());

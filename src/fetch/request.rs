@@ -2,7 +2,7 @@ use kafka_protocol::messages::FetchRequest;
 
 use crate::fetch::RESPONSE_BYTES_MAX;
 use crate::fetch::partition_set::{PartitionSet, RequestedPartition, Watermarks};
-use crate::fetch::session::{FINAL_EPOCH, SessionFetch, SessionRequest};
+use crate::fetch::session::{FINAL_EPOCH, SessionFetch, SessionRequest, TOPIC_NAME_BYTES_MAX};
 use crate::protocol::{StrBytes, TopicRef};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -63,19 +63,19 @@ pub(super) fn session_request(version: i16, request: &FetchRequest) -> SessionRe
     let mut partitions = PartitionSet::default();
     for requested in &request.topics {
         let topic = topic_ref(requested.topic_id, &requested.topic.0);
-        for p in &requested.partitions {
-            let partition = RequestedPartition {
-                topic: 0,
-                index: p.partition,
-                offset: Offset(p.fetch_offset),
-                client_epoch: LeaderEpoch(p.current_leader_epoch),
-                bytes_max: p.partition_max_bytes.max(0) as usize,
-                known: Watermarks::UNKNOWN,
-            };
-            partitions.put(&topic, partition);
-        }
+        let added = requested.partitions.iter().map(|p| RequestedPartition {
+            topic: 0,
+            index: p.partition,
+            offset: Offset(p.fetch_offset),
+            client_epoch: LeaderEpoch(p.current_leader_epoch),
+            bytes_max: p.partition_max_bytes.max(0) as usize,
+            known: Watermarks::UNKNOWN,
+        });
+        partitions.put_all(&topic, added);
     }
-    let forgotten = request.forgotten_topics_data.iter().flat_map(|forgotten| {
+    // No session contains a longer name. It would be hashed for each partition, while all sessions are locked.
+    let forgotten = request.forgotten_topics_data.iter().filter(|topic| topic.topic.len() <= TOPIC_NAME_BYTES_MAX);
+    let forgotten = forgotten.flat_map(|forgotten| {
         let topic = topic_ref(forgotten.topic_id, &forgotten.topic.0);
         forgotten.partitions.iter().map(move |index| (topic.clone(), *index))
     });
@@ -90,7 +90,7 @@ pub(super) fn session_request(version: i16, request: &FetchRequest) -> SessionRe
 
 #[cfg(test)]
 mod tests {
-    use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+    use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 
     use super::*;
 
@@ -120,5 +120,16 @@ mod tests {
         drop(request);
         assert_eq!(kept.partitions.topics.len(), 1);
         assert!(frame.is_unique());
+    }
+
+    #[test]
+    fn forgotten_topics_with_too_long_names_are_ignored() {
+        let topic = |name_bytes: usize, index: i32| {
+            let name = StrBytes::from_string("x".repeat(name_bytes));
+            ForgottenTopic::default().with_topic(name.into()).with_partitions(vec![index])
+        };
+        let request = FetchRequest::default().with_forgotten_topics_data(vec![topic(249, 0), topic(250, 1)]);
+        let indexes: Vec<i32> = session_request(12, &request).forgotten.iter().map(|(_, index)| *index).collect();
+        assert_eq!(indexes, [0]);
     }
 }

@@ -21,7 +21,7 @@ const PARTITIONS_MAX: usize = 500_000;
 const SESSION_COST: usize = 8;
 const TOPIC_COST: usize = 3;
 /// Sessions with longer names are closed. No topic has such a name.
-const TOPIC_NAME_BYTES_MAX: usize = 249;
+pub(super) const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// A session without requests is closed after this time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);

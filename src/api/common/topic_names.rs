@@ -6,6 +6,7 @@ use std::hash::Hash;
 
 use crate::api::AdminError;
 use crate::metadata::RootState;
+use crate::protocol::StrBytes;
 
 const NAME_BYTES_MAX: usize = 249;
 
@@ -70,6 +71,17 @@ pub fn distinct<T, K: Eq + Hash>(
 ) -> impl Iterator<Item = T> {
     let mut seen = HashSet::new();
     elements.into_iter().filter(move |element| seen.insert(key(element)))
+}
+
+/// A set of partitions of a request. A name can have 32,767 bytes, so it is hashed once for all partitions of a topic.
+#[derive(Debug, Default)]
+pub struct PartitionsByName(HashMap<StrBytes, HashSet<i32>>);
+
+impl PartitionsByName {
+    /// The partition indexes of a topic. Call this outside the loop over its partitions.
+    pub fn of(&mut self, name: &StrBytes) -> &mut HashSet<i32> {
+        self.0.entry(name.clone()).or_default()
+    }
 }
 
 #[cfg(test)]

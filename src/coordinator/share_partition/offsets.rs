@@ -1,6 +1,6 @@
 //! Offsets of share groups: read and deleted through the leaders of the share partitions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -76,7 +76,9 @@ impl SharePartitionManager {
         };
         let mut offsets: HashMap<Partition, SharePartitionOffset> = HashMap::new();
         let mut by_shard: BTreeMap<ShardId, Vec<Partition>> = BTreeMap::new();
-        for partition in partitions {
+        // The leader compares the group id, which can be long, for each partition. So duplicates are not sent.
+        let mut seen = HashSet::new();
+        for partition in partitions.iter().filter(|partition| seen.insert(**partition)) {
             match self.shard_of(partition) {
                 Ok(shard) => by_shard.entry(shard).or_default().push(*partition),
                 Err(_) => {
