@@ -22,6 +22,10 @@ use milepost::types::{LeaderEpoch, Offset, Producer};
 
 use crate::timing::bench;
 
+#[cfg(feature = "jemalloc")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const NOW: i64 = 1_790_000_000_000;
 const PRODUCER: Producer = Producer { id: 4000, epoch: 0 };
 

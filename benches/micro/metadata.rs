@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use milepost::api::{TopicDescriber, advertised_replicas};
 use milepost::metadata::{
     ANY_ZONE, NewTopic, RegistrationRequest, RootEntry, RootResponse, RootState, RootStateMachine, SLICES, to_ranges,
@@ -33,19 +34,24 @@ pub fn bench_metadata() {
     let machine = RootStateMachine::default();
     create_brokers_and_shards(&machine);
     (0..100_000).for_each(|number| create_topic(&machine, number, 10));
-    let mut number = 100_000;
+    let mut numbers = 100_000..;
+    // Each entry has to copy the state, because another reader holds it.
+    let apply_beside_reader = |entry: Bytes| {
+        let _reader = machine.view();
+        machine.apply(LogPosition::default(), entry).expect("valid entry")
+    };
     bench(
-        "metadata: create a topic beside 100,000 while a reader holds the state",
-        "2 entries × (100 shards at 50 ns + 6 trees at 500 ns): 16 µs",
-        || {
-            number += 1;
-            number
-        },
-        |number| {
-            let reader = machine.view();
-            create_topic(&machine, number, 10);
-            reader
-        },
+        "metadata: add a topic beside 100,000 while a reader holds the state",
+        "100 shards at 50 ns + 3 trees at 3 µs: 14 µs",
+        || new_topic(numbers.next().expect("endless"), 10).encode(),
+        apply_beside_reader,
+    );
+    let mut added = 100_000..;
+    bench(
+        "metadata: make its partitions live, likewise",
+        "100 shards at 20 ns + 2 trees at 3 µs: 8 µs",
+        || RootEntry::SetLivePartitions { topic: topic_id(added.next().expect("endless")), partitions: 10 }.encode(),
+        apply_beside_reader,
     );
     let mut state = samples::empty_state(100_000);
     let mut number = 0;
@@ -66,8 +72,9 @@ fn apply(machine: &RootStateMachine, entry: RootEntry) -> RootResponse {
     machine.apply(LogPosition::default(), entry.encode()).expect("valid entry")
 }
 
+/// In no order, like random ids.
 fn topic_id(number: u32) -> TopicId {
-    TopicId::from_bytes((u128::from(number) << 64 | u128::from(number * 37 % 128)).to_be_bytes())
+    TopicId::from_bytes((u128::from(number.reverse_bits()) << 64 | u128::from(number * 37 % 128)).to_be_bytes())
 }
 
 fn create_brokers_and_shards(machine: &RootStateMachine) {
@@ -102,20 +109,20 @@ fn create_brokers_and_shards(machine: &RootStateMachine) {
     }
 }
 
+fn new_topic(number: u32, partitions: i32) -> RootEntry {
+    RootEntry::CreateTopic(NewTopic {
+        id: topic_id(number),
+        name: format!("application.topic-{number}"),
+        partitions,
+        replication_factor: 3,
+        configs: BTreeMap::new(),
+        assignments: Vec::new(),
+    })
+}
+
 fn create_topic(machine: &RootStateMachine, number: u32, partitions: i32) {
-    let id = topic_id(number);
-    apply(
-        machine,
-        RootEntry::CreateTopic(NewTopic {
-            id,
-            name: format!("application.topic-{number}"),
-            partitions,
-            replication_factor: 3,
-            configs: BTreeMap::new(),
-            assignments: Vec::new(),
-        }),
-    );
-    apply(machine, RootEntry::SetLivePartitions { topic: id, partitions });
+    apply(machine, new_topic(number, partitions));
+    apply(machine, RootEntry::SetLivePartitions { topic: topic_id(number), partitions });
 }
 
 fn describe_all(view: &RootState) -> usize {

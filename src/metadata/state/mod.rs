@@ -46,7 +46,7 @@ pub struct RootState {
     /// Topics by name, without those that are being deleted. Derived from `topics`. `_` replaces `.` in the names, because
     /// Kafka allows no two names that differ only in these characters.
     #[serde(skip)]
-    names: OrdMap<String, TopicId>,
+    names: OrdMap<Arc<str>, TopicId>,
     /// Topics with [pending changes](Topic::has_pending_changes). Derived from `topics`.
     #[serde(skip)]
     pending_topics: OrdSet<TopicId>,

@@ -133,7 +133,7 @@ impl RootState {
             applied_append_time_version: 0,
         };
         self.config_bytes += bytes_of(&topic.configs);
-        self.names.insert(without_dots(&topic.name).into_owned(), new.id);
+        self.names.insert(without_dots(&topic.name).into(), new.id);
         self.topics.insert(new.id, Arc::new(topic));
         self.pending_topics.insert(new.id);
         RootResponse::Topic(new.id)
@@ -188,11 +188,13 @@ impl RootState {
         added: usize,
         run: usize,
     ) -> Result<Vec<ShardId>, RootRejection> {
-        let candidates = || self.automatic_shards(replication_factor);
-        let mut load: Vec<(u64, ShardId)> =
-            candidates().filter(|s| self.is_healthy(s)).map(|s| (s.partition_count, s.id)).collect();
+        let mut candidates: Vec<_> = self.automatic_shards(replication_factor).collect();
+        // Checking a shard takes time. Only the shard of the incomplete run and the emptiest ones can get partitions.
+        candidates.sort_unstable_by_key(|s| (Some(&s.id) != existing.last(), s.partition_count, s.id));
+        let healthy = candidates.iter().filter(|s| self.is_healthy(s)).take(added.div_ceil(run) + 1);
+        let mut load: Vec<(u64, ShardId)> = healthy.map(|s| (s.partition_count, s.id)).collect();
         if load.is_empty() {
-            load = candidates().map(|s| (s.partition_count, s.id)).collect();
+            load = candidates.iter().map(|s| (s.partition_count, s.id)).collect();
         }
         if load.is_empty() {
             return Err(RootRejection::NoShard);
@@ -292,7 +294,7 @@ impl RootState {
     pub(crate) fn rebuild_indexes(&mut self) {
         self.brokers_by_node = self.brokers.values().map(|broker| (broker.node, broker.id)).collect();
         let named = self.topics.values().filter(|topic| !topic.deleting);
-        self.names = named.map(|topic| (without_dots(&topic.name).into_owned(), topic.id)).collect();
+        self.names = named.map(|topic| (without_dots(&topic.name).into(), topic.id)).collect();
         let pending = self.topics.values().filter(|topic| topic.has_pending_changes());
         self.pending_topics = pending.map(|topic| topic.id).collect();
         let of_topics = self.topics.values().map(|topic| &topic.configs);
