@@ -326,7 +326,7 @@ mod tests {
                 apply_changes(&mut view);
                 let before = view.clone();
                 let alive: Vec<BrokerId> = view.brokers().filter(|b| b.alive).map(|b| b.id).collect();
-                let joins = joins || alive.len() <= 6;
+                let joins = joins && alive.len() < 100 || alive.len() <= 6;
                 if joins {
                     sample::join(&mut view, next, ZONES[next as usize % 3]);
                     next += 1;
@@ -338,9 +338,11 @@ mod tests {
                     let loads = loads(&view, zone);
                     let Some(most) = loads.values().max() else { continue };
                     let mean = loads.values().sum::<u64>() as f64 / loads.len() as f64;
-                    // Slices are not divided. That matters only if more than 32 brokers share one busy shard.
+                    // Slices are not divided. That matters only if clients without a zone share a busy shard among more brokers
+                    // than any zone has.
                     let slice = view.shards().map(|shard| load_of(&view, shard, zone)).max().unwrap() as f64;
-                    prop_assert!(*most as f64 <= mean + slice.max(0.25 * mean), "{zone}: {loads:?}");
+                    let excess_max = if loads.len() <= 34 { 0.25 * mean } else { slice.max(0.25 * mean) };
+                    prop_assert!(*most as f64 <= mean + excess_max, "{zone}: {loads:?}");
                     let share = moved(&before, &view, zone);
                     let brokers = loads.len() as f64;
                     // When a broker leaves, the mean rises, and several others with equal loads may fall below the limit.
