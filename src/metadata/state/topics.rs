@@ -294,7 +294,7 @@ impl RootState {
     pub(crate) fn rebuild_indexes(&mut self) {
         self.brokers_by_node = self.brokers.values().map(|broker| (broker.node, broker.id)).collect();
         let named = self.topics.values().filter(|topic| !topic.deleting);
-        self.names = named.map(|topic| (without_dots(&topic.name).into(), topic.id)).collect();
+        self.names = named.map(|topic| (Arc::<str>::from(without_dots(&topic.name)), topic.id)).collect();
         let pending = self.topics.values().filter(|topic| topic.has_pending_changes());
         self.pending_topics = pending.map(|topic| topic.id).collect();
         let of_topics = self.topics.values().map(|topic| &topic.configs);
