@@ -92,7 +92,11 @@ impl DirectoryStore {
         self.check_syncs()?;
         let temporary = self.write_temporary(bytes).map_err(|e| self.classify_write(key, e))?;
         for attempt in 1.. {
-            fs::create_dir_all(parent).map_err(|e| self.classify_write(key, e))?;
+            match fs::create_dir_all(parent) {
+                // The directory was removed between two system calls. The link fails if it is still missing.
+                Err(e) if matches!(e.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => {}
+                created => created.map_err(|e| self.classify_write(key, e))?,
+            }
             match fs::hard_link(&temporary.0, &path) {
                 Ok(()) => break,
                 Err(e) if e.kind() == ErrorKind::AlreadyExists => {

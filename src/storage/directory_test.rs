@@ -61,7 +61,8 @@ async fn writes_succeed_while_deletes_remove_their_directory() {
     });
     for writer in futures::future::join_all(churn).await {
         // Failing eight times in a row is allowed if the error means that nothing was written.
-        assert!(matches!(writer.unwrap(), Ok(()) | Err(StorageError::Retryable { .. })));
+        let result = writer.unwrap();
+        assert!(matches!(result, Ok(()) | Err(StorageError::Retryable { .. })), "{result:?}");
     }
 }
 
