@@ -255,6 +255,10 @@ impl<'de> Deserialize<'de> for PointerLog {
             PointerPage::from_encoded(base_offset, count, encoded.into_vec()).map(Arc::new)
         });
         let pages = pages.collect::<Result<Vector<_>, MalformedBytes>>().map_err(serde::de::Error::custom)?;
+        if let Some(newest) = newest {
+            // It moves into a page with the next append.
+            PointerPage::check(newest).map_err(serde::de::Error::custom)?;
+        }
         let mut next = pages.front().map(|page| page.base_offset);
         for (base_offset, last_offset) in
             pages.iter().map(|p| (p.base_offset, p.last_offset)).chain(newest.map(|p| (p.base_offset, p.last_offset)))

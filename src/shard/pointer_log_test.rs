@@ -194,3 +194,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_newest_pointer_that_no_page_can_hold_is_rejected() {
+    let write_ahead = BatchPointer {
+        base_offset: Offset(0),
+        last_offset: Offset(0),
+        leader_epoch: LeaderEpoch(0),
+        object: ObjectId::default(),
+        start: 0,
+        len: 100,
+        max_timestamp: 0,
+        append_time: None,
+        control: None,
+        level: 0,
+    };
+    let is_restored = |pointer| {
+        let log = PointerLog { newest: Some(pointer), ..PointerLog::default() };
+        rmp_serde::from_slice::<PointerLog>(&rmp_serde::to_vec(&log).unwrap()).is_ok()
+    };
+    assert!(is_restored(write_ahead));
+    assert!(!is_restored(BatchPointer { level: 1, ..write_ahead }));
+}

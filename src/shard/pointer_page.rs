@@ -227,6 +227,14 @@ impl PointerPage {
         (page, previous)
     }
 
+    /// # Errors
+    /// A page with this pointer could not be decoded.
+    pub fn check(pointer: BatchPointer) -> Result<(), MalformedBytes> {
+        let mut encoded = Vec::new();
+        PreviousPointer::default().put_next(&mut encoded, &pointer);
+        PreviousPointer::default().read_next(&mut VarintReader::new(&encoded)).map(drop)
+    }
+
     pub fn is_full(&self) -> bool {
         usize::from(self.count) == PAGE_POINTERS_MAX
     }
