@@ -12,6 +12,9 @@ use crate::types::BrokerId;
 
 const FLEXIBLE_SINCE: i16 = 9;
 
+/// A large response consists of buffers of about this length. A single one would be copied whenever it grows.
+const CHUNK_BYTES: usize = 256 << 10;
+
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct TopicMetadata {
     /// Without partitions.
@@ -32,6 +35,7 @@ pub struct PartitionRun {
 /// # Errors
 /// A field is set that this version does not have: a bug of the caller.
 pub fn encode(version: i16, response: &MetadataResponse, topics: &[TopicMetadata]) -> Result<BufList, ProtocolError> {
+    let mut chunks = BufList::new();
     let mut out = BytesMut::new();
     let response_end = match version {
         ..=7 => 0,
@@ -51,9 +55,13 @@ pub fn encode(version: i16, response: &MetadataResponse, topics: &[TopicMetadata
         let end = begin_array(&mut out, version, topic, topic_end, count)?;
         partitions.iter().try_for_each(|run| put_partitions(&mut out, version, run))?;
         out.put(end);
+        if out.len() >= CHUNK_BYTES {
+            chunks.push(std::mem::replace(&mut out, BytesMut::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4)).freeze());
+        }
     }
     out.put(end);
-    Ok(BufList::from(out))
+    chunks.push(out.freeze());
+    Ok(chunks)
 }
 
 /// Encodes a message up to its last array, which is empty, and begins an array of `len` elements instead. Returns the rest
@@ -113,9 +121,9 @@ mod tests {
     #[test]
     fn every_version_is_encoded_as_by_the_generated_codec() {
         let runs = [
-            PartitionRun { first: partition(7, &[1, 2, 3]), leaders: vec![Some(BrokerId(2)); 200] },
+            PartitionRun { first: partition(7, &[1, 2, 3]), leaders: vec![Some(BrokerId(2)); 8000] },
             PartitionRun {
-                first: partition(8, &[4]).with_partition_index(200),
+                first: partition(8, &[4]).with_partition_index(8000),
                 leaders: vec![None, Some(BrokerId(4)), Some(BrokerId(5))],
             },
         ];
