@@ -12,7 +12,7 @@ use crate::commit::{
 use crate::coordinator::transaction::TransactionVerifier;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::ingest::{Ingest, IngestConfig};
-use crate::produce::{ProduceService, Recompressor};
+use crate::produce::{ProduceService, Recompressor, TopicProduceConfigs};
 use crate::storage::{HedgeConfig, HedgeMetrics, Hedger};
 use crate::types::StorageClass;
 use crate::upload::{FailedSequences, UploadConfig, UploadCounters, UploadFailureLog, Uploader};
@@ -75,7 +75,7 @@ impl WritePath {
             failed_sequences,
             lanes: lanes.clone(),
             in_flight,
-            static_configs: StaticBrokerConfigs::from(config),
+            topic_configs: TopicProduceConfigs::new(StaticBrokerConfigs::from(config), cluster.broker_id()),
             recompressor: Recompressor::new(config.memory_bytes_max, config.request_bytes_max),
             shards: shards.clone(),
             verifier: Arc::new(TransactionVerifier::new(cluster.clone(), shards.clone())),

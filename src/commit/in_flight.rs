@@ -61,7 +61,8 @@ impl InFlightBarrier {
     }
 
     fn publish_oldest(&self, intervals: &Intervals) {
-        self.oldest.send_replace(intervals.requests.keys().next().copied().unwrap_or(intervals.current));
+        let oldest = intervals.requests.keys().next().copied().unwrap_or(intervals.current);
+        self.oldest.send_if_modified(|published| std::mem::replace(published, oldest) != oldest);
     }
 }
 

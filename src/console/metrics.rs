@@ -214,7 +214,11 @@ impl MetricSources {
         let dollars = |billionths: &AtomicU64| billionths.load(Relaxed) as f64 / 1e9;
         let age = garbage_collection.cycle_age().map_or(f64::NAN, |age| age.as_secs_f64());
         let gauges = [
-            ("compaction_cost_dollars", "List price of the requests of object compaction", dollars(&compaction.spent)),
+            (
+                "compaction_cost_dollars",
+                "List price of the requests of compaction and cleaning",
+                dollars(&compaction.spent),
+            ),
             ("compaction_budget_dollars", "What they may have cost until now", dollars(&compaction.budget)),
             (
                 "shards_ignoring_budget",

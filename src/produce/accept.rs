@@ -133,8 +133,7 @@ impl ProduceService {
     ) -> Result<(Arc<Topic>, TopicProduceConfig), ErrorCode> {
         let view = self.cluster.view();
         let topic = view.authorized_topic(topic, Operation::Write, permissions)?;
-        let resolver = self.static_configs.resolver(&view, self.cluster.broker_id());
-        Ok((topic.clone(), TopicProduceConfig::of(topic, &view, resolver, version, now_ms())))
+        Ok((topic.clone(), self.topic_configs.get(topic, &view, version, now_ms())))
     }
 
     async fn accept_partition(

@@ -26,7 +26,6 @@ use futures::future::BoxFuture;
 
 use crate::batch::BufList;
 use crate::commit::{CommitLanes, InFlightBarrier, SlotResolver, TxnMarkerClient};
-use crate::dynamic_config::StaticBrokerConfigs;
 use crate::ingest::Ingest;
 use crate::metadata::Cluster;
 use crate::protocol::{ErrorCode, ProtocolError, produce};
@@ -36,6 +35,7 @@ use crate::types::MemoryPermit;
 use crate::upload::FailedSequences;
 
 pub use recompress::Recompressor;
+pub use topic_config::TopicProduceConfigs;
 pub use verify::VerifyTransaction;
 
 /// The longest wait for commit results. Applies if the timeout of the request is longer, so that a disconnected client
@@ -51,8 +51,7 @@ pub struct ProduceService {
     pub lanes: Arc<CommitLanes>,
     /// The requests with batches that are still waiting for their commit results.
     pub in_flight: Arc<InFlightBarrier>,
-    /// Broker defaults for topic configs that are not set.
-    pub static_configs: StaticBrokerConfigs,
+    pub topic_configs: TopicProduceConfigs,
     pub recompressor: Recompressor,
     pub shards: Arc<LocalShards>,
     pub verifier: Arc<dyn VerifyTransaction>,

@@ -1,15 +1,21 @@
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, Weak};
+
 use crate::batch::{BatchRules, Codec, Compression, records};
-use crate::dynamic_config::{ConfigResolver, LATENCY, STORAGE_CLASS, split_list};
+use crate::dynamic_config::{ConfigResolver, LATENCY, STORAGE_CLASS, StaticBrokerConfigs, split_list};
 use crate::metadata::{RootState, Topic};
-use crate::types::{StorageClass, Timestamp};
+use crate::types::{BrokerId, StorageClass, Timestamp, TopicId};
 
 /// First Produce version that allows zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
 
-/// The topic configs that apply to produced batches, resolved once per request.
-#[derive(Debug, Clone)]
+/// The topic configs that apply to produced batches.
+#[derive(Debug, Clone, Copy)]
 pub(super) struct TopicProduceConfig {
     pub rules: BatchRules,
+    /// The limits for timestamps, relative to the time of the request.
+    before_max_ms: Timestamp,
+    after_max_ms: Timestamp,
     pub storage_class: StorageClass,
     /// The batches wait for an object with others.
     pub is_relaxed: bool,
@@ -20,29 +26,59 @@ pub(super) struct TopicProduceConfig {
     pub compression: Option<Compression>,
 }
 
+/// The configs of topics, resolved once for each version of the cluster metadata.
+pub struct TopicProduceConfigs {
+    static_configs: StaticBrokerConfigs,
+    broker: BrokerId,
+    cache: Mutex<ConfigCache>,
+}
+
+#[derive(Default)]
+struct ConfigCache {
+    /// Identifies the version. Every entry of the root shard moves the state to another address while this exists.
+    view: Weak<RootState>,
+    topics: HashMap<TopicId, TopicProduceConfig>,
+}
+
+impl TopicProduceConfigs {
+    /// `static_configs` are the broker defaults for topic configs that are not set.
+    pub fn new(static_configs: StaticBrokerConfigs, broker: BrokerId) -> TopicProduceConfigs {
+        TopicProduceConfigs { static_configs, broker, cache: Mutex::default() }
+    }
+
+    /// The config for a request of this version that arrives `now`.
+    pub(super) fn get(&self, topic: &Topic, view: &Arc<RootState>, version: i16, now: Timestamp) -> TopicProduceConfig {
+        let mut cache = self.cache.lock().expect("no holder panics");
+        if cache.view.as_ptr() != Arc::as_ptr(view) {
+            *cache = ConfigCache { view: Arc::downgrade(view), topics: HashMap::new() };
+        }
+        let resolve = || TopicProduceConfig::of(topic, view, self.static_configs.resolver(view, self.broker));
+        let mut config = *cache.topics.entry(topic.id).or_insert_with(resolve);
+        config.rules.zstd_allowed = version >= ZSTD_VERSION;
+        config.rules.timestamp_max = now.saturating_add(config.after_max_ms);
+        // The default is i64::MAX, which means no limit.
+        let earliest = now.checked_sub(config.before_max_ms).filter(|earliest| *earliest > 0);
+        config.rules.timestamp_min = earliest.unwrap_or(Timestamp::MIN);
+        config
+    }
+}
+
 impl TopicProduceConfig {
-    pub fn of(
-        topic: &Topic,
-        view: &RootState,
-        resolver: ConfigResolver<'_>,
-        version: i16,
-        now: Timestamp,
-    ) -> TopicProduceConfig {
+    /// Without the rules that depend on the request.
+    fn of(topic: &Topic, view: &RootState, resolver: ConfigResolver<'_>) -> TopicProduceConfig {
         let number = |name: &str| resolver.topic_number(&topic.configs, name);
         let text = |name: &str| resolver.topic_value(&topic.configs, name);
         let size = |name: &str| usize::try_from(number(name)).unwrap_or(0);
-        let before = number("message.timestamp.before.max.ms");
         TopicProduceConfig {
             rules: BatchRules {
                 log_append_time: view.uses_append_time(topic),
-                timestamp_max: now.saturating_add(number("message.timestamp.after.max.ms")),
-                // The default is i64::MAX, which means no limit.
-                timestamp_min: now.checked_sub(before).filter(|earliest| *earliest > 0).unwrap_or(Timestamp::MIN),
                 message_bytes_max: size("max.message.bytes"),
-                zstd_allowed: version >= ZSTD_VERSION,
                 keys_required: split_list(text("cleanup.policy")).any(|policy| policy == "compact"),
                 inflated_bytes_max: size("max.decompressed.message.bytes").min(records::INFLATED_BYTES_MAX),
+                ..BatchRules::default()
             },
+            before_max_ms: number("message.timestamp.before.max.ms"),
+            after_max_ms: number("message.timestamp.after.max.ms"),
             storage_class: StorageClass::from_name(text(STORAGE_CLASS)).unwrap_or(StorageClass::Regional),
             is_relaxed: text(LATENCY) == "relaxed",
             min_insync_replicas: size("min.insync.replicas"),
@@ -70,11 +106,10 @@ fn compression(compression_type: &str, level: impl Fn(&str) -> i32) -> Option<Co
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dynamic_config::StaticBrokerConfigs;
-    use crate::metadata::{Configs, NewTopic, RootEntry};
-    use crate::types::{BrokerId, NodeId, TopicId};
+    use crate::metadata::{ConfigResourceId, Configs, NewTopic, RootEntry};
+    use crate::types::NodeId;
 
-    fn topic_config(configs: &[(&str, &str)]) -> TopicProduceConfig {
+    fn view_with_topic(configs: &[(&str, &str)]) -> Arc<RootState> {
         let mut view = RootState::default();
         view.apply(RootEntry::CreateShard { replication_factor: 1, voters: vec![NodeId(1)], preferred: NodeId(1) });
         let configs: Configs = configs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
@@ -87,13 +122,28 @@ mod tests {
             assignments: Vec::new(),
             configs,
         }));
-        TopicProduceConfig::of(
-            view.topic(id).unwrap(),
-            &view,
-            StaticBrokerConfigs::default().resolver(&view, BrokerId(0)),
-            9,
-            1_000_000,
-        )
+        Arc::new(view)
+    }
+
+    fn get(configs: &TopicProduceConfigs, view: &Arc<RootState>, now: Timestamp) -> TopicProduceConfig {
+        configs.get(view.topic_by_name("t").unwrap(), view, 9, now)
+    }
+
+    fn topic_config(configs: &[(&str, &str)]) -> TopicProduceConfig {
+        let view = view_with_topic(configs);
+        get(&TopicProduceConfigs::new(StaticBrokerConfigs::default(), BrokerId(0)), &view, 1_000_000)
+    }
+
+    #[test]
+    fn cached_configs_follow_the_time_and_changes_of_the_metadata() {
+        let configs = TopicProduceConfigs::new(StaticBrokerConfigs::default(), BrokerId(0));
+        let mut view = view_with_topic(&[]);
+        assert_eq!([0, 5].map(|now| get(&configs, &view, now).rules.timestamp_max), [3_600_000, 3_600_005]);
+        let after = Configs::from([("message.max.bytes".to_owned(), "77".to_owned())]);
+        let entry = RootEntry::AlterConfigs { resource: ConfigResourceId::AllBrokers, before: Configs::new(), after };
+        // As in the state machine of the root shard.
+        Arc::make_mut(&mut view).apply(entry);
+        assert_eq!(get(&configs, &view, 0).rules.message_bytes_max, 77);
     }
 
     #[test]
