@@ -176,7 +176,7 @@ impl Sender {
                 Ok(()) => return,
                 Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => {
                     record = back;
-                    self.producer.poll(Duration::from_millis(5));
+                    self.wait_for_results();
                 }
                 // The client did not accept the record, so it is definitely not in the log.
                 Err((error, back)) => {
@@ -188,6 +188,12 @@ impl Sender {
                 }
             }
         }
+    }
+
+    /// Handles the results of the next few milliseconds. rdkafka would spin during the last millisecond of a longer poll.
+    pub fn wait_for_results(&self) {
+        std::thread::sleep(Duration::from_millis(5));
+        self.producer.poll(Duration::from_micros(100));
     }
 
     pub fn remaining(&self) -> u64 {

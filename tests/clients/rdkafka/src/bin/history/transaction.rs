@@ -25,7 +25,6 @@ use crate::workload::Workload;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a call is repeated if its error is retriable.
 const TRY_TIME_MAX: Duration = Duration::from_secs(60);
-const POLL_TIME: Duration = Duration::from_millis(5);
 /// Less than the transaction timeout: later offsets would be useless.
 const OFFSETS_TIME_MAX: Duration = Duration::from_secs(10);
 /// Delay before a client is opened again with an id that was refused.
@@ -162,7 +161,7 @@ impl Producer {
         });
         let began = Instant::now();
         while began.elapsed() < TRY_TIME_MAX + 2 * REQUEST_TIMEOUT {
-            self.sender.producer.poll(POLL_TIME);
+            self.sender.wait_for_results();
             match result_receiver.try_recv() {
                 Ok(Ok(())) => return After::Aborted,
                 Ok(Err(error)) => return After::GiveUp(error.to_string()),

@@ -53,7 +53,7 @@ fn write(sender: &mut Sender, workload: &Workload, random: &mut Random, began: I
     while !workload.stop.load(Ordering::Relaxed) {
         let due = workload.records_due(began);
         if *written >= due || sender.remaining() >= IN_FLIGHT_MAX {
-            sender.producer.poll(Duration::from_millis(5));
+            sender.wait_for_results();
         } else {
             let count = 1 + random.below(workload.batch_records_max());
             sender.send(workload.key_to_write(random), count, None);
