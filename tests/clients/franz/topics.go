@@ -117,14 +117,16 @@ func again(ctx context.Context, c *cluster) error {
 		if err != nil {
 			return err
 		}
-		topics, err := c.admin.ListTopics(ctx, topic)
+		// The client caches metadata, so it may still return the deleted topic.
+		previous := last
+		err = c.until(ctx, func() (bool, error) {
+			topics, err := c.admin.ListTopics(ctx, topic)
+			last = topics[topic].ID
+			return topics.Has(topic) && last != previous, err
+		})
 		if err != nil {
-			return err
+			return fmt.Errorf("no other id than %v: %w", previous, err)
 		}
-		if topics[topic].ID == last {
-			return fmt.Errorf("the id %v came again", last)
-		}
-		last = topics[topic].ID
 		sent := stamped(topic, 1, fmt.Sprint("round", round), 10+round)
 		if err := c.produce(ctx, sent, 0); err != nil {
 			return err
