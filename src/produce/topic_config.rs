@@ -35,7 +35,7 @@ pub struct TopicProduceConfigs {
 
 #[derive(Default)]
 struct ConfigCache {
-    /// Identifies the version. Every entry of the root shard moves the state to another address while this exists.
+    /// Its address identifies the version: `Arc::make_mut` moves a state that has a weak reference.
     view: Weak<RootState>,
     topics: HashMap<TopicId, TopicProduceConfig>,
 }

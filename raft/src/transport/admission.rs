@@ -58,7 +58,7 @@ impl CallerLimits {
     pub(crate) fn new(limits: &TransportLimits) -> CallerLimits {
         let memory = |frames: usize| Arc::new(Semaphore::new(frames * limits.frame_bytes_max));
         let response_bytes_max = limits.frame_bytes_max + FRAME_OVERHEAD_BYTES;
-        // A stalled connection holds at most its queue and the frame being written. One more frame fits beside them.
+        // Enough for the queue and the current frame of one stalled connection, plus one frame for another connection.
         let class_response_bytes = limits.queue_bytes_max.max(response_bytes_max) + 2 * response_bytes_max;
         CallerLimits {
             without_node: AddressShares::new(limits.connections_max.div_ceil(WITHOUT_NODE_SHARE)),
