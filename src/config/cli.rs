@@ -7,7 +7,7 @@ use crate::types::BrokerId;
 
 /// A Kafka-protocol broker that keeps record bytes in object storage and replicates only pointers
 #[derive(Debug, Parser)]
-#[command(name = "milepost", version, propagate_version = true)]
+#[command(name = "milepost", version = super::version_and_commit(), propagate_version = true)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: CliCommand,

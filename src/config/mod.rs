@@ -19,6 +19,7 @@ mod memory;
 mod settings;
 mod tokens;
 mod values;
+mod version;
 
 #[cfg(test)]
 mod config_test;
@@ -38,6 +39,7 @@ pub use values::{
     ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, LogFormat, StoreUrl, StoreUrls, ZoneAlias,
     ZoneCidr, ZoneListener, is_unprotected,
 };
+pub use version::{COMMIT, VERSION, version_and_commit};
 
 use crate::config::machine::MachineLimits;
 use crate::security::Authorizer;
