@@ -11,7 +11,7 @@ use crate::broker::service::RpcService;
 use crate::broker::snapshots::ObjectSnapshotStore;
 use crate::config::{Config, HostPort};
 use crate::metadata::{
-    Bootstrap, BrokerStart, Cluster, DirectoryIdentity, JoinError, RegistrationError, RegistrationRequest,
+    Bootstrap, BrokerStart, Cluster, DirectoryIdentity, JoinError, RegistrationError, RegistrationRequest, ReportWait,
     RootStateMachine, raft_dir,
 };
 use crate::storage::zonal::{CopyRepair, RepairShare};
@@ -37,6 +37,7 @@ pub(super) async fn join_cluster(
     config: &Config,
     store: &Arc<dyn ObjectStore>,
     clients: &ClientListeners,
+    report_wait: ReportWait<'_>,
 ) -> Result<JoinedCluster, StartError> {
     let listen = resolve("internal_listen", &config.internal_listen).await?;
     let tls = config.internal_tls.clone();
@@ -56,7 +57,9 @@ pub(super) async fn join_cluster(
         cluster_id: config.cluster_id.as_deref(),
         initial_credentials: config.initial_credentials_file.as_deref(),
         tls: tls.as_ref(),
+        report_wait,
     };
+    report_wait("looking for the cluster in the object store and at the seeds".to_owned());
     let (mut identity, marker) = bootstrap.resolve_identity().await?;
     // A seed may not have joined yet.
     if !seeds.contains(&marker.address) {
@@ -72,11 +75,13 @@ pub(super) async fn join_cluster(
     let snapshots = Arc::new(ObjectSnapshotStore { store: store.clone(), paths: paths.clone() });
     let raft_config = RaftConfig { tls, ..raft_config(config, listen, &registration, &identity) };
     let node = NodeIdentity { cluster_id: identity.cluster_id.clone(), node_id: identity.node_id };
+    report_wait("reading the Raft log".to_owned());
     let raft = RaftNode::start(raft_config, node, snapshots, rpc.clone()).await?;
     // This must be on disk before the node votes or accepts entries. No group is open yet.
     identity.record_start(&config.data_dir).map_err(JoinError::from)?;
     let initial_credentials = config.initial_credentials_file.as_deref();
-    let start = BrokerStart { identity: &identity, registration, seeds: &seeds, initial_credentials };
+    let start = BrokerStart { identity: &identity, registration, seeds: &seeds, initial_credentials, report_wait };
+    report_wait("registering with the controller".to_owned());
     let cluster = match register(&raft, root, start).await {
         Ok(cluster) => cluster,
         Err(e) => {
@@ -88,13 +93,7 @@ pub(super) async fn join_cluster(
             return Err(e);
         }
     };
-    info!(
-        broker = config.broker_id.0,
-        node = identity.node_id.0,
-        epoch = cluster.epoch().0,
-        cluster = identity.cluster_id,
-        "broker registered"
-    );
+    info!(node = identity.node_id.0, epoch = cluster.epoch().0, cluster = identity.cluster_id, "broker registered");
     let repair = repair.map(|repair| tokio::spawn(repair.run(repair_share(cluster.clone()))));
     Ok(JoinedCluster { cluster, rpc, paths, repair })
 }

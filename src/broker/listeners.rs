@@ -11,6 +11,7 @@ use tracing::warn;
 
 use crate::broker::StartError;
 use crate::config::{Config, HostPort, ListenerConfig, SecurityProtocol};
+use crate::console::{HttpServer, Readiness};
 use crate::metadata::{ListenerEndpoint, RegistrationRequest};
 use crate::runtime::net::TcpListener;
 use crate::security::AuthorizerMode;
@@ -126,11 +127,12 @@ pub(super) async fn resolve(option: &'static str, address: &HostPort) -> Result<
     first.map_err(|e| listen_error(option, address, e))
 }
 
-/// The listener of the console, if there is one. Not part of the simulated network.
-pub(super) async fn bind_metrics(config: &Config) -> Result<Option<tokio::net::TcpListener>, StartError> {
+/// Opens the HTTP port, if there is one. Not part of the simulated network.
+pub(super) async fn open_http(config: &Config, readiness: &Readiness) -> Result<Option<HttpServer>, StartError> {
     let Some(address) = &config.metrics_listen else { return Ok(None) };
     let listener = tokio::net::TcpListener::bind((address.host.as_str(), address.port)).await;
-    listener.map(Some).map_err(|e| listen_error("metrics_listen", address, e))
+    let listener = listener.map_err(|e| listen_error("metrics_listen", address, e))?;
+    Ok(Some(HttpServer::start(listener, readiness.clone())))
 }
 
 fn listen_error(option: &'static str, address: &HostPort, source: io::Error) -> StartError {

@@ -3,7 +3,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -11,14 +10,14 @@ use tracing::info;
 
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
 use crate::broker::join::{JoinedCluster, join_cluster};
-use crate::broker::listeners::{ClientListeners, bind_metrics};
+use crate::broker::listeners::{ClientListeners, open_http};
 use crate::broker::service::{RpcHandlers, RpcService};
 use crate::broker::shard_services::ShardServices;
 use crate::broker::write_path::{PUT_TIMEOUT, WritePath};
 use crate::cache::{Cache, CacheConfig, CacheMetrics, CacheOpenError, ClusterZonePeers};
 use crate::commit::{CommitLanes, InFlightBarrier, SettledTracker, expire_idle_producers};
 use crate::config::Config;
-use crate::console::{self, MetricSources};
+use crate::console::{self, HttpServer, MetricSources, Readiness, ReadinessState};
 use crate::controller::ServedBytes;
 use crate::coordinator::group::GroupConfig;
 use crate::coordinator::share_partition::SharePartitionManager;
@@ -82,6 +81,7 @@ pub(super) struct BrokerContext {
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub served_bytes: Arc<ServedBytes>,
+    pub readiness: Readiness,
 }
 
 /// A running broker.
@@ -95,7 +95,8 @@ pub struct BrokerServer {
     server: JoinHandle<()>,
     uploader: JoinHandle<()>,
     background: Vec<JoinHandle<()>>,
-    console: Option<JoinHandle<()>>,
+    readiness: Readiness,
+    http: Option<HttpServer>,
     cache_metrics: CacheMetrics,
 }
 
@@ -105,8 +106,15 @@ impl BrokerServer {
     /// # Errors
     /// The configuration, the data directory or the bucket can't be used. The message contains the reason.
     pub async fn start(config: Config) -> Result<BrokerServer, StartError> {
-        let store = storage::open_cluster_store(&config.store, config.zone.as_deref()).await?;
-        Self::start_with_store(store, config).await
+        Self::start_with_readiness(Readiness::default(), config).await
+    }
+
+    /// As [`BrokerServer::start`]. The caller can follow the start in `readiness`.
+    ///
+    /// # Errors
+    /// As for [`BrokerServer::start`].
+    pub async fn start_with_readiness(readiness: Readiness, config: Config) -> Result<BrokerServer, StartError> {
+        Self::join_and_start(config, None, readiness).await
     }
 
     /// As [`BrokerServer::start`], with an object store that is already open.
@@ -114,14 +122,36 @@ impl BrokerServer {
     /// # Errors
     /// As for [`BrokerServer::start`].
     pub async fn start_with_store(store: Arc<dyn ObjectStore>, config: Config) -> Result<BrokerServer, StartError> {
+        Self::join_and_start(config, Some(store), Readiness::default()).await
+    }
+
+    async fn join_and_start(
+        config: Config,
+        store: Option<Arc<dyn ObjectStore>>,
+        readiness: Readiness,
+    ) -> Result<BrokerServer, StartError> {
+        let http = open_http(&config, &readiness).await?;
+        let report_wait = |reason: String| readiness.set(ReadinessState::Joining(reason));
+        report_wait("waiting for the object store".to_owned());
+        let store = match store {
+            Some(store) => store,
+            None => storage::open_cluster_store(&config.store, config.zone.as_deref()).await?,
+        };
         storage::probe(&*store, Instant::now() + PROBE_TIMEOUT).await?;
         // Before joining, so that a start without a free address changes nothing in the cluster.
         let clients = ClientListeners::bind(&config).await?;
-        let metrics_listener = bind_metrics(&config).await?;
-        let JoinedCluster { cluster, rpc, paths, repair } = join_cluster(&config, &store, &clients).await?;
-        let context =
-            BrokerContext { config, cluster, shards: Arc::default(), store, paths, served_bytes: Arc::default() };
-        Self::start_services(context, &rpc, repair, clients, metrics_listener).await
+        let JoinedCluster { cluster, rpc, paths, repair } =
+            join_cluster(&config, &store, &clients, &report_wait).await?;
+        let context = BrokerContext {
+            config,
+            cluster,
+            shards: Arc::default(),
+            store,
+            paths,
+            served_bytes: Arc::default(),
+            readiness,
+        };
+        Self::start_services(context, &rpc, repair, clients, http).await
     }
 
     /// Starts all components, from the shards to the client listeners.
@@ -130,9 +160,9 @@ impl BrokerServer {
         rpc: &RpcService,
         repair: Option<JoinHandle<()>>,
         clients: ClientListeners,
-        metrics_listener: Option<TcpListener>,
+        http: Option<HttpServer>,
     ) -> Result<BrokerServer, StartError> {
-        let BrokerContext { config, cluster, shards, store, paths, served_bytes } = &context;
+        let BrokerContext { config, cluster, shards, store, paths, served_bytes, readiness } = &context;
         let shard_services = ShardServices::new(&context);
         let in_flight = Arc::new(InFlightBarrier::default());
         let settled = Arc::new(SettledTracker::default());
@@ -170,8 +200,9 @@ impl BrokerServer {
         let admin = services.admin.clone();
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
         let cache_metrics = cache.metrics().clone();
-        let console = metrics_listener.map(|listener| {
+        if let Some(http) = &http {
             let sources = MetricSources {
+                readiness: readiness.clone(),
                 cluster: cluster.clone(),
                 shards: shards.clone(),
                 cache,
@@ -185,8 +216,8 @@ impl BrokerServer {
                 lifecycle: shard_services.lifecycle_metrics.clone(),
                 admin,
             };
-            tokio::spawn(console::serve(listener, sources))
-        });
+            http.attach(console::routes(sources));
+        }
         // Until the replicas have caught up, clients wait in the listen backlog. A replica that fails now may never
         // catch up; then [`BrokerServer::failed`] returns immediately, which ends the process.
         tokio::select! {
@@ -207,7 +238,8 @@ impl BrokerServer {
             server,
             uploader: write_path.uploader,
             background,
-            console,
+            readiness: readiness.clone(),
+            http,
             cache_metrics,
         })
     }
@@ -244,19 +276,20 @@ impl BrokerServer {
     /// Shuts down in reverse order: clients are disconnected after their pending responses, uploads finish, leadership
     /// is transferred.
     pub async fn shut_down(self) {
+        self.readiness.set(ReadinessState::Stopping);
         self.deregister().await;
         self.shard_services.stop_coordinators();
         let _ = self.stop.send(true);
         // Returns when all pending responses are written. The console also holds the server; when both are gone, ingest
         // is dropped, and the uploader ends after its last commit.
         let _ = self.server.await;
-        if let Some(console) = self.console {
-            console.abort();
-            let _ = console.await;
-        }
+        self.http.iter().for_each(HttpServer::detach);
         let _ = timeout(PUT_TIMEOUT, self.uploader).await;
         self.background.iter().for_each(JoinHandle::abort);
         self.cluster.node().shutdown().await;
+        if let Some(http) = self.http {
+            http.close().await;
+        }
     }
 
     /// Removes this broker from Metadata responses until its next start, unless it is the only one.
@@ -293,6 +326,7 @@ fn start_shard_tasks(
     let closing = services.clone();
     let closed = move |shard: ShardId| closing.close(shard);
     vec![
+        tokio::spawn(context.readiness.clone().monitor(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::run_controller(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::measure_shard_loads(cluster.clone())),
         tokio::spawn(advance_settled_watermarks(cluster.clone(), shards.clone(), settle_interval)),

@@ -41,7 +41,7 @@ impl WritePath {
         in_flight: Arc<InFlightBarrier>,
         settled: Arc<SettledTracker>,
     ) -> WritePath {
-        let BrokerContext { config, cluster, shards, store, paths, served_bytes } = context;
+        let BrokerContext { config, cluster, shards, store, paths, served_bytes, .. } = context;
         let failed_sequences = Arc::new(FailedSequences::default());
         let lanes = Arc::new(CommitLanes::new(cluster.clone(), shards.clone()));
         let upload_counters = Arc::new(UploadCounters::default());

@@ -15,6 +15,7 @@ use prometheus_client::registry::Registry;
 use crate::api::AdminService;
 use crate::cache::Cache;
 use crate::commit::ProducerMetrics;
+use crate::console::Readiness;
 use crate::coordinator::group::GroupCoordinators;
 use crate::lifecycle::LifecycleMetrics;
 use crate::metadata::Cluster;
@@ -30,6 +31,7 @@ const CONTACT_MAX: Duration = Duration::from_secs(1);
 
 /// The components that metrics are read from.
 pub struct MetricSources {
+    pub readiness: Readiness,
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
     pub cache: Arc<Cache>,
@@ -62,6 +64,8 @@ impl fmt::Debug for MetricSources {
 
 impl Collector for MetricSources {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let ready = encoder.encode_descriptor("ready", "1 if /ready returns 200", None, MetricType::Gauge)?;
+        ConstGauge::new(i64::from(self.readiness.is_ready())).encode(ready)?;
         self.encode_clients(&mut encoder)?;
         self.encode_certificates(&mut encoder)?;
         self.encode_uploads(&mut encoder)?;

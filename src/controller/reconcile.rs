@@ -12,7 +12,7 @@ use tracing::{debug, info, warn};
 use crate::controller::election;
 use crate::controller::leadership_timer::LeadershipTimer;
 use crate::metadata::{Cluster, RootEntry, RootState, Shard};
-use crate::replica::{LocalShard, LocalShards, ShardReplica, read_index};
+use crate::replica::{LocalShard, LocalShards, ShardReplica, catch_up_replica};
 use crate::types::ShardId;
 
 const TICK: Duration = Duration::from_millis(500);
@@ -120,7 +120,7 @@ pub async fn announce_ready(cluster: Cluster, shards: Arc<LocalShards>) {
 }
 
 /// The node of this broker's former data directory, while a Raft group may still have it as a voter.
-fn unreplaced_node(cluster: &Cluster) -> Option<NodeId> {
+pub fn unreplaced_node(cluster: &Cluster) -> Option<NodeId> {
     let view = cluster.view();
     let node_id = cluster.node_id();
     let former = view.broker(cluster.broker_id())?.replaced_node?;
@@ -162,8 +162,7 @@ async fn maintain_shard(cluster: Cluster, shard: Arc<LocalShard>) {
 async fn catch_up(cluster: &Cluster, shard: &LocalShard) {
     // A group that is not initialized has no leader; waiting for one would delay its initialization.
     let is_pending = !shard.is_caught_up() && !shard.group.voters().is_empty();
-    if is_pending && read_index(cluster.node(), shard, STEP_TIMEOUT).await.is_ok() {
-        shard.mark_caught_up();
+    if is_pending && catch_up_replica(cluster.node(), shard, STEP_TIMEOUT).await.is_ok() {
         debug!(shard = shard.id.0, "replica caught up, serving reads");
     }
 }

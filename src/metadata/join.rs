@@ -103,7 +103,11 @@ pub struct Bootstrap<'a> {
     /// The file with the users of a new cluster.
     pub initial_credentials: Option<&'a Path>,
     pub tls: Option<&'a TransportTls>,
+    pub report_wait: ReportWait<'a>,
 }
+
+/// Receives the reason why a broker has not joined yet, after each failed attempt.
+pub type ReportWait<'a> = &'a (dyn Fn(String) + Sync);
 
 impl Bootstrap<'_> {
     /// Returns the identity of this data directory. Creates a cluster or joins one if it has none. Retries until the
@@ -308,6 +312,7 @@ impl Bootstrap<'_> {
                 }
                 failures.push(failure);
             }
+            (self.report_wait)(describe_failures(seeds, &failures));
             if is_logged {
                 self.check_marker(marker, &failures).await?;
             }
@@ -355,6 +360,14 @@ enum JoinFailure {
     Unavailable(String),
     #[error(transparent)]
     Rejected(RootRejection),
+}
+
+/// Takes the failures of one attempt, one per seed.
+fn describe_failures(seeds: &[&String], failures: &[JoinFailure]) -> String {
+    match seeds.iter().zip(failures).find(|(_, failure)| !matches!(failure, JoinFailure::NoResponse(_))) {
+        Some((seed, failure)) => format!("seed {seed} responds: {failure}"),
+        None => format!("no seed responds ({})", seeds.iter().map(|seed| seed.as_str()).collect::<Vec<_>>().join(", ")),
+    }
 }
 
 /// Measures how long every seed that responds has rejected this broker.

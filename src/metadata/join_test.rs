@@ -50,6 +50,7 @@ impl Directory {
             cluster_id,
             initial_credentials: None,
             tls: None,
+            report_wait: &|_| {},
         };
         bootstrap.resolve_identity().await
     }

@@ -39,7 +39,7 @@ pub use features::{
 pub use identity::{DirectoryIdentity, IdentityError};
 pub use initial_credentials::InitialCredentialsError;
 pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
-pub use join::{Bootstrap, JoinError, raft_dir};
+pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
 pub use state::{

@@ -16,7 +16,7 @@ use crate::metadata::addresses::AddressBook;
 use crate::metadata::cluster::decode_response;
 use crate::metadata::identity::DirectoryIdentity;
 use crate::metadata::initial_credentials::read_initial_credentials;
-use crate::metadata::join::{ATTEMPTS_PER_WARNING, JoinRequest, JoinResponse};
+use crate::metadata::join::{ATTEMPTS_PER_WARNING, JoinRequest, JoinResponse, ReportWait};
 use crate::metadata::{
     Cluster, InitialCredentialsError, RegistrationRequest, RootEntry, RootRejection, RootResponse, RootStateMachine,
 };
@@ -70,6 +70,7 @@ pub struct BrokerStart<'a> {
     pub seeds: &'a [String],
     /// The file with the users of a new cluster. Only read by the broker that creates it.
     pub initial_credentials: Option<&'a Path>,
+    pub report_wait: ReportWait<'a>,
 }
 
 /// Inputs for registering a broker.
@@ -81,6 +82,7 @@ struct RegistrationAttempt<'a> {
     seeds: &'a [String],
     addresses: &'a AddressBook,
     initial_credentials: Option<&'a Path>,
+    report_wait: ReportWait<'a>,
 }
 
 impl Cluster {
@@ -94,7 +96,7 @@ impl Cluster {
         root: RaftGroup<RootStateMachine>,
         start: BrokerStart<'_>,
     ) -> Result<Cluster, RegistrationError> {
-        let BrokerStart { identity, registration, seeds, initial_credentials } = start;
+        let BrokerStart { identity, registration, seeds, initial_credentials, report_wait } = start;
         let broker_id = registration.broker;
         let seeds: Vec<String> = seeds.iter().filter(|seed| **seed != registration.internal_address).cloned().collect();
         let addresses = AddressBook::new(node.clone());
@@ -113,6 +115,7 @@ impl Cluster {
             seeds: &seeds,
             addresses: &addresses,
             initial_credentials,
+            report_wait,
         };
         let epoch = tokio::select! {
             epoch = attempt.register() => epoch?,
@@ -279,20 +282,39 @@ impl RegistrationAttempt<'_> {
                     if let Some(error) = RegistrationError::from_rejection(rejection, &self.registration) {
                         return Err(error);
                     }
+                    (self.report_wait)(format!("registration rejected: {rejection}"));
                     if attempt_number % ATTEMPTS_PER_WARNING == 0 {
                         warn!(%rejection, "registration rejected, retrying");
                     }
                 }
-                _ if attempt_number % ATTEMPTS_PER_WARNING == ATTEMPTS_PER_WARNING - 1 => {
-                    let voters = self.root.voters();
-                    warn!(?leader, ?voters, "still waiting for the root shard to register this broker");
+                _ => {
+                    let reason = self.reason_to_wait(leader);
+                    if attempt_number % ATTEMPTS_PER_WARNING == ATTEMPTS_PER_WARNING - 1 {
+                        warn!(reason, "still waiting for the root shard to register this broker");
+                    }
+                    (self.report_wait)(reason);
                 }
-                _ => {}
             }
             // Retry immediately when the leader changes.
             let _ = timeout(RETRY_PAUSE, leadership.changed()).await;
         }
         unreachable!("the loop ends only by return")
+    }
+
+    fn reason_to_wait(&self, leader: Option<NodeId>) -> String {
+        let view = self.root.state_machine().view();
+        let address = |node: NodeId| match view.broker_by_node(node) {
+            Some(broker) => broker.internal_address.clone(),
+            None => format!("node {node}"),
+        };
+        let voters: Vec<String> = self.root.voters().into_iter().map(address).collect();
+        match leader {
+            Some(leader) => format!("the leader of the root shard ({}) has not responded yet", address(leader)),
+            None if voters.is_empty() => {
+                format!("no seed knows a leader of the root shard ({})", self.seeds.join(", "))
+            }
+            None => format!("the root shard has no leader; it needs a majority of {}", voters.join(", ")),
+        }
     }
 
     /// Makes sure that this data directory has its node id in the metadata. Only the directory that created the cluster

@@ -1,5 +1,5 @@
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
@@ -56,11 +56,13 @@ pub struct LocalShard {
     pub id: ShardId,
     pub group: RaftGroup<ShardReplica>,
     caught_up: AtomicBool,
+    /// The commit index of the leader that this replica has to reach after it was opened; 0 until it is known.
+    catch_up_index: AtomicU64,
 }
 
 impl LocalShard {
     pub fn new(id: ShardId, group: RaftGroup<ShardReplica>) -> Self {
-        LocalShard { id, group, caught_up: AtomicBool::new(false) }
+        LocalShard { id, group, caught_up: AtomicBool::new(false), catch_up_index: AtomicU64::new(0) }
     }
 
     pub fn replica(&self) -> &ShardReplica {
@@ -78,8 +80,17 @@ impl LocalShard {
         self.is_caught_up() && self.group.last_contact().is_some_and(is_recent)
     }
 
+    pub(super) fn set_catch_up_index(&self, index: u64) {
+        self.catch_up_index.store(index, Ordering::Relaxed);
+    }
+
+    /// Entries that this replica still has to apply after it was opened. 0 until the leader has responded.
+    pub fn entries_behind(&self) -> u64 {
+        self.catch_up_index.load(Ordering::Relaxed).saturating_sub(self.applied())
+    }
+
     /// Call after this replica has applied a read index that was requested since it was opened.
-    pub fn mark_caught_up(&self) {
+    pub(super) fn mark_caught_up(&self) {
         self.caught_up.store(true, Ordering::Release);
     }
 

@@ -40,7 +40,7 @@ pub use query::{
     AbortedProducer, ActiveProducer, FetchedPointers, PartitionQuery, QueryError, QueryKind, QueryResponse,
     QueryResponses, total_bytes,
 };
-pub use read_index::{handle_read_index, read_index};
+pub use read_index::{catch_up_replica, handle_read_index, read_index};
 pub use reader::{ReplicaReader, WatchedShard, handle_replica_query};
 pub use shard_replica::{ChangeWaiter, IncomingEntry, ReaderLocation, ShardReplica};
 pub use state_pages::{IncompleteState, ReplicaStateBytes, StateCopies, read_replica_state};

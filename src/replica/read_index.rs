@@ -16,17 +16,37 @@ pub async fn read_index(node: &RaftNode, shard: &LocalShard, timeout: Duration) 
     apply_read_index(node, shard, timeout).await
 }
 
+/// [`read_index`] for a replica that was just opened. Records how far it is behind, and when it has caught up.
+///
+/// # Errors
+/// As for [`read_index`].
+pub async fn catch_up_replica(node: &RaftNode, shard: &LocalShard, timeout: Duration) -> Result<(), LeaderError> {
+    let index = request_read_index(node, shard, timeout).await?;
+    shard.set_catch_up_index(index);
+    shard.group.wait_applied(index, timeout).await.map_err(|_| LeaderError::NoLeader)?;
+    shard.mark_caught_up();
+    Ok(())
+}
+
 /// [`read_index`] for any copy of a shard.
 pub(super) async fn apply_read_index(
     node: &RaftNode,
     shard: &impl ReadableShard,
     timeout: Duration,
 ) -> Result<(), LeaderError> {
+    let index = request_read_index(node, shard, timeout).await?;
+    if shard.wait_applied(index, timeout).await { Ok(()) } else { Err(LeaderError::NoLeader) }
+}
+
+async fn request_read_index(
+    node: &RaftNode,
+    shard: &impl ReadableShard,
+    timeout: Duration,
+) -> Result<u64, LeaderError> {
     let mut body = BytesMut::new();
     varint::put(&mut body, shard.id().into());
     let index = rpc::call_leader(node, || shard.leader(), rpc::READ_INDEX, body.freeze(), timeout).await?;
-    let index = VarintReader::new(&index).u64().map_err(|_| LeaderError::NoLeader)?;
-    if shard.wait_applied(index, timeout).await { Ok(()) } else { Err(LeaderError::NoLeader) }
+    VarintReader::new(&index).u64().map_err(|_| LeaderError::NoLeader)
 }
 
 /// Handles [`rpc::READ_INDEX`].
