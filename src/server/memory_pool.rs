@@ -17,7 +17,8 @@ const STEP_BYTES_MAX: usize = 1024 * 1024;
 ///    over frames of which none can be completed.
 /// 3. Complete requests may use the whole pool. Stalled frames leave at least a quarter of it to them.
 /// 4. One client leaves at least a quarter to the others. While others wait, it gets at most a quarter or a single
-///    request, except to complete a frame that has already started.
+///    request, except to complete a frame that has already started. Above a quarter, its frames are favoured only up to
+///    a sixteenth of the pool, so that they delay no others if they stall.
 pub(super) struct MemoryPool {
     capacity: usize,
     /// Incomplete frames that are not favoured may grow while at most this much is used.
@@ -209,14 +210,28 @@ impl MemoryPool {
     }
 
     fn favour_oldest(&mut self) {
-        let candidates = (WaitingRank::Unfinished, 0)..(WaitingRank::Greedy, 0);
-        while let Some((&(rank, id), WaitingClaim { claim, .. })) = self.waiting.range(candidates.clone()).next() {
+        let candidates = (WaitingRank::Unfinished, 0)..;
+        while let Some((&(rank, id), waiting)) = self.waiting.range(candidates.clone()).next() {
+            let WaitingClaim { claim, target, .. } = waiting;
             let client = claim.client;
             let bytes_max = claim.bytes_max;
             let additional = claim.missing_bytes(ChargeTarget::Complete);
-            if self.favoured_bytes + bytes_max > self.favoured_bytes_max
+            let is_within_greedy_share = self.favoured_bytes + bytes_max <= self.capacity / 16;
+            let is_allowed = match rank {
+                WaitingRank::GreedyStarted => is_within_greedy_share || self.favoured_bytes == 0,
+                // Favoured frames go first, so no request of another client may be waiting.
+                WaitingRank::Greedy => {
+                    let others = (WaitingRank::Complete, 0)..(WaitingRank::Unfinished, 0);
+                    is_within_greedy_share
+                        && *target != ChargeTarget::Complete
+                        && self.used + self.favoured_bytes + bytes_max <= self.capacity
+                        && self.waiting.range(others).next().is_none()
+                }
+                _ => true,
+            };
+            if !is_allowed
+                || self.favoured_bytes + bytes_max > self.favoured_bytes_max
                 || self.client_bytes(claim) + additional > self.client_bytes_max
-                || (rank == WaitingRank::GreedyStarted && self.favoured_bytes > 0)
             {
                 return;
             }

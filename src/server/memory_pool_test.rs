@@ -135,6 +135,26 @@ fn a_single_client_leaves_a_quarter_for_others() {
 }
 
 #[test]
+fn a_single_client_gets_three_quarters_also_if_its_frames_arrive_in_pieces() {
+    let mut pool = MemoryPool::new(400, 10);
+    let charged = (0..100).take_while(|&id| {
+        let mut request = TestRequest::new(&pool, id, 1, 10);
+        request.charge(&mut pool, Arrived(5)) && request.charge(&mut pool, Complete)
+    });
+    assert_eq!(charged.count(), 30);
+}
+
+#[test]
+fn stalled_frames_of_a_client_with_much_memory_do_not_delay_frames_of_others() {
+    let mut pool = MemoryPool::new(400, 100);
+    assert!(TestRequest::new(&pool, 0, 1, 100).charge(&mut pool, Complete));
+    let stalled = (1..100).filter(|&id| TestRequest::new(&pool, id, 1, 10).charge(&mut pool, Arrived(5)));
+    assert_eq!(stalled.count(), 2);
+    let mut other = TestRequest::new(&pool, 100, 2, 100);
+    assert!(other.charge(&mut pool, Arrived(50)) && other.charge(&mut pool, Complete));
+}
+
+#[test]
 fn a_client_that_has_released_its_memory_is_served_by_age_again() {
     let mut pool = MemoryPool::new(400, 10);
     let mut held: Vec<TestRequest> = (0..40).map(|id| TestRequest::new(&pool, id, 1 + id as u8 % 2, 10)).collect();
