@@ -17,6 +17,9 @@ const MIB: usize = 1024 * 1024;
 /// Size of a Produce request without its records: headers and topic name.
 const REQUEST_OVERHEAD_BYTES: usize = 1024;
 
+/// With the request that fills it, an object still fits into one part of the cache (8 MiB), so it is not copied there.
+const OBJECT_BYTES_DEFAULT: usize = 7 * MIB;
+
 /// Four blocks of the disk tier.
 const CACHE_DISK_BYTES_MIN: usize = 64 * MIB;
 
@@ -145,7 +148,7 @@ struct BufferSizes {
 /// Divides the memory, so that it suffices for the sizes that are set.
 fn buffer_sizes(settings: &PartialConfig, memory_limit: Option<usize>) -> BufferSizes {
     let size = |setting: Option<ByteSize>, default: usize| setting.map_or(default, |size| size.0);
-    let object_bytes = size(settings.object_bytes, 4 * MIB);
+    let object_bytes = size(settings.object_bytes, OBJECT_BYTES_DEFAULT);
     let message_max_bytes = size(settings.message_max_bytes, MIB + 12);
     let memory = settings.memory.map(|memory| memory.0).or(memory_limit);
     let shares = memory::divide(memory, settings.cache_bytes.map(|cache| cache.0));

@@ -163,7 +163,7 @@ settings! {
     /// Maximum share of PUTs, GETs and reads from other brokers that are sent a second time because they are slow, in
     /// percent; 0 disables hedging [default: 5]
     hedge_percent: f64,
-    /// Size at which a write-ahead object is sealed and uploaded [default: 4MiB]
+    /// Size at which a write-ahead object is sealed and uploaded [default: 7MiB]
     object_bytes: ByteSize,
     /// Memory of the whole process, which is divided among the read cache and all buffers [default: the limit of the
     /// control group; without one 2.9GiB]

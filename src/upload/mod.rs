@@ -30,7 +30,7 @@ use crate::shard::{BatchTransaction, OBJECTS_REMEMBERED_MAX, ProducerSequence};
 use crate::types::{MemoryPermit, Partition, ShardId, Slot};
 
 /// The most concurrent uploads. Only full objects use all of them, which a store with slow PUTs needs at high rates:
-/// with PUTs of 1.5 s they carry 1 GB/s. Usually the memory for requests is the lower limit.
+/// with PUTs of 1.5 s they carry 1.9 GB/s. Usually the memory for requests is the lower limit.
 pub const UPLOADS_MAX: usize = 384;
 /// While this many uploads are in progress, a buffer waits until it is full. So a slow store gets larger objects, not more
 /// of them.

@@ -7,11 +7,11 @@ use milepost_test_support::usage;
 
 use crate::cluster::{BenchCluster, ClusterPlan};
 use crate::producer::Pace;
-use crate::scenarios::{LoadOptions, create_topic, produce, producer_plans};
+use crate::scenarios::{LoadOptions, create_topic, produce, producer_plans, touch_memory};
 use crate::statistics::{mb_per_second, ms};
 
-/// With five requests of 1 MB each, they have 1.3 GB in flight.
-const PRODUCERS: usize = 256;
+/// With five requests of 1 MB each, they have 2 GB in flight.
+const PRODUCERS: usize = 400;
 const PARTITIONS: i32 = 16;
 const SLOW: Duration = Duration::from_millis(1500);
 
@@ -21,6 +21,7 @@ pub async fn slow_store(options: &LoadOptions) -> Result<()> {
     println!("| PUT +, ms | memory_bytes_max | MB/s | busy cores: brokers, S3 server and clients |");
     println!("|---|---|---|---|");
     for (latency, memory) in [(Duration::ZERO, "4GiB"), (SLOW, "4GiB"), (SLOW, "1GiB")] {
+        touch_memory(10 * options.bytes);
         let arguments = &["--memory-bytes-max", memory];
         let plan = ClusterPlan { latency, arguments, ..ClusterPlan::new(&options.binary) };
         let cluster = create_topic(BenchCluster::start(plan).await?, PARTITIONS).await?;

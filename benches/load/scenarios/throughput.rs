@@ -1,6 +1,5 @@
 //! Throughput and CPU time at full rate.
 
-use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -10,14 +9,14 @@ use milepost_test_support::usage;
 use crate::cluster::{BROKERS, BenchCluster, CACHE_BYTES, ClusterPlan};
 use crate::consumer::{self, ReadUntil};
 use crate::producer::Pace;
-use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans};
+use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans, touch_memory};
 use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
 use crate::tls::TlsPlan;
 
 /// Maximum throughput: produce through all three brokers, then consume from their caches.
 ///
 /// Estimate per GB produced: the kernel copies each byte in and out (0.3 s), a copy in the broker and a
-/// checksum (0.3 s), 16 k frames of 64 KB (0.1 s), 240 PUTs at 0.2 ms, 240 entries on three brokers at 85 µs: about 1
+/// checksum (0.3 s), 16 k frames of 64 KB (0.1 s), 140 PUTs at 0.2 ms, 140 entries on three brokers at 85 µs: about 1
 /// s.
 pub async fn throughput(options: &LoadOptions) -> Result<()> {
     println!(
@@ -109,9 +108,7 @@ impl ResourceMeter<'_> {
 pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsPlan) -> Result<ThroughputRun> {
     let per_broker = BATCHES_IN_FLIGHT / batches;
     let clients = BROKERS * per_broker;
-    // The S3 server keeps all objects in new memory. In a virtual machine, the first use of a page can cost more than all
-    // other work on its bytes, and brokers would pay a part of that.
-    drop(black_box(vec![1u8; 4 * options.bytes.min(1000 * MB) as usize]));
+    touch_memory(4 * options.bytes.min(1000 * MB));
     let plan = ClusterPlan { tls, ..ClusterPlan::new(&options.binary) };
     let cluster = create_topic(BenchCluster::start(plan).await?, (clients * batches) as i32).await?;
     let partitions = |broker: usize, n: usize| {
