@@ -42,6 +42,7 @@ pub mod coordinator;
 pub mod broker;
 pub mod cli;
 pub mod console;
+pub mod status;
 
 #[cfg(test)]
 mod compaction_test;

@@ -44,8 +44,8 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
     match command {
         CliCommand::Serve(args) => serve(Config::load(*args)?).await,
         CliCommand::Inspect(command) => milepost::cli::inspect::run(command).await,
-        CliCommand::Cluster { cluster, json } => milepost::cli::status::cluster(cluster, json).await,
-        CliCommand::Topic { name, cluster, json } => milepost::cli::status::topic(&name, cluster, json).await,
+        CliCommand::Cluster { cluster, json } => milepost::cli::cluster::cluster(cluster, json).await,
+        CliCommand::Topic { name, cluster, json } => milepost::cli::topics::describe(&name, cluster, json).await,
         CliCommand::Brokers(BrokersCommand::Drain { broker, cluster, cancel }) => {
             milepost::cli::drain::drain(broker, cluster, cancel).await
         }

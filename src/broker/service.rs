@@ -7,7 +7,6 @@ use milepost_raft::{Caller, PeerIdentity, Service};
 
 use crate::broker::shard_services::ShardServices;
 use crate::cache::Cache;
-use crate::cli::status::broker_status;
 use crate::commit::{InFlightBarrier, SettledTracker, handle_slots_request, split_shard};
 use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
@@ -16,7 +15,7 @@ use crate::lifecycle::{handle_referenced_objects, handle_settled_watermark};
 use crate::metadata::{Cluster, RootStateMachine};
 use crate::replica::{LocalShards, StateCopies, handle_follow_request, handle_read_index, handle_replica_query};
 use crate::rpc::{self, RpcResponse};
-use crate::runtime;
+use crate::status;
 use crate::types::{BrokerId, ROOT_SHARD, ShardId};
 
 /// Handles requests of other brokers. Until this broker is registered, it responds with [`RpcResponse::NotLeader`].
@@ -91,7 +90,7 @@ impl Service for RpcService {
             rpc::BROKER_STATUS => {
                 let cache = self.cache.get().map(|cache| cache.metrics());
                 let lifecycle = &handlers.shard_services.lifecycle_metrics;
-                let status = broker_status::handle_broker_status(&handlers.cluster, &handlers.shards, cache, lifecycle);
+                let status = status::handle_broker_status(&handlers.cluster, &handlers.shards, cache, lifecycle);
                 ready(status.encode()).boxed()
             }
             rpc::REPORT_LOAD => {
@@ -157,10 +156,9 @@ impl RpcHandlers {
                 let unpublished = self.shard_services.unpublished_objects.clone();
                 async move { handle_referenced_objects(&shard, &unpublished).await.encode() }.boxed()
             }
-            rpc::TOPIC_STATUS => {
-                // Counting the objects of millions of pointers takes long.
-                let counting = runtime::spawn_blocking(move || broker_status::handle_topic_status(&shard, &body));
-                async move { counting.await.unwrap_or(RpcResponse::OutcomeUnknown).encode() }.boxed()
+            rpc::TOPIC_STATUS | rpc::SHARD_GROUPS | rpc::SHARD_LAG | rpc::SHARD_TOPICS => {
+                let groups = self.shard_services.groups.clone();
+                async move { status::handle_shard_request(kind, shard, &groups, body).await.encode() }.boxed()
             }
             rpc::ELECT_LEADER => {
                 let cluster = self.cluster.clone();

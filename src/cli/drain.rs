@@ -9,10 +9,11 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 
 use crate::cli::audit::{BROKER_RESOURCE, check_error, send_request};
-use crate::cli::status::{ClusterSnapshot, read_cluster};
+use crate::cli::snapshot::read_cluster;
 use crate::config::{ClusterArgs, HostPort};
 use crate::controller::next_move;
 use crate::metadata::{ANY_ZONE, DRAIN_CONFIG};
+use crate::status::ClusterSnapshot;
 use crate::types::{BrokerId, NodeId, ROOT_SHARD};
 
 const INTERVAL: Duration = Duration::from_secs(2);

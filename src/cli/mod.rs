@@ -3,6 +3,9 @@
 
 pub mod audit;
 pub mod certificate;
+pub mod cluster;
 pub mod drain;
 pub mod inspect;
-pub mod status;
+pub(crate) mod snapshot;
+pub(crate) mod table;
+pub mod topics;

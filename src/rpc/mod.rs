@@ -88,6 +88,12 @@ request_kinds! {
     /// Returns the address of the broker that leads the root shard, for a broker that is not a member yet. Any broker
     /// responds.
     FIND_ROOT_LEADER = 21, "find_root_leader", Brokers;
+    /// Returns a page of the groups of a shard, with their committed offsets. Sent to the group coordinator.
+    SHARD_GROUPS = 23, "shard_groups", BrokersAndReaders;
+    /// Returns the lag of offsets in partitions of a shard. Any replica that is up to date responds.
+    SHARD_LAG = 24, "shard_lag", BrokersAndReaders;
+    /// Returns offsets and bytes of all topics in a shard. Any replica that is up to date responds.
+    SHARD_TOPICS = 25, "shard_topics", BrokersAndReaders;
     /// Ends a transaction in partitions of a shard. Returns a result for each partition.
     WRITE_TXN_MARKERS = 30, "write_txn_markers", Brokers;
     /// Verifies that partitions are part of a transaction, or adds them. Returns the transaction's number for each.
@@ -255,7 +261,8 @@ mod tests {
     #[test]
     fn readers_may_only_read_state() {
         let allowed = |caller| (0..=u8::MAX).filter(move |kind| is_allowed(caller, *kind));
-        assert!(allowed(PeerIdentity::Reader).eq([REPLICA_SNAPSHOT, BROKER_STATUS, TOPIC_STATUS]));
+        let reading = [REPLICA_SNAPSHOT, BROKER_STATUS, TOPIC_STATUS, SHARD_GROUPS, SHARD_LAG, SHARD_TOPICS];
+        assert!(allowed(PeerIdentity::Reader).eq(reading));
         assert!(allowed(PeerIdentity::Member(0)).eq(allowed(PeerIdentity::Unverified)));
     }
 }

@@ -13,13 +13,13 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use milepost_raft::{PeerClient, TransportTls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::cli::status::read_broker_status;
 use crate::config::{ClusterArgs, HostPort};
 use crate::metadata::{RootState, RootStateMachine};
 use crate::replica::{ReplicaStateBytes, read_replica_state};
 use crate::rpc::{self, RpcResponse};
 use crate::runtime::net::TcpStream;
 use crate::shard::ShardState;
+use crate::status::{BrokerStatus, decode_response};
 use crate::tls::internal_tls;
 use crate::types::{BrokerId, ROOT_SHARD, ShardId, with_causes};
 
@@ -143,7 +143,8 @@ async fn contact_registered_brokers(client: PeerClient, broker: BrokerEndpoint) 
 }
 
 async fn internal_endpoint(client: &PeerClient, address: &str) -> anyhow::Result<BrokerEndpoint> {
-    let broker = read_broker_status(client, address).await?.broker;
+    let response = client.call(address, rpc::BROKER_STATUS, Bytes::new(), CALL_TIMEOUT).await?;
+    let BrokerStatus { broker, .. } = decode_response(response)?;
     Ok(BrokerEndpoint { broker, internal_address: address.to_owned(), store_url: None })
 }
 

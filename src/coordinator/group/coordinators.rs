@@ -84,14 +84,22 @@ impl GroupCoordinators {
     pub async fn list(&self) -> Result<Vec<GroupListing>, ErrorCode> {
         let mut all = Vec::new();
         for shard in self.open_shards() {
-            let response = self.send(shard, |respond_to| GroupCoordinatorRequest::List { respond_to }).await;
-            match response.unwrap_or(Err(ErrorCode::NotCoordinator)) {
+            match self.list_shard(shard).await {
                 Ok(groups) => all.extend(groups),
                 Err(ErrorCode::NotCoordinator) => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(all)
+    }
+
+    /// Lists the groups of one shard.
+    ///
+    /// # Errors
+    /// NOT_COORDINATOR if this broker does not lead the shard, COORDINATOR_LOAD_IN_PROGRESS if it is not ready.
+    pub async fn list_shard(&self, shard: ShardId) -> Result<Vec<GroupListing>, ErrorCode> {
+        let response = self.send(shard, |respond_to| GroupCoordinatorRequest::List { respond_to }).await;
+        response.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
     pub fn metrics(&self) -> &GroupMetrics {

@@ -1,5 +1,24 @@
+//! Output of commands: tables, or JSON with the same data and exact numbers.
+
+use std::io::{ErrorKind, Write};
+
+use serde::Serialize;
+
+/// Prints a report as JSON, or as the text that `format` returns. It is no error if a pipe is closed early.
+pub(crate) fn print_report<T: Serialize>(
+    report: &T,
+    json: bool,
+    format: impl FnOnce(&T) -> String,
+) -> anyhow::Result<()> {
+    let text = if json { serde_json::to_string_pretty(report)? + "\n" } else { format(report) };
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(e.into()),
+        _ => Ok(()),
+    }
+}
+
 /// Formats a table with two spaces between the columns and numbers right-aligned.
-pub(super) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = 0..header.len();
     let cell = |row: &Vec<String>, column: usize| row.get(column).cloned().unwrap_or_default();
     let width = |column: usize| {
@@ -25,7 +44,7 @@ pub(super) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Formats a number of bytes with at most three significant digits, for example `1.5 MiB`.
-pub(super) fn bytes(count: u64) -> String {
+pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     let mut value = count as f64;
     let mut unit = 0;

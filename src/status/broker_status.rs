@@ -1,4 +1,4 @@
-//! The status that a broker reports to `milepost cluster` and `milepost topic`.
+//! The status that a broker reports of itself, and of the partitions of one topic.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,10 +12,11 @@ use crate::metadata::{Cluster, Quorum};
 use crate::replica::{LocalShard, LocalShards};
 use crate::rpc::RpcResponse;
 use crate::shard::PartitionState;
+use crate::status::encode_response;
 use crate::types::{BrokerId, Offset, ShardId, TopicId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BrokerStatus {
+pub struct BrokerStatus {
     pub broker: BrokerId,
     /// GET requests to the object store since the start, and their response bytes.
     pub store_gets: u64,
@@ -28,14 +29,14 @@ pub(crate) struct BrokerStatus {
 
 /// The objects of all topics after a garbage collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoreUsage {
+pub struct StoreUsage {
     pub bytes: u64,
     /// They wait for deletion, or share an object with live records.
     pub unreferenced_bytes: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ShardStatus {
+pub struct ShardStatus {
     pub shard: ShardId,
     /// Index of the last applied entry.
     pub applied: u64,
@@ -46,7 +47,7 @@ pub(crate) struct ShardStatus {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PartitionStatus {
+pub struct PartitionStatus {
     pub partition: i32,
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
@@ -59,7 +60,7 @@ pub(crate) struct PartitionStatus {
 }
 
 /// Handles [`BROKER_STATUS`](crate::rpc::BROKER_STATUS).
-pub(crate) fn handle_broker_status(
+pub fn handle_broker_status(
     cluster: &Cluster,
     shards: &LocalShards,
     cache: Option<&cache::CacheMetrics>,
@@ -82,7 +83,7 @@ pub(crate) fn handle_broker_status(
         shards: all,
         store: (bytes > 0).then_some(StoreUsage { bytes, unreferenced_bytes }),
     };
-    RpcResponse::Done(rmp_serde::to_vec(&status).expect("writing to memory does not fail").into())
+    encode_response(&status)
 }
 
 fn group_status<S: StateMachine>(node: NodeId, group: &RaftGroup<S>) -> ShardStatus {
@@ -92,7 +93,7 @@ fn group_status<S: StateMachine>(node: NodeId, group: &RaftGroup<S>) -> ShardSta
 }
 
 /// Handles [`TOPIC_STATUS`](crate::rpc::TOPIC_STATUS): returns the topic's partitions in a shard, from this replica.
-pub(crate) fn handle_topic_status(shard: &LocalShard, topic: &[u8]) -> RpcResponse {
+pub(super) fn handle_topic_status(shard: &LocalShard, topic: &[u8]) -> RpcResponse {
     let Ok(topic) = topic.try_into().map(TopicId::from_bytes) else {
         return RpcResponse::Rejected("a topic id has 16 bytes".into());
     };
@@ -102,7 +103,7 @@ pub(crate) fn handle_topic_status(shard: &LocalShard, topic: &[u8]) -> RpcRespon
         all.cloned().collect::<Vec<_>>()
     });
     let status: Vec<PartitionStatus> = partitions.iter().map(|partition| partition_status(partition)).collect();
-    RpcResponse::Done(rmp_serde::to_vec(&status).expect("writing to memory does not fail").into())
+    encode_response(&status)
 }
 
 fn partition_status(partition: &PartitionState) -> PartitionStatus {

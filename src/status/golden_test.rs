@@ -2,8 +2,8 @@
 
 use milepost_test_support::golden;
 
-use crate::cli::status::broker_status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage};
 use crate::metadata::{Quorum, QuorumMember};
+use crate::status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage};
 use crate::types::{BrokerId, NodeId, Offset, ShardId};
 
 #[test]

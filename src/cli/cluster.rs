@@ -1,0 +1,80 @@
+//! `milepost cluster` and `milepost brokers list`.
+
+use crate::cli::snapshot::read_cluster;
+use crate::cli::table::{bytes, print_report, table};
+use crate::config::ClusterArgs;
+use crate::status::{ClusterReport, ReplicaReport, ShardReport, cluster_report};
+use crate::types::ROOT_SHARD;
+
+/// Runs `milepost cluster`.
+pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
+    print_report(&cluster_report(&read_cluster(&cluster).await?), json, format_tables)
+}
+
+pub(crate) fn format_tables(report: &ClusterReport) -> String {
+    let number = |value: Option<u64>| value.map_or("-".to_owned(), |value| value.to_string());
+    let brokers = report.brokers.iter().map(|broker| {
+        let state = match (broker.alive, broker.responds) {
+            (true, true) if broker.draining => "draining",
+            (true, true) => "alive",
+            (true, false) => "no response",
+            (false, _) => "down",
+        };
+        vec![
+            broker.broker.to_string(),
+            broker.zone.clone(),
+            broker.address.clone(),
+            state.to_owned(),
+            broker.epoch.to_string(),
+            broker.shards_led.to_string(),
+            broker.replicas.to_string(),
+            broker.store_gets.to_string(),
+            bytes(broker.store_get_bytes),
+        ]
+    });
+    let zones = report.zones.iter().map(|zone| {
+        vec![
+            zone.zone.clone(),
+            format!("{} of {}", zone.alive, zone.brokers),
+            zone.shards_led.to_string(),
+            zone.store_gets.to_string(),
+            bytes(zone.store_get_bytes),
+        ]
+    });
+    let shards = report.shards.iter().map(|shard| {
+        let remark = match (shard.leader, shard.preferred) {
+            (None, _) => "no leader",
+            _ if shard.moving => "moving",
+            (Some(leader), Some(preferred)) if leader != preferred => "leader is not preferred",
+            _ => "",
+        };
+        vec![
+            if shard.shard == ROOT_SHARD { "root".to_owned() } else { shard.shard.to_string() },
+            shard.partitions.to_string(),
+            number(shard.leader.map(|leader| leader.0 as u64)),
+            number(shard.term),
+            number(shard.committed),
+            shard.replicas.iter().map(|replica| format_replica(replica, shard)).collect::<Vec<_>>().join(" "),
+            remark.to_owned(),
+        ]
+    });
+    let lists: [(&[&str], Vec<Vec<String>>); 3] = [
+        (&["BROKER", "ZONE", "ADDRESS", "STATE", "EPOCH", "LEADS", "REPLICAS", "GETS", "FETCHED"], brokers.collect()),
+        (&["ZONE", "ALIVE", "LEADS", "GETS", "FETCHED"], zones.collect()),
+        (&["SHARD", "PARTITIONS", "LEADER", "TERM", "COMMITTED", "REPLICAS (LAG)", ""], shards.collect()),
+    ];
+    let tables: Vec<String> = lists.iter().map(|(header, rows)| table(header, rows)).collect();
+    let remark = if report.rebalancing_paused { "  rebalancing is paused" } else { "" };
+    format!("cluster {}{remark}\n\n{}", report.cluster, tables.join("\n"))
+}
+
+/// `2` for a replica without lag, `2(14)` for one that is 14 entries behind, `2(?)` for one with unknown lag.
+fn format_replica(replica: &ReplicaReport, shard: &ShardReport) -> String {
+    let broker = replica.broker.map_or("?".to_owned(), |broker| broker.to_string());
+    let learner = if replica.voter { "" } else { "+" };
+    match (replica.lag, shard.leader) {
+        (Some(0), _) | (None, None) => format!("{learner}{broker}"),
+        (Some(lag), _) => format!("{learner}{broker}({lag})"),
+        (None, Some(_)) => format!("{learner}{broker}(?)"),
+    }
+}

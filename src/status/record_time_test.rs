@@ -1,0 +1,1 @@
+//! Record times in logs with known timestamps.

@@ -1,0 +1,89 @@
+//! The report on the partitions of one topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use serde::Serialize;
+
+use crate::metadata::Topic;
+use crate::rpc;
+use crate::status::{ClusterSnapshot, PartitionStatus, StoreUsage};
+use crate::types::{BrokerId, ROOT_SHARD, ShardId};
+
+#[derive(Debug, Clone, Serialize)]
+pub struct TopicReport {
+    pub topic: String,
+    pub id: String,
+    pub replication_factor: u16,
+    pub partitions: Vec<PartitionReport>,
+    pub pointers: u64,
+    pub bytes: u64,
+    /// GET requests for all topics since the brokers started, because an object contains many topics.
+    pub zones: Vec<ZoneGets>,
+    pub store: Option<StoreUsage>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct PartitionReport {
+    pub partition: i32,
+    pub shard: ShardId,
+    pub leader: Option<BrokerId>,
+    pub replicas: Vec<BrokerId>,
+    /// `None` if no replica responded.
+    #[serde(flatten)]
+    pub status: Option<PartitionStatus>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct ZoneGets {
+    pub zone: String,
+    pub store_gets: u64,
+    pub store_get_bytes: u64,
+}
+
+/// Sends one request to each shard of the topic.
+pub async fn topic_report(snapshot: &ClusterSnapshot, topic: &Topic) -> TopicReport {
+    let shards: BTreeSet<ShardId> = topic.placement.iter().copied().collect();
+    let requests = shards.into_iter().map(|shard| async move {
+        let statuses: Option<Vec<PartitionStatus>> =
+            snapshot.call_shard(shard, rpc::TOPIC_STATUS, topic.id.as_bytes()).await;
+        statuses.into_iter().flatten().map(move |status| ((shard, status.partition), status))
+    });
+    let statuses: BTreeMap<(ShardId, i32), PartitionStatus> = join_all(requests).await.into_iter().flatten().collect();
+    let partitions = (0..).zip(&topic.placement).map(|(partition, shard)| {
+        let status = statuses.get(&(*shard, partition));
+        let voters = snapshot.root.shard(*shard).map(|shard| shard.voters.clone()).unwrap_or_default();
+        PartitionReport {
+            partition,
+            shard: *shard,
+            leader: snapshot.leader(*shard).map(|(broker, _)| broker),
+            replicas: voters
+                .iter()
+                .filter_map(|node| snapshot.root.broker_by_node(*node))
+                .map(|broker| broker.id)
+                .collect(),
+            status: status.cloned(),
+        }
+    });
+    let partitions: Vec<PartitionReport> = partitions.collect();
+    let sum = |of: fn(&PartitionStatus) -> u64| partitions.iter().filter_map(|p| p.status.as_ref()).map(of).sum();
+    let zones = snapshot.gets_by_zone().into_iter().map(|(zone, (store_gets, store_get_bytes))| ZoneGets {
+        zone: zone.to_owned(),
+        store_gets,
+        store_get_bytes,
+    });
+    TopicReport {
+        topic: topic.name.clone(),
+        id: topic.id.to_string(),
+        replication_factor: topic.replication_factor,
+        pointers: sum(|status| status.pointers),
+        bytes: sum(|status| status.bytes),
+        zones: zones.collect(),
+        store: snapshot.leader(ROOT_SHARD).and_then(|(controller, _)| snapshot.statuses[&controller].store),
+        partitions,
+    }
+}
+
+#[cfg(test)]
+#[path = "topic_golden_test.rs"]
+mod golden_test;
