@@ -10,6 +10,7 @@ pub use milepost_types as types;
 
 pub mod batch;
 pub mod config;
+pub mod metrics;
 pub mod protocol;
 pub mod rpc;
 pub mod runtime;

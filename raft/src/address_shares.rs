@@ -40,6 +40,11 @@ impl AddressShares {
         Arc::new(AddressShares { capacity, held: Mutex::default() })
     }
 
+    /// The sum of all shares, and the capacity.
+    pub fn usage(&self) -> (usize, usize) {
+        (self.held.lock().expect("no holder panics").total, self.capacity)
+    }
+
     /// Returns `None` if too little is left, and this address would have as much as any other.
     pub fn add(self: &Arc<Self>, address: IpAddr, size: usize) -> Option<AddressShare> {
         let address = client_address(address);

@@ -1,16 +1,19 @@
 //! The data directory of a node: `lock`, `log/`, `snapshots/`, and the marker `diverged` if it must not be used again.
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 use crate::log::disk::open_disk;
 use crate::log::{GroupLogState, LogConfig, SharedLog, recover};
 use crate::snapshot::SnapshotDir;
 use crate::{GroupId, NodeError, NodeIdentity, RaftConfig};
 
+const LOG: &str = "log";
+const SNAPSHOTS: &str = "snapshots";
 const DIVERGED: &str = "diverged";
 
 pub(crate) struct OpenedDataDir {
@@ -24,7 +27,7 @@ pub(crate) struct OpenedDataDir {
 pub(crate) fn open_data_dir(config: &RaftConfig, identity: &NodeIdentity) -> Result<OpenedDataDir, NodeError> {
     let lock = lock_dir(&config.data_dir)?;
     check_not_diverged(&config.data_dir)?;
-    let log_dir = config.data_dir.join("log");
+    let log_dir = config.data_dir.join(LOG);
     let disk = open_disk(&log_dir).map_err(NodeError::io(format!("opening {}", log_dir.display())))?;
     #[cfg(test)]
     let disk = config.memory_disk.clone().map_or(disk, |memory| std::sync::Arc::new(memory));
@@ -39,10 +42,43 @@ pub(crate) fn open_data_dir(config: &RaftConfig, identity: &NodeIdentity) -> Res
         queue_bytes_max: config.log_queue_bytes_max,
     };
     let log = SharedLog::start(disk, log_config, recovered, Box::new(lock))?;
-    let snapshot_path = config.data_dir.join("snapshots");
+    let snapshot_path = config.data_dir.join(SNAPSHOTS);
     let operation = format!("opening {}", snapshot_path.display());
     let snapshot_dir = SnapshotDir::open(&snapshot_path).map_err(NodeError::io(operation))?;
     Ok(OpenedDataDir { log, snapshot_dir, groups })
+}
+
+/// The files in the data directory of a node.
+#[derive(Debug, Default)]
+pub struct DataDirUsage {
+    pub log_bytes: u64,
+    pub snapshot_bytes: u64,
+    /// When the latest snapshot of each group was written.
+    pub snapshot_times: BTreeMap<GroupId, SystemTime>,
+}
+
+impl DataDirUsage {
+    /// Lists the data directory of a node, which may be running. Blocks.
+    ///
+    /// # Errors
+    /// The directory cannot be listed.
+    pub fn read(dir: &Path) -> io::Result<DataDirUsage> {
+        // A file may be deleted between the listing and the request for its size.
+        let files = |name| {
+            let entries = fs::read_dir(dir.join(name))?.flatten();
+            io::Result::Ok(entries.filter_map(|entry| Some((entry.file_name(), entry.metadata().ok()?))))
+        };
+        let log_bytes = files(LOG)?.map(|(_, file)| file.len()).sum();
+        let mut usage = DataDirUsage { log_bytes, ..DataDirUsage::default() };
+        for (name, file) in files(SNAPSHOTS)? {
+            usage.snapshot_bytes += file.len();
+            if let (Some(group), Ok(written)) = (name.to_str().and_then(SnapshotDir::group_of), file.modified()) {
+                let latest = usage.snapshot_times.entry(group).or_insert(written);
+                *latest = written.max(*latest);
+            }
+        }
+        Ok(usage)
+    }
 }
 
 /// Marks a directory that contains a diverged replica. From then on [`open_data_dir`] rejects it.
@@ -54,7 +90,7 @@ pub(crate) fn mark_diverged(dir: &Path, reason: &str) -> io::Result<()> {
 }
 
 fn check_not_diverged(dir: &Path) -> Result<(), NodeError> {
-    match std::fs::read_to_string(dir.join(DIVERGED)) {
+    match fs::read_to_string(dir.join(DIVERGED)) {
         Ok(reason) => Err(NodeError::Diverged { dir: dir.to_owned(), reason }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(NodeError::io(format!("reading {}", dir.join(DIVERGED).display()))(error)),

@@ -108,6 +108,12 @@ impl SnapshotDir {
         self.dir.join(format!("{:08x}-{index:016x}-{term:016x}.snap", group.0))
     }
 
+    /// The group of a file with a complete snapshot; `None` for other files.
+    pub(crate) fn group_of(file_name: &str) -> Option<GroupId> {
+        let (group, _) = file_name.strip_suffix(".snap")?.split_once('-')?;
+        u32::from_str_radix(group, 16).ok().map(GroupId)
+    }
+
     fn temporary_path(&self, group: GroupId) -> PathBuf {
         let number = self.next_temporary.fetch_add(1, Ordering::Relaxed);
         self.dir.join(format!("{:08x}-{number}.tmp", group.0))

@@ -67,6 +67,7 @@ use crate::cache::part_cache::PartCache;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
 use crate::config::Config;
+use crate::metrics::{FetchStage, MemoryUsage, RequestTrace};
 use crate::storage::{HedgeConfig, ObjectName, ObjectPaths, ObjectStore, StorageError};
 use crate::types::ByteRange;
 
@@ -183,6 +184,11 @@ impl Cache {
 
     pub fn metrics(&self) -> &CacheMetrics {
         &self.fetcher.source.metrics
+    }
+
+    pub fn memory_usage(&self) -> MemoryUsage {
+        let memory = self.parts.cache.memory();
+        MemoryUsage { budget: "cache", bytes: memory.usage(), limit_bytes: memory.capacity() }
     }
 
     /// Caches an object that this broker has just written. Must be called before others can refer to the object.
@@ -302,6 +308,7 @@ impl Cache {
     /// blocks.
     async fn load(&self, key: PartKey, range: ByteRange) -> Result<Bytes, CacheError> {
         if let Some(entry) = self.parts.cache.memory().get(&key) {
+            RequestTrace::record_source(FetchStage::Cache);
             self.metrics().hits.inc_by((!entry.value().is_empty()).into());
             return Ok(entry.value().clone());
         }
@@ -310,10 +317,17 @@ impl Cache {
             Ok(entry) => {
                 // If the source is not this fetch, it is the disk tier or its write buffer.
                 self.metrics().disk_hits.inc_by((entry.source() != foyer::Source::Outer).into());
+                RequestTrace::record_source(match (entry.source(), entry.properties().location()) {
+                    // Bytes from other brokers are never written to the disk tier.
+                    (foyer::Source::Outer, foyer::Location::InMem) => FetchStage::ZoneCache,
+                    (foyer::Source::Outer, _) => FetchStage::Get,
+                    _ => FetchStage::Cache,
+                });
                 return Ok(entry.value().clone());
             }
             Err(error) => error,
         };
+        RequestTrace::record_source(FetchStage::Get);
         let cache_error = |error| CacheError::from_store(self.fetcher.source.paths.key(key.name), range, error);
         match error.downcast_ref::<StorageError>() {
             Some(error) => Err(cache_error(error.clone())),

@@ -19,6 +19,7 @@ use crate::fetch::session_watch::{SessionWatch, Visibility};
 use crate::fetch::timestamp_search::TimestampSearcher;
 use crate::fetch::wait_for_data::{LocationResult, LookupResult, build_query, wait_for_data};
 use crate::metadata::{Cluster, Topic};
+use crate::metrics::RequestTrace;
 use crate::protocol::fetch::{AbortedTransaction, FetchPartition, FetchResponse, FetchTopic};
 use crate::protocol::{self, ErrorCode, fetch};
 use crate::replica::{AbortedProducer, FetchedPointers, QueryResponse, ReplicaReader};
@@ -80,7 +81,7 @@ impl FetchService {
         let can_watch = params.other_zone.is_none();
         if let Some(watch) = params.fetch.watch.take().filter(|_| can_watch) {
             let wait_until = if params.bytes_min == 0 { Instant::now() } else { deadline };
-            if watch.has_no_news(&self.cluster, &self.replicas, visibility, wait_until).await {
+            if RequestTrace::measure_wait(watch.has_no_news(&self.cluster, &self.replicas, visibility, wait_until)).await {
                 params.fetch.watch = Some(watch);
                 return self.respond(version, params.fetch, SessionChanges::default(), Vec::new());
             }
@@ -102,7 +103,7 @@ impl FetchService {
             let located = locations.iter().filter_map(|location| location.ok());
             SessionWatch::start(&self.replicas, found, located, visibility)
         });
-        let lookups = wait_for_data(&self.replicas, &params, &locations, deadline).await;
+        let lookups = RequestTrace::measure_wait(wait_for_data(&self.replicas, &params, &locations, deadline)).await;
         let has_nothing = |lookup: &LookupResult| {
             lookup.as_ref().is_ok_and(|fetched| fetched.pointers.is_empty() && !fetched.is_ahead)
         };
@@ -131,7 +132,7 @@ impl FetchService {
         if has_time && params.bytes_min > 0 && !partitions.is_empty() && partitions.iter().all(is_empty) {
             // Nothing could be read, for example because the store is unavailable. Do not let the client retry in a
             // busy loop.
-            sleep_until(deadline).await;
+            RequestTrace::measure_wait(sleep_until(deadline)).await;
         }
         let mut changes = SessionChanges::default();
         partitions.retain(|(position, partition)| params.fetch.has_news(*position, partition, &mut changes));

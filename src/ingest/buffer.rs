@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
 use crate::ingest::put_token_bucket::PutTokenBucket;
+use crate::metrics::RequestTrace;
 use crate::types::StorageClass;
 use crate::upload::{PARTIAL_UPLOADS_MAX, PendingBatch, SealedBuffer, UploadGuard};
 
@@ -48,6 +49,7 @@ pub struct IngestCall {
     pub batches: Vec<PendingBatch>,
     /// Whether any of the topics does not have `milepost.latency=relaxed`.
     pub is_urgent: bool,
+    pub trace: Option<Arc<RequestTrace>>,
 }
 
 /// The broker is stopping.
@@ -63,6 +65,11 @@ impl PutShare {
     /// The rate that this broker adds to the budget of its zone; 0 if requests are free.
     pub fn configured_per_second(&self) -> f64 {
         self.0.as_ref().map_or(0.0, |budget| budget.lock().expect("no holder panics").configured_per_second())
+    }
+
+    /// The unused PUT requests that the budget has saved; `None` if requests are free.
+    pub fn saved(&self) -> Option<f64> {
+        self.0.as_ref().map(|budget| budget.lock().expect("no holder panics").saved(Instant::now()))
     }
 
     pub fn set(&self, per_second: f64, valid_for: Duration) {
@@ -127,7 +134,11 @@ struct Buffer {
     budget: Arc<Mutex<PutTokenBucket>>,
     /// Whether a token has been taken from the budget for this buffer.
     has_token: bool,
+    /// Since when the budget has had no token for this buffer.
+    waits_since: Option<Instant>,
+    budget_wait: Duration,
     pending: Vec<PendingBatch>,
+    traces: Vec<Arc<RequestTrace>>,
     bytes: usize,
     /// When the first batch was added.
     started: Instant,
@@ -154,7 +165,10 @@ impl Buffer {
             config,
             budget,
             has_token: false,
+            waits_since: None,
+            budget_wait: Duration::ZERO,
             pending: Vec::new(),
+            traces: Vec::new(),
             bytes: 0,
             started: Instant::now(),
             requests: 0,
@@ -233,7 +247,13 @@ impl Buffer {
             let taken = self.budget().try_take(Instant::now(), is_light);
             self.has_token = taken;
         }
-        self.has_token || self.is_full()
+        let may_seal = self.has_token || self.is_full();
+        if !may_seal {
+            self.waits_since.get_or_insert_with(Instant::now);
+        } else if let Some(since) = self.waits_since.take() {
+            self.budget_wait += since.elapsed();
+        }
+        may_seal
     }
 
     /// How long a buffer without urgent requests still waits for one.
@@ -266,6 +286,7 @@ impl Buffer {
         self.requests += usize::from(call.is_urgent);
         self.bytes += call.batches.iter().map(|p| p.batch.bytes().len()).sum::<usize>();
         self.pending.extend(call.batches);
+        self.traces.extend(call.trace);
     }
 
     /// Adds the batches of queued calls without waiting.
@@ -284,6 +305,6 @@ impl Buffer {
         let (ended, previous_upload) = watch::channel(());
         self.previous_upload = previous_upload;
         let upload_guard = UploadGuard { ended, slot: upload_slot };
-        SealedBuffer { class: self.class, pending: std::mem::take(&mut self.pending), upload_guard }
+        SealedBuffer { class: self.class, pending: std::mem::take(&mut self.pending), traces: std::mem::take(&mut self.traces), budget_wait: std::mem::take(&mut self.budget_wait), upload_guard }
     }
 }

@@ -85,7 +85,7 @@ fn sent_batch(in_flight: &Arc<InFlightBarrier>) -> (PendingBatch, CommitResultRe
 }
 
 fn urgent(batch: PendingBatch) -> IngestCall {
-    IngestCall { batches: vec![batch], is_urgent: true }
+    IngestCall { batches: vec![batch], is_urgent: true, trace: None }
 }
 
 /// Stands for the uploader and the commit.
@@ -134,7 +134,7 @@ async fn relaxed_batches_wait_for_an_object_with_others_for_up_to_a_second() {
     let send_relaxed = async || {
         let sent = Instant::now();
         let (pending, result) = sent_batch(&load.in_flight);
-        let call = IngestCall { batches: vec![pending], is_urgent: false };
+        let call = IngestCall { batches: vec![pending], is_urgent: false, trace: None };
         load.ingest.submit(StorageClass::Regional, call).await.unwrap();
         result.await.unwrap().unwrap();
         sent.elapsed()

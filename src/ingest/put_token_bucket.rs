@@ -54,6 +54,12 @@ impl PutTokenBucket {
         self.configured_per_second
     }
 
+    /// The unused requests that are saved.
+    pub fn saved(&mut self, now: Instant) -> f64 {
+        self.refill(now);
+        self.saved
+    }
+
     /// Sets the broker's share of the requests of its zone. It ends after `valid_for` unless it is renewed.
     pub fn set_share(&mut self, per_second: f64, now: Instant, valid_for: Duration) {
         self.refill(now);

@@ -12,6 +12,7 @@ use crate::batch::{ValidBatch, validate};
 use crate::commit::{CommitError, CommitResultReceiver, CommitResultSender, InFlightGuard, SlotError};
 use crate::ingest::{IngestCall, RELAXED_WAIT_MAX};
 use crate::metadata::{Topic, is_internal};
+use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::failure::ProduceFailure;
 use crate::produce::recompress::{RecompressError, RecompressionMemory};
 use crate::produce::response::{PartitionProduceResult, TopicProduceResult};
@@ -117,7 +118,9 @@ impl ProduceService {
             let partitions = partitions.collect();
             accepted.push(AcceptedTopic { topic, partitions });
         }
-        for (storage_class, call) in submission.calls {
+        for (storage_class, mut call) in submission.calls {
+            RequestTrace::end_current_stage(ProduceStage::Admit);
+            call.trace = RequestTrace::current();
             // During shutdown the batches are dropped, and their result receivers fail.
             let _ = self.ingest.submit(storage_class, call).await;
         }
@@ -230,6 +233,7 @@ impl ProduceService {
             let results = partitions.into_iter().map(|(index, pending)| partition_result(index, pending, deadline));
             topics.push(TopicProduceResult { topic, partitions: join_all(results).await });
         }
+        RequestTrace::end_current_stage(ProduceStage::Commit);
         topics
     }
 }

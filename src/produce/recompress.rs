@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::batch::{BatchError, BatchRules, Compression, ValidBatch};
+use crate::metrics::MemoryUsage;
 use crate::produce::error_codes;
 use crate::protocol::ErrorCode;
 use crate::runtime;
@@ -19,6 +20,7 @@ const MEMORY_DIVISOR: usize = 4;
 pub struct Recompressor {
     concurrency: Arc<Semaphore>,
     memory: Arc<Semaphore>,
+    memory_bytes_max: usize,
     request_bytes_max: usize,
 }
 
@@ -56,8 +58,14 @@ impl Recompressor {
         Recompressor {
             concurrency: Arc::new(Semaphore::new(CONCURRENT_MAX)),
             memory: Arc::new(Semaphore::new(memory)),
+            memory_bytes_max: memory,
             request_bytes_max,
         }
+    }
+
+    pub fn memory_usage(&self) -> MemoryUsage {
+        let limit_bytes = self.memory_bytes_max;
+        MemoryUsage { budget: "recompression", bytes: limit_bytes - self.memory.available_permits(), limit_bytes }
     }
 
     /// Compresses the batches with `compression` and adds their memory to that of the request.

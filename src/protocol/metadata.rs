@@ -8,6 +8,7 @@ use kafka_protocol::protocol::Encodable;
 
 use super::{ErrorCode, ProtocolError};
 use crate::batch::BufList;
+use crate::metrics::RequestTrace;
 use crate::types::BrokerId;
 
 const FLEXIBLE_SINCE: i16 = 9;
@@ -46,6 +47,7 @@ pub fn encode(version: i16, response: &MetadataResponse, topics: &[TopicMetadata
     };
     let end = begin_array(&mut out, version, response, response_end, topics.len())?;
     for TopicMetadata { topic, partitions } in topics {
+        RequestTrace::record_error(topic.error_code);
         let count = partitions.iter().map(|run| run.leaders.len()).sum();
         let topic_end = match version {
             ..=7 => 0,
@@ -94,6 +96,7 @@ fn put_partitions(out: &mut BytesMut, version: i16, run: &PartitionRun) -> Resul
     out.reserve(encoded.len() * run.leaders.len());
     for (index, leader) in (run.first.partition_index..).zip(&run.leaders) {
         let error = if leader.is_some() { ErrorCode::None } else { ErrorCode::LeaderNotAvailable };
+        RequestTrace::record_error(error.code());
         encoded[..2].copy_from_slice(&error.code().to_be_bytes());
         encoded[2..6].copy_from_slice(&index.to_be_bytes());
         encoded[6..10].copy_from_slice(&leader.map_or(-1, |leader| leader.0).to_be_bytes());

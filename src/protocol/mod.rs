@@ -18,6 +18,7 @@ pub mod metadata;
 mod nullable_fields;
 pub mod produce;
 mod reader;
+mod response_error;
 pub mod share;
 mod writer;
 
@@ -35,6 +36,7 @@ pub use kafka_protocol::messages::ApiKey;
 pub use kafka_protocol::protocol::StrBytes;
 
 use crate::batch::BufList;
+use crate::metrics::RequestTrace;
 use crate::types::TopicId;
 
 /// The bytes do not follow the protocol, or a version cannot carry the response.
@@ -79,11 +81,13 @@ pub fn decode<T: Decodable + 'static>(version: i16, mut body: Bytes) -> Result<T
     Ok(message)
 }
 
-/// Encodes a body with the generated codec.
+/// Encodes a body with the generated codec. Like all encoders of responses, it adds the first error code to the trace of
+/// the current request.
 ///
 /// # Errors
 /// A field is set that this version does not have: a bug of the caller.
-pub fn encode<T: Encodable>(version: i16, body: &T) -> Result<BufList, ProtocolError> {
+pub fn encode<T: Encodable + 'static>(version: i16, body: &T) -> Result<BufList, ProtocolError> {
+    RequestTrace::record_error(response_error::first_error(body));
     let mut out = BytesMut::new();
     body.encode(&mut out, version).map_err(|error| ProtocolError::Codec(error.to_string()))?;
     Ok(BufList::from(out))

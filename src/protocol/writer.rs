@@ -2,6 +2,7 @@
 
 use super::{ErrorCode, StrBytes};
 use crate::batch::BufList;
+use crate::metrics::RequestTrace;
 
 /// Appends the protocol's primitive types to a response, in the encoding of one version.
 pub(super) struct ProtocolWriter<'a> {
@@ -27,6 +28,7 @@ impl<'a> ProtocolWriter<'a> {
     }
 
     pub(super) fn error(&mut self, error: ErrorCode) {
+        RequestTrace::record_error(error.code());
         self.out.put(&error.code().to_be_bytes());
     }
 

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
 use crate::runtime::net::{TcpListener, TcpStream};
+use crate::metrics::MemoryUsage;
 use crate::server::address_counter::{AddressCounter, CountedConnection};
 use crate::server::handshake::Handshakes;
 use crate::server::memory::SharedRequestMemory;
@@ -137,6 +138,23 @@ impl KafkaServer {
 
     pub fn metrics(&self) -> &ServerMetrics {
         &self.metrics
+    }
+
+    /// The memory budgets for requests and responses.
+    pub fn memory_usage(&self) -> [MemoryUsage; 6] {
+        let budgets = [&self.small, &self.large, &self.unauthenticated];
+        let decoding_max: usize = budgets.iter().map(|budget| budget.decoding_bytes_max).sum();
+        let decoding_free: usize = budgets.iter().map(|budget| budget.decoding.available_permits()).sum();
+        let (rebalances, rebalances_max) = self.rebalance_memory.usage();
+        let (responses, responses_max) = self.response_pool.usage();
+        [
+            self.small.memory.usage("small_requests"),
+            self.large.memory.usage("large_requests"),
+            self.unauthenticated.memory.usage("unauthenticated_requests"),
+            MemoryUsage { budget: "decoding", bytes: decoding_max - decoding_free, limit_bytes: decoding_max },
+            MemoryUsage { budget: "rebalances", bytes: rebalances, limit_bytes: rebalances_max },
+            MemoryUsage { budget: "responses", bytes: responses, limit_bytes: responses_max },
+        ]
     }
 
     pub(super) fn limits(&self) -> &ServerLimits {

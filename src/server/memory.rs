@@ -9,6 +9,7 @@ use std::time::Duration;
 use milepost_raft::client_address;
 use tokio::time::timeout;
 
+use crate::metrics::MemoryUsage;
 use crate::server::ConnectionError;
 use crate::server::memory_pool::{ChargeTarget, MemoryClaim, MemoryPool, STEP_BYTES_MIN};
 
@@ -47,6 +48,11 @@ impl SharedRequestMemory {
         let id = self.requests.fetch_add(1, Relaxed);
         let claim = self.pool().claim(id, client_address(address), bytes);
         RequestMemory { shared: self.clone(), claim }
+    }
+
+    pub(super) fn usage(&self, budget: &'static str) -> MemoryUsage {
+        let pool = self.pool();
+        MemoryUsage { budget, bytes: pool.used(), limit_bytes: pool.capacity() }
     }
 
     fn pool(&self) -> MutexGuard<'_, MemoryPool> {

@@ -277,7 +277,10 @@ impl MemoryPool {
         self.clients.get(&claim.client).map_or(0, |client| client.bytes)
     }
 
-    #[cfg(test)]
+    pub(super) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
     pub(super) fn used(&self) -> usize {
         self.used
     }

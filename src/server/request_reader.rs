@@ -7,6 +7,7 @@ use tokio::io::AsyncRead;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use crate::metrics::RequestTrace;
 use crate::protocol::{ApiKey, RequestHeader};
 use crate::server::frames::{IncomingFrame, RequestFrameReader};
 use crate::server::listener::shutdown_requested;
@@ -62,6 +63,7 @@ pub(super) struct ResponseContext {
     pub(super) version: i16,
     pub(super) correlation_id: i32,
     pub(super) charge: RequestCharge,
+    pub(super) trace: Arc<RequestTrace>,
 }
 
 /// Resources that a request holds until its response is written.
@@ -120,6 +122,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             Some(gate) => gate.check_request(api, arriving.bytes).await?,
             None => true,
         };
+        let trace = RequestTrace::start();
         let budget = self.server.memory_budget(arriving.bytes, is_authenticated);
         let mut memory = budget.memory.request(self.client.address.ip(), charged_bytes(api, arriving.bytes));
         let frame = self.frames.read_frame(arriving, &mut memory).await?;
@@ -151,13 +154,14 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             response_memory: response_memory.clone(),
             poll_time_max,
         };
-        let response = self.server.router().start(&self.client, request).await;
+        let response = trace.scope(self.server.router().start(&self.client, request)).await;
         drop(decoding);
         let context = ResponseContext {
             api,
             version: version.max(0),
             correlation_id: arriving.prefix.correlation_id,
             charge: RequestCharge { response_memory, _pipeline: pipeline },
+            trace,
         };
         Ok(Some(StartedRequest { context, response, memory, displaced }))
     }

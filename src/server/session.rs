@@ -56,6 +56,7 @@ pub(super) async fn run(
                 writer.push(response, charge)?;
             }
             Some((context, outcome)) = pending.next(), if waiting.is_none() && !pending.is_empty() => {
+                server.metrics().observe_response(context.api, &context.trace, &outcome);
                 if let RequestOutcome::Throttled(_, wait) = &outcome {
                     mute_sender.send_modify(|until| *until = (*until).max(Some(Instant::now() + *wait)));
                 }
@@ -117,6 +118,7 @@ async fn next(
 /// responses to earlier requests.
 async fn finish(started: StartedRequest) -> (ResponseContext, RequestOutcome) {
     let StartedRequest { context, response, memory, displaced } = started;
+    let response = context.trace.scope(response);
     let outcome = match displaced {
         None => response.await,
         Some(displaced) => tokio::select! {
@@ -150,7 +152,7 @@ fn encode_response(
 ) -> Result<Option<(BufList, RequestCharge)>, ConnectionError> {
     match outcome {
         RequestOutcome::Response(body) | RequestOutcome::Throttled(Some(body), _) => {
-            let ResponseContext { api, version, correlation_id, charge } = context;
+            let ResponseContext { api, version, correlation_id, charge, .. } = context;
             let header = protocol::response_header(api, version, correlation_id, body.len())?;
             let mut response = BufList::from(header);
             response.append(body);

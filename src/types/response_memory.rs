@@ -33,6 +33,12 @@ impl ResponseMemoryPool {
         Arc::new(ResponseMemoryPool { bytes_max, regular, catch_up: half(), slow: half() })
     }
 
+    /// The reserved bytes and their limit, including the part for slow clients.
+    pub fn usage(&self) -> (usize, usize) {
+        let limit = self.bytes_max + self.bytes_max / 2;
+        (limit - self.regular.available_permits() - self.slow.available_permits(), limit)
+    }
+
     fn limit(&self, bytes: usize) -> u32 {
         bytes.min(self.bytes_max / RESPONSE_SHARE) as u32
     }

@@ -11,6 +11,7 @@ use tracing::error;
 use crate::cache::Cache;
 use crate::commit::{CommitError, CommitLanes, CommitResultSender, ObjectInFlight, SettledTracker, Submission};
 use crate::controller::ServedBytes;
+use crate::metrics::{ProduceStage, RequestTrace};
 use crate::shard::ProducerSequence;
 use crate::storage::{Durable, Hedger, ObjectPaths, ObjectStore, StorageError};
 use crate::types::{BrokerEpoch, BrokerId, MemoryPermit, ObjectId, Partition, ShardId, StorageClass};
@@ -26,6 +27,10 @@ pub struct SealedBuffer {
     /// Storage class of its object.
     pub class: StorageClass,
     pub pending: Vec<PendingBatch>,
+    /// Of the requests with these batches.
+    pub traces: Vec<Arc<RequestTrace>>,
+    /// How long the buffer has waited for the budget of PUT requests.
+    pub budget_wait: Duration,
     pub upload_guard: UploadGuard,
 }
 
@@ -52,6 +57,8 @@ pub struct UploadCounters {
     pub object_bytes: AtomicU64,
     pub batches: AtomicU64,
     pub failed: AtomicU64,
+    /// The time that buffers have waited for the budget of PUT requests, by storage class.
+    pub budget_wait_micros: [AtomicU64; StorageClass::ALL.len()],
 }
 
 /// Uploads sealed buffers as objects. Runs in one task.
@@ -129,6 +136,10 @@ impl Uploader {
         let id =
             ObjectId { broker, epoch, sequence, attempt: FIRST_ATTEMPT, class: buffer.class, ..ObjectId::default() };
         let _upload_guard = buffer.upload_guard;
+        let started = Instant::now();
+        buffer.traces.iter().for_each(|trace| trace.end_stage(ProduceStage::Buffer, started));
+        let budget_wait = buffer.budget_wait.as_micros() as u64;
+        self.counters.budget_wait_micros[buffer.class as usize].fetch_add(budget_wait, Ordering::Relaxed);
         let sequences = buffer.pending.iter().filter_map(|p| Some((p.partition, p.sequence()?))).collect();
         let unstored = UnstoredSequences { sequences, failed_sequences: self.failed_sequences.clone() };
         let batches = buffer.pending.len() as u64;
@@ -143,7 +154,10 @@ impl Uploader {
         };
         let bytes = assembled.bytes;
         let deadline = Instant::now() + put_timeout;
-        match Durable::put_hedged(&*self.store, &self.paths, id, bytes.clone(), deadline, &self.hedger).await {
+        let stored = Durable::put_hedged(&*self.store, &self.paths, id, bytes.clone(), deadline, &self.hedger).await;
+        let ended = Instant::now();
+        buffer.traces.iter().for_each(|trace| trace.end_put(buffer.class, ended));
+        match stored {
             Ok(object) => {
                 self.failure_log.record_success();
                 self.counters.objects.fetch_add(1, Ordering::Relaxed);

@@ -17,11 +17,15 @@ impl BucketHealth {
     /// True for an available bucket, and once per [`PROBE_INTERVAL`] for an unavailable one.
     pub fn should_try_first(&mut self, now: Instant) -> bool {
         let is_due = self.last_tried.is_none_or(|tried| now.saturating_duration_since(tried) >= PROBE_INTERVAL);
-        let is_first = self.consecutive_failures < FAILURES_MAX || is_due;
+        let is_first = self.is_available() || is_due;
         if is_first {
             self.last_tried = Some(now);
         }
         is_first
+    }
+
+    pub fn is_available(&self) -> bool {
+        self.consecutive_failures < FAILURES_MAX
     }
 
     /// Returns whether the bucket was unavailable until now.

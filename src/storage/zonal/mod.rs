@@ -122,6 +122,13 @@ impl ZonalStore {
         &self.inner.metrics
     }
 
+    /// The zone of each bucket, and false if the last requests of this broker to it have failed.
+    pub fn availability(&self) -> Vec<(&str, bool)> {
+        let health = self.inner.health.lock().expect("no holder panics");
+        let zones = self.buckets().iter().map(|bucket| bucket.zone.as_str());
+        zones.zip(health.iter().map(BucketHealth::is_available)).collect()
+    }
+
     fn majority(&self) -> usize {
         self.buckets().len() / 2 + 1
     }
