@@ -196,17 +196,19 @@ impl BrokerServer {
         let write_path = WritePath::start(&context, cache.clone(), in_flight, settled);
         rpc.set_put_share(write_path.produce.ingest.put_share().clone());
         background.extend(start_compaction(&context, &shard_services, &cache, write_path.upload_counters.clone()));
-        let services = api_services(&context, &shard_services, write_path.produce, &cache);
+        let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache);
         let admin = services.admin.clone();
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
         let cache_metrics = cache.metrics().clone();
         if let Some(http) = &http {
             let sources = MetricSources {
                 readiness: readiness.clone(),
+                config: config.clone(),
                 cluster: cluster.clone(),
                 shards: shards.clone(),
                 cache,
-                zonal: store.class_router().map(|classes| classes.zonal().metrics().clone()),
+                zonal: store.class_router().map(|classes| classes.zonal().clone()),
+                produce: write_path.produce,
                 uploads: write_path.upload_counters,
                 put_hedges: write_path.put_hedges,
                 server: server.clone(),

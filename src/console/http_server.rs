@@ -5,7 +5,6 @@ use std::sync::{Arc, RwLock};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use tokio::net::TcpListener;
@@ -14,12 +13,8 @@ use tower_service::Service;
 use tracing::error;
 
 use crate::console::limited_listener::LimitedListener;
+use crate::console::metrics::{encode_response, process_registry};
 use crate::console::{Readiness, ReadinessState};
-
-const OPENMETRICS_TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// `/metrics` while the components of the broker are not running.
-const NOT_READY_METRICS: &str =
-    "# HELP milepost_ready 1 if /ready returns 200.\n# TYPE milepost_ready gauge\nmilepost_ready 0\n# EOF\n";
 
 /// Serves `/live` and `/ready` until it is dropped, and other routes while they are attached.
 pub struct HttpServer {
@@ -85,7 +80,7 @@ async fn call_attached(State(routes): State<Arc<SharedRoutes>>, request: Request
     match attached {
         Some(mut router) => router.call(request).await.into_response(),
         None if request.uri().path() == "/metrics" => {
-            ([(CONTENT_TYPE, OPENMETRICS_TEXT)], NOT_READY_METRICS).into_response()
+            encode_response(request.headers(), &process_registry(routes.readiness.clone()))
         }
         None => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", routes.readiness.state())).into_response(),
     }

@@ -9,35 +9,13 @@ mod limited_listener;
 mod metrics;
 mod readiness;
 
-use std::sync::Arc;
-
 use axum::Router;
-use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse;
-use axum::routing::get;
 
 pub use http_server::HttpServer;
 pub use metrics::MetricSources;
 pub use readiness::{Readiness, ReadinessState};
 
-use crate::coordinator::group::GroupCoordinators;
-
-const PROMETHEUS_TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
 /// The routes of a running broker, for [`HttpServer::attach`].
 pub fn routes(sources: MetricSources) -> Router {
-    let groups = sources.groups.clone();
-    let registry = Arc::new(metrics::registry(sources));
-    Router::new().route("/metrics", get(metrics_text)).with_state((registry, groups))
-}
-
-type MetricsState = (Arc<prometheus_client::registry::Registry>, Arc<GroupCoordinators>);
-
-async fn metrics_text(State((registry, groups)): State<MetricsState>) -> impl IntoResponse {
-    groups.update_group_metrics().await;
-    let mut text = String::new();
-    // Writing to a string never fails.
-    let _ = prometheus_client::encoding::text::encode(&mut text, &registry);
-    ([(CONTENT_TYPE, PROMETHEUS_TEXT)], text)
+    metrics::router(sources)
 }

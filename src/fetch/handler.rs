@@ -81,7 +81,9 @@ impl FetchService {
         let can_watch = params.other_zone.is_none();
         if let Some(watch) = params.fetch.watch.take().filter(|_| can_watch) {
             let wait_until = if params.bytes_min == 0 { Instant::now() } else { deadline };
-            if RequestTrace::measure_wait(watch.has_no_news(&self.cluster, &self.replicas, visibility, wait_until)).await {
+            if RequestTrace::measure_wait(watch.has_no_news(&self.cluster, &self.replicas, visibility, wait_until))
+                .await
+            {
                 params.fetch.watch = Some(watch);
                 return self.respond(version, params.fetch, SessionChanges::default(), Vec::new());
             }

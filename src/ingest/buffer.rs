@@ -305,6 +305,12 @@ impl Buffer {
         let (ended, previous_upload) = watch::channel(());
         self.previous_upload = previous_upload;
         let upload_guard = UploadGuard { ended, slot: upload_slot };
-        SealedBuffer { class: self.class, pending: std::mem::take(&mut self.pending), traces: std::mem::take(&mut self.traces), budget_wait: std::mem::take(&mut self.budget_wait), upload_guard }
+        SealedBuffer {
+            class: self.class,
+            pending: std::mem::take(&mut self.pending),
+            traces: std::mem::take(&mut self.traces),
+            budget_wait: std::mem::take(&mut self.budget_wait),
+            upload_guard,
+        }
     }
 }

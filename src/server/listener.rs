@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
-use crate::runtime::net::{TcpListener, TcpStream};
 use crate::metrics::MemoryUsage;
+use crate::runtime::net::{TcpListener, TcpStream};
 use crate::server::address_counter::{AddressCounter, CountedConnection};
 use crate::server::handshake::Handshakes;
 use crate::server::memory::SharedRequestMemory;

@@ -13,7 +13,7 @@ use crate::protocol;
 use crate::server::frames::RequestFrameReader;
 use crate::server::request_reader::{RequestCharge, RequestReader, ResponseContext, StartedRequest};
 use crate::server::response_writer::ResponseWriter;
-use crate::server::{ClientConnection, ConnectionError, KafkaServer, RequestOutcome};
+use crate::server::{ClientConnection, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics};
 
 /// Runs a connection until it is closed. A single task polls reading, the requests in progress and writing
 /// concurrently, so an idle client costs one small task, and none of the three waits for another.
@@ -56,11 +56,10 @@ pub(super) async fn run(
                 writer.push(response, charge)?;
             }
             Some((context, outcome)) = pending.next(), if waiting.is_none() && !pending.is_empty() => {
-                server.metrics().observe_response(context.api, &context.trace, &outcome);
                 if let RequestOutcome::Throttled(_, wait) = &outcome {
                     mute_sender.send_modify(|until| *until = (*until).max(Some(Instant::now() + *wait)));
                 }
-                match encode_response(context, outcome) {
+                match encode_response(server.metrics(), context, outcome) {
                     Ok(Some((response, charge))) => {
                         if charge.response_memory.is_acquired() {
                             writer.push(response, charge)?;
@@ -147,9 +146,11 @@ async fn acquire_memory(response: BufList, charge: RequestCharge) -> (BufList, R
 }
 
 fn encode_response(
+    metrics: &ServerMetrics,
     context: ResponseContext,
     outcome: RequestOutcome,
 ) -> Result<Option<(BufList, RequestCharge)>, ConnectionError> {
+    metrics.observe_response(context.api, &context.trace, &outcome);
     match outcome {
         RequestOutcome::Response(body) | RequestOutcome::Throttled(Some(body), _) => {
             let ResponseContext { api, version, correlation_id, charge, .. } = context;

@@ -1,42 +1,58 @@
+//! `/metrics`: the metrics of this broker. docs/metrics.md lists them.
+
+mod process;
+mod requests;
+mod resources;
+mod response;
+mod shards;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
-use milepost_raft::{Divergence, NodeId, PeerTraffic, RaftGroup, StateMachine};
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use milepost_raft::PeerTraffic;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
+pub(super) use process::process_registry;
+pub use response::encode_response;
+
 use crate::api::AdminService;
 use crate::cache::Cache;
 use crate::commit::ProducerMetrics;
+use crate::config::Config;
 use crate::console::Readiness;
 use crate::coordinator::group::GroupCoordinators;
 use crate::lifecycle::LifecycleMetrics;
 use crate::metadata::Cluster;
-use crate::replica::{LocalShard, LocalShards};
+use crate::produce::ProduceService;
+use crate::replica::LocalShards;
 use crate::rpc;
+use crate::runtime;
 use crate::server::KafkaServer;
 use crate::storage::{HedgeMetrics, zonal};
 use crate::tls::CertificateExpiry;
 use crate::upload;
 
-/// A voter without contact for longer is not counted as caught up.
-const CONTACT_MAX: Duration = Duration::from_secs(1);
-
 /// The components that metrics are read from.
 pub struct MetricSources {
     pub readiness: Readiness,
+    pub config: Config,
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
     pub cache: Arc<Cache>,
     /// If each zone has its own bucket.
-    pub zonal: Option<zonal::ZonalMetrics>,
+    pub zonal: Option<zonal::ZonalStore>,
+    pub produce: Arc<ProduceService>,
     pub uploads: Arc<upload::UploadCounters>,
     pub put_hedges: HedgeMetrics,
     pub server: Arc<KafkaServer>,
@@ -47,13 +63,27 @@ pub struct MetricSources {
     pub lifecycle: LifecycleMetrics,
 }
 
-pub(super) fn registry(sources: MetricSources) -> Registry {
-    let mut registry = Registry::with_prefix("milepost");
-    sources.groups.metrics().register(&mut registry);
-    sources.producers.register(&mut registry);
-    sources.zonal.iter().for_each(|zonal| zonal.register(&mut registry));
+/// The route `/metrics`.
+pub(super) fn router(sources: MetricSources) -> Router {
+    let groups = sources.groups.clone();
+    let registry = Arc::new(registry(sources));
+    let metrics = |headers: HeaderMap| async move {
+        groups.update_group_metrics().await;
+        // Some metrics are read from the disk.
+        let response = runtime::spawn_blocking(move || encode_response(&headers, &registry)).await;
+        response.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+    };
+    Router::new().route("/metrics", get(metrics))
+}
+
+fn registry(sources: MetricSources) -> Registry {
+    let mut all = process_registry(sources.readiness.clone());
+    let registry = all.sub_registry_with_prefix("milepost");
+    sources.groups.metrics().register(registry);
+    sources.producers.register(registry);
+    sources.zonal.iter().for_each(|zonal| zonal.metrics().register(registry));
     registry.register_collector(Box::new(sources));
-    registry
+    all
 }
 
 impl fmt::Debug for MetricSources {
@@ -64,8 +94,12 @@ impl fmt::Debug for MetricSources {
 
 impl Collector for MetricSources {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let ready = encoder.encode_descriptor("ready", "1 if /ready returns 200", None, MetricType::Gauge)?;
-        ConstGauge::new(i64::from(self.readiness.is_ready())).encode(ready)?;
+        self.encode_requests(&mut encoder)?;
+        self.encode_stages(&mut encoder)?;
+        self.encode_memory(&mut encoder)?;
+        self.encode_disks(&mut encoder)?;
+        self.encode_buckets(&mut encoder)?;
+        self.encode_brokers(&mut encoder)?;
         self.encode_clients(&mut encoder)?;
         self.encode_certificates(&mut encoder)?;
         self.encode_uploads(&mut encoder)?;
@@ -95,6 +129,20 @@ fn encode_counter_family<const N: usize>(
         ConstCounter::new(*value).encode(metric.encode_family(labels)?)?;
     }
     Ok(())
+}
+
+fn encode_gauge(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: f64) -> fmt::Result {
+    ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
+}
+
+fn encode_gauge_family<L: EncodeLabelSet>(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    samples: impl IntoIterator<Item = (L, f64)>,
+) -> fmt::Result {
+    let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    samples.into_iter().try_for_each(|(labels, value)| ConstGauge::new(value).encode(metric.encode_family(&labels)?))
 }
 
 impl MetricSources {
@@ -234,6 +282,7 @@ impl MetricSources {
                 "Led shards whose producers are throttled, because object compaction has fallen behind",
                 compaction.throttled_shards.load(Relaxed) as f64,
             ),
+            ("gc_interval_seconds", "The setting gc_interval", self.config.gc_interval.as_secs_f64()),
             ("gc_cycle_age_seconds", "Time since the last complete garbage collection by this broker", age),
             (
                 "gc_objects",
@@ -247,53 +296,7 @@ impl MetricSources {
                 garbage_collection.bytes_unreferenced.load(Relaxed) as f64,
             ),
         ];
-        for (name, help, value) in gauges {
-            ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
-        }
-        Ok(())
-    }
-
-    fn encode_shards(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let shards = self.shards.all();
-        let is_leader = |s: &Arc<LocalShard>| i64::from(s.group.leadership().borrow().is_ready);
-        let mut metric =
-            encoder.encode_descriptor("shard_leader", "1 if this broker leads the shard", None, MetricType::Gauge)?;
-        for shard in &shards {
-            let labels = [("shard", shard.id.to_string())];
-            ConstGauge::new(is_leader(shard)).encode(metric.encode_family(&labels)?)?;
-        }
-        let root = self.cluster.root();
-        let voters = shards.iter().map(|shard| (shard.id, responsive_voters(&shard.group)));
-        let voters: Vec<_> = voters.chain([(root.id(), responsive_voters(root))]).collect();
-        let help = "Voters that are caught up and responsive, for shards led by this broker";
-        let mut metric = encoder.encode_descriptor("shard_voters_caught_up", help, None, MetricType::Gauge)?;
-        for (shard, count) in voters.into_iter().filter_map(|(shard, count)| Some((shard, count?))) {
-            let labels = [("shard", shard.to_string())];
-            ConstGauge::new(count).encode(metric.encode_family(&labels)?)?;
-        }
-        self.encode_divergences(encoder, &shards)
-    }
-
-    fn encode_divergences(&self, encoder: &mut DescriptorEncoder, shards: &[Arc<LocalShard>]) -> fmt::Result {
-        let root = self.cluster.root();
-        let of_shards = shards
-            .iter()
-            .flat_map(|shard| shard.group.divergences().into_iter().map(|divergence| (shard.id, divergence)));
-        let of_root = root.divergences().into_iter().map(|divergence| (root.id(), divergence));
-        let help = "1 for each replica with applied entries that differ from the rest of its shard";
-        let mut metric = encoder.encode_descriptor("replica_diverged", help, None, MetricType::Gauge)?;
-        for (shard, divergence) in of_root.chain(of_shards) {
-            let Divergence { node, index, checksum, expected } = divergence;
-            let labels = [
-                ("shard", shard.to_string()),
-                ("node", node.to_string()),
-                ("index", index.to_string()),
-                ("checksum", format!("{checksum:08x}")),
-                ("expected", format!("{expected:08x}")),
-            ];
-            ConstGauge::new(1).encode(metric.encode_family(&labels)?)?;
-        }
-        Ok(())
+        gauges.into_iter().try_for_each(|(name, help, value)| encode_gauge(encoder, name, help, value))
     }
 
     /// Counts all bytes between brokers including headers, because traffic between zones is billed.
@@ -321,14 +324,4 @@ impl MetricSources {
         }
         Ok(())
     }
-}
-
-/// `None` if another broker leads the group, because only the leader has this information.
-fn responsive_voters<S: StateMachine>(group: &RaftGroup<S>) -> Option<i64> {
-    if !group.leadership().borrow().is_ready {
-        return None;
-    }
-    let acknowledged = group.acknowledged_within(CONTACT_MAX);
-    let is_responsive = |node: &NodeId| group.is_caught_up(*node) && acknowledged.get(node).copied().unwrap_or(false);
-    Some(group.voters().iter().filter(|node| is_responsive(node)).count() as i64)
 }

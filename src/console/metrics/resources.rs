@@ -1,0 +1,49 @@
+//! Metrics of memory, disks and buckets.
+
+use std::fmt;
+
+use milepost_raft::DataDirUsage;
+use nix::sys::statvfs::statvfs;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use crate::console::metrics::{MetricSources, encode_gauge, encode_gauge_family};
+use crate::metadata::raft_dir;
+use crate::runtime;
+
+impl MetricSources {
+    pub(super) fn encode_memory(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let mut budgets = self.server.memory_usage().to_vec();
+        budgets.extend([self.produce.recompressor.memory_usage(), self.cache.memory_usage()]);
+        let used = budgets.iter().map(|usage| ([("budget", usage.budget)], usage.bytes as f64));
+        encode_gauge_family(encoder, "memory_bytes", "Memory that is charged to a budget", used)?;
+        let limits = budgets.iter().map(|usage| ([("budget", usage.budget)], usage.limit_bytes as f64));
+        encode_gauge_family(encoder, "memory_limit_bytes", "Size of a memory budget", limits)
+    }
+
+    /// Blocks. Omits the metrics of a directory that cannot be read.
+    pub(super) fn encode_disks(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let cache = self.config.cache_disk.as_ref().map(|disk| ("cache", &disk.dir));
+        let directories = [("data", &self.config.data_dir)].into_iter().chain(cache);
+        let disks = directories.filter_map(|(name, path)| Some(([("directory", name)], statvfs(path).ok()?)));
+        let disks: Vec<_> = disks.collect();
+        let free = disks.iter().map(|(labels, d)| (*labels, d.blocks_available() as f64 * d.fragment_size() as f64));
+        encode_gauge_family(encoder, "disk_free_bytes", "Available space in the file system of a directory", free)?;
+        let sizes = disks.iter().map(|(labels, disk)| (*labels, disk.blocks() as f64 * disk.fragment_size() as f64));
+        encode_gauge_family(encoder, "disk_size_bytes", "Size of the file system of a directory", sizes)?;
+        let Ok(usage) = DataDirUsage::read(&raft_dir(&self.config.data_dir)) else { return Ok(()) };
+        encode_gauge(encoder, "raft_log_bytes", "Size of the Raft log of all shards", usage.log_bytes as f64)?;
+        encode_gauge(encoder, "snapshot_bytes", "Size of the snapshots of all shards", usage.snapshot_bytes as f64)?;
+        let ages = usage.snapshot_times.iter().map(|(shard, written)| {
+            ([("shard", shard.to_string())], runtime::now().duration_since(*written).unwrap_or_default().as_secs_f64())
+        });
+        encode_gauge_family(encoder, "snapshot_age_seconds", "Age of the latest snapshot of a shard", ages)
+    }
+
+    pub(super) fn encode_buckets(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let Some(zonal) = &self.zonal else { return Ok(()) };
+        let buckets = zonal.availability().into_iter();
+        let buckets = buckets.map(|(zone, is_available)| ([("bucket", zone)], is_available.into()));
+        let help = "0 if the last three requests of this broker to the bucket of a zone have failed";
+        encode_gauge_family(encoder, "zonal_bucket_available", help, buckets)
+    }
+}
