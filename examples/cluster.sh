@@ -21,6 +21,7 @@
 #   CLUSTER_PORTS_FROM      first port (9000). Must differ for clusters that run at the same time and whose brokers are
 #                           killed: otherwise one could take the port of a broker of the other
 #   CLUSTER_LISTENERS[N]    more listeners of broker N, each with a comma before it: ,SSL://127.0.0.1:9501
+#   CLUSTER_BINARY[N]       the program of broker N, if it is not the one that was built
 #   CLUSTER_ARGS[N]         more arguments of broker N
 #
 # With CLUSTER_STORES=zonal each zone has its own S3 server, CLUSTER_S3[N], and every object is stored in all of them:
@@ -124,7 +125,7 @@ cluster_launch_broker() {
         listen=(--listeners "PLAINTEXT://${CLUSTER_KAFKA[n]}${CLUSTER_LISTENERS[n]}")
     fi
     # shellcheck disable=SC2086 # several arguments
-    "$CLUSTER_BIN/milepost" serve --broker-id $((${CLUSTER_FIRST_ID:-1} + n - 1)) --zone "$zone" \
+    "${CLUSTER_BINARY[n]:-$CLUSTER_BIN/milepost}" serve --broker-id $((${CLUSTER_FIRST_ID:-1} + n - 1)) --zone "$zone" \
         "${listen[@]}" --internal-listen "${CLUSTER_INTERNAL[n]}" --seeds "$(IFS=,; echo "${seeds[*]}")" \
         --data-dir "$CLUSTER_DIR/broker-$n" --store "$CLUSTER_STORE" --metrics-listen "${CLUSTER_METRICS[n]}" \
         ${CLUSTER_ARGS[n]:-} >>"$CLUSTER_DIR/logs/broker-$n.log" 2>&1 &

@@ -49,6 +49,7 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Brokers(BrokersCommand::Drain { broker, cluster, cancel }) => {
             milepost::cli::drain::drain(broker, cluster, cancel).await
         }
+        CliCommand::FinalizeUpgrade(args) => milepost::cli::finalize_upgrade::run(args).await,
         CliCommand::Audit { cluster, store, copies } => milepost::cli::audit::run(cluster, store, copies).await,
         CliCommand::Certificate(command) => milepost::cli::certificate::run(command),
     }

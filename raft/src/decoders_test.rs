@@ -182,7 +182,7 @@ fn frames_and_handshakes_are_decoded_without_panics_or_large_allocations() {
         while let Ok(Some(_)) = poll_now(reader.next()) {}
     });
     let own = NodeIdentity { cluster_id: "cluster".into(), node_id: NodeId(3) };
-    let mut request = b"MPRT\x04\0\0".to_vec();
+    let mut request = b"MPRT\x05\0\x05\0\0".to_vec();
     request.extend_from_slice(&2u64.to_le_bytes());
     request.extend_from_slice(&3u64.to_le_bytes());
     request.extend_from_slice(b"\x07cluster");

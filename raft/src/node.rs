@@ -371,7 +371,8 @@ impl RaftNode {
         within: Duration,
     ) -> Result<Bytes, CallError> {
         let inner = &self.inner;
-        if kind >= FIRST_RAFT_KIND || body.len() > inner.config.body_bytes_max {
+        let is_allowed = kind < FIRST_RAFT_KIND && inner.dispatcher.service().may_send(kind);
+        if !is_allowed || body.len() > inner.config.body_bytes_max {
             return Err(CallError::Unreachable("kind or length of the request is not allowed".into()));
         }
         if to == inner.identity.node_id {

@@ -26,6 +26,11 @@ pub enum PeerIdentity {
 pub trait Service: Send + Sync + 'static {
     fn call(&self, caller: Caller, kind: u8, body: Bytes) -> BoxFuture<'static, Bytes>;
 
+    /// Whether this node may send requests of this kind now. If not, [`crate::RaftNode::call`] fails without sending.
+    fn may_send(&self, _kind: u8) -> bool {
+        true
+    }
+
     /// Whether the caller may use its node id. Called for every request, also for those of Raft.
     fn accepts(&self, _caller: Caller) -> bool {
         true

@@ -9,9 +9,10 @@ use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::topics;
 use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::{Feature, RootEntry, RootState};
+use crate::metadata::{FORMAT_FEATURE, Feature, RootEntry, RootState};
 use crate::protocol::{decode, encode};
 use crate::security::Operation;
+use crate::types::FormatLevel;
 
 /// Kafka's `FeatureUpdate.UpgradeType`.
 const UPGRADE: i8 = 1;
@@ -73,6 +74,11 @@ fn validate(view: &RootState, version: i16, updates: &[FeatureUpdateKey]) -> Res
         let Some(feature) = Feature::find(name) else {
             return invalid("The cluster does not know this feature.");
         };
+        if *feature == FORMAT_FEATURE
+            && let Err(rejection) = view.check_format_level(FormatLevel(requested))
+        {
+            return invalid(&format!("Refused: {rejection}."));
+        }
         if !(feature.min..=feature.max).contains(&requested) {
             return invalid(&format!("The cluster supports versions {}-{}.", feature.min, feature.max));
         }
@@ -115,6 +121,8 @@ mod tests {
             update("metadata.version", level - 1, SAFE_DOWNGRADE),
             update("metadata.version", -1, UPGRADE),
             update("metadata.version", level, 0),
+            update("milepost.format", FORMAT_FEATURE.max + 1, UPGRADE),
+            update("milepost.format", 0, UNSAFE_DOWNGRADE),
             update("no.such.version", 1, UPGRADE),
         ] {
             assert_eq!(check(&[invalid]).unwrap_err().code(), ErrorCode::InvalidUpdateVersion);

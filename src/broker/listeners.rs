@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::broker::StartError;
 use crate::config::{Config, HostPort, ListenerConfig, SecurityProtocol};
 use crate::console::{HttpServer, Readiness};
-use crate::metadata::{ListenerEndpoint, RegistrationRequest};
+use crate::metadata::{FORMAT_LEVELS, ListenerEndpoint, RELEASE, RegistrationRequest};
 use crate::runtime::net::TcpListener;
 use crate::security::AuthorizerMode;
 use crate::server::{Jwks, KafkaServer, ListenerSecurity, SaslPolicy};
@@ -70,6 +70,8 @@ impl ClientListeners {
             internal_address: config.internal_advertise.to_string(),
             listeners: endpoints,
             lost_node: config.lost_node,
+            format_levels: FORMAT_LEVELS,
+            release: RELEASE.to_owned(),
             ..RegistrationRequest::default()
         }
     }

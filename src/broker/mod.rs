@@ -20,6 +20,8 @@ mod run;
 mod service;
 mod shard_services;
 mod snapshots;
+#[cfg(feature = "test-format-level")]
+mod test_format_level;
 mod write_path;
 
 pub use run::{BrokerServer, StartError};

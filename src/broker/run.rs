@@ -341,6 +341,13 @@ fn start_shard_tasks(
             services.lifecycle_metrics.retention.clone(),
         )),
         tokio::spawn(garbage_collector.run()),
+        tokio::spawn(crate::metadata::record_format_level(cluster.clone(), config.data_dir.clone())),
+        #[cfg(feature = "test-format-level")]
+        tokio::spawn(super::test_format_level::use_test_formats(
+            cluster.clone(),
+            shards.clone(),
+            services.sequencers.clone(),
+        )),
         tokio::spawn(crate::controller::remove_former_replicas(cluster.clone())),
         tokio::spawn(expire_idle_producers(
             shards.clone(),

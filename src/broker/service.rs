@@ -12,7 +12,7 @@ use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
 use crate::ingest::PutShare;
 use crate::lifecycle::{handle_referenced_objects, handle_settled_watermark};
-use crate::metadata::{Cluster, RootStateMachine};
+use crate::metadata::{Cluster, RELEASE, RootStateMachine};
 use crate::replica::{LocalShards, StateCopies, handle_follow_request, handle_read_index, handle_replica_query};
 use crate::rpc::{self, RpcResponse};
 use crate::status;
@@ -69,6 +69,10 @@ impl Service for RpcService {
     /// Requests that must keep their order are enqueued before the future is returned, because the frames of a
     /// connection arrive in order.
     fn call(&self, caller: Caller, kind: u8, body: Bytes) -> BoxFuture<'static, Bytes> {
+        if rpc::min_level(kind).is_none() {
+            let reason = format!("release {RELEASE} does not support requests of kind {kind}");
+            return ready(RpcResponse::Rejected(reason).encode()).boxed();
+        }
         if !rpc::is_allowed(caller.identity, kind) {
             let reason = format!("the caller may not send requests of kind {}", rpc::kind_name(kind));
             return ready(RpcResponse::Rejected(reason).encode()).boxed();
@@ -117,11 +121,17 @@ impl Service for RpcService {
                 async move { cluster.handle_join(caller.identity, body).await.encode() }.boxed()
             }
             rpc::FIND_ROOT_LEADER => ready(handlers.cluster.handle_find_root_leader().encode()).boxed(),
+            #[cfg(feature = "test-format-level")]
+            rpc::TEST => ready(RpcResponse::Done(body).encode()).boxed(),
             _ => match split_shard(body) {
                 Ok((shard, body)) => handlers.call_shard(kind, shard, body),
                 Err(e) => ready(RpcResponse::Rejected(e.to_string()).encode()).boxed(),
             },
         }
+    }
+
+    fn may_send(&self, kind: u8) -> bool {
+        rpc::min_level(kind).is_some_and(|level| level.is_first() || level <= self.root.view().format_level())
     }
 
     /// A broker cannot use a node id that the root shard has issued to another one.

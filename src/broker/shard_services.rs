@@ -25,7 +25,7 @@ pub(super) struct ShardServices {
 impl ShardServices {
     pub fn new(context: &BrokerContext) -> ShardServices {
         let BrokerContext { config, cluster, shards, .. } = context;
-        let sequencers = Arc::new(Sequencers::default());
+        let sequencers = Arc::new(Sequencers::new(cluster.root().state_machine().clone()));
         let groups = GroupCoordinators::new(cluster.clone(), sequencers.clone(), GroupConfig::from(config));
         let txn_markers = Arc::new(TxnMarkerClient::new(cluster.clone(), shards.clone()));
         let transaction_config = TransactionConfig::from(config);

@@ -30,6 +30,8 @@ pub(crate) fn format_tables(report: &ClusterReport) -> String {
             broker.replicas.to_string(),
             broker.store_gets.to_string(),
             bytes(broker.store_get_bytes),
+            broker.release.clone(),
+            broker.format_levels.to_string(),
         ]
     });
     let zones = report.zones.iter().map(|zone| {
@@ -59,13 +61,30 @@ pub(crate) fn format_tables(report: &ClusterReport) -> String {
         ]
     });
     let lists: [(&[&str], Vec<Vec<String>>); 3] = [
-        (&["BROKER", "ZONE", "ADDRESS", "STATE", "EPOCH", "LEADS", "REPLICAS", "GETS", "FETCHED"], brokers.collect()),
+        (
+            &[
+                "BROKER", "ZONE", "ADDRESS", "STATE", "EPOCH", "LEADS", "REPLICAS", "GETS", "FETCHED", "RELEASE",
+                "FORMATS",
+            ],
+            brokers.collect(),
+        ),
         (&["ZONE", "ALIVE", "LEADS", "GETS", "FETCHED"], zones.collect()),
         (&["SHARD", "PARTITIONS", "LEADER", "TERM", "COMMITTED", "REPLICAS (LAG)", ""], shards.collect()),
     ];
     let tables: Vec<String> = lists.iter().map(|(header, rows)| table(header, rows)).collect();
     let remark = if report.rebalancing_paused { "  rebalancing is paused" } else { "" };
-    format!("cluster {}{remark}\n\n{}", report.cluster, tables.join("\n"))
+    format!("cluster {}  {}{remark}\n\n{}", report.cluster, format_level(report), tables.join("\n"))
+}
+
+/// The format level, and the next step of an upgrade.
+fn format_level(report: &ClusterReport) -> String {
+    let level = report.format_level;
+    let upgraded = report.brokers.iter().filter(|broker| broker.format_levels.max > level).count();
+    match report.brokers.len() {
+        _ if upgraded == 0 => format!("format level {level}"),
+        all if upgraded < all => format!("format level {level} ({upgraded} of {all} brokers support a higher one)"),
+        _ => format!("format level {level} (`milepost finalize-upgrade` can raise it)"),
+    }
 }
 
 /// `2` for a replica without lag, `2(14)` for one that is 14 entries behind, `2(?)` for one with unknown lag.

@@ -1,10 +1,14 @@
 //! Golden bytes of the messages between a lane and a sequencer.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use milepost_test_support::golden;
 
 use crate::commit::slot_resolver::{decode_slots, encode_slots};
-use crate::commit::wire::{REJECTIONS, decode_outcome, encode_outcome, split_shard, with_shard};
+use crate::commit::wire::{
+    REJECTIONS, decode_commit_response, decode_outcome, encode_commit_response, encode_outcome, split_shard, with_shard,
+};
 use crate::shard::{CommitResult, EntryOutcome};
 use crate::types::varint::{self, VarintReader};
 use crate::types::{Offset, ShardId, Slot};
@@ -37,6 +41,14 @@ fn outcomes_keep_their_bytes() {
         assert_eq!(decode_outcome(reader.bytes().unwrap()), Ok(outcome));
     }
     reader.finish().unwrap();
+}
+
+#[test]
+fn a_throttled_response_keeps_its_bytes() {
+    let throttle_time = Duration::from_millis(300);
+    golden::check("commit/throttled_response", &encode_commit_response(throttle_time, &EntryOutcome::Fenced));
+    let stored = golden::read("commit/throttled_response");
+    assert_eq!(decode_commit_response(&stored), Ok((throttle_time, EntryOutcome::Fenced)));
 }
 
 #[test]

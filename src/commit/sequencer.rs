@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::commit::gap_detector::GapDetector;
 use crate::commit::wire::{encode_commit_response, encode_outcome};
+use crate::metadata::RootStateMachine;
 use crate::replica::LocalShard;
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
@@ -28,6 +29,7 @@ const PROPOSALS_IN_FLIGHT_MAX: usize = 512;
 /// that they need no log entry. If a proposal fails, later ones may still be in the log. So the task then waits until
 /// all proposals in flight have finished, and continues from the applied state.
 pub struct Sequencer {
+    root: Arc<RootStateMachine>,
     shard: Arc<LocalShard>,
     term: u64,
     /// For each broker the epoch and sequence of the latest proposed object, which may not be applied yet.
@@ -61,11 +63,17 @@ struct SequencerHandle {
 /// The sequencers of all shards that are open on this broker.
 #[derive(Default)]
 pub struct Sequencers {
+    /// Has the format level.
+    root: Arc<RootStateMachine>,
     handles: RwLock<HashMap<ShardId, SequencerHandle>>,
     pub(super) gap_detector: Arc<GapDetector>,
 }
 
 impl Sequencers {
+    pub fn new(root: Arc<RootStateMachine>) -> Sequencers {
+        Sequencers { root, ..Sequencers::default() }
+    }
+
     /// Starts the sequencer of a shard.
     pub fn open(&self, shard: Arc<LocalShard>) {
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
@@ -73,6 +81,7 @@ impl Sequencers {
         let handle = SequencerHandle { queue, throttle_ms: throttle_ms.clone() };
         self.handles.write().expect("no writer panics").insert(shard.id, handle);
         let sequencer = Sequencer {
+            root: self.root.clone(),
             shard,
             term: 0,
             proposed: HashMap::new(),
@@ -212,6 +221,12 @@ impl Sequencer {
 
     /// Returns whether the entry was proposed. The response is sent when it is applied.
     async fn propose(&mut self, payload: Bytes, throttle_time: Duration, respond_to: ResponseSender) -> bool {
+        let level = ShardEntry::min_level(&payload);
+        if !level.is_some_and(|level| level.is_first() || level <= self.root.view().format_level()) {
+            // Not final: the sender may have applied a new level before this broker.
+            let _ = respond_to.send(RpcResponse::NotLeader { leader: None });
+            return false;
+        }
         match self.shard.group.propose(payload, self.term).await {
             Ok(proposal) => {
                 self.in_flight.push(Box::pin(async move {

@@ -43,6 +43,8 @@ pub enum CliCommand {
     /// Prepare brokers for maintenance
     #[command(subcommand)]
     Brokers(BrokersCommand),
+    /// Raise the format level after all brokers were upgraded. Older releases can then no longer start
+    FinalizeUpgrade(FinalizeUpgradeArgs),
     /// Compare the objects that brokers reference with the content of the object store
     Audit {
         #[command(flatten)]
@@ -92,6 +94,21 @@ impl ClusterArgs {
         let ClusterArgs { tls, tls_certificate, tls_key, tls_ca, .. } = self.clone();
         InternalTls::new(tls.unwrap_or(default), tls_certificate, tls_key, tls_ca)
     }
+}
+
+#[derive(Debug, Args)]
+pub struct FinalizeUpgradeArgs {
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+    /// The new format level [default: the highest level of the newest broker]
+    #[arg(long)]
+    pub level: Option<i16>,
+    /// Only check whether the level can be raised
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub json: bool,
 }
 
 #[derive(Debug, Subcommand)]

@@ -29,7 +29,7 @@ mod golden_test;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, InspectCommand};
+pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
 pub use internal_tls::{InternalTls, InternalTlsMode};
 pub use listener_values::{ListenerAddress, ListenerValue, SecurityProtocol, SslClientAuth, TlsVersion};
 pub use listeners::{ClientCertificates, ListenerConfig, ListenerSaslConfig, ListenerSettings, ListenerTlsConfig};

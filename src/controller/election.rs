@@ -64,11 +64,15 @@ async fn call_shard_leader(
     request: u8,
     timeout: Duration,
 ) -> Result<Bytes, LeaderError> {
+    let leader = LeaderCandidates::new(cluster.clone(), shards.clone(), shard);
+    leader.call(rpc::ELECT_LEADER, encode_request(shard, request), timeout).await
+}
+
+fn encode_request(shard: ShardId, request: u8) -> Bytes {
     let mut body = BytesMut::new();
     varint::put(&mut body, shard.into());
     body.put_u8(request);
-    let leader = LeaderCandidates::new(cluster.clone(), shards.clone(), shard);
-    leader.call(rpc::ELECT_LEADER, body.freeze(), timeout).await
+    body.freeze()
 }
 
 /// Handles [`rpc::ELECT_LEADER`].
@@ -110,4 +114,17 @@ pub(super) fn can_lead(view: &RootState, shard: &LocalShard, node: NodeId) -> bo
         && shard.group.voters().contains(&node)
         && shard.group.is_caught_up(node)
         && shard.group.acknowledged_within(SILENCE_MAX).get(&node) == Some(&true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_and_results_keep_their_bytes() {
+        let requests = [TRANSFER, CHECK_LEADER].map(|request| encode_request(ShardId(300), request)).concat();
+        let results = [ElectionResult::Preferred, ElectionResult::NotNeeded, ElectionResult::Unavailable];
+        let bytes = [requests, results.map(|result| result as u8).into()].concat();
+        milepost_test_support::golden::check("controller/election", &bytes);
+    }
 }

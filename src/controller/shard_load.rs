@@ -282,4 +282,12 @@ mod tests {
         assert_eq!(LoadReport::decode(broker, &body), Ok(report));
         assert!(LoadReport::decode(broker, &body[1..]).is_err());
     }
+
+    #[test]
+    fn a_report_keeps_its_bytes() {
+        let served = ServedBytes::default();
+        served.add_produced(ShardId(300), 70_000);
+        let RpcResponse::Done(body) = served.report(7.5) else { panic!("no body") };
+        milepost_test_support::golden::check("controller/load_report", &body);
+    }
 }

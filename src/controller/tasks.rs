@@ -155,7 +155,7 @@ struct ControllerTerm {
 impl ControllerTerm {
     /// Proposes an entry in this term only, because the decision may be outdated in a later one.
     async fn propose(&self, entry: RootEntry) {
-        let response = Cluster::propose_in_term(self.cluster.root(), self.term, entry.encode());
+        let response = Cluster::propose_in_term(self.cluster.root(), self.term, &entry);
         match timeout(STEP_TIMEOUT, response).await {
             Ok(RpcResponse::Done(_)) => {}
             result => debug!(?result, "root entry not committed, retrying in the next round"),

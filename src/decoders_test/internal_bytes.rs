@@ -81,6 +81,7 @@ fn decoding_metadata_allocates_in_proportion_to_its_size() {
         start_count: 1,
         start_id: 7,
         lost_node: Some(NodeId(3)),
+        ..RegistrationRequest::default()
     };
     let entries = [
         RootEntry::RegisterBroker(registration),

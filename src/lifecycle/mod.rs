@@ -23,6 +23,8 @@ mod compactor;
 mod cost_budget;
 mod extent_builder;
 mod garbage_collector;
+#[cfg(test)]
+mod golden_test;
 pub mod log_cleaner;
 mod metrics;
 mod publisher;

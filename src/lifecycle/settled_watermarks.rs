@@ -48,13 +48,17 @@ pub async fn advance_settled_watermarks(cluster: Cluster, shards: Arc<LocalShard
 
 /// Handles [`rpc::SETTLED_WATERMARK`].
 pub fn handle_settled_watermark(cluster: &Cluster, settled: &SettledTracker) -> RpcResponse {
-    let mut body = BytesMut::new();
-    varint::put(&mut body, cluster.epoch().0);
-    varint::put(&mut body, settled.watermark());
-    RpcResponse::Done(body.freeze())
+    RpcResponse::Done(encode_watermark(cluster.epoch(), settled.watermark()))
 }
 
-fn decode_watermark(body: &[u8]) -> Result<(BrokerEpoch, u64), MalformedBytes> {
+pub(super) fn encode_watermark(epoch: BrokerEpoch, sequence: u64) -> Bytes {
+    let mut body = BytesMut::new();
+    varint::put(&mut body, epoch.0);
+    varint::put(&mut body, sequence);
+    body.freeze()
+}
+
+pub(super) fn decode_watermark(body: &[u8]) -> Result<(BrokerEpoch, u64), MalformedBytes> {
     let mut r = VarintReader::new(body);
     let watermark = (BrokerEpoch(r.u64()?), r.u64()?);
     r.finish()?;

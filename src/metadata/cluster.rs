@@ -10,7 +10,7 @@ use crate::metadata::register::check_broker_id;
 use crate::metadata::{RootEntry, RootRejection, RootResponse, RootState, RootStateMachine};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::types::varint::{self, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel};
 
 /// Producer ids are allocated in blocks (Kafka: `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -68,6 +68,11 @@ impl Cluster {
     /// The metadata as applied on this broker.
     pub fn view(&self) -> Arc<RootState> {
         self.inner.root.state_machine().view()
+    }
+
+    /// The format level as applied on this broker. Nothing of a higher level may be written.
+    pub fn format_level(&self) -> FormatLevel {
+        self.view().format_level()
     }
 
     pub fn broker_id(&self) -> BrokerId {
@@ -145,12 +150,15 @@ impl Cluster {
             let rejected = RootResponse::Rejected(RootRejection::MajorityWouldBeLost);
             return RpcResponse::Done(encode_response(root.applied().borrow().index, &rejected));
         }
-        Self::propose_in_term(root, leadership.term, entry).await
+        Self::propose_in_term(root, leadership.term, &decoded).await
     }
 
-    /// Proposes an entry only if this node still leads in `term`.
-    pub async fn propose_in_term(root: &RaftGroup<RootStateMachine>, term: u64, entry: Bytes) -> RpcResponse {
-        let applied = match root.propose(entry, term).await {
+    /// Proposes an entry only if this node still leads in `term`, and the format level allows it.
+    pub async fn propose_in_term(root: &RaftGroup<RootStateMachine>, term: u64, entry: &RootEntry) -> RpcResponse {
+        if entry.min_level() > root.state_machine().view().format_level() {
+            return RpcResponse::Rejected(format!("the entry needs format level {}", entry.min_level()));
+        }
+        let applied = match root.propose(entry.encode(), term).await {
             Ok(proposal) => proposal.await,
             Err(e) => Err(e),
         };

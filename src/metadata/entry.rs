@@ -1,5 +1,6 @@
 //! Entries of the root shard's log, and their persistent format: a version byte, then one MessagePack value (fields by
-//! position, variants by short name). A new field needs a new version and a feature level that allows writing it.
+//! position, variants by short name). Older releases cannot decode a variant with an additional field, so every change
+//! is a new variant with a new format level.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::SliceRange;
 use crate::security::{AclBinding, ClusterSecret, ScramChange};
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, ShardId, TopicId};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, TopicId};
 
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootEntry {
@@ -103,6 +104,9 @@ pub enum RootEntry {
     /// Sets the load of shards. See [`Shard::load`](crate::metadata::Shard).
     #[serde(rename = "Loads")]
     SetLoads { shards: Vec<(ShardId, BTreeMap<String, u64>)> },
+    /// Is only counted.
+    #[cfg(feature = "test-format-level")]
+    Test,
 }
 
 /// Config values by name, as text.
@@ -156,6 +160,8 @@ impl QuotaLimit {
     }
 }
 
+/// A broker sends this before it has the format level of the cluster, and to a leader of any release. So the fields can
+/// never change. Whatever else a later release has to register needs an entry of its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegistrationRequest {
     pub broker: BrokerId,
@@ -179,6 +185,10 @@ pub struct RegistrationRequest {
     /// The node of this broker's former data directory, if the operator declared it lost with `--lost-node`.
     #[serde(default)]
     pub lost_node: Option<NodeId>,
+    /// The format levels that the broker supports.
+    pub format_levels: FormatRange,
+    /// The version of the broker's program. Only for display.
+    pub release: String,
 }
 
 /// Advertised address of a broker for the clients of one listener.
@@ -295,6 +305,23 @@ pub enum RootRejection {
     TooManyConfigs,
     #[error("the cluster has the maximum number of ACLs: delete some, or use prefixes")]
     TooManyAcls,
+    #[error(
+        "the cluster has format level {level}, but this release supports only {supported}: start the release that the \
+         other brokers run. A format level cannot be lowered"
+    )]
+    ReleaseTooOld { level: FormatLevel, supported: FormatRange },
+    #[error(
+        "the cluster has format level {level}, but this release supports only {supported}: upgrade to the releases in \
+         between first, each followed by `milepost finalize-upgrade`"
+    )]
+    ReleaseTooNew { level: FormatLevel, supported: FormatRange },
+    #[error(
+        "broker {broker} does not support format level {level}, only {supported}: start it with a release that does, or \
+         unregister it if it is gone for good"
+    )]
+    BrokerNotUpgraded { broker: BrokerId, level: FormatLevel, supported: FormatRange },
+    #[error("the format level is {current} and cannot be lowered")]
+    FormatLevelLowered { current: FormatLevel },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -308,6 +335,40 @@ pub enum RootEntryDecodeError {
 }
 
 impl RootEntry {
+    /// The lowest format level at which this entry may be written.
+    pub fn min_level(&self) -> FormatLevel {
+        match self {
+            RootEntry::AllocateNodeId { .. }
+            | RootEntry::RegisterBroker(_)
+            | RootEntry::SetBrokerReady { .. }
+            | RootEntry::DeregisterBroker { .. }
+            | RootEntry::SetBrokerAlive { .. }
+            | RootEntry::CreateShard { .. }
+            | RootEntry::SetVoters { .. }
+            | RootEntry::MoveShard { .. }
+            | RootEntry::CancelMove { .. }
+            | RootEntry::StartVoterChange { .. }
+            | RootEntry::CompleteVoterChange { .. }
+            | RootEntry::RemoveBroker { .. }
+            | RootEntry::CreateTopic(_)
+            | RootEntry::SetLivePartitions { .. }
+            | RootEntry::AddPartitions { .. }
+            | RootEntry::DeleteTopic { .. }
+            | RootEntry::RemoveTopic { .. }
+            | RootEntry::AllocateProducerIds { .. }
+            | RootEntry::UpdateFeatures { .. }
+            | RootEntry::AlterConfigs { .. }
+            | RootEntry::CompleteAppendTimeChange { .. }
+            | RootEntry::AlterQuotas { .. }
+            | RootEntry::ChangeAcls { .. }
+            | RootEntry::AlterScramCredentials { .. }
+            | RootEntry::SetServing { .. }
+            | RootEntry::SetLoads { .. } => FormatLevel::FIRST,
+            #[cfg(feature = "test-format-level")]
+            RootEntry::Test => FormatLevel::TEST,
+        }
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new().writer();
         out.get_mut().put_u8(VERSION);

@@ -1,6 +1,7 @@
 //! The cluster features that this version supports (KIP-584). The finalized levels are stored in the cluster metadata.
 
-use crate::metadata::{ConfigResourceId, RootState};
+use crate::metadata::{ConfigResourceId, FORMAT_LEVELS, RootState};
+use crate::types::FormatLevel;
 
 /// The cluster features in ApiVersions responses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,8 +42,12 @@ const fn feature(name: &'static str, min: i16, max: i16, default_level: i16) -> 
 pub const GROUP_VERSION: Feature = feature("group.version", 1, 1, 1);
 
 /// Kafka 4.1's level (`4.1-IV1`), which matches the served APIs. Tools derive the Kafka release from it. It has only
-/// one level, because Milepost versions its own log entries separately.
+/// one level, because Milepost's own formats follow [`FORMAT_FEATURE`].
 pub const METADATA_VERSION: Feature = feature("metadata.version", 27, 27, 27);
+
+/// The [`FormatLevel`] of the cluster. It cannot be lowered.
+pub const FORMAT_FEATURE: Feature =
+    feature("milepost.format", FORMAT_LEVELS.min.0, FORMAT_LEVELS.max.0, FormatLevel::FIRST.0);
 
 /// Level 1: share groups (KIP-932). At level 0, members cannot join. The delivery state is kept.
 pub const SHARE_VERSION: Feature = feature("share.version", 0, 1, 1);
@@ -52,7 +57,8 @@ pub const SHARE_VERSION: Feature = feature("share.version", 0, 1, 1);
 pub const TRANSACTION_VERSION: Feature = feature("transaction.version", 0, 2, 2);
 
 /// All features, sorted by name.
-pub const FEATURES: [Feature; 4] = [GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, TRANSACTION_VERSION];
+pub const FEATURES: [Feature; 5] =
+    [GROUP_VERSION, METADATA_VERSION, FORMAT_FEATURE, SHARE_VERSION, TRANSACTION_VERSION];
 
 impl Feature {
     pub fn find(name: &str) -> Option<&'static Feature> {

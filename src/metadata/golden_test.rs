@@ -15,8 +15,13 @@ use crate::metadata::{
     QuotaEntityName, QuotaLimit, RegistrationRequest, RootEntry, RootRejection, RootResponse, RootStateMachine,
     SliceRange,
 };
-use crate::security::{ClusterSecret, ScramChange, ScramCredential, ScramMechanism};
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, NodeId, ShardId, TopicId};
+use crate::security::{
+    AclBinding, ClusterSecret, Operation, PatternType, PermissionType, Principal, ResourceType, ScramChange,
+    ScramCredential, ScramMechanism,
+};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, NodeId, ShardId, TopicId};
+
+const LEVELS: FormatRange = FormatRange { min: FormatLevel(2), max: FormatLevel(300) };
 
 fn registration(broker: i32, node: u64) -> RegistrationRequest {
     RegistrationRequest {
@@ -30,6 +35,8 @@ fn registration(broker: i32, node: u64) -> RegistrationRequest {
         start_count: 300 + node,
         start_id: u64::MAX - 1,
         lost_node: Some(NodeId(3)),
+        format_levels: FormatRange { min: FormatLevel::FIRST, max: FormatLevel(broker as i16) },
+        release: "0.1.0".into(),
     }
 }
 
@@ -40,6 +47,18 @@ fn configs(pairs: &[(&str, &str)]) -> Configs {
 fn scram_change(mechanism: ScramMechanism) -> ScramChange {
     let credential = ScramCredential::new(mechanism, b"salted password", b"salt".to_vec(), 4096);
     ScramChange { user: "user".to_owned(), mechanism, credential: Some(credential) }
+}
+
+fn acl(resource_name: &str) -> AclBinding {
+    AclBinding {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Prefixed,
+        resource_name: resource_name.to_owned(),
+        principal: Principal::user("user"),
+        host: "::1".to_owned(),
+        operation: Operation::Write,
+        permission: PermissionType::Allow,
+    }
 }
 
 /// Every kind of entry. Applied in this order they leave no field of the state empty.
@@ -103,6 +122,8 @@ fn entries() -> Vec<RootEntry> {
             changes: ScramMechanism::ALL.map(scram_change).into(),
             secret: Some(ClusterSecret::from_bytes([8; 32])),
         },
+        RootEntry::ChangeAcls { created: vec![acl("kept")], deleted: vec![acl("deleted")] },
+        RootEntry::SetLoads { shards: vec![(ShardId(1), BTreeMap::from([("az1".to_owned(), 300)]))] },
         RootEntry::UpdateFeatures { levels: BTreeMap::from([("feature".to_owned(), 2)]) },
         RootEntry::AllocateProducerIds { count: 1000 },
         RootEntry::RemoveBroker { broker: BrokerId(9), epoch: BrokerEpoch(400) },
@@ -131,7 +152,7 @@ fn root_entries_and_snapshots_keep_their_bytes() {
     assert_eq!(RootStateMachine::read_snapshot(&golden::read("metadata/root_snapshot")[..]).unwrap(), *machine.view());
 }
 
-const REJECTIONS: [RootRejection; 21] = [
+const REJECTIONS: [RootRejection; 25] = [
     RootRejection::TopicExists,
     RootRejection::UnknownTopic,
     RootRejection::NoShard,
@@ -153,6 +174,10 @@ const REJECTIONS: [RootRejection; 21] = [
     RootRejection::TooManyPartitions,
     RootRejection::TooManyConfigs,
     RootRejection::TooManyAcls,
+    RootRejection::ReleaseTooOld { level: FormatLevel(301), supported: LEVELS },
+    RootRejection::ReleaseTooNew { level: FormatLevel(1), supported: LEVELS },
+    RootRejection::BrokerNotUpgraded { broker: BrokerId(7), level: FormatLevel(301), supported: LEVELS },
+    RootRejection::FormatLevelLowered { current: FormatLevel(2) },
 ];
 
 #[test]
@@ -211,6 +236,7 @@ fn the_identity_file_keeps_its_bytes() {
         founder: true,
         started: true,
         start_count: 4,
+        format_level: FormatLevel::FIRST,
     };
     let dir = tempfile::tempdir().unwrap();
     identity.store(dir.path()).unwrap();

@@ -9,6 +9,10 @@ use milepost_raft::NodeId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::metadata::RootRejection;
+use crate::metadata::format_level::check_readable;
+use crate::types::FormatLevel;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DirectoryIdentity {
@@ -26,6 +30,14 @@ pub struct DirectoryIdentity {
     /// How many times the data directory has been started.
     #[serde(default, rename = "lives")]
     pub start_count: u64,
+    /// The cluster has had this format level, so the data directory may contain its formats.
+    pub format_level: FormatLevel,
+}
+
+/// Read first, because higher levels may have fields that this release does not support.
+#[derive(Deserialize)]
+struct LevelField {
+    format_level: FormatLevel,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +46,8 @@ pub enum IdentityError {
     Io { path: PathBuf, source: io::Error },
     #[error("{} is damaged ({reason}); restore it, or empty the data directory to join as a new node", path.display())]
     Damaged { path: PathBuf, reason: String },
+    #[error(transparent)]
+    UnsupportedLevel(RootRejection),
 }
 
 impl DirectoryIdentity {
@@ -41,15 +55,19 @@ impl DirectoryIdentity {
         Uuid::new_v4().to_string()
     }
 
+    /// # Errors
+    /// The file cannot be read, or the data directory belongs to a newer release. Nothing in it may be opened then.
     pub fn load(data_dir: &Path) -> Result<Option<DirectoryIdentity>, IdentityError> {
         let path = identity_path(data_dir);
-        match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map(Some)
-                .map_err(|e| IdentityError::Damaged { path, reason: e.to_string() }),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(IdentityError::Io { path, source }),
-        }
+        let bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(source) => return Err(IdentityError::Io { path, source }),
+        };
+        let damaged = |e: serde_json::Error| IdentityError::Damaged { path: path.clone(), reason: e.to_string() };
+        let LevelField { format_level } = serde_json::from_slice(&bytes).map_err(damaged)?;
+        check_readable(format_level).map_err(IdentityError::UnsupportedLevel)?;
+        serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
 
     /// Writes the file durably: to a temporary file, synced, renamed, and the directory synced.
@@ -87,6 +105,14 @@ impl DirectoryIdentity {
         self.store(data_dir)
     }
 
+    /// Records a format level of the cluster, unless the file has this level or a higher one.
+    pub(super) fn raise_format_level(data_dir: &Path, format_level: FormatLevel) -> Result<(), IdentityError> {
+        match DirectoryIdentity::load(data_dir)?.filter(|identity| identity.format_level < format_level) {
+            Some(identity) => DirectoryIdentity { format_level, ..identity }.store(data_dir),
+            None => Ok(()),
+        }
+    }
+
     /// Deletes an identity that was never used, because another data directory created the cluster.
     pub fn delete(data_dir: &Path) -> Result<(), IdentityError> {
         let path = identity_path(data_dir);
@@ -114,6 +140,7 @@ mod tests {
             founder: false,
             started: false,
             start_count: 0,
+            format_level: FormatLevel::FIRST,
         };
         identity.store(dir.path()).unwrap();
         identity.record_start(dir.path()).unwrap();
@@ -125,5 +152,7 @@ mod tests {
         assert_eq!(DirectoryIdentity::load(dir.path()).unwrap(), Some(identity));
         fs::write(identity_path(dir.path()), b"{}").unwrap();
         assert!(matches!(DirectoryIdentity::load(dir.path()), Err(IdentityError::Damaged { .. })));
+        fs::write(identity_path(dir.path()), br#"{"format_level": 300, "new_field": 1}"#).unwrap();
+        assert!(matches!(DirectoryIdentity::load(dir.path()), Err(IdentityError::UnsupportedLevel(_))));
     }
 }

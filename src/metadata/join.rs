@@ -25,6 +25,7 @@ use crate::metadata::{InitialCredentialsError, RegistrationRequest, RootRejectio
 use crate::rpc::{self, RpcResponse};
 use crate::storage::marker::{self, ClaimResult, ClusterMarker};
 use crate::storage::{self, ObjectStore, paths};
+use crate::types::FormatLevel;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -164,6 +165,7 @@ impl Bootstrap<'_> {
                     founder: true,
                     started: false,
                     start_count: 0,
+                    format_level: FormatLevel::FIRST,
                 };
                 identity.store(self.data_dir)?;
                 self.create_cluster(identity).await
@@ -279,6 +281,7 @@ impl Bootstrap<'_> {
             founder: false,
             started: false,
             start_count: 0,
+            format_level: FormatLevel::FIRST,
         };
         identity.store(self.data_dir)?;
         Ok((identity, marker))
@@ -305,6 +308,9 @@ impl Bootstrap<'_> {
                         info!(node = node.0, seed, "joined cluster");
                         return Ok(node);
                     }
+                    Err(JoinFailure::Rejected(
+                        rejection @ (RootRejection::ReleaseTooOld { .. } | RootRejection::ReleaseTooNew { .. }),
+                    )) => return Err(JoinError::Rejected { cluster_id: cluster_id.to_owned(), rejection }),
                     Err(failure) => failure,
                 };
                 if is_logged {

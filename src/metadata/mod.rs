@@ -4,7 +4,8 @@
 //! - **Out**: [`Cluster::view`], the metadata as applied on this broker. [`Bootstrap`] and [`Cluster::register`], with
 //!   which a broker joins the cluster and registers each of its starts.
 //! - **Promises**: when [`Cluster::propose`] returns, the change is visible in this broker's view. A node id belongs to
-//!   one data directory and is never reused.
+//!   one data directory and is never reused. Every registered broker supports the format level, and no entry of a higher
+//!   level is written.
 //! - **Never**: carries records or batch pointers; handles Kafka requests; chooses voters or leaders, which is the
 //!   controller's task.
 //! - **Limits**: one root shard with at most three voters. All other brokers are its learners.
@@ -17,6 +18,7 @@ mod addresses;
 mod cluster;
 pub mod entry;
 mod features;
+mod format_level;
 mod identity;
 mod initial_credentials;
 mod internal_topics;
@@ -34,8 +36,10 @@ pub use entry::{
     RegistrationRequest, RootEntry, RootRejection, RootResponse,
 };
 pub use features::{
-    FEATURES, Feature, FeatureLevel, Features, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, TRANSACTION_VERSION,
+    FEATURES, FORMAT_FEATURE, Feature, FeatureLevel, Features, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION,
+    TRANSACTION_VERSION,
 };
+pub use format_level::{FORMAT_LEVELS, RELEASE, record_format_level};
 pub use identity::{DirectoryIdentity, IdentityError};
 pub use initial_credentials::InitialCredentialsError;
 pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};

@@ -36,7 +36,7 @@ pub enum RegistrationError {
          unregistered: use the newer one, or empty this one to join as a new node"
     )]
     Replaced { broker: BrokerId, node: NodeId },
-    /// This data directory can't be used. A restart does not help.
+    /// This data directory or this release can't be used. A restart does not help.
     #[error(transparent)]
     Rejected(RootRejection),
     #[error(
@@ -54,9 +54,10 @@ impl RegistrationError {
         let RegistrationRequest { broker, node, .. } = *registration;
         match rejection {
             RootRejection::UnknownNode => Some(RegistrationError::Replaced { broker, node }),
-            RootRejection::BrokerIdChanged { .. } | RootRejection::OutdatedDirectory => {
-                Some(RegistrationError::Rejected(rejection))
-            }
+            RootRejection::BrokerIdChanged { .. }
+            | RootRejection::OutdatedDirectory
+            | RootRejection::ReleaseTooOld { .. }
+            | RootRejection::ReleaseTooNew { .. } => Some(RegistrationError::Rejected(rejection)),
             _ => None,
         }
     }

@@ -4,9 +4,15 @@ use std::sync::{Arc, RwLock};
 use bytes::Bytes;
 use milepost_raft::{LogPosition, StateMachine, StateMachineError, WriteSnapshot};
 
+use crate::metadata::format_level::check_readable;
 use crate::metadata::{RootEntry, RootResponse, RootState};
+use crate::types::{FormatLevel, FormatVersions};
 
-const SNAPSHOT_VERSION: u8 = 5;
+const SNAPSHOT_VERSIONS: FormatVersions = FormatVersions(&[
+    (6, FormatLevel::FIRST),
+    #[cfg(feature = "test-format-level")]
+    (255, FormatLevel::TEST),
+]);
 
 /// The state machine of the root shard. Readers get the applied state without copying it.
 #[derive(Default)]
@@ -25,8 +31,12 @@ impl RootStateMachine {
         let mut snapshot = BufReader::new(snapshot);
         let mut version = [0];
         snapshot.read_exact(&mut version).map_err(|e| StateMachineError(e.to_string()))?;
-        if version != [SNAPSHOT_VERSION] {
-            return Err(StateMachineError(format!("unknown root snapshot version {}", version[0])));
+        if !SNAPSHOT_VERSIONS.contains(version[0]) {
+            return Err(StateMachineError(format!(
+                "the cluster metadata has snapshot version {}, which this build does not support: use the release that \
+                 the brokers run",
+                version[0]
+            )));
         }
         let mut state: RootState = rmp_serde::from_read(snapshot).map_err(|e| StateMachineError(e.to_string()))?;
         state.rebuild_indexes();
@@ -35,8 +45,14 @@ impl RootStateMachine {
 }
 
 fn write_state(state: &RootState, out: &mut dyn Write) -> io::Result<()> {
-    out.write_all(&[SNAPSHOT_VERSION])?;
+    out.write_all(&[SNAPSHOT_VERSIONS.at(state.format_level())])?;
     rmp_serde::encode::write(out, state).map_err(io::Error::other)
+}
+
+/// Stops the replica before the first entry of a level that this build does not support. This happens to a broker that
+/// was down when the level was raised, and starts with an older release while it cannot reach the leader.
+fn check_format_level(state: &RootState) -> Result<(), StateMachineError> {
+    check_readable(state.format_level()).map_err(|e| StateMachineError(e.to_string()))
 }
 
 impl StateMachine for RootStateMachine {
@@ -45,7 +61,9 @@ impl StateMachine for RootStateMachine {
     fn apply(&self, _at: LogPosition, payload: Bytes) -> Result<RootResponse, StateMachineError> {
         let entry = RootEntry::decode(&payload).map_err(|e| StateMachineError(e.to_string()))?;
         let mut state = self.state.write().expect("no writer panics");
-        Ok(Arc::make_mut(&mut state).apply(entry))
+        let response = Arc::make_mut(&mut state).apply(entry);
+        check_format_level(&state)?;
+        Ok(response)
     }
 
     fn snapshot(&self) -> WriteSnapshot {
@@ -60,6 +78,7 @@ impl StateMachine for RootStateMachine {
 
     fn restore(&self, _at: LogPosition, snapshot: &mut dyn Read) -> Result<(), StateMachineError> {
         let state = Self::read_snapshot(snapshot)?;
+        check_format_level(&state)?;
         *self.state.write().expect("no writer panics") = Arc::new(state);
         Ok(())
     }

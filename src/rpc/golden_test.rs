@@ -4,30 +4,12 @@ use milepost_test_support::golden;
 
 use super::*;
 
+/// Also fails for a new kind that is declared without its format level.
 #[test]
-fn request_kinds_keep_their_numbers() {
-    let kinds = [
-        COMMIT,
-        AWAIT_HELD_BATCHES,
-        PROPOSE_SHARD_ENTRY,
-        READ_INDEX,
-        SLOTS,
-        PROPOSE_ROOT_ENTRY,
-        JOIN,
-        REPLICA_SNAPSHOT,
-        QUERY_REPLICA,
-        READ_OBJECT,
-        DELETE_RECORDS,
-        DESCRIBE_QUORUM,
-        ELECT_LEADER,
-        BROKER_STATUS,
-        TOPIC_STATUS,
-        DRAIN_IN_FLIGHT,
-        WRITE_TXN_MARKERS,
-        VERIFY_TRANSACTION,
-        SHARE_GROUP,
-    ];
-    golden::check("rpc/kinds", &kinds);
+fn request_kinds_of_the_first_level_keep_their_numbers() {
+    let kinds = (0..=u8::MAX).filter(|kind| min_level(*kind) == Some(FormatLevel::FIRST));
+    let text: String = kinds.map(|kind| format!("{kind} {}\n", kind_name(kind))).collect();
+    golden::check("rpc/kinds", text.as_bytes());
 }
 
 #[test]

@@ -9,6 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use milepost_raft::{CallError, NodeId, PeerIdentity, RaftNode};
 use tokio::time::{Instant, sleep};
 
+use crate::types::FormatLevel;
 use crate::types::varint::{self, MalformedBytes, VarintReader};
 
 /// Who may send a kind of request, if callers have certificates.
@@ -19,15 +20,27 @@ enum AllowedCallers {
     BrokersAndReaders,
 }
 
-/// Declares the kinds of requests: number, label `kind` in metrics, and who may send them.
+/// Declares the kinds of requests: number, label `kind` in metrics, who may send them, and the lowest format level at
+/// which they may be sent, unless that is the first.
 macro_rules! request_kinds {
-    ($($(#[$doc:meta])* $name:ident = $number:literal, $label:literal, $callers:ident;)*) => {
-        $($(#[$doc])* pub const $name: u8 = $number;)*
+    ($(
+        $(#[doc = $doc:literal])* $(#[cfg($cfg:meta)])?
+        $name:ident = $number:literal, $label:literal, $callers:ident $(, $level:expr)?;
+    )*) => {
+        $($(#[doc = $doc])* $(#[cfg($cfg)])? pub const $name: u8 = $number;)*
+
+        /// The lowest format level at which brokers send this kind. `None` for unknown kinds.
+        pub fn min_level(kind: u8) -> Option<FormatLevel> {
+            match kind {
+                $($(#[cfg($cfg)])? $name => Some(FormatLevel::FIRST $(.max($level))?),)*
+                _ => None,
+            }
+        }
 
         /// The value of the label `kind` in metrics.
         pub fn kind_name(kind: u8) -> &'static str {
             match kind {
-                $($name => $label,)*
+                $($(#[cfg($cfg)])? $name => $label,)*
                 _ => milepost_raft::raft_kind_name(kind).unwrap_or("unknown"),
             }
         }
@@ -35,7 +48,7 @@ macro_rules! request_kinds {
         /// `None` for unknown kinds.
         fn allowed_callers(kind: u8) -> Option<AllowedCallers> {
             match kind {
-                $($name => Some(AllowedCallers::$callers),)*
+                $($(#[cfg($cfg)])? $name => Some(AllowedCallers::$callers),)*
                 _ => None,
             }
         }
@@ -101,6 +114,9 @@ request_kinds! {
     VERIFY_TRANSACTION = 31, "verify_transaction", Brokers;
     /// Acquires, acknowledges and releases records for members of share groups.
     SHARE_GROUP = 46, "share_group", Brokers;
+    /// Returns its body.
+    #[cfg(feature = "test-format-level")]
+    TEST = 27, "test", Brokers, FormatLevel::TEST;
 }
 
 /// Whether the caller may send requests of this kind. Unknown kinds are rejected.

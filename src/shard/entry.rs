@@ -13,7 +13,7 @@ use crate::share::SharePartitionEntry;
 use crate::transaction::TransactionEntry;
 use crate::txn_markers::WriteTxnMarkers;
 use milepost_types::varint::{self, MalformedBytes, VarintReader};
-use milepost_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId};
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardEntry {
@@ -61,6 +61,9 @@ pub enum ShardEntry {
         term: u64,
         clock_ms: u64,
     },
+    /// Changes only the format level of the state.
+    #[cfg(feature = "test-format-level")]
+    Test,
 }
 
 /// Creates partitions of one topic in this shard. Existing partitions are not changed.
@@ -174,15 +177,23 @@ impl ShardEntry {
                 varint::put(&mut out, *term);
                 varint::put(&mut out, *clock_ms);
             }
+            #[cfg(feature = "test-format-level")]
+            ShardEntry::Test => entry_kind::put(&mut out, entry_kind::TEST),
         }
         out.freeze()
+    }
+
+    /// The lowest format level at which this encoded entry may be written. `None` if this build cannot read it.
+    pub fn min_level(encoded: &[u8]) -> Option<FormatLevel> {
+        let [kind, version, ..] = *encoded else { return None };
+        entry_kind::min_level(kind, version)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ShardEntry, ShardEntryError> {
         let mut r = VarintReader::new(bytes);
         let kind = r.byte()?;
         let version = r.byte()?;
-        if version != entry_kind::version(kind) {
+        if entry_kind::min_level(kind, version).is_none() {
             return Err(ShardEntryError::UnknownKind { kind, version });
         }
         let entry = match kind {
@@ -237,6 +248,8 @@ impl ShardEntry {
                 log_append_time: r.byte()? != 0,
                 revision: r.u64()?,
             },
+            #[cfg(feature = "test-format-level")]
+            entry_kind::TEST => ShardEntry::Test,
             _ => return Err(ShardEntryError::UnknownKind { kind, version }),
         };
         r.finish()?;
@@ -247,7 +260,7 @@ impl ShardEntry {
 fn read_transaction_entry(r: &mut VarintReader) -> Result<TransactionEntry, ShardEntryError> {
     let kind = r.byte()?;
     let version = r.byte()?;
-    if version != entry_kind::version(kind) {
+    if entry_kind::min_level(kind, version).is_none() {
         return Err(ShardEntryError::UnknownKind { kind, version });
     }
     Ok(TransactionEntry::read(kind, r)?)

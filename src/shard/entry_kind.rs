@@ -1,6 +1,7 @@
 //! The first byte of each log entry. The numbers are persistent and never reused.
 
 use bytes::{BufMut, BytesMut};
+use milepost_types::FormatLevel;
 
 pub const CREATE_PARTITIONS: u8 = 1;
 pub const APPEND: u8 = 2;
@@ -31,8 +32,55 @@ pub const EXPIRE_GROUPS: u8 = 48;
 pub const TRANSACTION_BATCH: u8 = 49;
 pub const REJECT_NEW_PRODUCERS: u8 = 50;
 pub const COMPLETE_CLEANING: u8 = 51;
+#[cfg(feature = "test-format-level")]
+pub const TEST: u8 = 255;
 
-/// The current version of the entries of this kind: the second byte.
+/// The lowest format level at which entries of this kind and version may be written. `None` if this build cannot read
+/// them.
+pub fn min_level(kind: u8, version: u8) -> Option<FormatLevel> {
+    match (kind, version) {
+        (
+            CREATE_PARTITIONS
+            | APPEND
+            | FENCE_BROKERS
+            | EXPIRE_PRODUCERS
+            | CHANGE_CONSUMER_GROUP
+            | DELETE_OFFSETS
+            | REPLACE_POINTERS,
+            2,
+        )
+        | (
+            RELEASE_HELD_BATCHES
+            | DELETE_TOPIC
+            | COMMIT_OFFSETS
+            | SAVE_CLASSIC_GROUP
+            | DELETE_GROUP
+            | ADVANCE_CLOCK
+            | INIT_TRANSACTIONAL_ID
+            | ADD_PARTITIONS_TO_TXN
+            | PREPARE_TXN
+            | COMPLETE_TXN
+            | REMOVE_TRANSACTIONAL_ID
+            | OFFSET_COMMIT_BATCH
+            | SET_TIMESTAMP_TYPE
+            | WRITE_TXN_MARKERS
+            | COMMIT_TRANSACTIONAL_OFFSETS
+            | ADVANCE_LOG_START
+            | UPDATE_SHARE_PARTITIONS
+            | CHANGE_SHARE_GROUP
+            | EXPIRE_GROUPS
+            | TRANSACTION_BATCH
+            | REJECT_NEW_PRODUCERS
+            | COMPLETE_CLEANING,
+            1,
+        ) => Some(FormatLevel::FIRST),
+        #[cfg(feature = "test-format-level")]
+        (TEST, 1) => Some(FormatLevel::TEST),
+        _ => None,
+    }
+}
+
+/// The version that [`put`] writes for this kind: the second byte.
 pub fn version(kind: u8) -> u8 {
     match kind {
         CREATE_PARTITIONS

@@ -334,6 +334,15 @@ fn log_entries_keep_their_bytes() {
     reader.finish().unwrap();
 }
 
+/// Also fails for a new kind or version that is declared with the first level.
+#[test]
+fn the_golden_entries_have_every_kind_of_the_first_level() {
+    let all = (0..=u16::MAX).map(u16::to_be_bytes);
+    let missing = all.filter(|start| ShardEntry::min_level(start).is_some_and(|level| level.is_first()));
+    let missing = missing.filter(|start| !entries().iter().any(|entry| entry.encode().starts_with(start)));
+    assert_eq!(missing.collect::<Vec<_>>(), Vec::<[u8; 2]>::new());
+}
+
 #[test]
 fn snapshots_keep_their_bytes() {
     let mut state = ShardState::default();

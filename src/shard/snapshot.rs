@@ -5,15 +5,20 @@
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_types::{FormatLevel, FormatVersions};
 
 use crate::ShardState;
 
-const VERSION: u8 = 6;
+const VERSIONS: FormatVersions = FormatVersions(&[
+    (6, FormatLevel::FIRST),
+    #[cfg(feature = "test-format-level")]
+    (255, FormatLevel::TEST),
+]);
 const BUFFER_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("snapshot version {0} is not supported by this build")]
+    #[error("snapshot version {0} is not supported by this build: use the release that the brokers run")]
     UnknownVersion(u8),
     #[error("snapshot cannot be read: {0}")]
     Io(#[from] io::Error),
@@ -28,7 +33,7 @@ impl ShardState {
     /// Those of the writer.
     pub fn write_snapshot(&self, out: impl Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        out.write_all(&[VERSION])?;
+        out.write_all(&[VERSIONS.at(self.format_level())])?;
         rmp_serde::encode::write(&mut out, self).map_err(io::Error::other)?;
         out.flush()
     }
@@ -41,7 +46,7 @@ impl ShardState {
         let mut read = BufReader::with_capacity(BUFFER_BYTES, read);
         let mut version = [0];
         read.read_exact(&mut version)?;
-        if version != [VERSION] {
+        if !VERSIONS.contains(version[0]) {
             return Err(SnapshotError::UnknownVersion(version[0]));
         }
         let mut state: ShardState = rmp_serde::from_read(&mut read)?;

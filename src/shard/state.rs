@@ -18,7 +18,9 @@ use crate::producer::ProducerMemory;
 use crate::share::{SharePartitionEntry, SharePartitionStates, SharePartitionUpdate};
 use crate::transaction::TransactionalIds;
 use crate::txn_markers::WriteTxnMarkers;
-use milepost_types::{BrokerEpoch, BrokerId, ObjectId, Offset, Partition, Slot, Timestamp, TopicId, arc_map};
+use milepost_types::{
+    BrokerEpoch, BrokerId, FormatLevel, ObjectId, Offset, Partition, Slot, Timestamp, TopicId, arc_map,
+};
 
 /// The complete state of a shard. It depends only on the log entries that were applied. Copies share their parts, so a
 /// copy for a snapshot takes microseconds.
@@ -38,6 +40,9 @@ pub struct ShardState {
     share_partitions: SharePartitionStates,
     /// The leader's broker has no memory for more producers.
     rejects_new_producers: bool,
+    /// Not in snapshots of the first level. The fields of later levels follow it.
+    #[serde(default, skip_serializing_if = "FormatLevel::is_first")]
+    format_level: FormatLevel,
     /// Derived from `partitions`, also after a restore.
     #[serde(skip)]
     slots: PartitionSlots,
@@ -61,7 +66,9 @@ impl ShardState {
     /// This build cannot decode the entry. The replica must stop; it must not skip the entry.
     pub fn apply(&mut self, term: u64, payload: &[u8]) -> Result<ApplyEffect, ShardEntryError> {
         let mut effect = ApplyEffect::default();
-        match ShardEntry::decode(payload)? {
+        let entry = ShardEntry::decode(payload)?;
+        self.format_level = self.format_level.max(ShardEntry::min_level(payload).unwrap_or_default());
+        match entry {
             ShardEntry::CreatePartitions(create) => self.create_partitions(&create),
             ShardEntry::Append { append_time, append } => self.append(&append, append_time, term, &mut effect),
             ShardEntry::ReleaseHeldBatches(release) => self.release_held_batches(release, term, &mut effect),
@@ -105,6 +112,8 @@ impl ShardState {
             ShardEntry::AdvanceClock { term: entry_term, clock_ms } if entry_term == term => {
                 self.groups.advance_clock(clock_ms);
             }
+            #[cfg(feature = "test-format-level")]
+            ShardEntry::Test => {}
             // Written by a coordinator of another term, or for a deleted partition.
             ShardEntry::Group(_)
             | ShardEntry::OffsetCommits(_)
@@ -128,6 +137,12 @@ impl ShardState {
             partition.is_none_or(|partition| invariants::tail_is_valid(partition))
         }));
         Ok(effect)
+    }
+
+    /// The highest format level of the applied entries. It selects the version of snapshots. Unlike the level of the
+    /// cluster, it is the same on all replicas that applied the same log.
+    pub fn format_level(&self) -> FormatLevel {
+        self.format_level
     }
 
     pub fn partition(&self, id: &Partition) -> Option<&Arc<PartitionState>> {

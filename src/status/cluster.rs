@@ -4,11 +4,12 @@ use serde::Serialize;
 
 use crate::metadata::BrokerRegistration;
 use crate::status::ClusterSnapshot;
-use crate::types::{BrokerEpoch, BrokerId, NodeId, ROOT_SHARD, ShardId};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, NodeId, ROOT_SHARD, ShardId};
 
 #[derive(Debug, Clone, Serialize)]
 pub struct ClusterReport {
     pub cluster: String,
+    pub format_level: FormatLevel,
     pub rebalancing_paused: bool,
     pub brokers: Vec<BrokerReport>,
     pub zones: Vec<ZoneReport>,
@@ -26,6 +27,9 @@ pub struct BrokerReport {
     #[serde(rename = "answers")]
     pub responds: bool,
     pub epoch: BrokerEpoch,
+    /// The release of its latest start, and the format levels of that release.
+    pub release: String,
+    pub format_levels: FormatRange,
     pub shards_led: usize,
     pub replicas: usize,
     pub store_gets: u64,
@@ -93,6 +97,7 @@ pub fn cluster_report(snapshot: &ClusterSnapshot) -> ClusterReport {
     });
     ClusterReport {
         cluster: snapshot.client.cluster_id().to_owned(),
+        format_level: snapshot.root.format_level(),
         rebalancing_paused: !snapshot.root.is_rebalancing_enabled(),
         zones: zones.collect(),
         brokers,
@@ -110,6 +115,8 @@ fn broker_report(snapshot: &ClusterSnapshot, broker: &BrokerRegistration, shards
         draining: snapshot.root.is_draining(broker.id),
         responds: status.is_some(),
         epoch: broker.epoch,
+        release: broker.release.clone(),
+        format_levels: broker.format_levels,
         shards_led: shards.iter().filter(|shard| shard.leader == Some(broker.id)).count(),
         replicas: shards.iter().filter(|shard| shard.replicas.iter().any(|r| r.broker == Some(broker.id))).count(),
         store_gets: status.map_or(0, |status| status.store_gets),

@@ -14,6 +14,8 @@ fn json_field_names_are_stable() {
         draining: false,
         responds: true,
         epoch: BrokerEpoch(7),
+        release: "0.1.0".into(),
+        format_levels: FormatRange { min: FormatLevel(1), max: FormatLevel(3) },
         shards_led: 2,
         replicas: 3,
         store_gets: 4,
@@ -34,6 +36,7 @@ fn json_field_names_are_stable() {
     };
     let cluster = ClusterReport {
         cluster: "id".into(),
+        format_level: FormatLevel(2),
         rebalancing_paused: false,
         brokers: vec![broker],
         zones: vec![zone],

@@ -16,9 +16,22 @@ fn broker_status_has_stable_bytes() {
     ];
     let store = Some(StoreUsage { bytes: 900, unreferenced_bytes: 70 });
     let status = BrokerStatus { broker: BrokerId(2), store_gets: 5, store_get_bytes: 5000, shards, store };
-    golden::check("cli/broker_status", &rmp_serde::to_vec(&status).unwrap());
+    golden::check("cli/broker_status", &rmp_serde::to_vec_named(&status).unwrap());
     let read: BrokerStatus = rmp_serde::from_slice(&golden::read("cli/broker_status")).unwrap();
     assert_eq!(read, status);
+}
+
+#[test]
+fn fields_of_a_later_release_are_skipped() {
+    #[derive(serde::Serialize)]
+    struct LaterUsage {
+        bytes: u64,
+        added: Vec<&'static str>,
+        unreferenced_bytes: u64,
+    }
+    let encoded = super::encode(&LaterUsage { bytes: 900, added: vec!["new"], unreferenced_bytes: 70 });
+    let read: StoreUsage = rmp_serde::from_slice(&encoded).unwrap();
+    assert_eq!(read, StoreUsage { bytes: 900, unreferenced_bytes: 70 });
 }
 
 #[test]
@@ -33,7 +46,7 @@ fn topic_partitions_have_stable_bytes() {
         bytes: 1 << 40,
     };
     let partitions = vec![partition];
-    golden::check("cli/topic_partitions", &rmp_serde::to_vec(&partitions).unwrap());
+    golden::check("cli/topic_partitions", &rmp_serde::to_vec_named(&partitions).unwrap());
     let read: Vec<PartitionStatus> = rmp_serde::from_slice(&golden::read("cli/topic_partitions")).unwrap();
     assert_eq!(read, partitions);
 }

@@ -102,8 +102,9 @@ fn respond<Q: DeserializeOwned, R: Serialize>(body: &[u8], handle: impl FnOnce(Q
     }
 }
 
+/// With the names of the fields, so that other releases can skip those that they do not have.
 fn encode(message: &impl Serialize) -> Vec<u8> {
-    rmp_serde::to_vec(message).expect("writing to memory does not fail")
+    rmp_serde::to_vec_named(message).expect("writing to memory does not fail")
 }
 
 /// A successful response with a body in MessagePack.

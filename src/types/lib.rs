@@ -2,6 +2,7 @@
 
 pub mod arc_map;
 mod causes;
+mod format;
 mod ids;
 mod object_id;
 mod offset;
@@ -12,6 +13,7 @@ mod topic;
 pub mod varint;
 
 pub use causes::with_causes;
+pub use format::{FormatLevel, FormatRange, FormatVersions};
 pub use ids::{BrokerEpoch, BrokerId, NodeId, ROOT_SHARD, ShardId, Slot};
 pub use object_id::{ATTEMPT_MAX, ByteRange, ObjectId, ObjectKind, StorageClass};
 pub use offset::{LeaderEpoch, Offset};

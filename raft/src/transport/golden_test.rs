@@ -19,10 +19,11 @@ async fn frames_have_the_golden_bytes() {
         kind::INSTALL_SNAPSHOT,
         kind::TRANSFER_LEADER,
         kind::CHECKSUM,
+        kind::SNAPSHOT_PART,
         kind::HANDSHAKE,
         kind::PING,
     ];
-    let headers = [FrameType::Request, FrameType::Response, FrameType::Rejected]
+    let headers = [FrameType::Request, FrameType::Response, FrameType::Rejected, FrameType::ResponseTooLarge]
         .into_iter()
         .flat_map(|frame_type| kinds.map(|kind| (frame_type, kind)));
     let mut bytes = Vec::new();

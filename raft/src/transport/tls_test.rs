@@ -135,7 +135,7 @@ async fn callers_without_a_certificate_of_the_ca_are_rejected_and_learn_nothing(
         let rejected = client(tls).call(&address, 5, Bytes::new(), TEST_TIMEOUT).await;
         assert!(matches!(rejected, Err(CallError::Unreachable(_))), "{rejected:?}");
     }
-    let mut request = b"MPRT\x04\x00\x01".to_vec();
+    let mut request = b"MPRT\x05\x00\x05\x00\x01".to_vec();
     request.extend_from_slice(&[0; 16]);
     request.extend_from_slice(b"\x04test");
     let response = response_until_closed(one.listen_addr(), &request).await;

@@ -68,7 +68,7 @@ async fn a_caller_without_a_node_id_can_call_an_address() {
 async fn a_rejected_caller_does_not_receive_the_cluster_id() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(NodeId(1), dir.path(), |_| {}).await;
-    let mut request = b"MPRT\x04\x00\x01".to_vec();
+    let mut request = b"MPRT\x05\x00\x05\x00\x01".to_vec();
     request.extend_from_slice(&[0; 16]);
     request.extend_from_slice(b"\x05other");
     let response = response_until_closed(one.listen_addr(), &request).await;
@@ -184,7 +184,7 @@ async fn invalid_bytes_close_only_their_own_connection() {
     let two = node(NodeId(2), dir.path(), |_| {}).await;
     one.set_address(NodeId(2), two.listen_addr().to_string());
     assert_eq!(one.call(NodeId(2), 5, Bytes::new(), TEST_TIMEOUT).await, Ok(echoed(1, b"")));
-    let mut request = b"MPRT\x04\x00\x01".to_vec();
+    let mut request = b"MPRT\x05\x00\x05\x00\x01".to_vec();
     request.extend_from_slice(&[0; 16]);
     request.extend_from_slice(b"\x04test");
     let after_request: [&[u8]; 6] = [
@@ -195,7 +195,7 @@ async fn invalid_bytes_close_only_their_own_connection() {
         b"\x03\x00\x80\x00",
         b"\x03\x01\x05\x00",
     ];
-    for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"MPRT\xff\xff\x00", b"MPRT\x04\x00\x09"] {
+    for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"MPRT\xff\xff\xff\xff\x00", b"MPRT\x05\x00\x05\x00\x09"] {
         response_until_closed(two.listen_addr(), bytes).await;
     }
     for bytes in after_request {
@@ -210,7 +210,7 @@ async fn invalid_bytes_close_only_their_own_connection() {
 async fn a_caller_without_a_node_id_cannot_read_snapshots() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(NodeId(1), dir.path(), |_| {}).await;
-    let mut request = b"MPRT\x04\x00\x02".to_vec();
+    let mut request = b"MPRT\x05\x00\x05\x00\x02".to_vec();
     request.extend_from_slice(&[0; 16]);
     request.extend_from_slice(b"\x04test");
     request.extend_from_slice(&[3, 0, kind::SNAPSHOT_PART, 0]);
@@ -221,7 +221,7 @@ async fn a_caller_without_a_node_id_cannot_read_snapshots() {
 async fn a_caller_without_a_node_id_cannot_send_large_requests() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(NodeId(1), dir.path(), |_| {}).await;
-    let mut request = b"MPRT\x04\x00\x01".to_vec();
+    let mut request = b"MPRT\x05\x00\x05\x00\x01".to_vec();
     request.extend_from_slice(&[0; 16]);
     request.extend_from_slice(b"\x04test");
     frame::encode_header(&mut request, frame::FrameType::Request, 5, 0, 1 << 20);
@@ -232,7 +232,7 @@ async fn a_caller_without_a_node_id_cannot_send_large_requests() {
 async fn a_node_that_stops_within_a_frame_is_disconnected() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(NodeId(1), dir.path(), |config| config.progress_timeout = Duration::from_millis(100)).await;
-    let mut request = b"MPRT\x04\x00\x00".to_vec();
+    let mut request = b"MPRT\x05\x00\x05\x00\x00".to_vec();
     request.extend_from_slice(&[2u64.to_le_bytes(), 1u64.to_le_bytes()].concat());
     request.extend_from_slice(b"\x04test");
     frame::encode_header(&mut request, frame::FrameType::Request, kind::APPEND, 0, 64 << 20);
@@ -249,7 +249,7 @@ async fn callers_without_a_node_id_share_their_own_memory_for_responses() {
     two.set_address(NodeId(1), address.clone());
     // Requests with kind 10 contain the length of their response.
     let length = |bytes: u32| Bytes::copy_from_slice(&bytes.to_be_bytes());
-    let mut request = b"MPRT\x04\x00\x01".to_vec();
+    let mut request = b"MPRT\x05\x00\x05\x00\x01".to_vec();
     request.extend_from_slice(&[0; 16]);
     request.extend_from_slice(b"\x04test");
     frame::encode_header(&mut request, frame::FrameType::Request, 10, 0, 4);

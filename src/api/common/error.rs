@@ -154,7 +154,12 @@ fn rejection_error_code(rejection: RootRejection) -> ErrorCode {
         | RootRejection::BrokerIdChanged { .. }
         | RootRejection::OutdatedDirectory
         | RootRejection::AddressMismatch { .. }
-        | RootRejection::DirectoryRequired { .. } => ErrorCode::UnknownServerError,
+        | RootRejection::DirectoryRequired { .. }
+        | RootRejection::ReleaseTooOld { .. }
+        | RootRejection::ReleaseTooNew { .. } => ErrorCode::UnknownServerError,
+        RootRejection::BrokerNotUpgraded { .. } | RootRejection::FormatLevelLowered { .. } => {
+            ErrorCode::InvalidUpdateVersion
+        }
         RootRejection::MoveInProgress => ErrorCode::ReassignmentInProgress,
         RootRejection::NoMoveInProgress => ErrorCode::NoReassignmentInProgress,
         RootRejection::ShardChanged => ErrorCode::InvalidReplicaAssignment,

@@ -221,6 +221,8 @@ fn describe(entry: ShardEntry) -> (&'static str, Value) {
             ("deliver", json!({ "term": entry.term, "of": entry.updates.iter().map(of).collect::<Vec<_>>() }))
         }
         ShardEntry::AdvanceClock { term, clock_ms } => ("group_clock", json!({ "term": term, "clock_ms": clock_ms })),
+        #[cfg(feature = "test-format-level")]
+        ShardEntry::Test => ("test", Value::Null),
     }
 }
 

@@ -12,9 +12,10 @@ use crate::metadata::entry::{
 };
 use crate::protocol::TopicRef;
 use crate::security::{AclStore, ScramStore};
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, ROOT_SHARD, ShardId, TopicId, arc_map};
+use crate::types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, ShardId, TopicId, arc_map};
 
 mod configs;
+mod features;
 mod moves;
 mod registration;
 mod serving;
@@ -73,6 +74,10 @@ pub struct RootState {
     quotas_version: u64,
     acls: AclStore,
     scram_credentials: ScramStore,
+    /// The number of applied [`RootEntry::Test`]. Not in snapshots of lower levels.
+    #[cfg(feature = "test-format-level")]
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub test_entries: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +101,10 @@ pub struct BrokerRegistration {
     pub start_id: u64,
     /// The node of the broker's former data directory, until the broker is ready with the new one.
     pub replaced_node: Option<NodeId>,
+    /// The format levels that the broker supported at its latest start.
+    pub format_levels: FormatRange,
+    /// The version of the broker's program. Only for display.
+    pub release: String,
 }
 
 impl BrokerRegistration {
@@ -195,11 +204,7 @@ impl RootState {
             RootEntry::DeleteTopic { topic, epoch } => self.delete_topic(topic, epoch),
             RootEntry::RemoveTopic { topic } => self.remove_topic(topic),
             RootEntry::AllocateProducerIds { count } => self.allocate_producer_ids(count),
-            RootEntry::UpdateFeatures { levels } => {
-                self.features.extend(levels);
-                self.features_epoch += 1;
-                RootResponse::Done
-            }
+            RootEntry::UpdateFeatures { levels } => self.update_features(levels),
             RootEntry::AlterConfigs { resource, before, after } => self.alter_configs(resource, &before, after),
             RootEntry::CompleteAppendTimeChange { topic, change, partitions } => self.change_topic(topic, |t| {
                 if t.placement.len() == partitions as usize {
@@ -219,6 +224,11 @@ impl RootState {
                         Arc::make_mut(shard).load = load;
                     }
                 }
+                RootResponse::Done
+            }
+            #[cfg(feature = "test-format-level")]
+            RootEntry::Test => {
+                self.test_entries += 1;
                 RootResponse::Done
             }
         }
@@ -324,16 +334,6 @@ impl RootState {
         self.names.values().filter_map(|id| self.topics.get(id)).filter(|t| t.live_partitions > 0)
     }
 
-    /// The level of a feature, if it was set explicitly.
-    pub fn feature_level(&self, name: &str) -> Option<i16> {
-        self.features.get(name).copied()
-    }
-
-    /// Increases with every feature update.
-    pub fn features_epoch(&self) -> i64 {
-        self.features_epoch
-    }
-
     /// Whether appended records get the append time as timestamp (`message.timestamp.type=LogAppendTime`).
     pub fn uses_append_time(&self, topic: &Topic) -> bool {
         topic.append_time().unwrap_or_else(|| uses_append_time_by_default(self.configs(&ConfigResourceId::AllBrokers)))
@@ -427,6 +427,11 @@ impl RootState {
         self.producer_id_next += count.max(1);
         RootResponse::FirstProducerId(first)
     }
+}
+
+#[cfg(feature = "test-format-level")]
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 fn without_dots(name: &str) -> Cow<'_, str> {

@@ -11,6 +11,7 @@ use crate::types::{BrokerEpoch, ShardId};
 
 /// Node ids whose brokers have not registered. Usually there is at most one for each broker that is just joining.
 const UNREGISTERED_NODES_MAX: usize = 64;
+const RELEASE_CHARS_MAX: usize = 64;
 
 impl RootState {
     /// A broker can get a node id and then fail to register, each time with a new data directory. The oldest of these
@@ -39,6 +40,7 @@ impl RootState {
     /// # Errors
     /// The reason, with the action that the operator should take.
     pub(crate) fn check_registration(&self, new: &RegistrationRequest) -> Result<(), RootRejection> {
+        self.check_format_range(new.format_levels)?;
         if let Some(owner) = self.broker_by_node(new.node).filter(|owner| owner.id != new.broker) {
             return Err(RootRejection::BrokerIdChanged { from: owner.id, to: new.broker });
         }
@@ -100,6 +102,7 @@ impl RootState {
         let replaced_node = current.and_then(|c| if c.node == new.node { c.replaced_node } else { Some(c.node) });
         let epoch = self.epoch_next.max(BrokerEpoch(1));
         self.epoch_next = BrokerEpoch(epoch.0 + 1);
+        self.initialize_format_level(new.format_levels);
         let broker = BrokerRegistration {
             id: new.broker,
             node: new.node,
@@ -114,6 +117,8 @@ impl RootState {
             start_count: new.start_count,
             start_id: new.start_id,
             replaced_node,
+            format_levels: new.format_levels,
+            release: new.release.chars().take(RELEASE_CHARS_MAX).collect(),
         };
         let replaced = self.brokers.insert(new.broker, Arc::new(broker)).filter(|old| old.node != new.node);
         self.brokers_by_node.insert(new.node, new.broker);

@@ -1,8 +1,9 @@
 //! Golden files: the exact bytes of every persistent format and of every message between brokers.
 //!
 //! A test encodes a fixed value and compares it with `tests/golden/NAME.hex`. Renaming a Rust type or field must not
-//! change these bytes. After an intended format change, run the tests once with `UPDATE_GOLDEN=1`, review the diff and
-//! add a `Format:` line to CHANGELOG.md.
+//! change these bytes. The files of a release stay as they are: a format change gets a new level and new files
+//! (`docs/upgrades.md`). To write them, run the tests once with `UPDATE_GOLDEN=1`, review the diff and add a `Format:` line
+//! to CHANGELOG.md.
 
 use std::fmt::Write as _;
 use std::fs;
