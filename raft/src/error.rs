@@ -12,11 +12,10 @@ pub struct StateMachineError(pub String);
 pub enum NodeError {
     #[error("invalid configuration: {0}")]
     Config(String),
-    #[error("{operation}: {source}")]
+    #[error("{operation}: {cause}")]
     Io {
         operation: String,
-        #[source]
-        source: io::Error,
+        cause: io::Error,
     },
     #[error("{0} is in use by another process")]
     Locked(PathBuf),
@@ -53,7 +52,7 @@ pub enum NodeError {
 impl NodeError {
     pub(crate) fn io(operation: impl Into<String>) -> impl FnOnce(io::Error) -> NodeError {
         let operation = operation.into();
-        move |source| NodeError::Io { operation, source }
+        move |cause| NodeError::Io { operation, cause }
     }
 }
 

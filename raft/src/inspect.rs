@@ -41,8 +41,8 @@ pub struct InspectedEntry {
 pub fn entries(data_dir: &Path) -> Result<impl Iterator<Item = Result<InspectedEntry, NodeError>>, NodeError> {
     let dir = data_dir.join("log");
     if !dir.is_dir() {
-        let source = std::io::ErrorKind::NotFound.into();
-        return Err(NodeError::Io { operation: format!("reading {}", dir.display()), source });
+        let cause = std::io::ErrorKind::NotFound.into();
+        return Err(NodeError::Io { operation: format!("reading {}", dir.display()), cause });
     }
     let disk = FileDisk::open(&dir).map_err(NodeError::io(format!("reading {}", dir.display())))?;
     let sequences = list_segments(&disk)?;

@@ -105,12 +105,12 @@ fn warn_about_authorizer(config: &Config) {
 /// The files with its certificates or keys cannot be used.
 async fn security(listener: &ListenerConfig, certificates: &CertificateExpiry) -> Result<ListenerSecurity, StartError> {
     let tls = listener.tls.clone().map(|tls| ListenerTls::open(tls, &listener.name, certificates)).transpose();
-    let tls = tls.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
+    let tls = tls.map_err(|cause| StartError::Tls { listener: listener.name.clone(), cause })?;
     let jwks = match listener.sasl.as_ref().and_then(|sasl| sasl.tokens.clone()) {
         Some(tokens) => Some(Jwks::open(tokens).await),
         None => None,
     };
-    let jwks = jwks.transpose().map_err(|source| StartError::Jwks { listener: listener.name.clone(), source })?;
+    let jwks = jwks.transpose().map_err(|cause| StartError::Jwks { listener: listener.name.clone(), cause })?;
     let sasl = listener.sasl.clone().map(|sasl| SaslPolicy {
         mechanisms: sasl.mechanisms,
         session_max: sasl.session_max,
@@ -137,6 +137,6 @@ pub(super) async fn open_http(config: &Config, readiness: &Readiness) -> Result<
     Ok(Some(HttpServer::start(listener, readiness.clone())))
 }
 
-fn listen_error(option: &'static str, address: &HostPort, source: io::Error) -> StartError {
-    StartError::Listen { option, address: address.to_string(), source }
+fn listen_error(option: &'static str, address: &HostPort, cause: io::Error) -> StartError {
+    StartError::Listen { option, address: address.to_string(), cause }
 }

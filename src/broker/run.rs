@@ -54,23 +54,41 @@ const INCOMING_QUEUE: usize = 64;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("object store: {0}")]
-    Store(#[from] StorageError),
+    Store(StorageError),
     #[error(transparent)]
     Join(#[from] JoinError),
     #[error(transparent)]
     Registration(#[from] RegistrationError),
     #[error("raft: {0}")]
-    Raft(#[from] milepost_raft::NodeError),
+    Raft(milepost_raft::NodeError),
     #[error("internal_tls: {0}")]
-    InternalTls(#[from] InternalTlsError),
+    InternalTls(InternalTlsError),
     #[error(transparent)]
     Cache(#[from] CacheOpenError),
-    #[error("listener {listener}: {source}")]
-    Tls { listener: String, source: ListenerTlsError },
-    #[error("listener {listener}: sasl_oauthbearer_jwks_endpoint_url: {source}")]
-    Jwks { listener: String, source: JwksError },
-    #[error("{option} {address}: {source}")]
-    Listen { option: &'static str, address: String, source: std::io::Error },
+    #[error("listener {listener}: {cause}")]
+    Tls { listener: String, cause: ListenerTlsError },
+    #[error("listener {listener}: sasl_oauthbearer_jwks_endpoint_url: {cause}")]
+    Jwks { listener: String, cause: JwksError },
+    #[error("{option} {address}: {cause}")]
+    Listen { option: &'static str, address: String, cause: std::io::Error },
+}
+
+impl From<StorageError> for StartError {
+    fn from(cause: StorageError) -> Self {
+        StartError::Store(cause)
+    }
+}
+
+impl From<milepost_raft::NodeError> for StartError {
+    fn from(cause: milepost_raft::NodeError) -> Self {
+        StartError::Raft(cause)
+    }
+}
+
+impl From<InternalTlsError> for StartError {
+    fn from(cause: InternalTlsError) -> Self {
+        StartError::InternalTls(cause)
+    }
 }
 
 /// Handles that most components of a broker are created from.

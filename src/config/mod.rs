@@ -177,11 +177,11 @@ impl Config {
 /// The configuration cannot be read or is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("cannot read {path}: {source}")]
-    Unreadable { path: PathBuf, source: std::io::Error },
-    /// The source error contains the line and the key.
-    #[error("{path}: {source}")]
-    File { path: PathBuf, source: Box<toml::de::Error> },
+    #[error("cannot read {path}: {cause}")]
+    Unreadable { path: PathBuf, cause: std::io::Error },
+    /// The cause contains the line and the key.
+    #[error("{path}: {cause}")]
+    File { path: PathBuf, cause: Box<toml::de::Error> },
     #[error("{variable}: {reason}")]
     Environment { variable: String, reason: String },
     #[error("{key}: {reason}")]

@@ -316,6 +316,6 @@ pub(super) fn from_environment(
 /// Reads the settings of a TOML file.
 pub(super) fn from_file(path: &Path) -> Result<PartialConfig, ConfigError> {
     let text =
-        std::fs::read_to_string(path).map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
-    toml::from_str(&text).map_err(|source| ConfigError::File { path: path.to_owned(), source: Box::new(source) })
+        std::fs::read_to_string(path).map_err(|cause| ConfigError::Unreadable { path: path.to_owned(), cause })?;
+    toml::from_str(&text).map_err(|cause| ConfigError::File { path: path.to_owned(), cause: Box::new(cause) })
 }

@@ -331,7 +331,13 @@ pub enum RootEntryDecodeError {
     #[error("root entry is empty")]
     Empty,
     #[error("root entry is malformed: {0}")]
-    Malformed(#[from] rmp_serde::decode::Error),
+    Malformed(rmp_serde::decode::Error),
+}
+
+impl From<rmp_serde::decode::Error> for RootEntryDecodeError {
+    fn from(cause: rmp_serde::decode::Error) -> Self {
+        RootEntryDecodeError::Malformed(cause)
+    }
 }
 
 impl RootEntry {

@@ -42,8 +42,8 @@ struct LevelField {
 
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("{}: {source}", path.display())]
-    Io { path: PathBuf, source: io::Error },
+    #[error("{}: {cause}", path.display())]
+    Io { path: PathBuf, cause: io::Error },
     #[error("{} is damaged ({reason}); restore it, or empty the data directory to join as a new node", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error(transparent)]
@@ -62,7 +62,7 @@ impl DirectoryIdentity {
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(IdentityError::Io { path, source }),
+            Err(cause) => return Err(IdentityError::Io { path, cause }),
         };
         let damaged = |e: serde_json::Error| IdentityError::Damaged { path: path.clone(), reason: e.to_string() };
         let LevelField { format_level } = serde_json::from_slice(&bytes).map_err(damaged)?;
@@ -82,7 +82,7 @@ impl DirectoryIdentity {
             fs::rename(&temporary, &path)?;
             File::open(data_dir)?.sync_all()
         };
-        write().map_err(|source| IdentityError::Io { path: path.clone(), source })
+        write().map_err(|cause| IdentityError::Io { path: path.clone(), cause })
     }
 
     /// Counts a start. The count must be on disk before the broker registers with it.
@@ -116,7 +116,7 @@ impl DirectoryIdentity {
     /// Deletes an identity that was never used, because another data directory created the cluster.
     pub fn delete(data_dir: &Path) -> Result<(), IdentityError> {
         let path = identity_path(data_dir);
-        fs::remove_file(&path).map_err(|source| IdentityError::Io { path, source })
+        fs::remove_file(&path).map_err(|cause| IdentityError::Io { path, cause })
     }
 }
 

@@ -9,12 +9,12 @@ use crate::tls::is_readable_by_others;
 /// The file cannot be used. The error contains no part of it, because it has passwords.
 #[derive(Debug, thiserror::Error)]
 pub enum InitialCredentialsError {
-    #[error("initial_credentials_file: cannot read {path}: {source}")]
-    Unreadable { path: PathBuf, source: io::Error },
+    #[error("initial_credentials_file: cannot read {path}: {cause}")]
+    Unreadable { path: PathBuf, cause: io::Error },
     #[error("initial_credentials_file: other users can read the passwords in {path}: run `chmod o-rwx {path}`")]
     ReadableByOthers { path: PathBuf },
-    #[error("initial_credentials_file: {path}, {source}")]
-    Invalid { path: PathBuf, source: InvalidScramLine },
+    #[error("initial_credentials_file: {path}, {cause}")]
+    Invalid { path: PathBuf, cause: InvalidScramLine },
     #[error("initial_credentials_file: {path} is empty")]
     Empty { path: PathBuf },
 }
@@ -28,7 +28,7 @@ pub(super) fn read_initial_credentials(file: &Path) -> Result<Vec<ScramChange>, 
     let path = file.to_owned();
     let text = match fs::read_to_string(file) {
         Ok(text) => text,
-        Err(source) => return Err(InitialCredentialsError::Unreadable { path, source }),
+        Err(cause) => return Err(InitialCredentialsError::Unreadable { path, cause }),
     };
     if is_readable_by_others(file) {
         return Err(InitialCredentialsError::ReadableByOthers { path });
@@ -36,7 +36,7 @@ pub(super) fn read_initial_credentials(file: &Path) -> Result<Vec<ScramChange>, 
     match parse_scram_credentials(&text) {
         Ok(credentials) if credentials.is_empty() => Err(InitialCredentialsError::Empty { path }),
         Ok(credentials) => Ok(credentials),
-        Err(source) => Err(InitialCredentialsError::Invalid { path, source }),
+        Err(cause) => Err(InitialCredentialsError::Invalid { path, cause }),
     }
 }
 

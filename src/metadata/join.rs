@@ -42,7 +42,7 @@ pub enum JoinError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error("object store: {0}")]
-    Store(#[from] storage::StorageError),
+    Store(storage::StorageError),
     #[error(transparent)]
     InitialCredentials(#[from] InitialCredentialsError),
     #[error("data_dir belongs to cluster {found}, the bucket to cluster {expected}: wrong data_dir or wrong store")]
@@ -74,6 +74,12 @@ pub enum JoinError {
     Rejected { cluster_id: String, rejection: RootRejection },
     #[error("cluster_id is set to {expected}, but {owner} belongs to cluster {found}")]
     ClusterIdMismatch { expected: String, owner: &'static str, found: String },
+}
+
+impl From<storage::StorageError> for JoinError {
+    fn from(cause: storage::StorageError) -> Self {
+        JoinError::Store(cause)
+    }
 }
 
 /// Sent by a data directory without a node id.

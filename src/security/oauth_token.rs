@@ -45,7 +45,13 @@ pub(crate) enum TokenError {
     #[error("the claim {0} of the token is missing or invalid")]
     Claim(String),
     #[error("invalid token: {0}")]
-    Jwt(#[from] jsonwebtoken::errors::Error),
+    Jwt(jsonwebtoken::errors::Error),
+}
+
+impl From<jsonwebtoken::errors::Error> for TokenError {
+    fn from(cause: jsonwebtoken::errors::Error) -> Self {
+        TokenError::Jwt(cause)
+    }
 }
 
 impl TokenError {
@@ -59,9 +65,15 @@ impl TokenError {
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidJwks {
     #[error("not a JSON Web Key Set: {0}")]
-    Malformed(#[from] serde_json::Error),
+    Malformed(serde_json::Error),
     #[error("the JSON Web Key Set has no key for signatures")]
     NoKeys,
+}
+
+impl From<serde_json::Error> for InvalidJwks {
+    fn from(cause: serde_json::Error) -> Self {
+        InvalidJwks::Malformed(cause)
+    }
 }
 
 /// Checks tokens with the public keys of their issuer.

@@ -363,7 +363,7 @@ impl From<&Config> for ServerLimits {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
     #[error("socket: {0}")]
-    Io(#[from] io::Error),
+    Io(io::Error),
     #[error("invalid frame length {0}")]
     InvalidFrameLength(i32),
     #[error("{api:?} frame of {bytes} bytes exceeds the limit of {max}")]
@@ -388,4 +388,10 @@ pub enum ConnectionError {
     DrainTimeout,
     #[error("{0}")]
     Closed(Cow<'static, str>),
+}
+
+impl From<io::Error> for ConnectionError {
+    fn from(cause: io::Error) -> Self {
+        ConnectionError::Io(cause)
+    }
 }

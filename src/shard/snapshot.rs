@@ -21,11 +21,23 @@ pub enum SnapshotError {
     #[error("snapshot version {0} is not supported by this build: use the release that the brokers run")]
     UnknownVersion(u8),
     #[error("snapshot cannot be read: {0}")]
-    Io(#[from] io::Error),
+    Io(io::Error),
     #[error("snapshot bytes are malformed: {0}")]
-    Malformed(#[from] rmp_serde::decode::Error),
+    Malformed(rmp_serde::decode::Error),
     #[error("there are more bytes after the snapshot")]
     TooLong,
+}
+
+impl From<io::Error> for SnapshotError {
+    fn from(cause: io::Error) -> Self {
+        SnapshotError::Io(cause)
+    }
+}
+
+impl From<rmp_serde::decode::Error> for SnapshotError {
+    fn from(cause: rmp_serde::decode::Error) -> Self {
+        SnapshotError::Malformed(cause)
+    }
 }
 
 impl ShardState {

@@ -11,8 +11,8 @@ const OTHER_USERS: u32 = 0o007;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PemError {
-    #[error("cannot read {path}: {source}")]
-    Unreadable { path: PathBuf, source: std::io::Error },
+    #[error("cannot read {path}: {cause}")]
+    Unreadable { path: PathBuf, cause: std::io::Error },
     #[error("{path} is not a PEM file: {reason}")]
     Malformed { path: PathBuf, reason: String },
     #[error("{path} contains no certificate")]
@@ -70,7 +70,7 @@ const JAVA_KEYSTORE: &[u8] = &[0xfe, 0xed, 0xfe, 0xed];
 const DER_SEQUENCE: &[u8] = &[0x30, 0x82];
 
 fn read(path: &Path) -> Result<Vec<u8>, PemError> {
-    let bytes = std::fs::read(path).map_err(|source| PemError::Unreadable { path: path.to_owned(), source })?;
+    let bytes = std::fs::read(path).map_err(|cause| PemError::Unreadable { path: path.to_owned(), cause })?;
     if bytes.starts_with(JAVA_KEYSTORE) {
         return Err(PemError::JavaKeystore { path: path.to_owned() });
     }
