@@ -178,7 +178,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let index = meta.last_log_id.map(|id| id.index);
-        tracing::debug!(group = self.group.0, index, bytes = snapshot.file.bytes_len, "restoring state");
+        tracing::debug!(shard = self.group.0, index, bytes = snapshot.file.bytes_len, "restoring state");
         let restore = {
             let SnapshotData { file, progress } = snapshot.clone();
             let machine = self.machine.clone();
@@ -263,7 +263,7 @@ pub(crate) async fn write_snapshot(
         let CapturedState { meta, log_checksum, write } = captured;
         let written = dir.write_temporary(group, &meta, log_checksum, write)?;
         let index = meta.last_log_id.map(|id| id.index);
-        tracing::debug!(group = group.0, index, bytes = written.bytes_len, "snapshot written");
+        tracing::debug!(shard = group.0, index, bytes = written.bytes_len, "snapshot written");
         latest.publish(&dir, group, &written)
     };
     runtime::spawn_blocking(write).await.map_err(io::Error::other)?

@@ -91,7 +91,7 @@ fn assert_diverged_replica_stops_permanently(nodes: u64, diverged_leads: bool) {
         node.group().divergences().into_iter().find(|divergence| divergence.node == diverged_node).expect("reported");
     let Divergence { index, checksum, expected, .. } = found;
     let text = format!(
-        "group 1: replica of node {diverged_node} diverged: checksum {checksum:08x} at index {index}, expected"
+        "shard 1: replica of node {diverged_node} diverged: checksum {checksum:08x} at index {index}, expected"
     );
     assert!(reason.starts_with(&format!("{text} {expected:08x}; empty the data directory of this broker")), "{reason}");
     assert!(node.group().last_contact().is_none(), "readers must use another replica");

@@ -13,10 +13,7 @@ pub enum NodeError {
     #[error("invalid configuration: {0}")]
     Config(String),
     #[error("{operation}: {cause}")]
-    Io {
-        operation: String,
-        cause: io::Error,
-    },
+    Io { operation: String, cause: io::Error },
     #[error("{0} is in use by another process")]
     Locked(PathBuf),
     /// The votes and entries of the node are lost. It must rejoin under a new id

@@ -112,7 +112,7 @@ impl PeerClient {
 
     fn encode_append(&self, session: u32, request: &AppendRequest) -> Result<Bytes, RpcError> {
         messages::encode_append_request(self.network.group, session, request).map_err(|gap| {
-            tracing::error!(group = self.network.group.0, to = self.target.0, %gap, "append request not sent");
+            tracing::error!(shard = self.network.group.0, to = self.target.0, %gap, "append request not sent");
             unreachable(gap)
         })
     }

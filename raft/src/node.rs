@@ -286,7 +286,7 @@ impl RaftNode {
             lock(&node.opened).remove(&id);
         });
         if let Err(error) = closing.await {
-            tracing::error!(group = id.0, %error, "closing a group failed");
+            tracing::error!(shard = id.0, %error, "closing a group failed");
         }
     }
 

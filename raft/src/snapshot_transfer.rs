@@ -308,7 +308,7 @@ impl SnapshotTransfer {
         let put = |(part, bytes)| self.parts.clone().put(key.clone(), part, bytes);
         self.read_parts(file).await?.map_ok(put).try_buffer_unordered(PARTS_IN_FLIGHT_MAX).try_collect::<()>().await?;
         let seconds = started.elapsed().as_secs_f64();
-        tracing::info!(group = group.0, index = at.index, bytes = file.bytes_len, seconds, "snapshot uploaded");
+        tracing::info!(shard = group.0, index = at.index, bytes = file.bytes_len, seconds, "snapshot uploaded");
         Ok(key.to_string())
     }
 

@@ -175,7 +175,7 @@ impl ControllerTerm {
                 if can_judge_silence { acknowledged.get(&broker.node) == Some(&true) } else { broker.alive };
             let alive = broker.ready && is_responsive && !self.cluster.node().has_exited(broker.node).await;
             if alive != broker.alive {
-                info!(broker = broker.id.0, alive, "broker liveness changed");
+                info!(peer = broker.id.0, alive, "broker liveness changed");
                 self.propose(RootEntry::SetBrokerAlive { broker: broker.id, epoch: broker.epoch, alive }).await;
             }
         }

@@ -121,7 +121,7 @@ impl SettledWatermarks {
                     watermark
                 }
                 None if now - *last_response > UNREACHABLE_MAX => {
-                    warn!(broker = broker.0, "broker was unreachable for ten minutes; its epoch is fenced");
+                    warn!(peer = broker.0, "broker was unreachable for ten minutes; its epoch is fenced");
                     (BrokerEpoch(epoch.0 + 1), 0)
                 }
                 None => continue,

@@ -55,7 +55,7 @@ restart 1 || fail "restarting broker 1"
 cluster_kill_broker 3
 rm -rf "$TEST_DIR/broker-3"
 restart 3 || fail "replacing the data directory of broker 3"
-grep -q 'installing snapshot from leader group=0 ' "$TEST_DIR/logs/broker-3.log" ||
+grep -q 'installing snapshot from leader shard=0 ' "$TEST_DIR/logs/broker-3.log" ||
     fail "broker 3 did not need a snapshot of the root shard"
 
 metrics >"$TEST_DIR/metrics" || fail "reading the metrics"

@@ -145,10 +145,10 @@ impl RaftReplica {
         self.report(divergence, INSTRUCTION);
         self.stop(&reason).await;
         let dir = self.parts.config.data_dir.clone();
-        let marker = format!("group {}: {reason}", self.parts.group);
+        let marker = format!("shard {}: {reason}", self.parts.group);
         let marked = runtime::spawn_blocking(move || data_dir::mark_diverged(&dir, &marker)).await;
         if let Err(error) = marked.map_err(io::Error::other).flatten() {
-            tracing::error!(group = self.parts.group.0, %error, "data directory not marked as diverged");
+            tracing::error!(shard = self.parts.group.0, %error, "data directory not marked as diverged");
         }
         self.parts.fail(&reason);
     }
@@ -156,7 +156,7 @@ impl RaftReplica {
     fn report(&self, divergence: Divergence, action: &str) {
         let Divergence { node, index, checksum, expected } = divergence;
         tracing::error!(
-            group = self.parts.group.0,
+            shard = self.parts.group.0,
             node = node.0,
             index,
             checksum = %format_args!("{checksum:08x}"),

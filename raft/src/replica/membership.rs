@@ -138,12 +138,12 @@ impl RaftReplica {
         let request = TransferLeaderRequest::new(metrics.vote, self.parts.node, None);
         match self.parts.raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => tracing::info!(
-                group = self.parts.group.0,
+                shard = self.parts.group.0,
                 exited_leader = exited_leader.0,
                 "starting election: the leader's process has exited"
             ),
             Ok(Err(error)) => {
-                tracing::info!(group = self.parts.group.0, exited_leader = exited_leader.0, %error, "cannot start an election yet")
+                tracing::info!(shard = self.parts.group.0, exited_leader = exited_leader.0, %error, "cannot start an election yet")
             }
             // The task that watches the replica logs the reason.
             Err(_) => {}
@@ -156,7 +156,7 @@ impl RaftReplica {
             && let Err(error) = self.transfer_leader(successor).await
         {
             // No action is needed: if a majority is left, the other nodes elect a leader after the election timeout.
-            tracing::info!(group = self.parts.group.0, successor = successor.0, %error, "leadership not transferred");
+            tracing::info!(shard = self.parts.group.0, successor = successor.0, %error, "leadership not transferred");
         }
         self.stop("node is shut down").await;
     }

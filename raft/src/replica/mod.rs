@@ -75,7 +75,7 @@ impl ReplicaParts {
     fn fail(&self, reason: &str) {
         self.failure.send_if_modified(|failed| {
             let is_first = failed.is_none();
-            failed.get_or_insert_with(|| format!("group {}: {reason}", self.group));
+            failed.get_or_insert_with(|| format!("shard {}: {reason}", self.group));
             is_first
         });
     }
@@ -168,7 +168,7 @@ impl RaftReplica {
         lock(&self.tasks).drain(..).for_each(|task| task.abort());
         lock(&self.installation).take();
         if let Err(error) = self.parts.raft.shutdown().await {
-            tracing::warn!(group = self.parts.group.0, %error, "openraft did not shut down cleanly");
+            tracing::warn!(shard = self.parts.group.0, %error, "openraft did not shut down cleanly");
         }
         let latest_snapshot = self.parts.latest_snapshot.clone();
         // A failure is either a panic or a failure of the log, and both are already reported.
@@ -270,11 +270,15 @@ async fn watch_group(replica: Arc<RaftReplica>, mut log_poisoned: watch::Receive
             Ok(reason) = log_poisoned.wait_for(Option::is_some) => break reason.clone().unwrap_or_default(),
         }
     };
-    tracing::error!(group = replica.parts.group.0, %reason, "replica failed");
+    // Aborting this task does not interrupt a poll in progress, which then sees that openraft has stopped.
+    if replica.parts.is_stopping.load(Ordering::Relaxed) {
+        return;
+    }
+    tracing::error!(shard = replica.parts.group.0, %reason, "replica failed");
     replica.mark_stopped(&reason);
     replica.parts.fail(&reason);
     if let Err(error) = replica.parts.raft.shutdown().await {
-        tracing::warn!(group = replica.parts.group.0, %error, "openraft did not shut down cleanly");
+        tracing::warn!(shard = replica.parts.group.0, %error, "openraft did not shut down cleanly");
     }
 }
 
@@ -283,9 +287,9 @@ fn log_leader_change(group: GroupId, node: NodeId, before: Leadership, now: Lead
     let was_leader = before.leader == Some(node);
     let is_leader = now.leader == Some(node);
     if is_leader && !was_leader {
-        tracing::info!(group = group.0, term = now.term, "became leader");
+        tracing::info!(shard = group.0, term = now.term, "became leader");
     } else if was_leader && !is_leader {
-        tracing::info!(group = group.0, term = now.term, leader = now.leader.map(|node| node.0), "no longer leader");
+        tracing::info!(shard = group.0, term = now.term, leader = now.leader.map(|node| node.0), "no longer leader");
     }
 }
 

@@ -155,7 +155,7 @@ impl RaftReplica {
         let download = self.parts.snapshot_transfer.download(self.parts.group, dir, &request, &progress);
         let file = download.await.map_err(error_text)?;
         let index = file.meta.last_log_id.map(|id| id.index);
-        tracing::info!(group = self.parts.group.0, index, bytes = file.bytes_len, "installing snapshot from leader");
+        tracing::info!(shard = self.parts.group.0, index, bytes = file.bytes_len, "installing snapshot from leader");
         let path = file.path.clone();
         let snapshot = SnapshotData { file: Arc::new(file), progress };
         let snapshot = openraft::Snapshot { meta: request.meta, snapshot };
@@ -212,7 +212,7 @@ pub(super) async fn schedule_snapshots(replica: Arc<RaftReplica>) {
         {
             bytes_at_last = replica.parts.log.appended_bytes();
             if let Err(error) = replica.snapshot_now().await {
-                tracing::warn!(group = replica.parts.group.0, %error, "snapshot not written");
+                tracing::warn!(shard = replica.parts.group.0, %error, "snapshot not written");
             }
         }
         if applied.changed().await.is_err() {
