@@ -39,14 +39,14 @@ pub async fn connect(config: &S3Config) -> Result<(Client, Option<DirectClient>)
     let connector = SharedHttpConnector::new(connector.tls_provider(Provider::Rustls(CryptoMode::Ring)).build());
     // Providers of credentials have timeouts of their own.
     let credentials_client = aws_smithy_http_client::Builder::new().tls_provider(Provider::Rustls(CryptoMode::Ring));
-    let region = RegionProviderChain::first_try(config.region.clone().map(Region::new));
-    let region = match config.endpoint {
+    let mut defaults = aws_config::defaults(BehaviorVersion::latest()).http_client(credentials_client.build_https());
+    // Otherwise the loader creates the providers of the region. Only those get the HTTP client for the instance metadata.
+    if config.region.is_some() || config.endpoint.is_some() {
+        let region = RegionProviderChain::first_try(config.region.clone().map(Region::new));
         // Other servers rarely use the region, and no request should be sent to AWS for them.
-        Some(_) => region.or_else(EnvironmentVariableRegionProvider::new()).or_else(Region::new("us-east-1")),
-        None => region.or_default_provider(),
-    };
-    let mut defaults =
-        aws_config::defaults(BehaviorVersion::latest()).http_client(credentials_client.build_https()).region(region);
+        let region = region.or_else(EnvironmentVariableRegionProvider::new()).or_else(Region::new("us-east-1"));
+        defaults = defaults.region(region);
+    }
     if let Some(credentials) = &config.credentials {
         defaults = defaults.credentials_provider(credentials.clone());
     }
