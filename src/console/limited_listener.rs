@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -6,12 +7,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::serve::Listener;
+use futures::channel::oneshot;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
-const CONNECTIONS_MAX: usize = 64;
+/// One more connection closes the oldest. If it had to wait instead, idle clients could make a liveness probe fail.
+const KEPT_MAX: usize = 64;
+/// Includes connections that are being closed.
+const CONNECTIONS_MAX: usize = 2 * KEPT_MAX;
 /// A connection is closed if no part of a response is sent for this time.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
@@ -19,18 +24,21 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct LimitedListener {
     listener: TcpListener,
     permits: Arc<Semaphore>,
+    /// The oldest connection first. Dropping a sender closes its connection.
+    kept: VecDeque<oneshot::Sender<()>>,
 }
 
 /// A connection that counts until it is closed.
 pub(super) struct LimitedStream {
     stream: TcpStream,
     expiry: Pin<Box<Sleep>>,
+    evicted: oneshot::Receiver<()>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl LimitedListener {
     pub(super) fn new(listener: TcpListener) -> LimitedListener {
-        LimitedListener { listener, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
+        LimitedListener { listener, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)), kept: VecDeque::new() }
     }
 }
 
@@ -41,7 +49,13 @@ impl Listener for LimitedListener {
     async fn accept(&mut self) -> (LimitedStream, SocketAddr) {
         let permit = self.permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         let (stream, address) = <TcpListener as Listener>::accept(&mut self.listener).await;
-        (LimitedStream { stream, expiry: Box::pin(sleep(SILENCE_MAX)), _permit: permit }, address)
+        self.kept.retain(|connection| !connection.is_canceled());
+        if self.kept.len() == KEPT_MAX {
+            self.kept.pop_front();
+        }
+        let (keep, evicted) = oneshot::channel();
+        self.kept.push_back(keep);
+        (LimitedStream { stream, expiry: Box::pin(sleep(SILENCE_MAX)), evicted, _permit: permit }, address)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -51,7 +65,12 @@ impl Listener for LimitedListener {
 
 impl LimitedStream {
     fn check_expiry(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if self.expiry.as_mut().poll(context).is_ready() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
+        let is_evicted = Pin::new(&mut self.evicted).poll(context).is_ready();
+        if is_evicted || self.expiry.as_mut().poll(context).is_ready() {
+            Err(io::ErrorKind::TimedOut.into())
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! - **In**: handles of the broker's components. **Out**: their counters, read on each request.
 //! - **Never**: changes anything; has counters of its own.
-//! - **Limits**: 64 connections. Others wait.
+//! - **Limits**: 64 connections. One more closes the oldest.
 
 mod http_server;
 mod limited_listener;

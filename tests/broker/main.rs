@@ -22,6 +22,7 @@ mod joining;
 mod lifecycle;
 mod lifecycle_races;
 mod metrics;
+mod probes;
 mod produce_and_fetch;
 mod producer_expiry;
 mod quotas;
