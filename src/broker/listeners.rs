@@ -41,7 +41,7 @@ impl ClientListeners {
             let listener = TcpListener::bind((address.host.as_str(), address.port)).await;
             let listener = listener.map_err(|e| listen_error("listener", address, e))?;
             #[cfg(not(feature = "simulation"))]
-            SockRef::from(&listener).listen(LISTEN_BACKLOG).map_err(|e| listen_error("listener", address, e))?;
+            configure(SockRef::from(&listener), config).map_err(|e| listen_error("listener", address, e))?;
             bound.addresses.push(listener.local_addr().map_err(|e| listen_error("listener", address, e))?);
             bound.listeners.push((settings.name.clone(), listener, security));
         }
@@ -85,6 +85,17 @@ impl ClientListeners {
         };
         join_all(self.listeners.into_iter().map(serve)).await;
     }
+}
+
+/// Accepted connections inherit the sizes of the buffers.
+#[cfg(not(feature = "simulation"))]
+fn configure(listener: SockRef<'_>, config: &Config) -> io::Result<()> {
+    if config.socket_buffer_bytes > 0 {
+        let bytes = config.socket_buffer_bytes.min(i32::MAX as usize);
+        listener.set_recv_buffer_size(bytes)?;
+        listener.set_send_buffer_size(bytes)?;
+    }
+    listener.listen(LISTEN_BACKLOG)
 }
 
 fn warn_about_authorizer(config: &Config) {

@@ -38,7 +38,7 @@ const THROTTLE_POINTERS_MIN: usize = 5_000_000;
 const ASSIGNORS: [GroupAssignor; 2] = [GroupAssignor::Uniform, GroupAssignor::Range];
 
 /// Hides the verbose logs of libraries.
-const LOG_FILTER: &str = "info,openraft=error,foyer_storage=warn";
+const LOG_FILTER: &str = "warn,milepost=info,openraft=error";
 
 /// Adds defaults, some of which depend on the machine, and validates the result.
 pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result<Config, ConfigError> {
@@ -73,6 +73,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         hedge_percent: settings.hedge_percent.unwrap_or(5.0),
         object_bytes: buffers.object_bytes,
         memory_bytes_max: buffers.memory_bytes_max,
+        socket_buffer_bytes: buffers.socket_buffer_bytes,
         cache_bytes: buffers.cache_bytes,
         cache_disk: cache_disk(settings.cache_disk_dir, settings.cache_disk_bytes)?,
         cluster_id: settings.cluster_id,
@@ -143,6 +144,7 @@ struct BufferSizes {
     request_bytes_max: usize,
     memory_bytes_max: usize,
     cache_bytes: usize,
+    socket_buffer_bytes: usize,
 }
 
 /// Divides the memory, so that it suffices for the sizes that are set.
@@ -161,6 +163,7 @@ fn buffer_sizes(settings: &PartialConfig, memory_limit: Option<usize>) -> Buffer
         request_bytes_max: size(settings.request_bytes_max, (memory_bytes_max / 2).min(100 * MIB)),
         memory_bytes_max,
         cache_bytes: size(settings.cache_bytes, shares.cache_bytes.max(object_bytes)),
+        socket_buffer_bytes: size(settings.socket_buffer_bytes, memory::socket_buffer_bytes(memory)),
     }
 }
 

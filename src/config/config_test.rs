@@ -105,6 +105,7 @@ const VALUES: &[SettingValue] = &[
     ("hedge_percent", "2.5", "2.5"),
     ("object_bytes", "1MiB", "\"1MiB\""),
     ("memory", "3GiB", "\"3GiB\""),
+    ("socket_buffer_bytes", "1MiB", "\"1MiB\""),
     ("memory_bytes_max", "300MiB", "\"300MiB\""),
     ("cache_bytes", "20MiB", "\"20MiB\""),
     ("cache_disk_dir", "/cache", "\"/cache\""),
@@ -255,11 +256,15 @@ fn the_environment_can_name_the_file_and_unknown_variables_are_ignored() {
     let variables = [
         ("MILEPOST_CONFIG".to_owned(), path.display().to_string()),
         ("MILEPOST_SERVICE_HOST".to_owned(), "10.0.0.1".to_owned()),
+        ("MILEPOST_AZ1_SERVICE_PORT_KAFKA".to_owned(), "9092".to_owned()),
+        ("MILEPOST_AZ1_PORT".to_owned(), "tcp://10.0.0.1:9092".to_owned()),
+        ("MILEPOST_PORT_9092_TCP_ADDR".to_owned(), "10.0.0.1".to_owned()),
+        ("MILEPOST_PORT".to_owned(), "9092".to_owned()),
         ("HOME".to_owned(), "/root".to_owned()),
     ];
     let config = Config::load_from(ServeArgs::default(), variables).unwrap();
     assert_eq!(config.puts_burst, 3);
-    assert_eq!(config.ignored_environment, ["MILEPOST_SERVICE_HOST"]);
+    assert_eq!(config.ignored_environment, ["MILEPOST_PORT"]);
 }
 
 #[test]

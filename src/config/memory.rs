@@ -33,6 +33,13 @@ pub(super) fn divide(memory: Option<usize>, cache_bytes: Option<usize>) -> Memor
     MemoryShares { memory_bytes_max: (rest / 25 * 8).max(REQUESTS_MIN), cache_bytes }
 }
 
+/// The size of each buffer of a client's socket; 0 if the kernel can choose it. It lets them grow to several MB, so that a
+/// few hundred stalled clients would fill a small control group. Linux doubles the size: 1,000 full buffers then take a
+/// quarter of the memory.
+pub(super) fn socket_buffer_bytes(memory: Option<usize>) -> usize {
+    memory.filter(|memory| *memory < 8192 * MIB).map_or(0, |memory| (memory / 8192).max(64 << 10))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -47,6 +54,12 @@ mod tests {
         });
         assert_eq!(shares, [(106, 51), (253, 102), (507, 204), (1582, 2223), (1966, 8192), (7864, 32768)]);
         assert_eq!(divide(Some(0), None), MemoryShares { memory_bytes_max: REQUESTS_MIN, cache_bytes: 0 });
+    }
+
+    #[test]
+    fn socket_buffers_are_limited_only_with_little_memory() {
+        let sizes = [None, Some(256), Some(1024), Some(8192)].map(|mib| socket_buffer_bytes(mib.map(|mib| mib * MIB)));
+        assert_eq!(sizes, [0, 64 << 10, 128 << 10, 0]);
     }
 
     #[test]

@@ -5,8 +5,8 @@
 //!   environment overrides the file, the file overrides the defaults.
 //! - **Out**: a [`Config`].
 //! - **Promises**: a `Config` is validated as a whole. An error names the setting and the reason. Unknown keys in the
-//!   file are errors. Unknown variables are only reported, since orchestrators set variables of their own
-//!   (`MILEPOST_SERVICE_HOST`).
+//!   file are errors. Unknown variables are only reported, and those that Kubernetes sets for Services
+//!   (`MILEPOST_SERVICE_HOST`) are ignored.
 //! - **Never**: starts components, opens sockets, or derives defaults from other brokers.
 
 mod check;
@@ -74,6 +74,8 @@ pub struct Config {
     pub object_bytes: usize,
     pub memory_bytes_max: usize,
     pub cache_bytes: usize,
+    /// 0 if the kernel chooses the size.
+    pub socket_buffer_bytes: usize,
     pub cache_disk: Option<CacheDiskConfig>,
     pub cluster_id: Option<String>,
     pub num_partitions: i32,

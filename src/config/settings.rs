@@ -166,13 +166,16 @@ settings! {
     /// Size at which a write-ahead object is sealed and uploaded [default: 7MiB]
     object_bytes: ByteSize,
     /// Memory of the whole process, which is divided among the read cache and all buffers [default: the limit of the
-    /// control group; without one 2.9GiB]
+    /// control group; without one 2.9GiB, or 3/4 of a smaller machine]
     memory: ByteSize,
     /// Memory for requests in progress. Responses use up to 3/8 as much in addition, decoding up to 768MiB for short
     /// times [default: a share of memory]
     memory_bytes_max: ByteSize,
     /// Memory of the read cache [default: a share of memory]
     cache_bytes: ByteSize,
+    /// Size of the send and of the receive buffer of each client connection; 0 lets the kernel choose, up to several MB.
+    /// Their memory counts for a control group [default: 1/8192 of memory if that is below 8GiB, else 0]
+    socket_buffer_bytes: ByteSize,
     /// Directory for the disk tier of the read cache. Brokers cannot share it [default: no disk tier]
     cache_disk_dir: PathBuf,
     /// Size of the disk tier; required with cache_disk_dir [default: none]
@@ -260,7 +263,7 @@ settings! {
     /// File with the users of a new cluster, one per line, as SCRAM-SHA-512=[name=admin,password=secret]. Only the
     /// broker that creates the cluster reads it [default: none]
     initial_credentials_file: PathBuf,
-    /// Log level or filter, as info or milepost=debug [default: info]
+    /// Log level or filter, as info or milepost=debug [default: info for the broker, warn for libraries]
     log_filter: String,
     /// Log format [default: text]
     log_format: LogFormat,
@@ -302,7 +305,9 @@ pub(super) fn from_environment(
         };
         let flag = name.to_lowercase().replace('_', "-");
         if !flags.contains(&flag.as_str()) {
-            unknown.push(variable);
+            if !is_service_link(&variable, &value) {
+                unknown.push(variable);
+            }
             continue;
         }
         let parsed = EnvironmentParser::try_parse_from([format!("--{flag}={value}")])
@@ -311,6 +316,15 @@ pub(super) fn from_environment(
         settings.settings = settings.settings.or(parsed.args.settings);
     }
     Ok((settings, unknown))
+}
+
+/// Whether Kubernetes has set this variable for a Service whose name begins with `milepost`.
+fn is_service_link(variable: &str, value: &str) -> bool {
+    let has_port_number = variable.split("_PORT_").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+    has_port_number
+        || variable.ends_with("_SERVICE_HOST")
+        || variable.contains("_SERVICE_PORT")
+        || (variable.ends_with("_PORT") && value.contains("://"))
 }
 
 /// Reads the settings of a TOML file.
