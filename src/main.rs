@@ -4,8 +4,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
-use milepost::broker::BrokerServer;
+use milepost::broker::{BrokerServer, WithBrokerId, notify_systemd};
 use milepost::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat};
+use milepost::console::Readiness;
 use milepost::types::with_causes;
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{SignalKind, signal};
@@ -62,9 +63,13 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     for name in &config.ignored_environment {
         warn!(name, "unknown setting in environment variable");
     }
+    info!(memory_bytes_max = config.memory_bytes_max, cache_bytes = config.cache_bytes, "starting");
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let starting = BrokerServer::start(config);
+    let readiness = Readiness::default();
+    let systemd =
+        std::env::var_os("NOTIFY_SOCKET").map(|socket| tokio::spawn(notify_systemd(socket, readiness.clone())));
+    let starting = BrokerServer::start_with_readiness(readiness, config);
     let broker = tokio::select! {
         started = starting => started?,
         _ = terminate.recv() => return Ok(()),
@@ -80,21 +85,31 @@ async fn serve(config: Config) -> anyhow::Result<()> {
         None => info!("stopping"),
     }
     broker.shut_down().await;
+    if let Some(systemd) = systemd {
+        systemd.await?;
+    }
     info!("stopped");
     failed.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
 }
 
 fn start_logging(config: &Config) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&config.log_filter)?;
-    let stderr = fmt::layer::<Registry>().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
-    let mut layers = vec![match config.log_format {
-        LogFormat::Text => stderr.with_filter(filter).boxed(),
-        LogFormat::Json => stderr.json().with_filter(filter).boxed(),
-    }];
+    let broker = config.broker_id;
+    let has_colors = std::io::stderr().is_terminal();
+    let stderr = fmt::layer::<Registry>().with_writer(std::io::stderr).with_ansi(has_colors);
+    let format = config.log_format;
+    let stderr = match format {
+        LogFormat::Text => {
+            stderr.event_format(WithBrokerId { broker, format, inner: fmt::format().with_ansi(has_colors) }).boxed()
+        }
+        LogFormat::Json => stderr.json().map_event_format(|inner| WithBrokerId { broker, format, inner }).boxed(),
+    };
+    let mut layers = vec![stderr.with_filter(filter).boxed()];
     if let Some(path) = &config.audit_log {
         let file = File::options().create(true).append(true).open(path);
         let file = file.with_context(|| format!("audit_log {}", path.display()))?;
         let audit_log = fmt::layer::<Registry>().json().flatten_event(true).with_writer(file);
+        let audit_log = audit_log.map_event_format(|inner| WithBrokerId { broker, format: LogFormat::Json, inner });
         layers.push(audit_log.with_filter(Targets::new().with_target("milepost::audit", Level::INFO)).boxed());
     }
     tracing_subscriber::registry().with(layers).init();

@@ -13,15 +13,20 @@
 //! | `service.rs` | passes the requests of other brokers to their handlers |
 //! | `shard_services.rs` | the services of each shard that this broker leads |
 //! | `write_path.rs` | produce, ingest, upload and commit |
+//! | `systemd.rs`, `log_format.rs` | what the process reports to its service manager and its log |
 
 mod join;
 mod listeners;
+mod log_format;
 mod run;
 mod service;
 mod shard_services;
 mod snapshots;
+mod systemd;
 #[cfg(feature = "test-format-level")]
 mod test_format_level;
 mod write_path;
 
+pub use log_format::WithBrokerId;
 pub use run::{BrokerServer, StartError};
+pub use systemd::notify_systemd;
