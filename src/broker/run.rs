@@ -132,7 +132,7 @@ impl BrokerServer {
     /// # Errors
     /// As for [`BrokerServer::start`].
     pub async fn start_with_readiness(readiness: Readiness, config: Config) -> Result<BrokerServer, StartError> {
-        Self::join_and_start(config, None, readiness).await
+        Box::pin(Self::join_and_start(config, None, readiness)).await
     }
 
     /// As [`BrokerServer::start`], with an object store that is already open.
@@ -140,9 +140,10 @@ impl BrokerServer {
     /// # Errors
     /// As for [`BrokerServer::start`].
     pub async fn start_with_store(store: Arc<dyn ObjectStore>, config: Config) -> Result<BrokerServer, StartError> {
-        Self::join_and_start(config, Some(store), Readiness::default()).await
+        Box::pin(Self::join_and_start(config, Some(store), Readiness::default())).await
     }
 
+    /// Callers box this future: it is large, and nested too deeply for the compiler's default limit.
     async fn join_and_start(
         config: Config,
         store: Option<Arc<dyn ObjectStore>>,

@@ -44,7 +44,6 @@ const LOG_FILTER: &str = "warn,milepost=info,openraft=error";
 pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result<Config, ConfigError> {
     let buffers = buffer_sizes(&settings, machine.memory);
     let internal_tls = InternalTls::from_settings(&settings)?;
-    let size = |setting: Option<ByteSize>, default: usize| setting.map_or(default, |size| size.0);
     let duration = |setting: Option<HumanDuration>, default: Duration| setting.map_or(default, |duration| duration.0);
     let client_listeners = client_listeners(&settings)?;
     let authorizer = authorizer(&settings);
@@ -97,7 +96,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         group_share_record_lock_duration: duration(settings.group_share_record_lock_duration, Duration::from_secs(30)),
         group_share_delivery_count_limit: settings.group_share_delivery_count_limit.unwrap_or(5),
         group_share_partition_max_record_locks: settings.group_share_partition_max_record_locks.unwrap_or(2000),
-        compacted_object_bytes: size(settings.compacted_object_bytes, 32 * MIB),
+        compacted_object_bytes: settings.compacted_object_bytes.map_or(32 * MIB, |size| size.0),
         compaction_delay_max: duration(settings.compaction_delay_max, Duration::from_secs(600)),
         lifecycle_cost_percent: settings.lifecycle_cost_percent.unwrap_or(100.0),
         gc_interval: duration(settings.gc_interval, Duration::from_secs(3600)),
