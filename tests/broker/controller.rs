@@ -16,10 +16,10 @@ async fn decisions_of_an_earlier_term_are_not_proposed() {
     let cluster = broker.cluster();
     let term = cluster.root().leadership().borrow().term;
     let id = cluster.broker_id();
-    let entry = RootEntry::DeregisterBroker { broker: id, epoch: cluster.epoch() }.encode();
-    Cluster::propose_in_term(cluster.root(), term - 1, entry.clone()).await;
+    let entry = RootEntry::DeregisterBroker { broker: id, epoch: cluster.epoch() };
+    Cluster::propose_in_term(cluster.root(), term - 1, &entry).await;
     assert!(cluster.view().broker(id).unwrap().alive);
-    Cluster::propose_in_term(cluster.root(), term, entry).await;
+    Cluster::propose_in_term(cluster.root(), term, &entry).await;
     assert!(!cluster.view().broker(id).unwrap().alive);
     broker.shut_down().await;
 }
