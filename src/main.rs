@@ -47,8 +47,11 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Inspect(command) => milepost::cli::inspect::run(command).await,
         CliCommand::Cluster { cluster, json } => milepost::cli::cluster::cluster(cluster, json).await,
         CliCommand::Topic { name, cluster, json } => milepost::cli::topics::describe(&name, cluster, json).await,
-        CliCommand::Brokers(BrokersCommand::Drain { broker, cluster, cancel }) => {
-            milepost::cli::drain::drain(broker, cluster, cancel).await
+        CliCommand::Topics(command) => milepost::cli::topics::run(command).await,
+        CliCommand::Groups(command) => milepost::cli::groups::run(command).await,
+        CliCommand::Brokers(BrokersCommand::List(args)) => milepost::cli::cluster::list_brokers(&args).await,
+        CliCommand::Brokers(BrokersCommand::Drain { broker, cluster, cancel, json }) => {
+            milepost::cli::drain::drain(broker, cluster, cancel, json).await
         }
         CliCommand::FinalizeUpgrade(args) => milepost::cli::finalize_upgrade::run(args).await,
         CliCommand::Audit { cluster, store, copies } => milepost::cli::audit::run(cluster, store, copies).await,

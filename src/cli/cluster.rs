@@ -1,19 +1,31 @@
 //! `milepost cluster` and `milepost brokers list`.
 
+use serde::Serialize;
+
 use crate::cli::snapshot::read_cluster;
 use crate::cli::table::{bytes, print_report, table};
-use crate::config::ClusterArgs;
-use crate::status::{ClusterReport, ReplicaReport, ShardReport, cluster_report};
+use crate::config::{ClusterArgs, ReportArgs};
+use crate::status::{BrokerReport, ClusterReport, ReplicaReport, ShardReport, cluster_report};
 use crate::types::ROOT_SHARD;
+
+#[derive(Serialize)]
+struct BrokerList {
+    brokers: Vec<BrokerReport>,
+}
 
 /// Runs `milepost cluster`.
 pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
     print_report(&cluster_report(&read_cluster(&cluster).await?), json, format_tables)
 }
 
-pub(crate) fn format_tables(report: &ClusterReport) -> String {
-    let number = |value: Option<u64>| value.map_or("-".to_owned(), |value| value.to_string());
-    let brokers = report.brokers.iter().map(|broker| {
+/// Runs `milepost brokers list`.
+pub async fn list_brokers(args: &ReportArgs) -> anyhow::Result<()> {
+    let brokers = cluster_report(&read_cluster(&args.cluster).await?).brokers;
+    print_report(&BrokerList { brokers }, args.json, |list| format_brokers(&list.brokers))
+}
+
+fn format_brokers(brokers: &[BrokerReport]) -> String {
+    let rows = brokers.iter().map(|broker| {
         let state = match (broker.alive, broker.responds) {
             (true, true) if broker.draining => "draining",
             (true, true) => "alive",
@@ -34,6 +46,13 @@ pub(crate) fn format_tables(report: &ClusterReport) -> String {
             broker.format_levels.to_string(),
         ]
     });
+    let header =
+        ["BROKER", "ZONE", "ADDRESS", "STATE", "EPOCH", "LEADS", "REPLICAS", "GETS", "FETCHED", "RELEASE", "FORMATS"];
+    table(&header, &rows.collect::<Vec<_>>())
+}
+
+pub(crate) fn format_tables(report: &ClusterReport) -> String {
+    let number = |value: Option<u64>| value.map_or("-".to_owned(), |value| value.to_string());
     let zones = report.zones.iter().map(|zone| {
         vec![
             zone.zone.clone(),
@@ -60,20 +79,14 @@ pub(crate) fn format_tables(report: &ClusterReport) -> String {
             remark.to_owned(),
         ]
     });
-    let lists: [(&[&str], Vec<Vec<String>>); 3] = [
-        (
-            &[
-                "BROKER", "ZONE", "ADDRESS", "STATE", "EPOCH", "LEADS", "REPLICAS", "GETS", "FETCHED", "RELEASE",
-                "FORMATS",
-            ],
-            brokers.collect(),
-        ),
+    let lists: [(&[&str], Vec<Vec<String>>); 2] = [
         (&["ZONE", "ALIVE", "LEADS", "GETS", "FETCHED"], zones.collect()),
         (&["SHARD", "PARTITIONS", "LEADER", "TERM", "COMMITTED", "REPLICAS (LAG)", ""], shards.collect()),
     ];
     let tables: Vec<String> = lists.iter().map(|(header, rows)| table(header, rows)).collect();
     let remark = if report.rebalancing_paused { "  rebalancing is paused" } else { "" };
-    format!("cluster {}  {}{remark}\n\n{}", report.cluster, format_level(report), tables.join("\n"))
+    let brokers = format_brokers(&report.brokers);
+    format!("cluster {}  {}{remark}\n\n{brokers}\n{}", report.cluster, format_level(report), tables.join("\n"))
 }
 
 /// The format level, and the next step of an upgrade.

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::{ApiKey, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use kafka_protocol::protocol::StrBytes;
+use serde::Serialize;
 use tokio::time::sleep;
 
-use crate::cli::audit::{BROKER_RESOURCE, check_error, send_request};
+use crate::cli::kafka_client::{
+    ALTER_CONFIGS_VERSION, BROKER_RESOURCE, DELETE, KafkaClient, SET, check_error, listed_brokers, string,
+};
 use crate::cli::snapshot::read_cluster;
+use crate::cli::table::print_report;
 use crate::config::{ClusterArgs, HostPort};
 use crate::controller::next_move;
 use crate::metadata::{ANY_ZONE, DRAIN_CONFIG};
@@ -19,10 +22,15 @@ use crate::types::{BrokerId, NodeId, ROOT_SHARD};
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The command gives up after this many consecutive errors. While leaders change, some requests fail.
 const ERRORS_MAX: u32 = 15;
-const ALTER_CONFIGS_VERSION: i16 = 1;
-/// Kafka's `AlterConfigOp.OpType`.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+
+#[derive(Serialize)]
+struct DrainReport {
+    broker: BrokerId,
+    /// If true, the broker can be stopped.
+    drained: bool,
+    /// Shards of which it is a replica.
+    replicas: usize,
+}
 
 /// The remaining load of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,20 +50,20 @@ struct Remaining {
 ///
 /// # Errors
 /// The broker does not run, or the shards that it replicates would lose their majority without it.
-pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool) -> anyhow::Result<()> {
+pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool, json: bool) -> anyhow::Result<()> {
     let snapshot = read_cluster(&cluster).await?;
     let registration = snapshot.root.broker(broker).filter(|registration| registration.alive);
     let registration = registration.with_context(|| format!("broker {broker} is not running"))?;
     let address = HostPort { host: registration.host.clone(), port: registration.port };
     if cluster.internal.is_empty() {
-        set_draining(broker, &address, !cancel).await?;
+        set_draining(&cluster, broker, address, !cancel).await?;
     } else if snapshot.root.is_draining(broker) == cancel {
         let change = if cancel { "delete" } else { "set to true" };
         bail!("with --internal, {DRAIN_CONFIG} of broker {broker} must be {change} with kafka-configs first");
     }
     if cancel {
-        println!("broker {broker} gets partitions and replicas again");
-        return Ok(());
+        let replicas = snapshot.statuses.get(&broker).map_or(0, |status| status.shards.len());
+        return print_report(&DrainReport { broker, drained: false, replicas }, json, format_report);
     }
     let mut printed = None;
     let mut errors = 0;
@@ -73,32 +81,51 @@ pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool) -> anyh
             if needed_by > 0 {
                 bail!("do not stop broker {broker}: {needed_by} shards would lose their majority");
             }
-            println!("broker {broker} can be stopped");
-            if replicas > 0 {
-                println!("it remains a replica of {replicas} shards, because there is no other broker for them");
-            }
-            return Ok(());
+            return print_report(&DrainReport { broker, drained: true, replicas }, json, format_report);
         }
         if printed != Some(remaining) {
-            println!("broker {broker} replicates {replicas} shards, leads {leads} and serves clients of {serves}");
+            let progress =
+                format!("broker {broker} replicates {replicas} shards, leads {leads} and serves clients of {serves}");
+            if json {
+                eprintln!("{progress}");
+            } else {
+                println!("{progress}");
+            }
             printed = Some(remaining);
         }
         sleep(INTERVAL).await;
     }
 }
 
-async fn set_draining(broker: BrokerId, address: &HostPort, is_draining: bool) -> anyhow::Result<()> {
+fn format_report(&DrainReport { broker, drained, replicas }: &DrainReport) -> String {
+    if !drained {
+        return format!("broker {broker} gets partitions and replicas again\n");
+    }
+    let remark = format!("it remains a replica of {replicas} shards, because there is no other broker for them\n");
+    format!("broker {broker} can be stopped\n{}", if replicas > 0 { &remark } else { "" })
+}
+
+/// `registered` is the address of the broker's first listener. It is used if Metadata does not list the broker.
+async fn set_draining(
+    cluster: &ClusterArgs,
+    broker: BrokerId,
+    registered: HostPort,
+    is_draining: bool,
+) -> anyhow::Result<()> {
+    let client = KafkaClient::new(&cluster.bootstrap, &cluster.security)?;
+    let (_, metadata) = client.metadata(&[]).await?;
+    let listed = listed_brokers(&metadata).into_iter().find(|(id, _)| *id == broker);
+    let address = listed.map_or(registered, |(_, address)| address);
     let config = AlterableConfig::default()
-        .with_name(StrBytes::from_static_str(DRAIN_CONFIG))
+        .with_name(string(DRAIN_CONFIG))
         .with_config_operation(if is_draining { SET } else { DELETE })
-        .with_value(is_draining.then(|| StrBytes::from_static_str("true")));
+        .with_value(is_draining.then(|| string("true")));
     let resource = AlterConfigsResource::default()
         .with_resource_type(BROKER_RESOURCE)
-        .with_resource_name(StrBytes::from_string(broker.to_string()))
+        .with_resource_name(string(&broker.to_string()))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response: IncrementalAlterConfigsResponse =
-        send_request(address, ApiKey::IncrementalAlterConfigs, ALTER_CONFIGS_VERSION, &request).await?;
+    let response = client.send(&address, ALTER_CONFIGS_VERSION, &request).await?;
     let result = response.responses.first().context("the broker returned no result")?;
     check_error(result.error_code, result.error_message.as_deref())
 }

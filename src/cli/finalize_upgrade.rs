@@ -1,13 +1,13 @@
 //! `milepost finalize-upgrade`: raises the format level of the cluster, after all brokers run the new release.
 
 use anyhow::{Context, bail};
+use kafka_protocol::messages::UpdateFeaturesRequest;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
-use kafka_protocol::messages::{ApiKey, UpdateFeaturesRequest, UpdateFeaturesResponse};
-use kafka_protocol::protocol::StrBytes;
 use serde_json::json;
 
-use crate::cli::audit::{any_live_broker, check_error, read_root_state, send_request};
-use crate::config::{FinalizeUpgradeArgs, HostPort};
+use crate::cli::audit::{any_live_broker, read_root_state};
+use crate::cli::kafka_client::{KafkaClient, check_error, string};
+use crate::config::FinalizeUpgradeArgs;
 use crate::metadata::FORMAT_FEATURE;
 use crate::types::FormatLevel;
 
@@ -25,7 +25,6 @@ const TIMEOUT_MS: i32 = 20_000;
 pub async fn run(args: FinalizeUpgradeArgs) -> anyhow::Result<()> {
     let FinalizeUpgradeArgs { cluster, level, dry_run, json } = args;
     let (client, broker) = any_live_broker(&cluster).await?;
-    let broker_id = broker.broker;
     let root = read_root_state(&client, &[broker]).await?;
     let previous = root.format_level();
     let highest = root.brokers().map(|broker| broker.format_levels.max).max();
@@ -38,8 +37,7 @@ pub async fn run(args: FinalizeUpgradeArgs) -> anyhow::Result<()> {
                 "--internal can only read. All brokers are ready for: kafka-features upgrade --feature {name}={level}"
             );
         }
-        let broker = root.broker(broker_id).with_context(|| format!("broker {broker_id} has been removed"))?;
-        update_level(&HostPort { host: broker.host.clone(), port: broker.port }, level, dry_run).await?;
+        update_level(&KafkaClient::new(&cluster.bootstrap, &cluster.security)?, level, dry_run).await?;
     }
     if json {
         println!("{:#}", json!({ "previous_format_level": previous, "format_level": level, "dry_run": dry_run }));
@@ -53,16 +51,16 @@ pub async fn run(args: FinalizeUpgradeArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn update_level(address: &HostPort, level: FormatLevel, validate_only: bool) -> anyhow::Result<()> {
+async fn update_level(client: &KafkaClient, level: FormatLevel, validate_only: bool) -> anyhow::Result<()> {
     let update = FeatureUpdateKey::default()
-        .with_feature(StrBytes::from_static_str(FORMAT_FEATURE.name))
+        .with_feature(string(FORMAT_FEATURE.name))
         .with_max_version_level(level.0)
         .with_upgrade_type(UPGRADE);
     let request = UpdateFeaturesRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_feature_updates(vec![update])
         .with_validate_only(validate_only);
-    let response: UpdateFeaturesResponse =
-        send_request(address, ApiKey::UpdateFeatures, UPDATE_FEATURES_VERSION, &request).await?;
+    let (address, _) = client.metadata(&[]).await?;
+    let response = client.send(&address, UPDATE_FEATURES_VERSION, &request).await?;
     check_error(response.error_code, response.error_message.as_deref())
 }

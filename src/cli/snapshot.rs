@@ -1,11 +1,14 @@
 //! Reads a [`ClusterSnapshot`] from outside of the cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use anyhow::ensure;
 
 use crate::cli::audit::{any_live_broker, read_root_state};
 use crate::config::ClusterArgs;
 use crate::status::{ClusterSnapshot, StatusClient};
-use crate::types::with_causes;
+use crate::types::{ShardId, with_causes};
 
 /// Brokers that don't respond are named on stderr.
 pub(crate) async fn read_cluster(cluster: &ClusterArgs) -> anyhow::Result<ClusterSnapshot> {
@@ -16,4 +19,12 @@ pub(crate) async fn read_cluster(cluster: &ClusterArgs) -> anyhow::Result<Cluste
         eprintln!("broker {broker}: {}", with_causes(error));
     }
     Ok(snapshot)
+}
+
+/// Call after a report is printed, so that a script does not take an incomplete one for complete.
+pub(crate) fn check_available(unavailable_shards: &BTreeSet<ShardId>) -> anyhow::Result<()> {
+    let shards: Vec<String> = unavailable_shards.iter().map(ToString::to_string).collect();
+    let shards = shards.join(", ");
+    ensure!(shards.is_empty(), "the report is incomplete: no response from shard {shards} (see `milepost cluster`)");
+    Ok(())
 }

@@ -1,5 +1,6 @@
 //! Output of commands: tables, or JSON with the same data and exact numbers.
 
+use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 
 use serde::Serialize;
@@ -17,10 +18,13 @@ pub(crate) fn print_report<T: Serialize>(
     }
 }
 
-/// Formats a table with two spaces between the columns and numbers right-aligned.
+/// Formats a table with two spaces between the columns and numbers right-aligned. Control characters are
+/// replaced, because clients choose some of the texts.
 pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = 0..header.len();
-    let cell = |row: &Vec<String>, column: usize| row.get(column).cloned().unwrap_or_default();
+    let cell = |row: &Vec<String>, column: usize| {
+        row.get(column).map(|cell| cell.replace(char::is_control, "?")).unwrap_or_default()
+    };
     let width = |column: usize| {
         let cells = rows.iter().map(|row| cell(row, column).chars().count());
         cells.chain([header[column].chars().count()]).max().unwrap_or(0)
@@ -28,7 +32,7 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let widths: Vec<usize> = columns.clone().map(width).collect();
     let is_number = |column: usize| {
         let cells = || rows.iter().map(|row| cell(row, column)).filter(|cell| !cell.is_empty());
-        cells().next().is_some() && cells().all(|cell| cell.chars().all(|c| c.is_ascii_digit() || c == '-'))
+        cells().next().is_some() && cells().all(|cell| cell.chars().all(|c| c.is_ascii_digit() || "-.~".contains(c)))
     };
     let right: Vec<bool> = columns.clone().map(is_number).collect();
     let line = |cells: Vec<String>| {
@@ -41,6 +45,11 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let first = line(header.iter().map(|name| (*name).to_owned()).collect());
     let rest = rows.iter().map(|row| line(columns.clone().map(|column| cell(row, column)).collect()));
     first + &rest.collect::<String>()
+}
+
+/// `-` for `None`.
+pub(crate) fn optional(value: Option<impl Display>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
 }
 
 /// Formats a number of bytes with at most three significant digits, for example `1.5 MiB`.

@@ -2,16 +2,56 @@
 
 use anyhow::Context;
 
-use crate::cli::snapshot::read_cluster;
-use crate::cli::table::{bytes, print_report, table};
-use crate::config::ClusterArgs;
-use crate::status::{PartitionStatus, TopicReport, topic_report};
+use crate::cli::snapshot::{check_available, read_cluster};
+use crate::cli::table::{bytes, optional, print_report, table};
+use crate::cli::topic_changes;
+use crate::config::{ClusterArgs, ReportArgs, TopicsCommand};
+use crate::metadata::Configs;
+use crate::status::{PartitionStatus, TopicList, TopicReport, topic_list, topic_report};
+
+pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
+    match command {
+        TopicsCommand::List { all, args } => list(all, &args).await,
+        TopicsCommand::Describe { name, args } => describe(&name, args.cluster, args.json).await,
+        TopicsCommand::Create(args) => topic_changes::create(&args).await,
+        TopicsCommand::Alter(args) => topic_changes::alter(&args).await,
+        TopicsCommand::Delete { name, if_exists, args } => topic_changes::delete(&name, if_exists, &args).await,
+    }
+}
+
+async fn list(with_internal: bool, args: &ReportArgs) -> anyhow::Result<()> {
+    let mut list = topic_list(&read_cluster(&args.cluster).await?, false).await;
+    list.topics.retain(|topic| with_internal || !topic.internal);
+    print_report(&list, args.json, format_list)?;
+    check_available(&list.unavailable_shards)
+}
 
 /// Runs `milepost topics describe NAME`.
 pub async fn describe(name: &str, cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
     let snapshot = read_cluster(&cluster).await?;
     let topic = snapshot.root.topic_by_name(name).with_context(|| format!("topic {name:?} does not exist"))?;
-    print_report(&topic_report(&snapshot, topic).await, json, format_tables)
+    let report = topic_report(&snapshot, topic).await;
+    print_report(&report, json, format_tables)?;
+    let live = report.partitions.iter().take(topic.live_placement().len());
+    check_available(&live.filter(|partition| partition.status.is_none()).map(|partition| partition.shard).collect())
+}
+
+fn format_list(list: &TopicList) -> String {
+    let rows = list.topics.iter().map(|topic| {
+        vec![
+            topic.topic.clone(),
+            topic.partitions.to_string(),
+            topic.replication_factor.to_string(),
+            optional(topic.totals.map(|totals| totals.records())),
+            optional(topic.totals.map(|totals| bytes(totals.bytes))),
+            format_configs(&topic.configs),
+        ]
+    });
+    table(&["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "BYTES", "CONFIGS"], &rows.collect::<Vec<_>>())
+}
+
+fn format_configs(configs: &Configs) -> String {
+    configs.iter().map(|(key, value)| format!("{key}={}", value.escape_debug())).collect::<Vec<_>>().join(" ")
 }
 
 fn format_tables(topic: &TopicReport) -> String {
@@ -38,8 +78,10 @@ fn format_tables(topic: &TopicReport) -> String {
     let store = topic.store.map_or("not measured yet".to_owned(), |store| {
         format!("{} stored, {} unreferenced", bytes(store.bytes), bytes(store.unreferenced_bytes))
     });
+    let configs =
+        if topic.configs.is_empty() { String::new() } else { format!("configs {}\n", format_configs(&topic.configs)) };
     format!(
-        "topic {}  id {}  {} pointers  {}\n\n{}\n{}\nall topics at the last garbage collection: {store}\n",
+        "topic {}  id {}  {} pointers  {}\n{configs}\n{}\n{}\nall topics at the last garbage collection: {store}\n",
         topic.topic,
         topic.id,
         topic.pointers,

@@ -2,7 +2,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::{ConfigError, HostPort, InternalTls, InternalTlsMode, ServeArgs, StoreUrl};
+use super::{
+    ClientSecurityArgs, ConfigError, GroupsCommand, HostPort, InternalTls, InternalTlsMode, ReportArgs, ServeArgs,
+    StoreUrl, TopicsCommand,
+};
 use crate::types::BrokerId;
 
 /// A Kafka-protocol broker that keeps record bytes in object storage and replicates only pointers
@@ -31,7 +34,13 @@ pub enum CliCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Show the partitions of a topic, with their pointers, objects and bytes
+    /// List, describe, create, alter and delete topics
+    #[command(subcommand)]
+    Topics(TopicsCommand),
+    /// Show the lag of groups, and reset their offsets
+    #[command(subcommand)]
+    Groups(GroupsCommand),
+    /// The same as `topics describe`
     Topic {
         name: String,
         #[command(flatten)]
@@ -40,7 +49,7 @@ pub enum CliCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Prepare brokers for maintenance
+    /// List brokers, and prepare them for maintenance
     #[command(subcommand)]
     Brokers(BrokersCommand),
     /// Raise the format level after all brokers were upgraded. Older releases can then no longer start
@@ -64,8 +73,8 @@ pub enum CliCommand {
 /// How a command reaches the brokers. The certificate has the same environment variables as that of a broker.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ClusterArgs {
-    /// Addresses of brokers for clients, separated by commas. They need a listener without TLS and SASL
-    #[arg(long, required_unless_present = "internal", value_delimiter = ',')]
+    /// Addresses of brokers for clients, separated by commas [default: MILEPOST_BOOTSTRAP, or 127.0.0.1:9092]
+    #[arg(long, value_delimiter = ',')]
     pub bootstrap: Vec<HostPort>,
     /// Addresses of brokers for other brokers (internal_listen), separated by commas, instead of --bootstrap. Needs a
     /// certificate
@@ -84,6 +93,8 @@ pub struct ClusterArgs {
     /// PEM file with the certificate of the CA that signs those of the brokers
     #[arg(long, env = "MILEPOST_INTERNAL_TLS_CA")]
     pub tls_ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub security: ClientSecurityArgs,
 }
 
 impl ClusterArgs {
@@ -132,7 +143,7 @@ pub enum CertificateCommand {
         #[arg(long, default_value_t = CERTIFICATE_DAYS)]
         days: u16,
     },
-    /// Create a certificate for commands that only read: cluster, topic, brokers and audit
+    /// Create a certificate for commands that only read, such as cluster, topics list, groups list and audit
     Reader {
         /// Directory with the files of the CA
         dir: PathBuf,
@@ -146,6 +157,8 @@ const CERTIFICATE_DAYS: u16 = 30;
 
 #[derive(Debug, Subcommand)]
 pub enum BrokersCommand {
+    /// Show all brokers, with their zones and states
+    List(ReportArgs),
     /// Move everything off a broker, and wait until it can be stopped
     Drain {
         broker: BrokerId,
@@ -154,6 +167,9 @@ pub enum BrokersCommand {
         /// Let the broker get partitions and replicas again
         #[arg(long)]
         cancel: bool,
+        /// Print the result as JSON, and the progress on stderr
+        #[arg(long)]
+        json: bool,
     },
 }
 

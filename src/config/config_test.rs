@@ -370,6 +370,6 @@ fn other_commands_are_parsed() {
     ));
     let CliCommand::Cluster { cluster, .. } = command(&["cluster", "--internal", "a:1,b:2"]) else { panic!() };
     assert_eq!((cluster.bootstrap.len(), cluster.internal.len()), (0, 2));
-    assert!(Cli::try_parse_from(["milepost", "cluster"]).is_err());
+    assert!(matches!(command(&["cluster"]), CliCommand::Cluster { cluster, .. } if cluster.bootstrap.is_empty()));
     Cli::command().debug_assert();
 }

@@ -9,6 +9,7 @@
 //!   (`MILEPOST_SERVICE_HOST`) are ignored.
 //! - **Never**: starts components, opens sockets, or derives defaults from other brokers.
 
+mod admin_commands;
 mod check;
 mod cli;
 mod internal_tls;
@@ -29,6 +30,10 @@ mod golden_test;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use admin_commands::{
+    AlterTopicArgs, ChangeArgs, ClientSecurityArgs, CreateTopicArgs, GroupsCommand, PointInTime, ReportArgs, ResetArgs,
+    TopicSelection, TopicsCommand,
+};
 pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
 pub use internal_tls::{InternalTls, InternalTlsMode};
 pub use listener_values::{ListenerAddress, ListenerValue, SecurityProtocol, SslClientAuth, TlsVersion};

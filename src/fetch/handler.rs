@@ -11,6 +11,7 @@ use crate::batch::BufList;
 use crate::cache::Cache;
 use crate::controller::ServedBytes;
 use crate::fetch::locate::{self, PartitionLocation};
+use crate::fetch::offsets_topic_warning::OffsetsTopicWarning;
 use crate::fetch::partition_set::{PartitionSet, RequestedPartition};
 use crate::fetch::read::{FetchedRecords, LoadError, ReadLimits, read_records};
 use crate::fetch::request::{FetchParams, session_request};
@@ -38,6 +39,7 @@ pub struct FetchService {
     sessions: FetchSessions,
     served_bytes: Arc<ServedBytes>,
     pub(crate) timestamp_searcher: TimestampSearcher,
+    offsets_topic_warning: OffsetsTopicWarning,
 }
 
 impl FetchService {
@@ -51,7 +53,17 @@ impl FetchService {
         let catch_up_cache = cache.for_catch_up();
         let timestamp_searcher = TimestampSearcher::new(cache.clone());
         let sessions = FetchSessions::default();
-        FetchService { cluster, replicas, cache, catch_up_cache, zones, sessions, served_bytes, timestamp_searcher }
+        FetchService {
+            cluster,
+            replicas,
+            cache,
+            catch_up_cache,
+            zones,
+            sessions,
+            served_bytes,
+            timestamp_searcher,
+            offsets_topic_warning: OffsetsTopicWarning::default(),
+        }
     }
 
     /// Handles a Fetch request: waits for `min_bytes`, at most for the time that the client allows and `poll_time_max`.
@@ -100,6 +112,7 @@ impl FetchService {
                 locate::locate_partition(topic, requested.index)
             })
             .collect();
+        topics.iter().flatten().flatten().for_each(|topic| self.offsets_topic_warning.check(topic));
         let watch = (can_watch && params.fetch.is_quiet).then(|| {
             let found = topics.iter().flatten().filter_map(|topic| topic.clone().ok()).collect();
             let located = locations.iter().filter_map(|location| location.ok());

@@ -20,6 +20,7 @@ mod assemble;
 mod blocks;
 mod handler;
 mod locate;
+mod offsets_topic_warning;
 mod partition_lookup;
 mod partition_set;
 mod prefetch;

@@ -19,6 +19,7 @@ mod principal;
 mod principal_mapping;
 mod sasl;
 mod scram;
+mod scram_client;
 mod scram_parser;
 mod scram_store;
 
@@ -36,5 +37,6 @@ pub use principal_mapping::PrincipalMapper;
 pub(crate) use sasl::{AuthenticatedUser, InvalidCredentials};
 pub use sasl::{Credentials, SaslError, SaslMechanism, SaslRequest, SaslResponse, SaslSession};
 pub use scram::{ScramCredential, ScramMechanism};
+pub use scram_client::{ScramClient, ScramProof};
 pub use scram_parser::{InvalidScramLine, parse_scram_credentials};
 pub use scram_store::{ClusterSecret, ScramChange, ScramStore};

@@ -55,12 +55,12 @@ impl ScramMechanism {
         digest::digest(self.algorithm().digest_algorithm(), bytes).as_ref().to_vec()
     }
 
-    fn sign(self, key: &[u8], message: &[u8]) -> Vec<u8> {
+    pub(crate) fn sign(self, key: &[u8], message: &[u8]) -> Vec<u8> {
         hmac::sign(&hmac::Key::new(self.algorithm(), key), message).as_ref().to_vec()
     }
 
     /// Takes milliseconds.
-    fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+    pub(crate) fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         let algorithm = match self {
             ScramMechanism::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
             ScramMechanism::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
@@ -117,7 +117,7 @@ impl ScramCredential {
 }
 
 /// Takes the same time wherever the values differ: it compares their MACs, with the function that ring has for this.
-fn is_equal(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn is_equal(a: &[u8], b: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &[]);
     hmac::verify(&key, a, hmac::sign(&key, b).as_ref()).is_ok()
 }

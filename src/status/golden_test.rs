@@ -1,10 +1,17 @@
-//! Bytes of the responses to `milepost cluster` and `milepost topic`.
+//! Bytes of the requests and responses of this module.
+
+use std::fmt::Debug;
 
 use milepost_test_support::golden;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::metadata::{Quorum, QuorumMember};
-use crate::status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage};
-use crate::types::{BrokerId, NodeId, Offset, ShardId};
+use crate::status::lag::{Lag, LagRequest, LagResponse};
+use crate::status::shard_groups::{GroupStatus, GroupsPage, GroupsRequest, MemberStatus};
+use crate::status::topic_list::{ShardTopics, TopicsRequest};
+use crate::status::{BrokerStatus, PartitionOffsets, PartitionStatus, ShardStatus, StoreUsage, TopicTotals};
+use crate::types::{BrokerId, NodeId, Offset, Partition, ShardId, TopicId};
 
 #[test]
 fn broker_status_has_stable_bytes() {
@@ -49,4 +56,46 @@ fn topic_partitions_have_stable_bytes() {
     golden::check("cli/topic_partitions", &rmp_serde::to_vec_named(&partitions).unwrap());
     let read: Vec<PartitionStatus> = rmp_serde::from_slice(&golden::read("cli/topic_partitions")).unwrap();
     assert_eq!(read, partitions);
+}
+
+fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, message: T) {
+    golden::check(name, &super::encode(&message));
+    assert_eq!(rmp_serde::from_slice::<T>(&golden::read(name)).unwrap(), message);
+}
+
+#[test]
+fn requests_to_shards_have_stable_bytes() {
+    let topic = TopicId::from_bytes([7; 16]);
+    let offsets = vec![(topic, vec![(1, Offset(300))])];
+    let member = MemberStatus {
+        id: "member".into(),
+        instance_id: Some("instance".into()),
+        client_id: "client".into(),
+        host: "/10.0.0.1".into(),
+        rack: Some("az1".into()),
+        assigned: [(topic, [1].into())].into(),
+        assigned_by_name: vec![("t".into(), vec![2])],
+    };
+    let group = GroupStatus {
+        id: "g".into(),
+        group_type: "classic".into(),
+        protocol_type: "consumer".into(),
+        state: "Stable".into(),
+        member_count: 1,
+        members: vec![member],
+        offsets: offsets.clone(),
+    };
+    let requests = [GroupsRequest::After(Some("f".into())), GroupsRequest::One("g".into())];
+    check("cli/shard_groups", (requests, GroupsPage { groups: vec![group], has_more: true }));
+
+    let high_watermark = Offset(400);
+    let lag = Lag { high_watermark, records: 100, age_ms: Some(5), is_interpolated: true, is_below_log_start: false };
+    let position = (Partition { topic, index: 1 }, Offset(300));
+    let response = LagResponse { lags: vec![Some(lag), None], share_groups: vec![vec![(position, lag)]] };
+    check("cli/shard_lag", (LagRequest { offsets, share_groups: vec!["s".into()] }, response));
+
+    let totals = TopicTotals { log_start_offsets: 2, high_watermarks: 400, bytes: 1 << 40 };
+    let offsets = PartitionOffsets { partition: 1, log_start_offset: Offset(2), high_watermark };
+    let response = ShardTopics::from([(topic, (totals, vec![offsets]))]);
+    check("cli/shard_topics", (TopicsRequest { with_offsets: true }, response));
 }

@@ -33,15 +33,21 @@ pub(super) struct LagResponse {
     pub share_groups: Vec<Vec<(Position, Lag)>>,
 }
 
+/// The encoded names are short, because a response has up to 100,000 of these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lag {
+    #[serde(rename = "h")]
     pub high_watermark: Offset,
     /// Negative if the offset is past the high watermark.
+    #[serde(rename = "r")]
     pub records: i64,
     /// Age of the first record from the offset on, by the clock of the broker. 0 if there is none; `None` if it has no
     /// timestamp.
+    #[serde(rename = "a")]
     pub age_ms: Option<u64>,
+    #[serde(rename = "i")]
     pub is_interpolated: bool,
+    #[serde(rename = "b")]
     pub is_below_log_start: bool,
 }
 

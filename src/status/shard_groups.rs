@@ -16,7 +16,7 @@ use crate::types::{Offset, TopicId};
 /// A page ends after the group with which it exceeds this estimated size.
 const PAGE_BYTES: usize = 2 << 20;
 const OFFSET_BYTES: usize = 20;
-const GROUP_BYTES: usize = 50;
+const GROUP_BYTES: usize = 100;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum GroupsRequest {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 use serde::Serialize;
 
-use crate::metadata::Topic;
+use crate::metadata::{Configs, Topic};
 use crate::rpc;
 use crate::status::{ClusterSnapshot, PartitionStatus, StoreUsage};
 use crate::types::{BrokerId, ROOT_SHARD, ShardId};
@@ -15,6 +15,8 @@ pub struct TopicReport {
     pub topic: String,
     pub id: String,
     pub replication_factor: u16,
+    /// Those that are set for the topic.
+    pub configs: Configs,
     pub partitions: Vec<PartitionReport>,
     pub pointers: u64,
     pub bytes: u64,
@@ -76,6 +78,7 @@ pub async fn topic_report(snapshot: &ClusterSnapshot, topic: &Topic) -> TopicRep
         topic: topic.name.clone(),
         id: topic.id.to_string(),
         replication_factor: topic.replication_factor,
+        configs: topic.configs.clone(),
         pointers: sum(|status| status.pointers),
         bytes: sum(|status| status.bytes),
         zones: zones.collect(),

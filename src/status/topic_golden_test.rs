@@ -27,6 +27,7 @@ fn json_field_names_are_stable() {
         topic: "name".into(),
         id: "id".into(),
         replication_factor: 2,
+        configs: [("retention.ms".into(), "1".into())].into(),
         partitions: vec![partition(Some(status)), partition(None)],
         pointers: 3,
         bytes: 5,

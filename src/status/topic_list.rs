@@ -57,10 +57,14 @@ impl TopicTotals {
     }
 }
 
+/// The encoded names are short, because a response has one of these for each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionOffsets {
+    #[serde(rename = "p")]
     pub partition: i32,
+    #[serde(rename = "s")]
     pub log_start_offset: Offset,
+    #[serde(rename = "h")]
     pub high_watermark: Offset,
 }
 

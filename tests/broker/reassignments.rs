@@ -45,7 +45,7 @@ async fn a_drained_broker_can_be_stopped() {
     let drained = voters(&brokers[0].cluster().view())[0] as usize;
     let bootstrap = vec![brokers[0].address().to_string().parse().unwrap()];
     let access = ClusterArgs { bootstrap, ..ClusterArgs::default() };
-    let drain = milepost::cli::drain::drain(BrokerId(drained as i32), access, false);
+    let drain = milepost::cli::drain::drain(BrokerId(drained as i32), access, false, false);
     timeout(TEST_TIMEOUT, drain).await.expect("the broker cannot be stopped").unwrap();
     let view = brokers[0].cluster().view();
     let node = view.broker(BrokerId(drained as i32)).unwrap().node;

@@ -122,7 +122,8 @@ impl Growth {
             let is_drained = is_drained.clone();
             async move {
                 let bootstrap = vec![HostPort { host: host(1), port: CLIENT_PORT }];
-                let drained = drain(BrokerId(broker), ClusterArgs { bootstrap, ..ClusterArgs::default() }, false).await;
+                let cluster = ClusterArgs { bootstrap, ..ClusterArgs::default() };
+                let drained = drain(BrokerId(broker), cluster, false, false).await;
                 drained.map_err(|error| format!("draining broker {broker}: {error:#}"))?;
                 is_drained.set(true);
                 Ok(())

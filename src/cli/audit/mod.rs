@@ -16,11 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail};
 use milepost_raft::{CallError, PeerClient};
 
-pub(crate) use crate::cli::audit::brokers::{
-    BROKER_RESOURCE, any_live_broker, check_error, read_root_state, send_request,
-};
 use crate::cli::audit::brokers::{BrokerEndpoint, ListedBrokers, contact_brokers, read_shard_state};
+pub(crate) use crate::cli::audit::brokers::{any_live_broker, read_root_state};
 use crate::cli::audit::check::AuditChecker;
+use crate::cli::kafka_client::KafkaClient;
 use crate::config::{ClusterArgs, HostPort, StoreUrl, StoreUrls};
 use crate::metadata::RootState;
 use crate::storage::{self, marker};
@@ -31,7 +30,9 @@ pub async fn run(cluster: ClusterArgs, store: Option<Vec<StoreUrl>>, print_copie
     let ListedBrokers { client, responsive: brokers, unreachable } = contact_brokers(&cluster).await?;
     let urls = match (store, &brokers[0].store_url) {
         (Some(urls), _) => StoreUrls::new(urls).map_err(anyhow::Error::msg)?,
-        (None, Some(url_list)) => store_of_broker(url_list, &cluster.bootstrap)?,
+        (None, Some(url_list)) => {
+            store_of_broker(url_list, &KafkaClient::new(&cluster.bootstrap, &cluster.security)?.bootstrap)?
+        }
         (None, None) => bail!("the brokers don't disclose their store: set --store"),
     };
     let store = storage::open_cluster_store(&urls, None).await?;

@@ -1,0 +1,116 @@
+//! `milepost groups`.
+
+use std::collections::HashMap;
+
+use anyhow::{Context, ensure};
+
+use crate::cli::reset_offsets::reset;
+use crate::cli::snapshot::{check_available, read_cluster};
+use crate::cli::table::{optional, print_report, table};
+use crate::config::{GroupsCommand, ReportArgs};
+use crate::status::{GroupList, GroupReport, MemberReport, PartitionLag, group_list, group_report};
+
+pub async fn run(command: GroupsCommand) -> anyhow::Result<()> {
+    match command {
+        GroupsCommand::List(args) => list(&args).await,
+        GroupsCommand::Describe { group, args } => describe(&group, &args).await,
+        GroupsCommand::Reset(args) => reset(&args).await,
+    }
+}
+
+async fn list(args: &ReportArgs) -> anyhow::Result<()> {
+    let list = group_list(&read_cluster(&args.cluster).await?).await;
+    print_report(&list, args.json, format_list)?;
+    ensure!(!list.truncated, "the list is incomplete: there are too many committed offsets");
+    check_available(&list.unavailable_shards)
+}
+
+async fn describe(id: &str, args: &ReportArgs) -> anyhow::Result<()> {
+    let report = group_report(&read_cluster(&args.cluster).await?, id).await?;
+    let report = report.with_context(|| format!("group {id:?} does not exist"))?;
+    print_report(&report, args.json, format_group)?;
+    let mut partitions = report.topics.iter().flat_map(|topic| &topic.partitions);
+    let is_complete = partitions.all(|partition| partition.high_watermark.is_some());
+    ensure!(is_complete, "the report is incomplete: a shard does not respond (see `milepost cluster`)");
+    Ok(())
+}
+
+fn format_list(list: &GroupList) -> String {
+    let rows = list.groups.iter().map(|group| {
+        vec![
+            group.group.clone(),
+            group.group_type.clone(),
+            group.state.clone(),
+            group.member_count.to_string(),
+            group.topics.len().to_string(),
+            optional(group.lag),
+            group_seconds(group),
+        ]
+    });
+    table(&["GROUP", "TYPE", "STATE", "MEMBERS", "TOPICS", "LAG", "LAG (SECONDS)"], &rows.collect::<Vec<_>>())
+}
+
+fn format_group(group: &GroupReport) -> String {
+    let members = group.members.as_deref().unwrap_or_default();
+    let mut clients: HashMap<(&str, i32), Vec<&str>> = HashMap::new();
+    for member in members {
+        for (topic, partitions) in &member.assignment {
+            partitions.iter().for_each(|index| clients.entry((topic, *index)).or_default().push(&member.client_id));
+        }
+    }
+    let partitions = group.topics.iter().flat_map(|topic| topic.partitions.iter().map(|lag| (&topic.topic, lag)));
+    let partitions = partitions.map(|(topic, lag)| {
+        vec![
+            topic.clone(),
+            lag.partition.to_string(),
+            optional(lag.committed_offset),
+            optional(lag.high_watermark),
+            optional(lag.lag),
+            seconds(lag.lag_seconds, lag.interpolated),
+            optional(clients.get(&(topic.as_str(), lag.partition)).map(|clients| clients.join(","))),
+            remark(lag).to_owned(),
+        ]
+    });
+    let header = ["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "LAG (SECONDS)", "CLIENT", ""];
+    let mut text = format!(
+        "group {}  type {}  state {}  coordinator {}  lag {} records, {} seconds\n\n{}",
+        group.group.escape_debug(),
+        group.group_type,
+        group.state,
+        optional(group.coordinator),
+        optional(group.lag),
+        group_seconds(group),
+        table(&header, &partitions.collect::<Vec<_>>()),
+    );
+    if !members.is_empty() {
+        let rows: Vec<_> = members.iter().map(member_row).collect();
+        text = text + "\n" + &table(&["MEMBER", "CLIENT", "HOST", "RACK", "PARTITIONS"], &rows);
+    }
+    text
+}
+
+fn member_row(member: &MemberReport) -> Vec<String> {
+    let partitions: usize = member.assignment.values().map(Vec::len).sum();
+    let MemberReport { member, client_id, host, rack, .. } = member;
+    vec![member.clone(), client_id.clone(), host.clone(), optional(rack.as_ref()), partitions.to_string()]
+}
+
+fn remark(lag: &PartitionLag) -> &'static str {
+    if lag.below_log_start {
+        "records were deleted before they were committed"
+    } else if lag.lag.is_some_and(|records| records < 0) {
+        "the offset is past the end"
+    } else {
+        ""
+    }
+}
+
+fn group_seconds(group: &GroupReport) -> String {
+    let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+    seconds(group.lag_seconds, partitions.any(|lag| lag.interpolated && lag.lag_seconds == group.lag_seconds))
+}
+
+/// `12.5`, or `~3600` for an interpolated value.
+fn seconds(seconds: Option<f64>, is_interpolated: bool) -> String {
+    optional(seconds.map(|seconds| if is_interpolated { format!("~{seconds:.0}") } else { format!("{seconds:.1}") }))
+}
