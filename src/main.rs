@@ -56,6 +56,8 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::FinalizeUpgrade(args) => milepost::cli::finalize_upgrade::run(args).await,
         CliCommand::Audit { cluster, store, copies } => milepost::cli::audit::run(cluster, store, copies).await,
         CliCommand::Certificate(command) => milepost::cli::certificate::run(command),
+        CliCommand::Config(command) => milepost::cli::config::run(command).await,
+        CliCommand::Completions { shell } => milepost::cli::config::completions(shell),
     }
 }
 

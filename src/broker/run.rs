@@ -193,6 +193,7 @@ impl BrokerServer {
             settled: settled.clone(),
             served_bytes: served_bytes.clone(),
             state_copies: StateCopies::default(),
+            settings: config.settings.clone(),
         });
         let (incoming, entries) = mpsc::channel(INCOMING_QUEUE);
         let mut background = start_shard_tasks(&context, &shard_services, incoming);

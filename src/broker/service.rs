@@ -8,6 +8,7 @@ use milepost_raft::{Caller, PeerIdentity, Service};
 use crate::broker::shard_services::ShardServices;
 use crate::cache::Cache;
 use crate::commit::{InFlightBarrier, SettledTracker, handle_slots_request, split_shard};
+use crate::config::EffectiveSetting;
 use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
 use crate::ingest::PutShare;
@@ -35,6 +36,7 @@ pub(super) struct RpcHandlers {
     pub settled: Arc<SettledTracker>,
     pub served_bytes: Arc<ServedBytes>,
     pub state_copies: StateCopies,
+    pub settings: Vec<EffectiveSetting>,
 }
 
 impl RpcService {
@@ -97,6 +99,7 @@ impl Service for RpcService {
                 let status = status::handle_broker_status(&handlers.cluster, &handlers.shards, cache, lifecycle);
                 ready(status.encode()).boxed()
             }
+            rpc::BROKER_SETTINGS => ready(status::encode_response(&handlers.settings).encode()).boxed(),
             rpc::REPORT_LOAD => {
                 let Some(put_share) = self.put_share.get() else { return ready(NOT_LEADER.encode()).boxed() };
                 if let Some(per_second) = assigned_put_share(&body) {

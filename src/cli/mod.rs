@@ -5,6 +5,7 @@
 pub mod audit;
 pub mod certificate;
 pub mod cluster;
+pub mod config;
 pub mod drain;
 pub mod finalize_upgrade;
 pub mod groups;

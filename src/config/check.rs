@@ -36,6 +36,7 @@ const CONNECTIONS_MAX: usize = 100_000;
 const THROTTLE_POINTERS_MIN: usize = 5_000_000;
 
 const ASSIGNORS: [GroupAssignor; 2] = [GroupAssignor::Uniform, GroupAssignor::Range];
+const MIGRATION_POLICY: GroupMigrationPolicy = GroupMigrationPolicy::Bidirectional;
 
 /// Hides the verbose logs of libraries.
 const LOG_FILTER: &str = "warn,milepost=info,openraft=error";
@@ -87,9 +88,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         group_consumer_heartbeat_interval: duration(settings.group_consumer_heartbeat_interval, Duration::from_secs(5)),
         group_consumer_max_size: settings.group_consumer_max_size.unwrap_or(10_000),
         group_consumer_assignors: settings.group_consumer_assignors.unwrap_or_else(|| ASSIGNORS.to_vec()),
-        group_consumer_migration_policy: settings
-            .group_consumer_migration_policy
-            .unwrap_or(GroupMigrationPolicy::Bidirectional),
+        group_consumer_migration_policy: settings.group_consumer_migration_policy.unwrap_or(MIGRATION_POLICY),
         group_share_session_timeout: duration(settings.group_share_session_timeout, Duration::from_secs(45)),
         group_share_heartbeat_interval: duration(settings.group_share_heartbeat_interval, Duration::from_secs(5)),
         group_share_max_size: settings.group_share_max_size.unwrap_or(200),
@@ -120,6 +119,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         throttle_pointers_min: THROTTLE_POINTERS_MIN,
         raft_log: None,
         ignored_environment: Vec::new(),
+        settings: Vec::new(),
     };
     validate(&config).map(|()| config)
 }

@@ -68,6 +68,48 @@ pub enum CliCommand {
     /// Create certificates for TLS between brokers
     #[command(subcommand)]
     Certificate(CertificateCommand),
+    /// Check, show and document the settings of brokers
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Print the script with which a shell completes commands and flags
+    Completions { shell: clap_complete::Shell },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Check flags, variables, the file and the certificates as `serve` does, without starting a broker
+    Check {
+        /// Also write and read a small object, to test the bucket and the credentials
+        #[arg(long)]
+        probe_store: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten, next_help_heading = "Settings")]
+        args: Box<ServeArgs>,
+    },
+    /// Print the value and source of every setting; with --bootstrap or --internal, compare the running brokers
+    Show {
+        /// Print JSON instead of a table
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+        #[command(flatten, next_help_heading = "Settings")]
+        args: Box<ServeArgs>,
+    },
+    /// Print the reference of all settings
+    Reference {
+        /// The man page also describes all commands
+        #[arg(long, default_value = "markdown")]
+        format: ReferenceFormat,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum ReferenceFormat {
+    Markdown,
+    Man,
 }
 
 /// How a command reaches the brokers. The certificate has the same environment variables as that of a broker.

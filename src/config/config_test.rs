@@ -205,9 +205,59 @@ fn load_from_all_sources(values: &[SettingValue]) -> Config {
     let variables: Vec<_> = names.iter().zip(values).map(|(name, (_, value, _))| (name.as_str(), *value)).collect();
     let file: String = values.iter().map(|(key, _, value)| format!("{key} = {value}\n")).collect();
     let from_flags = load(&flags, &[], None).unwrap();
-    assert_eq!(load(&[], &variables, None).unwrap(), from_flags);
-    assert_eq!(load(&[], &[], Some(&file)).unwrap(), from_flags);
-    from_flags
+    let expected = without_sources(from_flags);
+    assert_eq!(without_sources(load(&[], &variables, None).unwrap()), expected);
+    assert_eq!(without_sources(load(&[], &[], Some(&file)).unwrap()), expected);
+    expected
+}
+
+fn without_sources(mut config: Config) -> Config {
+    config.settings.iter_mut().for_each(|setting| setting.source = SettingSource::Default);
+    config
+}
+
+/// With no setting given, this compares the defaults in the help texts with those in the code.
+#[test]
+fn the_values_that_are_shown_result_in_the_same_configuration() {
+    for values in [&[], VALUES, LISTENER_VALUES] {
+        let config = load_from_all_sources(values);
+        let flag = |own: &EffectiveSetting| Some(format!("--{}={}", own.name.replace('_', "-"), own.value.as_ref()?));
+        let flags: Vec<String> = config.settings.iter().filter_map(flag).collect();
+        assert_eq!(without_sources(Config::load_from(parse(&flags), []).unwrap()), config);
+    }
+}
+
+#[test]
+fn each_setting_is_shown_with_the_source_that_counts() {
+    let file = "zone = \"a\"\ngc_interval = \"120s\"\n[listener_name.PLAINTEXT]\nssl_allow_dn_changes = true";
+    let variables = [("MILEPOST_ZONE", "b"), ("MILEPOST_BROKER_ID", "1")];
+    let config = load(&["--broker-id=2"], &variables, Some(file)).unwrap();
+    for (name, value, source) in [
+        ("broker_id", Some("2"), SettingSource::Flag),
+        ("zone", Some("b"), SettingSource::Variable),
+        ("gc_interval", Some("2m"), SettingSource::File),
+        ("listener_name.plaintext.ssl_allow_dn_changes", Some("true"), SettingSource::File),
+        ("compacted_object_bytes", Some("32MiB"), SettingSource::Default),
+        ("advertise", Some("127.0.0.1:9092"), SettingSource::Default),
+        ("cluster_id", None, SettingSource::Default),
+    ] {
+        let expected = EffectiveSetting { name: name.to_owned(), value: value.map(str::to_owned), source };
+        assert!(config.settings.contains(&expected), "{name}: {:?}", config.settings);
+    }
+}
+
+#[test]
+fn errors_name_the_key_and_contain_no_secret() {
+    let in_file = |text| load(&[], &[], Some(text)).unwrap_err();
+    for (error, expected) in [
+        (in_file("zone = \"a\"\naws_key = \"secret\""), "line 2: aws_key: there is no such setting"),
+        (in_file("store = [\n  \"s3://key:secret/1@b\",\n]"), "store: this is not a URL"),
+        (in_file("store = \"s3://key:secret@b,s3://key:secret@b\""), "store: s3://***@b is listed twice"),
+        (load(&[], &[("MILEPOST_STORE", "s3://key:secret/1@b")], None).unwrap_err(), "MILEPOST_STORE: this is not"),
+        (load(&[], &[("MILEPOST_LOG_FORMAT", "secret")], None).unwrap_err(), "must be one of text, json"),
+    ] {
+        assert!(error.to_string().contains(expected) && !error.to_string().contains("secret"), "{error}");
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::check::{advertised_address, conflict, invalid, loopback, require};
 use super::listener_values::deserialize_list;
+use super::text::SettingText;
 use super::{
     ConfigError, HostPort, HumanDuration, ListenerAddress, PartialConfig, SecurityProtocol, SslClientAuth, TlsVersion,
     TokenConfig,
@@ -77,6 +78,11 @@ macro_rules! listener_settings {
             /// Takes missing values from the settings of all listeners.
             fn or(&self, all: &PartialConfig) -> ListenerSettings {
                 ListenerSettings { $($name: self.$name.clone().or_else(|| all.$name.clone()),)* }
+            }
+
+            /// The name of every setting, and its value if it is set.
+            pub(super) fn texts(&self) -> Vec<(&'static str, Option<String>)> {
+                vec![$((stringify!($name), self.$name.as_ref().map(SettingText::text)),)*]
             }
         }
     };

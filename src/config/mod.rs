@@ -3,7 +3,7 @@
 //! - **In**: [`ServeArgs`] (flags), `MILEPOST_*` environment variables, and the TOML file named by `config`. A setting
 //!   has the same name in all three: `--data-dir`, `MILEPOST_DATA_DIR`, `data_dir`. Flags override the environment, the
 //!   environment overrides the file, the file overrides the defaults.
-//! - **Out**: a [`Config`].
+//! - **Out**: a [`Config`], with the value and source of each setting; the reference of all settings.
 //! - **Promises**: a `Config` is validated as a whole. An error names the setting and the reason. Unknown keys in the
 //!   file are errors. Unknown variables are only reported, and those that Kubernetes sets for Services
 //!   (`MILEPOST_SERVICE_HOST`) are ignored.
@@ -12,12 +12,15 @@
 mod admin_commands;
 mod check;
 mod cli;
+mod effective;
 mod internal_tls;
 mod listener_values;
 mod listeners;
 mod machine;
 mod memory;
+mod reference;
 mod settings;
+mod text;
 mod tokens;
 mod values;
 mod version;
@@ -35,9 +38,12 @@ pub use admin_commands::{
     TopicSelection, TopicsCommand,
 };
 pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
+pub use cli::{ConfigCommand, ReferenceFormat};
+pub use effective::{EffectiveSetting, SettingSource, is_per_broker};
 pub use internal_tls::{InternalTls, InternalTlsMode};
 pub use listener_values::{ListenerAddress, ListenerValue, SecurityProtocol, SslClientAuth, TlsVersion};
 pub use listeners::{ClientCertificates, ListenerConfig, ListenerSaslConfig, ListenerSettings, ListenerTlsConfig};
+pub use reference::{man_page, markdown_reference};
 pub use settings::{PartialConfig, ServeArgs};
 pub use tokens::TokenConfig;
 pub use values::{
@@ -46,6 +52,7 @@ pub use values::{
 };
 pub use version::{COMMIT, VERSION, version_and_commit};
 
+use crate::config::effective::SettingSources;
 use crate::config::machine::MachineLimits;
 use crate::security::Authorizer;
 use crate::types::{BrokerId, NodeId};
@@ -130,6 +137,8 @@ pub struct Config {
     pub raft_log: Option<RaftLogConfig>,
     /// Environment variables with our prefix that are not settings.
     pub ignored_environment: Vec<String>,
+    /// The value and source of every setting, without secrets.
+    pub settings: Vec<EffectiveSetting>,
 }
 
 /// Snapshot and log retention of Raft groups, in log entries. Not configurable by flags: only tests change them.
@@ -175,7 +184,9 @@ impl Config {
         let (from_environment, ignored_environment) = settings::from_environment(environment)?;
         let path = args.config.or(from_environment.config);
         let from_file = path.map_or_else(|| Ok(PartialConfig::default()), |path| settings::from_file(&path))?;
-        let mut config = check::resolve(args.settings.or(from_environment.settings).or(from_file), machine)?;
+        let sources = SettingSources { flags: args.settings, variables: from_environment.settings, file: from_file };
+        let mut config = check::resolve(sources.merged(), machine)?;
+        config.settings = sources.effective(&config, machine);
         config.ignored_environment = ignored_environment;
         Ok(config)
     }
@@ -186,9 +197,9 @@ impl Config {
 pub enum ConfigError {
     #[error("cannot read {path}: {cause}")]
     Unreadable { path: PathBuf, cause: std::io::Error },
-    /// The cause contains the line and the key.
-    #[error("{path}: {cause}")]
-    File { path: PathBuf, cause: Box<toml::de::Error> },
+    /// The reason contains the line and the key.
+    #[error("{path}: {reason}")]
+    File { path: PathBuf, reason: String },
     #[error("{variable}: {reason}")]
     Environment { variable: String, reason: String },
     #[error("{key}: {reason}")]

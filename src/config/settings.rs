@@ -1,10 +1,12 @@
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, CommandFactory, Parser};
+use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use serde::Deserialize;
 
 use super::listener_values::deserialize_list;
+use super::text::SettingText;
 use super::values::deserialize_store_urls;
 use super::{
     ByteSize, ConfigError, ENVIRONMENT_PREFIX, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration,
@@ -31,6 +33,11 @@ macro_rules! settings {
             pub(super) fn or(self, fallback: PartialConfig) -> PartialConfig {
                 let listener_name = fallback.listener_name.into_iter().chain(self.listener_name).collect();
                 PartialConfig { $($name: self.$name.or(fallback.$name),)* listener_name }
+            }
+
+            /// The name of every setting, and its value if it is set.
+            pub(super) fn texts(&self) -> Vec<(&'static str, Option<String>)> {
+                vec![$((stringify!($name), self.$name.as_ref().map(SettingText::text)),)*]
             }
         }
     };
@@ -311,7 +318,7 @@ pub(super) fn from_environment(
             continue;
         }
         let parsed = EnvironmentParser::try_parse_from([format!("--{flag}={value}")])
-            .map_err(|error| ConfigError::Environment { variable, reason: error.to_string().trim().to_owned() })?;
+            .map_err(|error| ConfigError::Environment { variable, reason: flag_error(&error) })?;
         settings.config = settings.config.or(parsed.args.config);
         settings.settings = settings.settings.or(parsed.args.settings);
     }
@@ -327,9 +334,44 @@ fn is_service_link(variable: &str, value: &str) -> bool {
         || (variable.ends_with("_PORT") && value.contains("://"))
 }
 
+/// The reason why a value was rejected. Unlike clap's message it does not repeat the value, which may be a secret.
+fn flag_error(error: &clap::Error) -> String {
+    match (error.source(), error.get(clap::error::ContextKind::ValidValue)) {
+        (Some(reason), _) => reason.to_string(),
+        (None, Some(values)) if !values.to_string().is_empty() => format!("must be one of {values}"),
+        (None, _) => "the value is empty or invalid".to_owned(),
+    }
+}
+
+/// Parses pairs of a setting and its value like flags. Leaves out values that cannot be parsed.
+pub(super) fn from_values<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> PartialConfig {
+    let mut command = EnvironmentParser::command();
+    let parsed = values.filter_map(|(name, value)| {
+        let matches = command.try_get_matches_from_mut([format!("--{}={value}", name.replace('_', "-"))]).ok()?;
+        PartialConfig::from_arg_matches(&matches).ok()
+    });
+    parsed.fold(PartialConfig::default(), PartialConfig::or)
+}
+
 /// Reads the settings of a TOML file.
 pub(super) fn from_file(path: &Path) -> Result<PartialConfig, ConfigError> {
     let text =
         std::fs::read_to_string(path).map_err(|cause| ConfigError::Unreadable { path: path.to_owned(), cause })?;
-    toml::from_str(&text).map_err(|cause| ConfigError::File { path: path.to_owned(), cause: Box::new(cause) })
+    toml::from_str(&text)
+        .map_err(|error| ConfigError::File { path: path.to_owned(), reason: file_error(&text, &error) })
+}
+
+/// Line, key and reason. Unlike the parser's message it does not quote the line, which may contain a secret.
+fn file_error(text: &str, error: &toml::de::Error) -> String {
+    let is_unknown = error.message().starts_with("unknown field");
+    let reason = if is_unknown { "there is no such setting" } else { error.message() };
+    let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return reason.to_owned() };
+    let line = before.matches('\n').count();
+    // A value can have several lines, so its key can be on an earlier one.
+    let lines = text.lines().take(line + 1).map(str::trim).filter(|line| !line.starts_with(['"', '\'', '#', ']']));
+    let statement = lines.filter(|line| !line.is_empty()).last().unwrap_or_default();
+    let is_name = |key: &&str| key.chars().all(|c| c.is_ascii_alphanumeric() || "_-.[]".contains(c));
+    let key = statement.split_once('=').map(|(key, _)| key.trim()).or(statement.starts_with('[').then_some(statement));
+    let key = key.filter(is_name).map(|key| format!("{key}: ")).unwrap_or_default();
+    format!("line {}: {key}{reason}", line + 1)
 }

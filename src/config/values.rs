@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer};
 use url::{Host, Url};
 
+use super::text::without_secrets;
 use crate::types::StorageClass;
 
 /// More zones than any cloud region has.
@@ -249,7 +250,7 @@ impl StoreUrls {
         let mut stores = StoreUrls::default();
         for StoreUrl { zone, url } in urls {
             if stores.all().any(|known| *known == url) {
-                return Err(format!("{url} is listed twice"));
+                return Err(format!("{} is listed twice", without_secrets(url.as_str())));
             }
             let (name, previous) = match zone {
                 None => ("the region".to_owned(), stores.regional.replace(url)),

@@ -24,7 +24,7 @@ pub enum InitialCredentialsError {
 /// # Errors
 /// The file is unreadable, has another format or no credentials, or other users can read it. That is an error like for
 /// private keys, and not only a warning: whoever can read the file can become an administrator.
-pub(super) fn read_initial_credentials(file: &Path) -> Result<Vec<ScramChange>, InitialCredentialsError> {
+pub fn read_initial_credentials(file: &Path) -> Result<Vec<ScramChange>, InitialCredentialsError> {
     let path = file.to_owned();
     let text = match fs::read_to_string(file) {
         Ok(text) => text,

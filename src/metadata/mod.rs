@@ -41,7 +41,7 @@ pub use features::{
 };
 pub use format_level::{FORMAT_LEVELS, RELEASE, record_format_level};
 pub use identity::{DirectoryIdentity, IdentityError};
-pub use initial_credentials::InitialCredentialsError;
+pub use initial_credentials::{InitialCredentialsError, read_initial_credentials};
 pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};

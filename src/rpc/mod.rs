@@ -107,6 +107,8 @@ request_kinds! {
     SHARD_LAG = 24, "shard_lag", BrokersAndReaders;
     /// Returns offsets and bytes of all topics in a shard. Any replica that is up to date responds.
     SHARD_TOPICS = 25, "shard_topics", BrokersAndReaders;
+    /// Returns the value and source of each setting of a broker, without secrets. Any broker responds.
+    BROKER_SETTINGS = 28, "broker_settings", BrokersAndReaders;
     /// Ends a transaction in partitions of a shard. Returns a result for each partition.
     WRITE_TXN_MARKERS = 30, "write_txn_markers", Brokers;
     /// Verifies that partitions are part of a transaction, or adds them. Returns the transaction's number for each.
@@ -277,7 +279,8 @@ mod tests {
     #[test]
     fn readers_may_only_read_state() {
         let allowed = |caller| (0..=u8::MAX).filter(move |kind| is_allowed(caller, *kind));
-        let reading = [REPLICA_SNAPSHOT, BROKER_STATUS, TOPIC_STATUS, SHARD_GROUPS, SHARD_LAG, SHARD_TOPICS];
+        let reading =
+            [REPLICA_SNAPSHOT, BROKER_STATUS, TOPIC_STATUS, SHARD_GROUPS, SHARD_LAG, SHARD_TOPICS, BROKER_SETTINGS];
         assert!(allowed(PeerIdentity::Reader).eq(reading));
         assert!(allowed(PeerIdentity::Member(0)).eq(allowed(PeerIdentity::Unverified)));
     }

@@ -57,7 +57,7 @@ pub use hedge_policy::HedgeConfig;
 pub use hedger::{HedgeMetrics, Hedger};
 pub use inspect::{Inspection, inspect};
 pub use memory::InMemoryStore;
-pub use open::{open_cluster_store, open_store};
+pub use open::{check_store_url, open_cluster_store, open_store};
 pub use paths::{KeyPrefix, ObjectKey, ObjectName, ObjectPaths};
 pub use probe::probe;
 pub use put_idempotent::put_idempotent;

@@ -1,3 +1,4 @@
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use url::Url;
@@ -40,21 +41,39 @@ pub async fn open_store(url: &str) -> Result<Arc<dyn ObjectStore>, StorageError>
     let refused = |reason: String| StorageError::refused("open", reason);
     // Errors do not contain the whole URL, because there may be a password in it.
     let parsed = Url::parse(url).map_err(|e| refused(format!("this is not a URL: {e}")))?;
-    if has_credentials(&parsed) {
-        return Err(refused(NO_CREDENTIALS.to_owned()));
+    Ok(match locate(&parsed).map_err(refused)? {
+        Location::S3(config) => Arc::new(S3Store::open(config).await?),
+        Location::Directory(path) => Arc::new(DirectoryStore::open(path).await?),
+        Location::Memory => Arc::new(InMemoryStore::new()),
+    })
+}
+
+/// Checks a URL as [`open_store`] does, without using the store.
+///
+/// # Errors
+/// The reason names the invalid part of the URL.
+pub fn check_store_url(url: &Url) -> Result<(), String> {
+    locate(url).map(drop)
+}
+
+enum Location {
+    S3(s3::S3Config),
+    Directory(PathBuf),
+    Memory,
+}
+
+fn locate(url: &Url) -> Result<Location, String> {
+    if has_credentials(url) {
+        return Err(NO_CREDENTIALS.to_owned());
     }
-    match parsed.scheme() {
-        "s3" => Ok(Arc::new(S3Store::open(s3_config(&parsed).map_err(refused)?).await?)),
+    match url.scheme() {
+        "s3" => s3_config(url).map(Location::S3),
         "file" => {
-            no_query(&parsed).map_err(refused)?;
-            let path = parsed.to_file_path().map_err(|()| refused(format!("{url:?} is not a local directory")))?;
-            Ok(Arc::new(DirectoryStore::open(path).await?))
+            no_query(url)?;
+            url.to_file_path().map(Location::Directory).map_err(|()| format!("{url} is not a local directory"))
         }
-        "memory" => {
-            no_query(&parsed).map_err(refused)?;
-            Ok(Arc::new(InMemoryStore::new()))
-        }
-        other => Err(refused(format!("unknown scheme {other:?}: use s3, file or memory"))),
+        "memory" => no_query(url).map(|()| Location::Memory),
+        other => Err(format!("unknown scheme {other:?}: use s3, file or memory")),
     }
 }
 
@@ -63,6 +82,10 @@ fn has_credentials(url: &Url) -> bool {
 }
 
 fn s3_config(url: &Url) -> Result<s3::S3Config, String> {
+    // A key with a slash in its secret is parsed as host, port and path.
+    if url.port().is_some() {
+        return Err(format!("a bucket has no port: use the parameter endpoint; {NO_CREDENTIALS}"));
+    }
     let bucket = url.host_str().ok_or("the URL has no bucket")?.to_owned();
     let prefix = url.path().trim_matches('/');
     if !prefix.is_empty() && ObjectKey::parse(prefix).is_err() {
@@ -125,6 +148,7 @@ mod tests {
             ("s3://b?endpoint=ftp://x", "ftp"),
             ("s3://b?endpoint=host", "endpoint"),
             ("s3://b?endpoint=https://key:secret@host", "credentials"),
+            ("s3://key:12/secret@b", "credentials"),
             ("s3://b/a//b", "a//b"),
         ];
         for (url, invalid_part) in cases {

@@ -10,7 +10,7 @@ install_python() {
         "$STOCK_BUILD/python/bin/pip" install -q -r "$STOCK_DIR/python/requirements.txt" && touch "$stamp"
 }
 
-# Apache Kafka's tools and clients, and their class path. With the profile connect or streams also those libraries.
+# Apache Kafka's tools and clients, and their class path. With the profile connect, mirror or streams also those libraries.
 install_java() { # [PROFILE]
     local classpath=$STOCK_BUILD/kafka-${1:-tools}.classpath
     [ "$classpath" -nt "$STOCK_DIR/java/pom.xml" ] && return

@@ -51,6 +51,25 @@
         </dependency>
       </dependencies>
     </profile>
+    <!-- MirrorMaker 2, of the same release as Kafka Connect. -->
+    <profile>
+      <id>mirror</id>
+      <properties>
+        <kafka.version>4.3.1</kafka.version>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.kafka</groupId>
+          <artifactId>connect-mirror</artifactId>
+          <version>${kafka.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.kafka</groupId>
+          <artifactId>connect-runtime</artifactId>
+          <version>${kafka.version}</version>
+        </dependency>
+      </dependencies>
+    </profile>
     <profile>
       <id>streams</id>
       <dependencies>

@@ -1,0 +1,205 @@
+//! `milepost config` and `milepost completions`: check, show and document the settings, without starting a broker.
+
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::CommandFactory;
+use clap_complete::Shell;
+use nix::unistd::{AccessFlags, access};
+use serde::Serialize;
+use tokio::time::Instant;
+use tracing_subscriber::EnvFilter;
+
+use crate::cli::snapshot::read_cluster;
+use crate::cli::table::{print_report, table};
+use crate::config::{
+    Cli, ClusterArgs, Config, ConfigCommand, ListenerConfig, ReferenceFormat, ServeArgs, man_page, markdown_reference,
+};
+use crate::metadata::read_initial_credentials;
+use crate::server::Jwks;
+use crate::status::{SettingsReport, settings_report};
+use crate::storage;
+use crate::tls::{CertificateExpiry, ListenerTls, internal_tls};
+use crate::types::{BrokerId, with_causes};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// # Errors
+/// The configuration is invalid, or the cluster cannot be reached.
+pub async fn run(command: ConfigCommand) -> anyhow::Result<()> {
+    match command {
+        ConfigCommand::Check { probe_store, json, args } => check(*args, probe_store, json).await,
+        ConfigCommand::Show { json, cluster, args } if cluster.bootstrap.is_empty() && cluster.internal.is_empty() => {
+            show_local(*args, json)
+        }
+        ConfigCommand::Show { json, cluster, args } => {
+            ensure!(*args == ServeArgs::default(), "settings and --config cannot be combined with a cluster's address");
+            show_cluster(&cluster, json).await
+        }
+        ConfigCommand::Reference { format: ReferenceFormat::Markdown } => print(markdown_reference()),
+        ConfigCommand::Reference { format: ReferenceFormat::Man } => print(man_page()),
+    }
+}
+
+/// # Errors
+/// The output cannot be written.
+pub fn completions(shell: Shell) -> anyhow::Result<()> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "milepost", &mut script);
+    print(script)
+}
+
+/// A reader that stops early, such as `head`, is no error.
+fn print(text: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    match std::io::stdout().write_all(text.as_ref()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+#[derive(Serialize)]
+struct CheckReport {
+    valid: bool,
+    /// Contains the setting and the reason.
+    error: Option<String>,
+    warnings: Vec<String>,
+}
+
+async fn check(args: ServeArgs, probe_store: bool, json: bool) -> anyhow::Result<()> {
+    let mut warnings = Vec::new();
+    let checking = async {
+        let config = Config::load(args)?;
+        warnings.extend(config.ignored_environment.iter().map(|name| format!("{name}: there is no such setting")));
+        check_files(&config, &mut warnings).await?;
+        if probe_store {
+            let store = storage::open_cluster_store(&config.store, config.zone.as_deref()).await.context("store")?;
+            storage::probe(&*store, Instant::now() + PROBE_TIMEOUT).await.context("store")?;
+        }
+        anyhow::Ok(())
+    };
+    let result = checking.await;
+    if !json {
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    }
+    let error = result.as_ref().err().map(|error| with_causes(error.as_ref()));
+    let text = |report: &CheckReport| if report.valid { "the configuration is valid\n" } else { "" }.to_owned();
+    print_report(&CheckReport { valid: result.is_ok(), error, warnings }, json, text)?;
+    result
+}
+
+/// Checks what a broker reads after it has loaded its settings, with the same functions.
+async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Result<()> {
+    EnvFilter::try_new(&config.log_filter).context("log_filter")?;
+    for url in config.store.all() {
+        storage::check_store_url(url).map_err(anyhow::Error::msg).context("store")?;
+    }
+    for listener in &config.client_listeners {
+        check_listener(listener).await.with_context(|| format!("listener {}", listener.name))?;
+    }
+    if let Some(files) = config.internal_tls.clone() {
+        internal_tls(files, Some(config.broker_id)).context("internal_tls")?;
+    }
+    match &config.initial_credentials_file {
+        // Only the broker that creates the cluster needs the file, so operators delete it afterwards.
+        Some(file) if matches!(file.try_exists(), Ok(false)) => {
+            let file = file.display();
+            warnings.push(format!(
+                "initial_credentials_file: {file} does not exist, so this broker cannot create a cluster"
+            ));
+        }
+        Some(file) => drop(read_initial_credentials(file)?),
+        None => {}
+    }
+    check_directory(&config.data_dir).context("data_dir")?;
+    if let Some(disk) = &config.cache_disk {
+        check_directory(&disk.dir).context("cache_disk_dir")?;
+    }
+    if let Some(file) = &config.audit_log {
+        check_appendable(file).context("audit_log")?;
+    }
+    Ok(())
+}
+
+async fn check_listener(listener: &ListenerConfig) -> anyhow::Result<()> {
+    if let Some(tls) = listener.tls.clone() {
+        ListenerTls::open(tls, &listener.name, &CertificateExpiry::default())?;
+    }
+    // A broker also starts if a server with the keys does not respond.
+    let tokens = listener.sasl.as_ref().and_then(|sasl| sasl.tokens.clone());
+    if let Some(tokens) = tokens.filter(|tokens| tokens.jwks_url.scheme() == "file") {
+        Jwks::open(tokens).await.context("sasl_oauthbearer_jwks_endpoint_url")?;
+    }
+    Ok(())
+}
+
+/// The broker creates missing directories, so the nearest one that exists must be writable.
+fn check_directory(directory: &Path) -> anyhow::Result<()> {
+    let directory = std::path::absolute(directory)?;
+    let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(&directory);
+    ensure!(existing.is_dir(), "{} is not a directory", existing.display());
+    check_writable(existing)
+}
+
+fn check_appendable(file: &Path) -> anyhow::Result<()> {
+    let file = std::path::absolute(file)?;
+    ensure!(!file.is_dir(), "{} is a directory", file.display());
+    check_writable(file.parent().filter(|_| !file.exists()).unwrap_or(&file))
+}
+
+fn check_writable(path: &Path) -> anyhow::Result<()> {
+    let result = access(path, AccessFlags::W_OK).map_err(std::io::Error::from);
+    result.with_context(|| format!("cannot write to {}", path.display()))
+}
+
+fn show_local(args: ServeArgs, json: bool) -> anyhow::Result<()> {
+    print_report(&Config::load(args)?.settings, json, |settings| {
+        let rows =
+            settings.iter().map(|own| vec![own.name.clone(), own.source.to_string(), value_text(own.value.as_deref())]);
+        table(&["SETTING", "SOURCE", "VALUE"], &rows.collect::<Vec<_>>())
+    })
+}
+
+async fn show_cluster(cluster: &ClusterArgs, json: bool) -> anyhow::Result<()> {
+    let report = settings_report(&read_cluster(cluster).await?).await;
+    ensure!(!report.brokers.is_empty(), "no broker returned its settings");
+    print_report(&report, json, comparison)
+}
+
+/// One row for each value and source of a setting, then the names of those that differ.
+fn comparison(report: &SettingsReport) -> String {
+    let ids = |brokers: &[BrokerId]| brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let rows = report.settings.iter().flat_map(|setting| {
+        setting.values.iter().map(move |own| {
+            let mark = if setting.differs { "!" } else { "" };
+            let brokers = if own.brokers == report.brokers { "all".to_owned() } else { ids(&own.brokers) };
+            vec![
+                mark.to_owned(),
+                setting.name.clone(),
+                brokers,
+                own.source.to_string(),
+                value_text(own.value.as_deref()),
+            ]
+        })
+    });
+    let mut text = table(&["", "SETTING", "BROKERS", "SOURCE", "VALUE"], &rows.collect::<Vec<_>>());
+    let different: Vec<&str> = report.settings.iter().filter(|own| own.differs).map(|own| own.name.as_str()).collect();
+    let brokers = ids(&report.brokers);
+    text += &match different[..] {
+        [] => format!("\nbrokers {brokers} have the same settings, except ids, addresses and paths\n"),
+        _ => format!("\nbrokers {brokers} differ in: {}\n", different.join(", ")),
+    };
+    if !report.missing_brokers.is_empty() {
+        text += &format!("no response from brokers: {}\n", ids(&report.missing_brokers));
+    }
+    text
+}
+
+fn value_text(value: Option<&str>) -> String {
+    match value {
+        None => "-".to_owned(),
+        Some("") => "\"\"".to_owned(),
+        Some(value) => value.replace(char::is_control, "?"),
+    }
+}

@@ -1,0 +1,153 @@
+//! The value and the source of every setting, for `milepost config show` and the console.
+
+use std::fmt;
+use std::sync::LazyLock;
+
+use serde::{Deserialize, Serialize};
+
+use super::machine::MachineLimits;
+use super::{ByteSize, Config, ListenerAddress, ListenerValue, PartialConfig, StoreUrl, reference, settings};
+
+/// Settings that normally differ between the brokers of a cluster: identities, addresses and paths.
+const PER_BROKER: &[&str] = &[
+    "broker_id",
+    "zone",
+    "listen",
+    "advertise",
+    "listeners",
+    "advertised_listeners",
+    "zone_listeners",
+    "internal_listen",
+    "internal_advertise",
+    "metrics_listen",
+    "ssl_keystore_location",
+    "internal_tls_certificate",
+    "internal_tls_key",
+    "data_dir",
+    "cache_disk_dir",
+    "audit_log",
+    "lost_node",
+    "seeds",
+    "initial_credentials_file",
+];
+
+/// The defaults that the help texts state as a value.
+static FIXED_DEFAULTS: LazyLock<PartialConfig> = LazyLock::new(|| {
+    let declarations = reference::declarations();
+    settings::from_values(declarations.iter().filter_map(|setting| Some((&*setting.name, setting.default_value()?))))
+});
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SettingSource {
+    Flag,
+    Variable,
+    File,
+    Default,
+}
+
+impl fmt::Display for SettingSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            SettingSource::Flag => "flag",
+            SettingSource::Variable => "variable",
+            SettingSource::File => "file",
+            SettingSource::Default => "default",
+        })
+    }
+}
+
+/// A setting as a broker uses it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EffectiveSetting {
+    /// The key in the file. That of a single listener is `listener_name.NAME.KEY`.
+    pub name: String,
+    /// In the format of the flag, with `***` for secrets. `None` if the setting has no value, or no limit.
+    pub value: Option<String>,
+    pub source: SettingSource,
+}
+
+/// Whether it is normal that the brokers of a cluster have different values of this setting.
+pub fn is_per_broker(name: &str) -> bool {
+    name.rsplit('.').next().is_some_and(|key| PER_BROKER.contains(&key))
+}
+
+/// The settings that each source contains.
+pub(super) struct SettingSources {
+    pub flags: PartialConfig,
+    pub variables: PartialConfig,
+    pub file: PartialConfig,
+}
+
+impl SettingSources {
+    pub fn merged(&self) -> PartialConfig {
+        self.flags.clone().or(self.variables.clone()).or(self.file.clone())
+    }
+
+    /// All settings in the order of their declaration, then those of single listeners. `config` is the result of these
+    /// sources.
+    pub fn effective(&self, config: &Config, machine: MachineLimits) -> Vec<EffectiveSetting> {
+        let defaults = computed_defaults(config, self.merged().listeners.is_some(), machine);
+        let by_precedence = [
+            (SettingSource::Flag, self.flags.texts()),
+            (SettingSource::Variable, self.variables.texts()),
+            (SettingSource::File, self.file.texts()),
+            (SettingSource::Default, defaults.texts()),
+        ];
+        let shared = by_precedence[0].1.iter().enumerate().map(|(index, (name, _))| {
+            let found = by_precedence.iter().find_map(|(source, texts)| Some((*source, texts[index].1.clone()?)));
+            let (source, value) = found.unzip();
+            EffectiveSetting { name: (*name).to_owned(), value, source: source.unwrap_or(SettingSource::Default) }
+        });
+        let of_listeners = self.file.listener_name.iter().flat_map(|(listener, own)| {
+            own.texts().into_iter().filter(|(_, value)| value.is_some()).map(move |(key, value)| EffectiveSetting {
+                name: format!("listener_name.{}.{key}", listener.to_lowercase()),
+                value,
+                source: SettingSource::File,
+            })
+        });
+        shared.chain(of_listeners).collect()
+    }
+}
+
+/// Adds the defaults that depend on other settings or on the machine to the fixed ones.
+fn computed_defaults(config: &Config, has_named_listeners: bool, machine: MachineLimits) -> PartialConfig {
+    let listeners = &config.client_listeners;
+    let advertised =
+        listeners.iter().map(|own| ListenerAddress { name: own.name.clone(), address: own.advertise.clone() });
+    let protocols = listeners.iter().map(|own| ListenerValue { listener: own.name.clone(), value: own.protocol });
+    let main = listeners.first().filter(|_| !has_named_listeners);
+    PartialConfig {
+        listen: main.map(|main| main.listen.clone()),
+        advertise: main.map(|main| main.advertise.clone()),
+        advertised_listeners: has_named_listeners.then(|| advertised.collect()),
+        listener_security_protocol_map: has_named_listeners.then(|| protocols.collect()),
+        internal_advertise: Some(config.internal_advertise.clone()),
+        data_dir: Some(config.data_dir.clone()),
+        store: config.store.regional.clone().map(|url| vec![StoreUrl { zone: None, url }]),
+        puts_per_second: config.puts_per_second,
+        puts_burst: Some(config.puts_burst),
+        memory: machine.memory.map(ByteSize),
+        memory_bytes_max: Some(ByteSize(config.memory_bytes_max)),
+        cache_bytes: Some(ByteSize(config.cache_bytes)),
+        request_bytes_max: Some(ByteSize(config.request_bytes_max)),
+        socket_buffer_bytes: Some(ByteSize(config.socket_buffer_bytes)),
+        connections_max: Some(config.connections_max),
+        log_filter: Some(config.log_filter.clone()),
+        ..FIXED_DEFAULTS.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_per_broker_exist() {
+        let declared = reference::declarations();
+        for name in PER_BROKER {
+            assert!(declared.iter().any(|setting| setting.name == *name), "{name}");
+        }
+        assert!(is_per_broker("listener_name.outside.ssl_keystore_location") && !is_per_broker("object_bytes"));
+    }
+}
