@@ -130,6 +130,7 @@ cluster_launch_broker() {
         --data-dir "$CLUSTER_DIR/broker-$n" --store "$CLUSTER_STORE" --metrics-listen "${CLUSTER_METRICS[n]}" \
         ${CLUSTER_ARGS[n]:-} >>"$CLUSTER_DIR/logs/broker-$n.log" 2>&1 &
     CLUSTER_PIDS[n]=$!
+    echo "$!" >"$CLUSTER_DIR/broker-$n.pid"
 }
 
 cluster_kill_broker() {

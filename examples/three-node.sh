@@ -7,8 +7,8 @@
 #                                     zone, checks counts, order and checksums, prints the requests to S3 and the bytes
 #                                     sent between brokers, and stops the cluster. Exits with 0 if all checks passed
 #
-# PROFILE=dev builds without optimisation. DATA=DIR keeps data and logs in DIR. If the default ports (9000, 9092, 9192,
-# 9292 and the following) are in use, others are chosen.
+# PROFILE=dev builds without optimisation. DATA=DIR keeps data, logs and process ids (broker-N.pid) in DIR. If the
+# default ports (9000, 9092, 9192, 9292 and the following) are in use, others are chosen.
 set -u
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 export PROFILE=${PROFILE:-release}
@@ -19,9 +19,13 @@ CHECK=
 case "${1:-}" in
 "") ;;
 --check) CHECK=1 ;;
-*) sed -n '2,12s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
+*) sed -n '2,11s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
 esac
 WORK=${DATA:-$(mktemp -d)}
+if [ -e "$WORK/broker-1" ]; then
+    echo "$WORK has the brokers of an earlier run, whose objects were only in memory: delete it" >&2
+    exit 1
+fi
 
 finish() {
     local code=$?

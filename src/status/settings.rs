@@ -119,7 +119,7 @@ mod tests {
     fn settings_have_stable_bytes() {
         let mut settings = [Flag, Variable, File, Default].map(|source| setting("a", "1", source)).to_vec();
         settings[3].value = None;
-        golden::check("cli/broker_settings", &rmp_serde::to_vec(&settings).unwrap());
+        golden::check("cli/broker_settings", &crate::status::encode(&settings));
         let read: Vec<EffectiveSetting> = rmp_serde::from_slice(&golden::read("cli/broker_settings")).unwrap();
         assert_eq!(read, settings);
     }
