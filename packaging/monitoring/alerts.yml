@@ -1,0 +1,161 @@
+# Alert rules for Prometheus. The brokers of one cluster are the targets with the same labels `job` and, if there is one,
+# `namespace`. docs/runbooks.md has a section for each alert, and alerts_test.yml has their unit tests.
+groups:
+  - name: milepost-page
+    rules:
+      # Brokers that are down export nothing, so the rule looks for jobs that had brokers in the last day.
+      - alert: MilepostClusterDown
+        expr: |
+          count by (namespace, job) (max_over_time(milepost_ready[1d]))
+          unless count by (namespace, job) (milepost_ready == 1)
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: No broker of {{ $labels.job }} is ready.
+          runbook: docs/runbooks.md#milepostclusterdown
+
+      # Every broker exports the voters of all shards, but only the leader exports how many are caught up.
+      - alert: MilepostShardWithoutLeader
+        expr: |
+          max by (namespace, job, shard) (milepost_shard_voters)
+          unless on (namespace, job, shard) (milepost_shard_voters_caught_up > milepost_shard_voters / 2)
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: Shard {{ $labels.shard }} has no leader with a majority of its voters.
+          runbook: docs/runbooks.md#milepostshardwithoutleader
+
+      # Shards with one or two voters never tolerate a failure. They raise no alert while all voters are caught up.
+      - alert: MilepostShardAtMinimumMajority
+        expr: |
+          min by (namespace, job, shard) (
+            (milepost_shard_voters_caught_up < milepost_shard_voters) == floor(milepost_shard_voters / 2) + 1
+          )
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: Shard {{ $labels.shard }} loses its majority with the next failure.
+          runbook: docs/runbooks.md#milepostshardatminimummajority
+
+      # An upload fails after all its retries. A single failure does not last long enough for the alert.
+      - alert: MilepostUploadsFail
+        expr: increase(milepost_upload_failed_total[2m]) > 0
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: Uploads of {{ $labels.instance }} to the object store fail.
+          runbook: docs/runbooks.md#milepostuploadsfail
+
+      - alert: MilepostZoneBucketUnreachable
+        expr: min by (namespace, job, bucket) (milepost_zonal_bucket_available) == 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: The bucket of zone {{ $labels.bucket }} is unreachable.
+          runbook: docs/runbooks.md#milepostzonebucketunreachable
+
+      - alert: MilepostDiskNearlyFull
+        expr: |
+          milepost_disk_free_bytes{directory="data"} / milepost_disk_size_bytes < 0.1
+          and milepost_disk_free_bytes < 10e9
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: Only {{ $value | humanizePercentage }} of the data disk of {{ $labels.instance }} is free.
+          runbook: docs/runbooks.md#milepostdisknearlyfull
+
+      - alert: MilepostReplicaDiverged
+        expr: max by (namespace, job, shard, broker) (milepost_replica_diverged) == 1
+        labels: {severity: page}
+        annotations:
+          summary: The replica of shard {{ $labels.shard }} on broker {{ $labels.broker }} differs from the others.
+          runbook: docs/runbooks.md#milepostreplicadiverged
+
+  - name: milepost-ticket
+    rules:
+      # Reported by the other brokers.
+      - alert: MilepostBrokerDown
+        expr: min by (namespace, job, broker) (milepost_broker_alive) == 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Broker {{ $labels.broker }} is registered, but does not take part in the cluster.
+          runbook: docs/runbooks.md#milepostbrokerdown
+
+      - alert: MilepostBrokerNotReady
+        expr: milepost_ready == 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The broker at {{ $labels.instance }} is running, but not ready.
+          runbook: docs/runbooks.md#milepostbrokernotready
+
+      # Waits alone are normal: under load, the budget sets the time between two objects.
+      - alert: MilepostRequestBudgetExhausted
+        expr: |
+          max_over_time(milepost_request_budget_saved_puts[1m]) < 2
+          and on (namespace, job, instance) rate(milepost_request_budget_wait_seconds_total[5m]) > 0.1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The budget of PUT requests of {{ $labels.instance }} is used up, so producers wait longer.
+          runbook: docs/runbooks.md#milepostrequestbudgetexhausted
+
+      - alert: MilepostGroupLagGrows
+        expr: |
+          max by (namespace, job, group, topic) (
+            milepost_group_lag_seconds > 5 * 60 and delta(milepost_group_lag_seconds[10m]) > 0
+          )
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}.
+          runbook: docs/runbooks.md#milepostgrouplaggrows
+
+      - alert: MilepostClientsCrossZones
+        expr: sum by (namespace, job) (milepost_misaligned_clients) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: Clients of {{ $labels.job }} use brokers in other zones, or have no zone.
+          runbook: docs/runbooks.md#milepostclientscrosszones
+
+      - alert: MilepostVersionsDiffer
+        expr: count by (namespace, job) (count by (namespace, job, version, commit) (milepost_build_info)) > 1
+        for: 1d
+        labels: {severity: ticket}
+        annotations:
+          summary: The brokers of {{ $labels.job }} have {{ $value }} different versions.
+          runbook: docs/runbooks.md#milepostversionsdiffer
+
+      # The age is NaN on brokers that have not completed a cycle. If none has, the longest uptime counts.
+      - alert: MilepostGarbageCollectionLate
+        expr: |
+          (
+            min by (namespace, job) (milepost_gc_cycle_age_seconds >= 0)
+            or max by (namespace, job) (time() - process_start_time_seconds and milepost_gc_interval_seconds)
+          ) > 3 * max by (namespace, job) (milepost_gc_interval_seconds)
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: No garbage collection has been completed for {{ $value | humanizeDuration }}.
+          runbook: docs/runbooks.md#milepostgarbagecollectionlate
+
+      # Only with the setting cost_plan_dollars_per_month. A month has 730 hours.
+      - alert: MilepostCostAbovePlan
+        expr: |
+          sum by (namespace, job) (rate(milepost_cost_dollars_total[6h])) * 730 * 3600
+          > max by (namespace, job) (milepost_cost_plan_dollars_per_month > 0)
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: At its current rate the cluster costs ${{ $value | printf "%.0f" }} a month, more than planned.
+          runbook: docs/runbooks.md#milepostcostaboveplan
+
+      - alert: MilepostCertificateExpiresSoon
+        expr: milepost_certificate_not_after_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The certificate of listener {{ $labels.listener }} at {{ $labels.instance }} expires within 14 days.
+          runbook: docs/runbooks.md#milepostcertificateexpiressoon

@@ -1,0 +1,304 @@
+# Unit tests of alerts.yml: promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a cluster is down when its last broker disappears, also if another cluster is up
+    interval: 1m
+    input_series:
+      - {series: 'milepost_ready{job="m",instance="a"}', values: 1x2 stale}
+      - {series: 'milepost_ready{job="m",instance="b"}', values: 1x9 stale}
+      - {series: 'milepost_ready{job="other",instance="c"}', values: 1x60}
+    alert_rule_test:
+      - {eval_time: 11m, alertname: MilepostClusterDown, exp_alerts: []}
+      - eval_time: 13m
+        alertname: MilepostClusterDown
+        exp_alerts:
+          - exp_labels: {severity: page, job: m}
+            exp_annotations:
+              summary: No broker of m is ready.
+              runbook: docs/runbooks.md#milepostclusterdown
+      - eval_time: 60m
+        alertname: MilepostClusterDown
+        exp_alerts:
+          - exp_labels: {severity: page, job: m}
+            exp_annotations:
+              summary: No broker of m is ready.
+              runbook: docs/runbooks.md#milepostclusterdown
+
+  - name: a shard whose replicas export nothing is known from other brokers
+    interval: 1m
+    input_series:
+      - {series: 'milepost_shard_voters{job="m",instance="a",shard="3"}', values: 3x20}
+      - {series: 'milepost_shard_voters{job="m",instance="b",shard="3"}', values: 3x4 stale}
+      - {series: 'milepost_shard_voters_caught_up{job="m",instance="b",shard="3"}', values: 3x4 stale}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: MilepostShardWithoutLeader, exp_alerts: []}
+      - eval_time: 7m
+        alertname: MilepostShardWithoutLeader
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, shard: "3"}
+            exp_annotations:
+              summary: Shard 3 has no leader with a majority of its voters.
+              runbook: docs/runbooks.md#milepostshardwithoutleader
+
+  - name: a leader without a majority does not count
+    interval: 1m
+    input_series:
+      - {series: 'milepost_shard_voters{job="m",instance="a",shard="0"}', values: 3x20}
+      - {series: 'milepost_shard_voters_caught_up{job="m",instance="a",shard="0"}', values: 2x4 1x15}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MilepostShardWithoutLeader, exp_alerts: []}
+      - eval_time: 7m
+        alertname: MilepostShardWithoutLeader
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, shard: "0"}
+            exp_annotations:
+              summary: Shard 0 has no leader with a majority of its voters.
+              runbook: docs/runbooks.md#milepostshardwithoutleader
+
+  - name: only shards that have lost their last spare voter are reported, and not during a short restart
+    interval: 1m
+    input_series:
+      - {series: 'milepost_shard_voters{job="m",instance="a",shard="1"}', values: 3x20}
+      - {series: 'milepost_shard_voters_caught_up{job="m",instance="a",shard="1"}', values: 3 2x2 3 2x20}
+      - {series: 'milepost_shard_voters{job="m",instance="a",shard="2"}', values: 5x20}
+      - {series: 'milepost_shard_voters_caught_up{job="m",instance="a",shard="2"}', values: 4x20}
+      - {series: 'milepost_shard_voters{job="m",instance="a",shard="3"}', values: 1x20}
+      - {series: 'milepost_shard_voters_caught_up{job="m",instance="a",shard="3"}', values: 1x20}
+      - {series: 'milepost_shard_voters{job="m",instance="a",shard="4"}', values: 2x20}
+      - {series: 'milepost_shard_voters_caught_up{job="m",instance="a",shard="4"}', values: 2x20}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MilepostShardAtMinimumMajority, exp_alerts: []}
+      - eval_time: 11m
+        alertname: MilepostShardAtMinimumMajority
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, shard: "1"}
+            exp_annotations:
+              summary: Shard 1 loses its majority with the next failure.
+              runbook: docs/runbooks.md#milepostshardatminimummajority
+
+  - name: a single failed upload does not page
+    interval: 1m
+    input_series:
+      - {series: 'milepost_upload_failed_total{job="m",instance="a"}', values: 0 0 1x8 2+1x10}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: MilepostUploadsFail, exp_alerts: []}
+      - {eval_time: 6m, alertname: MilepostUploadsFail, exp_alerts: []}
+      - eval_time: 15m
+        alertname: MilepostUploadsFail
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, instance: a}
+            exp_annotations:
+              summary: Uploads of a to the object store fail.
+              runbook: docs/runbooks.md#milepostuploadsfail
+
+  - name: one broker is enough to report a bucket
+    interval: 1m
+    input_series:
+      - {series: 'milepost_zonal_bucket_available{job="m",instance="a",bucket="az1"}', values: 1x10}
+      - {series: 'milepost_zonal_bucket_available{job="m",instance="a",bucket="az2"}', values: 1x10}
+      - {series: 'milepost_zonal_bucket_available{job="m",instance="b",bucket="az2"}', values: 1x2 0x8}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MilepostZoneBucketUnreachable, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MilepostZoneBucketUnreachable
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, bucket: az2}
+            exp_annotations:
+              summary: The bucket of zone az2 is unreachable.
+              runbook: docs/runbooks.md#milepostzonebucketunreachable
+
+  - name: a full cache disk, and a large disk with much space left, raise no alert
+    interval: 1m
+    input_series:
+      - {series: 'milepost_disk_free_bytes{job="m",instance="a",directory="data"}', values: 2000x2 500x8}
+      - {series: 'milepost_disk_size_bytes{job="m",instance="a",directory="data"}', values: 10000x10}
+      - {series: 'milepost_disk_free_bytes{job="m",instance="a",directory="cache"}', values: 1x10}
+      - {series: 'milepost_disk_size_bytes{job="m",instance="a",directory="cache"}', values: 10000x10}
+      - {series: 'milepost_disk_free_bytes{job="m",instance="b",directory="data"}', values: 50000000000x10}
+      - {series: 'milepost_disk_size_bytes{job="m",instance="b",directory="data"}', values: 1000000000000x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MilepostDiskNearlyFull, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MilepostDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, instance: a, directory: data}
+            exp_annotations:
+              summary: Only 5% of the data disk of a is free.
+              runbook: docs/runbooks.md#milepostdisknearlyfull
+
+  - name: a diverged replica pages at once
+    interval: 1m
+    input_series:
+      - {series: 'milepost_replica_diverged{job="m",instance="a",shard="0",broker="2",index="77"}', values: _ _ 1x5}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MilepostReplicaDiverged, exp_alerts: []}
+      - eval_time: 2m
+        alertname: MilepostReplicaDiverged
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, shard: "0", broker: "2"}
+            exp_annotations:
+              summary: The replica of shard 0 on broker 2 differs from the others.
+              runbook: docs/runbooks.md#milepostreplicadiverged
+
+  - name: a broker that is down is reported once
+    interval: 1m
+    input_series:
+      - {series: 'milepost_broker_alive{job="m",instance="a",broker="1"}', values: 1x20}
+      - {series: 'milepost_broker_alive{job="m",instance="a",broker="3"}', values: 1 0x20}
+      - {series: 'milepost_broker_alive{job="m",instance="b",broker="3"}', values: 1 0x20}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilepostBrokerDown, exp_alerts: []}
+      - eval_time: 12m
+        alertname: MilepostBrokerDown
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, broker: "3"}
+            exp_annotations:
+              summary: Broker 3 is registered, but does not take part in the cluster.
+              runbook: docs/runbooks.md#milepostbrokerdown
+
+  - name: a broker has ten minutes to get ready
+    interval: 1m
+    input_series:
+      - {series: 'milepost_ready{job="m",instance="a"}', values: 0x20}
+      - {series: 'milepost_ready{job="m",instance="b"}', values: 0x8 1x12}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: MilepostBrokerNotReady, exp_alerts: []}
+      - eval_time: 11m
+        alertname: MilepostBrokerNotReady
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: The broker at a is running, but not ready.
+              runbook: docs/runbooks.md#milepostbrokernotready
+
+  - name: waiting for the budget is normal while it has saved requests
+    interval: 1m
+    input_series:
+      - {series: 'milepost_request_budget_saved_puts{job="m",instance="a"}', values: 100x4 0x25}
+      - {series: 'milepost_request_budget_wait_seconds_total{job="m",instance="a",class="regional"}', values: 0+50x30}
+      - {series: 'milepost_request_budget_saved_puts{job="m",instance="b"}', values: 36000x30}
+      - {series: 'milepost_request_budget_wait_seconds_total{job="m",instance="b",class="regional"}', values: 0+50x30}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: MilepostRequestBudgetExhausted, exp_alerts: []}
+      - eval_time: 20m
+        alertname: MilepostRequestBudgetExhausted
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: The budget of PUT requests of a is used up, so producers wait longer.
+              runbook: docs/runbooks.md#milepostrequestbudgetexhausted
+
+  - name: a group that catches up raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'milepost_group_lag_seconds{job="m",group="stalled",topic="t"}', values: 0+60x30}
+      - {series: 'milepost_group_lag_seconds{job="m",group="recovering",topic="t"}', values: 9000-60x30}
+      - {series: 'milepost_group_lag_seconds{job="m",group="near",topic="t"}', values: 0+1x30}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: MilepostGroupLagGrows, exp_alerts: []}
+      - eval_time: 20m
+        alertname: MilepostGroupLagGrows
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, group: stalled, topic: t}
+            exp_annotations:
+              summary: Group stalled is 20m 0s behind in t.
+              runbook: docs/runbooks.md#milepostgrouplaggrows
+
+  - name: a misaligned client is reported after half an hour
+    interval: 1m
+    input_series:
+      - {series: 'milepost_misaligned_clients{job="m",instance="a"}', values: 0x60}
+      - {series: 'milepost_misaligned_clients{job="m",instance="b"}', values: 0 1x40 0x20}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: MilepostClientsCrossZones, exp_alerts: []}
+      - eval_time: 32m
+        alertname: MilepostClientsCrossZones
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: Clients of m use brokers in other zones, or have no zone.
+              runbook: docs/runbooks.md#milepostclientscrosszones
+      - {eval_time: 45m, alertname: MilepostClientsCrossZones, exp_alerts: []}
+
+  - name: an upgrade may take a day
+    interval: 5m
+    input_series:
+      - {series: 'milepost_build_info{job="m",instance="a",version="0.1.0",commit="x"}', values: 1x400}
+      - {series: 'milepost_build_info{job="m",instance="b",version="0.1.0",commit="x"}', values: 1x11 stale}
+      - {series: 'milepost_build_info{job="m",instance="b",version="0.2.0",commit="y"}', values: _x12 1x388}
+    alert_rule_test:
+      - {eval_time: 24h, alertname: MilepostVersionsDiffer, exp_alerts: []}
+      - eval_time: 26h
+        alertname: MilepostVersionsDiffer
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: The brokers of m have 2 different versions.
+              runbook: docs/runbooks.md#milepostversionsdiffer
+
+  - name: the latest garbage collection of any broker counts
+    interval: 1m
+    input_series:
+      - {series: 'milepost_gc_interval_seconds{job="m",instance="a"}', values: 600x90}
+      - {series: 'process_start_time_seconds{job="m",instance="a"}', values: 0x90}
+      - {series: 'milepost_gc_cycle_age_seconds{job="m",instance="a"}', values: 9000+60x90}
+      - {series: 'milepost_gc_cycle_age_seconds{job="m",instance="b"}', values: 0+60x90}
+    alert_rule_test:
+      - {eval_time: 45m, alertname: MilepostGarbageCollectionLate, exp_alerts: []}
+      - eval_time: 50m
+        alertname: MilepostGarbageCollectionLate
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: No garbage collection has been completed for 50m 0s.
+              runbook: docs/runbooks.md#milepostgarbagecollectionlate
+
+  - name: garbage collection is late if it has never been completed
+    interval: 1m
+    input_series:
+      - {series: 'milepost_gc_interval_seconds{job="m",instance="a"}', values: 600x90}
+      - {series: 'process_start_time_seconds{job="m",instance="a"}', values: 0x90}
+      - {series: 'process_start_time_seconds{job="other",instance="c"}', values: 0x90}
+    alert_rule_test:
+      - {eval_time: 45m, alertname: MilepostGarbageCollectionLate, exp_alerts: []}
+      - eval_time: 50m
+        alertname: MilepostGarbageCollectionLate
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: No garbage collection has been completed for 50m 0s.
+              runbook: docs/runbooks.md#milepostgarbagecollectionlate
+
+  - name: the cost of all brokers is compared with the plan, if there is one
+    interval: 5m
+    input_series:
+      - {series: 'milepost_cost_dollars_total{job="m",instance="a",topic="t",kind="put"}', values: 0+1x120}
+      - {series: 'milepost_cost_dollars_total{job="m",instance="b",topic="t",kind="put"}', values: 0+1x120}
+      - {series: 'milepost_cost_plan_dollars_per_month{job="m",instance="a"}', values: 10000x120}
+      - {series: 'milepost_cost_dollars_total{job="other",topic="t",kind="put"}', values: 0+1x120}
+      - {series: 'milepost_cost_plan_dollars_per_month{job="other"}', values: 0x120}
+    alert_rule_test:
+      - {eval_time: 3h, alertname: MilepostCostAbovePlan, exp_alerts: []}
+      - eval_time: 8h
+        alertname: MilepostCostAbovePlan
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: At its current rate the cluster costs $17520 a month, more than planned.
+              runbook: docs/runbooks.md#milepostcostaboveplan
+
+  - name: a certificate is reported 14 days before it expires
+    interval: 1m
+    input_series:
+      - {series: 'milepost_certificate_not_after_seconds{job="m",instance="a",listener="SSL"}', values: 1210200x30}
+      - {series: 'milepost_certificate_not_after_seconds{job="m",instance="b",listener="SSL"}', values: 7776000x30}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: MilepostCertificateExpiresSoon, exp_alerts: []}
+      - eval_time: 25m
+        alertname: MilepostCertificateExpiresSoon
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a, listener: SSL}
+            exp_annotations:
+              summary: The certificate of listener SSL at a expires within 14 days.
+              runbook: docs/runbooks.md#milepostcertificateexpiressoon

@@ -1,0 +1,184 @@
+#!/usr/bin/env bash
+# Each alert fires after its fault in a cluster that Prometheus scrapes, and ends after the repair. No alert is active
+# before a fault. The durations in the rules are shortened to seconds. At the end, every query of the dashboard must
+# return data, and the metrics of rules, dashboard and docs/metrics.md must be those that the brokers have exported.
+#
+#   tests/monitoring/alerts.sh [FAULT…]      all by default; with a selection, the checks at the end are omitted
+#
+# Needs permission to mount, and openssl. Settings: PROFILE=dev; OTHER_BINARY, another version of milepost (by default a
+# copy of this one in which the version is overwritten).
+set -u
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+. "$CLUSTER_ROOT/tests/lib/certificates.sh"
+
+# The last one needs a bucket in each zone, and gets a cluster of its own.
+ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts other_version
+    lost_brokers lost_cluster changed_log_entry lost_bucket)
+DISK=$TEST_DIR/regional/broker-3 DISK_MIB=64
+
+fires() {
+    monitor fires "$@" >"$TEST_DIR/last" || fail "$FAULT: an alert did not fire"
+    tee -a "$TEST_DIR/fired" <"$TEST_DIR/last"
+}
+
+on_broker() { echo "{instance=\"${CLUSTER_METRICS[$1]}\"}"; }
+
+fail_store() { # OPERATION
+    curl -sf "$CLUSTER_S3/_milepost/faults" -d "{\"operation\": \"$1\", \"rate\": 1, \"fault\": \"internal_error\"}" \
+        >/dev/null || fail "adding a fault"
+}
+
+repair_store() { curl -sf -X DELETE "$CLUSTER_S3/_milepost/faults" >/dev/null || fail "removing the faults"; }
+
+restart_brokers() {
+    local n
+    for n in "$@"; do cluster_launch_broker "$n"; done
+    cluster_wait_ready || fail "$FAULT: the cluster did not recover"
+    monitor wait-for 'sum(milepost_ready) == 3' || fail "$FAULT: a broker is not ready"
+}
+
+install_certificate() { # DAYS
+    signed_certificate kafka -days "$1" && mv "$CERTIFICATES/kafka.pem" "$CERTIFICATES/keystore.pem" ||
+        fail "creating a certificate"
+}
+
+disk_and_certificate() {
+    head -c "$(($(df --output=avail -k "$DISK" | tail -n 1) - 4096))K" /dev/zero >"$DISK/filler"
+    install_certificate 2
+    fires "MilepostDiskNearlyFull$(on_broker 3)" 'MilepostCertificateExpiresSoon{listener="SSL"}'
+    rm "$DISK/filler"
+    install_certificate 90
+}
+
+# A consumer hangs, and a producer has no zone.
+misbehaving_clients() {
+    kill -STOP "${LOAD_PIDS[1]}"
+    start_clients produce events-az2 "" 2 20000
+    fires 'MilepostGroupLagGrows{group="readers-az1"}' MilepostClientsCrossZones
+    kill -CONT "${LOAD_PIDS[1]}"
+    stop_processes "$CLIENTS_PID"
+}
+
+# Producers wait for each record, so each needs a PUT request.
+many_small_writes() {
+    local zone pids=()
+    for zone in az1 az2 az3; do
+        start_clients produce "events-$zone" "$zone" 100
+        pids+=("$CLIENTS_PID")
+    done
+    fires MilepostRequestBudgetExhausted MilepostCostAbovePlan
+    stop_processes "${pids[@]}"
+}
+
+failing_lists() {
+    fail_store list
+    fires MilepostGarbageCollectionLate
+    repair_store
+}
+
+failing_puts() {
+    fail_store put
+    fires MilepostUploadsFail
+    repair_store
+}
+
+other_version() {
+    local version
+    mkdir -p "$TEST_DIR/other"
+    cp "${OTHER_BINARY:-$CLUSTER_BIN/milepost}" "$TEST_DIR/other/milepost"
+    if [ -z "${OTHER_BINARY:-}" ]; then
+        read -r _ version _ < <("$CLUSTER_BIN/milepost" --version)
+        LC_ALL=C sed -i "s/${version//./\\.}/9${version:1}/g" "$TEST_DIR/other/milepost"
+    fi
+    stop_processes "${CLUSTER_PIDS[2]}"
+    CLUSTER_BIN=$TEST_DIR/other restart_brokers 2
+    fires MilepostVersionsDiffer
+    stop_processes "${CLUSTER_PIDS[2]}"
+    restart_brokers 2
+}
+
+lost_brokers() {
+    cluster_kill_broker 3
+    fires 'MilepostShardAtMinimumMajority{shard="0"}' 'MilepostBrokerDown{broker="3"}'
+    cluster_kill_broker 2
+    fires 'MilepostShardWithoutLeader{shard="1"}' "MilepostBrokerNotReady$(on_broker 1)"
+    restart_brokers 2 3
+}
+
+lost_cluster() {
+    local n
+    for n in 1 2 3; do cluster_kill_broker "$n"; done
+    fires MilepostClusterDown
+    restart_brokers 1 2 3
+}
+
+# The repair is that of the runbook.
+changed_log_entry() {
+    clients create changed retention.ms=123456789 || fail "creating a topic"
+    cluster_kill_broker 2
+    python3 "$COPY/change_log_entry.py" "$CLUSTER_DIR/broker-2" 123456789 123456780 || fail "changing the log"
+    cluster_launch_broker 2
+    fires 'MilepostReplicaDiverged{shard="0",broker="2"}'
+    stop_processes "${CLUSTER_PIDS[2]}"
+    rm -r "$CLUSTER_DIR/broker-2"
+    restart_brokers 2
+}
+
+lost_bucket() {
+    cluster_kill_store 2
+    fires 'MilepostZoneBucketUnreachable{bucket="az2"}'
+    cluster_launch_store 2 || fail "starting the bucket"
+}
+
+start_monitored_cluster() { # DIR
+    cluster_start "$1" 3 || fail "starting the cluster"
+    start_load 1
+    start_prometheus scaled
+    monitor wait-for 'count(kafka_consumergroup_current_offset_sum > 0) == 3' || fail "the groups did not commit"
+    monitor exposition "${CLUSTER_METRICS[@]}" || fail "the responses of the brokers"
+    monitor silent || fail "an alert is active without a fault"
+}
+
+start_regional_cluster() {
+    local n
+    mkdir -p "$DISK" && mount -t tmpfs -o "size=${DISK_MIB}m" tmpfs "$DISK" || fail "mounting a small disk"
+    trap 'code=$?; umount -l "$DISK"; (exit "$code"); finish' EXIT
+    create_authorities && install_certificate 90
+    for n in 1 2 3; do
+        CLUSTER_LISTENERS[n]=,SSL://127.0.0.1:$(free_port $((400 + n)))
+        CLUSTER_ARGS[n]="--ssl-keystore-location $CERTIFICATES/keystore.pem --gc-interval 6s"
+        # One PUT request per second costs $13 a month.
+        CLUSTER_ARGS[n]+=" --puts-per-second 6 --puts-burst 20 --cost-plan-dollars-per-month 170"
+    done
+    start_monitored_cluster "$TEST_DIR/regional"
+}
+
+start_zonal_cluster() {
+    monitor names >>"$TEST_DIR/names"
+    stop_processes "$PROMETHEUS_PID" "${LOAD_PIDS[@]}"
+    cluster_stop
+    CLUSTER_STORES=zonal CLUSTER_LISTENERS=() CLUSTER_ARGS=()
+    start_monitored_cluster "$TEST_DIR/zonal"
+}
+
+main() {
+    local faults=("$@")
+    [ $# -gt 0 ] || faults=("${ALL_FAULTS[@]}")
+    prepare_monitoring
+    start_regional_cluster
+    for FAULT in "${faults[@]}"; do
+        [[ " ${ALL_FAULTS[*]} " == *" $FAULT "* ]] || fail "no such fault: $FAULT"
+        if [ "$FAULT" = lost_bucket ]; then
+            [ $# -gt 0 ] || monitor dashboard "$SECONDS" || fail "the dashboard"
+            start_zonal_cluster
+        fi
+        echo "--- $FAULT (after $SECONDS s)"
+        "$FAULT"
+        monitor silent || fail "$FAULT: an alert is still active after the repair"
+    done
+    monitor names >>"$TEST_DIR/names"
+    [ $# -gt 0 ] || monitor coverage "$TEST_DIR/names" "$TEST_DIR/fired" || fail "rules, dashboard and documents"
+    echo "passed after $SECONDS s"
+}
+
+main "$@"; exit

@@ -1,0 +1,47 @@
+"""Unmodified Kafka clients for the tests of monitoring. Producers and consumers run until they are killed.
+
+usage: clients.py BOOTSTRAP create TOPIC [CONFIG=VALUE...]
+       clients.py BOOTSTRAP produce TOPIC ZONE RECORDS_PER_SECOND [RECORD_BYTES]
+       clients.py BOOTSTRAP consume TOPIC ZONE
+
+An empty ZONE is a client without a zone.
+"""
+
+import os
+import sys
+import time
+
+from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+
+PARTITIONS = 3
+
+
+def settings(name, zone):
+    return {"bootstrap.servers": sys.argv[1], "client.id": f"{name},zone={zone}" if zone else name, "log_level": 2}
+
+
+def create(topic, *configs):
+    admin = AdminClient(settings("admin", "az1"))
+    new_topic = NewTopic(topic, PARTITIONS, config=dict(config.split("=") for config in configs))
+    admin.create_topics([new_topic])[topic].result()
+
+
+def produce(topic, zone, records_per_second, record_bytes="200"):
+    producer = Producer({**settings("producer", zone), "linger.ms": 0})
+    while True:
+        started = time.monotonic()
+        producer.produce(topic, os.urandom(int(record_bytes)))
+        producer.flush(5)
+        time.sleep(max(0, started + 1 / float(records_per_second) - time.monotonic()))
+
+
+def consume(topic, zone):
+    group = {"group.id": f"readers-{zone}", "auto.offset.reset": "earliest", "auto.commit.interval.ms": 1000}
+    consumer = Consumer({**settings("consumer", zone), **group, "session.timeout.ms": 10_000})
+    consumer.subscribe([topic])
+    while True:
+        consumer.poll(1)
+
+
+{"create": create, "produce": produce, "consume": consume}[sys.argv[2]](*sys.argv[3:])
