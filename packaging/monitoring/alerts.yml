@@ -152,10 +152,13 @@ groups:
           summary: At its current rate the cluster costs ${{ $value | printf "%.0f" }} a month, more than planned.
           runbook: docs/runbooks.md#milepostcostaboveplan
 
+      # Less than 14 days are left, or less than a fifth of the lifetime if that is shorter.
       - alert: MilepostCertificateExpiresSoon
-        expr: milepost_certificate_not_after_seconds - time() < 14 * 86400
+        expr: |
+          milepost_certificate_not_after_seconds - time()
+          < clamp_max((milepost_certificate_not_after_seconds - milepost_certificate_not_before_seconds) / 5, 14 * 86400)
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: The certificate of listener {{ $labels.listener }} at {{ $labels.instance }} expires within 14 days.
+          summary: The certificate of listener {{ $labels.listener }} at {{ $labels.instance }} expires soon.
           runbook: docs/runbooks.md#milepostcertificateexpiressoon

@@ -288,11 +288,13 @@ tests:
               summary: At its current rate the cluster costs $17520 a month, more than planned.
               runbook: docs/runbooks.md#milepostcostaboveplan
 
-  - name: a certificate is reported 14 days before it expires
+  - name: a certificate is reported 14 days before it expires, but not a new one for two days
     interval: 1m
     input_series:
       - {series: 'milepost_certificate_not_after_seconds{job="m",instance="a",listener="SSL"}', values: 1210200x30}
-      - {series: 'milepost_certificate_not_after_seconds{job="m",instance="b",listener="SSL"}', values: 7776000x30}
+      - {series: 'milepost_certificate_not_before_seconds{job="m",instance="a",listener="SSL"}', values: -9000000x30}
+      - {series: 'milepost_certificate_not_after_seconds{job="m",instance="b",listener="SSL"}', values: 172800x30}
+      - {series: 'milepost_certificate_not_before_seconds{job="m",instance="b",listener="SSL"}', values: 0x30}
     alert_rule_test:
       - {eval_time: 15m, alertname: MilepostCertificateExpiresSoon, exp_alerts: []}
       - eval_time: 25m
@@ -300,5 +302,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: m, instance: a, listener: SSL}
             exp_annotations:
-              summary: The certificate of listener SSL at a expires within 14 days.
+              summary: The certificate of listener SSL at a expires soon.
               runbook: docs/runbooks.md#milepostcertificateexpiressoon

@@ -347,6 +347,6 @@ mod tests {
         renewed.not_after = date_time_ymd(2050, 1, 1);
         write_keystore(&settings.keystore, &renewed, true);
         tls.configs.changed().await.unwrap();
-        assert_eq!(expiry.timestamps()["SSL"], renewed.not_after.unix_timestamp());
+        assert_eq!(expiry.periods()["SSL"].end, renewed.not_after.unix_timestamp());
     }
 }

@@ -1,6 +1,7 @@
 //! When certificates expire: for a metric, and for a warning in the log.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,13 +19,13 @@ const WARNING_SECONDS: i64 = 14 * 86_400;
 /// For certificates that are renewed more often, they begin when this part (one in this many) of the lifetime is left.
 const WARNING_SHARE: i64 = 5;
 
-/// The times at which the certificates of a broker expire, by listener. Clones share them.
+/// The validity periods of the certificates of a broker, by listener. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct CertificateExpiry(Arc<Mutex<BTreeMap<String, i64>>>);
+pub struct CertificateExpiry(Arc<Mutex<BTreeMap<String, Range<i64>>>>);
 
 impl CertificateExpiry {
     /// In seconds since the Unix epoch.
-    pub fn timestamps(&self) -> BTreeMap<String, i64> {
+    pub fn periods(&self) -> BTreeMap<String, Range<i64>> {
         self.0.lock().expect("no holder panics").clone()
     }
 
@@ -51,7 +52,8 @@ impl ExpiryMonitor {
         });
         let Some(validity) = validities.min_by_key(|validity| validity.not_after) else { return };
         let expires = validity.not_after;
-        self.expiry.0.lock().expect("no holder panics").insert(self.listener.clone(), expires.timestamp());
+        let period = validity.not_before.timestamp()..expires.timestamp();
+        self.expiry.0.lock().expect("no holder panics").insert(self.listener.clone(), period);
         if self.is_warning_due(&validity) {
             warn!(listener = self.listener, file = %self.file.display(), %expires, "certificate expires soon");
         }
@@ -111,7 +113,7 @@ mod tests {
         for (years, expected) in [([2050, 2040], 2040), ([2060, 2070], 2060)] {
             monitor.check(&years.map(certificate));
             let expected = date_time_ymd(expected, 1, 1).unix_timestamp();
-            assert_eq!(expiry.timestamps(), BTreeMap::from([("SSL".to_owned(), expected)]));
+            assert_eq!(expiry.periods()["SSL"].end, expected);
         }
     }
 }

@@ -9,7 +9,6 @@
 # copy of this one in which the version is overwritten).
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-. "$CLUSTER_ROOT/tests/lib/certificates.sh"
 
 # The last one needs a bucket in each zone, and gets a cluster of its own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts other_version
@@ -37,10 +36,16 @@ restart_brokers() {
     monitor wait-for 'sum(milepost_ready) == 3' || fail "$FAULT: a broker is not ready"
 }
 
-install_certificate() { # DAYS
-    signed_certificate kafka -days "$1" && mv "$CERTIFICATES/kafka.pem" "$CERTIFICATES/keystore.pem" ||
-        fail "creating a certificate"
-}
+# install_certificate DAYS: replaces the certificate of all brokers by one for 90 days, of which DAYS are left.
+install_certificate() (
+    cd "$(mktemp -d -p "$TEST_DIR")" && touch index || exit
+    printf '%s\n' '[ca]' default_ca=ca database=index serial=serial new_certs_dir=. policy=policy default_md=sha256 \
+        '[policy]' commonName=supplied '[extensions]' basicConstraints=CA:FALSE >config
+    openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=kafka -keyout key.pem -out request &&
+        openssl ca -batch -config config -extensions extensions -rand_serial -notext -selfsign -keyfile key.pem \
+            -in request -startdate "$(date -ud "$(($1 - 90)) days" +%y%m%d%H%M%SZ)" -days "$1" >>key.pem &&
+        mv key.pem "$TEST_DIR/keystore.pem"
+) 2>>"$TEST_DIR/openssl.log"
 
 disk_and_certificate() {
     head -c "$(($(df --output=avail -k "$DISK" | tail -n 1) - 4096))K" /dev/zero >"$DISK/filler"
@@ -143,10 +148,10 @@ start_regional_cluster() {
     local n
     mkdir -p "$DISK" && mount -t tmpfs -o "size=${DISK_MIB}m" tmpfs "$DISK" || fail "mounting a small disk"
     trap 'code=$?; umount -l "$DISK"; (exit "$code"); finish' EXIT
-    create_authorities && install_certificate 90
+    install_certificate 90 || fail "creating a certificate"
     for n in 1 2 3; do
         CLUSTER_LISTENERS[n]=,SSL://127.0.0.1:$(free_port $((400 + n)))
-        CLUSTER_ARGS[n]="--ssl-keystore-location $CERTIFICATES/keystore.pem --gc-interval 6s"
+        CLUSTER_ARGS[n]="--ssl-keystore-location $TEST_DIR/keystore.pem --gc-interval 6s"
         # One PUT request per second costs $13 a month.
         CLUSTER_ARGS[n]+=" --puts-per-second 6 --puts-burst 20 --cost-plan-dollars-per-month 170"
     done

@@ -129,10 +129,10 @@ def lint(text):
 
 def exposition(*addresses):
     for address in addresses:
+        content_type, text = get(address, "/metrics", "application/openmetrics-text")
+        if "openmetrics" not in content_type or not text.endswith("# EOF\n"):
+            sys.exit(f"{address} does not return OpenMetrics")
         for path in ["/metrics", "/metrics/cluster"]:
-            content_type, text = get(address, path, "application/openmetrics-text")
-            if "openmetrics" not in content_type or not text.endswith("# EOF\n"):
-                sys.exit(f"{address}{path} does not return OpenMetrics")
             content_type, text = get(address, path)
             code, problems = lint(text)
             # These gauges have the names that dashboards for kafka_exporter expect.

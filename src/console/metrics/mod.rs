@@ -99,7 +99,7 @@ impl Collector for MetricSources {
         self.encode_memory(&mut encoder)?;
         self.encode_disks(&mut encoder)?;
         self.encode_buckets(&mut encoder)?;
-        self.encode_brokers(&mut encoder)?;
+        self.encode_cluster(&mut encoder)?;
         self.encode_clients(&mut encoder)?;
         self.encode_certificates(&mut encoder)?;
         self.encode_uploads(&mut encoder)?;
@@ -131,8 +131,14 @@ fn encode_counter_family<const N: usize>(
     Ok(())
 }
 
+/// Whole numbers have no decimal point.
+fn encode_gauge_value(metric: MetricEncoder, value: f64) -> fmt::Result {
+    let whole = value as i64;
+    if whole as f64 == value { ConstGauge::new(whole).encode(metric) } else { ConstGauge::new(value).encode(metric) }
+}
+
 fn encode_gauge(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: f64) -> fmt::Result {
-    ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
+    encode_gauge_value(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?, value)
 }
 
 fn encode_gauge_family<L: EncodeLabelSet>(
@@ -142,7 +148,7 @@ fn encode_gauge_family<L: EncodeLabelSet>(
     samples: impl IntoIterator<Item = (L, f64)>,
 ) -> fmt::Result {
     let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    samples.into_iter().try_for_each(|(labels, value)| ConstGauge::new(value).encode(metric.encode_family(&labels)?))
+    samples.into_iter().try_for_each(|(labels, value)| encode_gauge_value(metric.encode_family(&labels)?, value))
 }
 
 impl MetricSources {
@@ -180,12 +186,13 @@ impl MetricSources {
     }
 
     fn encode_certificates(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let periods = self.certificates.periods();
+        let starts = periods.iter().map(|(listener, period)| ([("listener", listener.as_str())], period.start as f64));
+        let help = "Time from which the certificate of a listener is valid, in seconds since the Unix epoch";
+        encode_gauge_family(encoder, "certificate_not_before_seconds", help, starts)?;
+        let ends = periods.iter().map(|(listener, period)| ([("listener", listener.as_str())], period.end as f64));
         let help = "Time at which the certificate of a listener expires, in seconds since the Unix epoch";
-        let mut metric = encoder.encode_descriptor("certificate_not_after_seconds", help, None, MetricType::Gauge)?;
-        for (listener, expires) in self.certificates.timestamps() {
-            ConstGauge::new(expires).encode(metric.encode_family(&[("listener", listener)])?)?;
-        }
-        Ok(())
+        encode_gauge_family(encoder, "certificate_not_after_seconds", help, ends)
     }
 
     fn encode_uploads(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

@@ -10,9 +10,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
 
-use crate::config::{COMMIT, VERSION};
+use crate::config::COMMIT;
 use crate::console::Readiness;
 use crate::console::metrics::{encode_gauge, encode_gauge_family};
+use crate::metadata::{FORMAT_LEVELS, RELEASE};
 
 /// The unit of times in `/proc` (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -32,7 +33,8 @@ struct ProcessMetrics {
 
 impl Collector for ProcessMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let build = [([("version", VERSION), ("commit", COMMIT)], 1.0)];
+        let level = FORMAT_LEVELS.max.0.to_string();
+        let build = [([("version", RELEASE), ("commit", COMMIT), ("format_level", &level)], 1.0)];
         encode_gauge_family(&mut encoder, "milepost_build_info", "The version of this broker; always 1", build)?;
         encode_gauge(&mut encoder, "milepost_ready", "1 if /ready returns 200", self.readiness.is_ready().into())?;
         if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use milepost_raft::{Divergence, NodeId, RaftGroup, StateMachine};
 use prometheus_client::encoding::DescriptorEncoder;
 
-use crate::console::metrics::{MetricSources, encode_gauge_family};
+use crate::console::metrics::{MetricSources, encode_gauge, encode_gauge_family};
 use crate::types::ShardId;
 
 /// A voter without contact for longer is not counted as caught up.
@@ -68,9 +68,10 @@ impl MetricSources {
         encode_gauge_family(encoder, "replica_diverged", help, diverged)
     }
 
-    /// A broker that is down exports nothing, so the others report it.
-    pub(super) fn encode_brokers(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    pub(super) fn encode_cluster(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let view = self.cluster.view();
+        encode_gauge(encoder, "format_level", "The format level of the cluster", view.format_level().0.into())?;
+        // A broker that is down exports nothing, so the others report it.
         let brokers = view.brokers().map(|broker| {
             ([("broker", broker.id.to_string()), ("broker_zone", broker.zone.clone())], broker.alive.into())
         });
