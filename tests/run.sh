@@ -24,6 +24,8 @@ else
 fi
 step "dependencies"
 "$CLUSTER_ROOT/tests/dependencies.sh" || fail "a dependency"
+step "alert rules"
+TEST_DIR=$(mktemp -d) "$CLUSTER_ROOT/tests/monitoring/rules.sh" || fail "the alert rules"
 step "simulated clusters"
 SECONDS_OF_FAULTS=20 "$CLUSTER_ROOT/tests/simulation/run.sh" 2 10 || fail "a simulated cluster"
 step "unit tests of the librdkafka programs"
