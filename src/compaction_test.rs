@@ -228,7 +228,7 @@ impl Log {
         if inputs.is_empty() {
             return;
         }
-        let loaded = load_inputs(&*self.cache().await, &self.state, inputs).await;
+        let loaded = load_inputs(&*self.cache().await, &Default::default(), &self.state, inputs).await;
         let (bytes, extents) = assemble(SHARD, loaded).unwrap();
         self.compacted += 1;
         let kind = ObjectKind::Compacted;

@@ -21,6 +21,7 @@ pub mod tls;
 // cluster metadata, and state read from replicas
 pub mod cache;
 pub mod controller;
+pub mod cost;
 pub mod dynamic_config;
 pub mod metadata;
 pub mod quota;

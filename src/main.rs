@@ -54,6 +54,7 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
             milepost::cli::drain::drain(broker, cluster, cancel, json).await
         }
         CliCommand::FinalizeUpgrade(args) => milepost::cli::finalize_upgrade::run(args).await,
+        CliCommand::Cost(args) => milepost::cli::cost::run(*args).await,
         CliCommand::Audit { cluster, store, copies } => milepost::cli::audit::run(cluster, store, copies).await,
         CliCommand::Certificate(command) => milepost::cli::certificate::run(command),
         CliCommand::Config(command) => milepost::cli::config::run(command).await,

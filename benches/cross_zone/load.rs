@@ -31,6 +31,8 @@ pub struct ClientLoad {
     pub read: ReadAssignment,
     pub readers: u32,
     pub from_beginning: bool,
+    /// The zone in `client.id` and `client.rack`, if it is not that of the clients.
+    pub wrong_zone: Option<Zone>,
 }
 
 #[derive(Clone, Debug)]
@@ -112,7 +114,7 @@ impl Clients {
     ) -> Result<Clients> {
         let mut command = process::command(&network.zone(zone), program);
         command.args(["run", "--bootstrap", bootstrap, "--consumer-bootstrap", consumer_bootstrap]);
-        command.args(["--zone", &zone_name(zone), "--topic", &plan.topic]);
+        command.args(["--zone", &zone_name(plan.wrong_zone.unwrap_or(zone)), "--topic", &plan.topic]);
         match &plan.read {
             ReadAssignment::Partitions(partitions) => {
                 let partitions: Vec<String> = partitions.iter().map(u32::to_string).collect();

@@ -10,6 +10,8 @@
 //!       --latency-ms N     latency that the object store adds to each request [default: 0]
 //!       --binary PATH      broker binary of another Milepost build
 //!       --chart FILE       additional file for the chart
+//! $ cargo bench --bench cross_zone -- --check-model target/cross_zone/report.json
+//!       fails if the model of `milepost cost` differs from these results by more than 15 %
 //! ```
 //! Each zone is a network namespace with one link to the other zones and one to the store (`zone_network.rs`). All
 //! systems have the same librdkafka clients (`tests/clients/rdkafka`, `zone-load`), which send their zone in
@@ -25,13 +27,18 @@
 //! | e | after a | one zone reads everything from the beginning |
 //! | f | after e | a broker stops and loses its disk, and an empty one replaces it |
 //!
+//! After each workload the cost that Milepost's brokers report must be within 2 % of what the store and the kernel have
+//! counted (`accounting.rs`). Before e, this is checked again with a second topic and clients in the wrong zone.
+//!
 //! To add a system, add a file like `kafka.rs` and a line in `suite.rs`.
 
+mod accounting;
 mod chart;
 mod kafka;
 mod load;
 mod measure;
 mod milepost;
+mod model_check;
 mod process;
 mod report;
 mod sockets;
@@ -45,8 +52,8 @@ mod zone_network;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ::milepost::cost::Prices;
 use anyhow::{Context as _, Result, bail, ensure};
-use milepost_test_support::prices::Prices;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::workloads::{BenchmarkRun, RunDurations};
@@ -58,6 +65,8 @@ async fn main() -> Result<()> {
     match &arguments[..] {
         [command, url] if command == process::GET_COMMAND => return process::http_get(url),
         [command, latency_ms] if command == store::COMMAND => return store::serve(latency_ms).await,
+        // cargo appends an argument.
+        [flag, report, ..] if flag == "--check-model" => return model_check::check(Path::new(report)),
         _ => {}
     }
     let options = CrossZoneOptions::parse(arguments)?;
@@ -122,9 +131,10 @@ impl CrossZoneOptions {
 
 async fn run(options: &CrossZoneOptions) -> Result<()> {
     let clients = load::build()?;
-    let prices = Prices::load()?;
+    let prices = Prices::default();
     let started = Instant::now();
     let mut rows = Vec::new();
+    let mut problems = Vec::new();
     for item in suite::items(options.is_quick, options.rate, options.latency) {
         let is_selected =
             |selected: &Option<String>, name: &str| selected.as_ref().is_none_or(|selected| name == selected);
@@ -142,8 +152,8 @@ async fn run(options: &CrossZoneOptions) -> Result<()> {
             system: item.system(&options.binary, clients.clone())?,
         };
         let name = format!("{}, {}", item.which.name(), item.workload.name);
-        for row in run.rows().await.context(name)? {
-            rows.push(row.priced(&prices)?);
+        for row in run.rows(&mut problems).await.context(name)? {
+            rows.push(row.priced(&prices));
         }
         println!("\n{}", report::table(&rows));
     }
@@ -157,5 +167,6 @@ async fn run(options: &CrossZoneOptions) -> Result<()> {
     }
     println!("{}", targets::format_targets(&rows));
     println!("{} after {:.0} s", dir.join("report.json").display(), started.elapsed().as_secs_f64());
+    ensure!(problems.is_empty(), "cost accounting is wrong: {}", problems.join("; "));
     Ok(())
 }

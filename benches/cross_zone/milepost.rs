@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 
+use crate::accounting::ReportedCost;
 use crate::load;
 use crate::process::{self, ChildProcess};
 use crate::store::{self, Store, StoreRequests};
@@ -66,6 +67,9 @@ impl Milepost {
         command.args(["--listen", &at(CLIENT_PORT, broker), "--internal-listen", &at(INTERNAL_PORT, broker)]);
         command.args(["--seeds", &seeds.join(","), "--metrics-listen", &metrics_address(broker)]);
         command.args(["--store", &format!("s3://{}/zones?endpoint={url}&region=us-east-1", store::BUCKET)]);
+        let networks: Vec<String> =
+            (0..ZONES).map(|zone| format!("{}/32={}", address(zone), zone_name(zone))).collect();
+        command.args(["--zone-cidrs", &networks.join(",")]);
         command.arg("--data-dir").arg(self.data.path().join(&name));
         if let Some(puts) = self.config.puts_per_second {
             command.args(["--puts-per-second", &puts.to_string()]);
@@ -93,7 +97,7 @@ impl Milepost {
         for broker in 0..self.count() {
             let text = self.metrics(network, broker)?;
             let samples = text.lines().filter_map(|line| Sample::parse(line, counter)).filter(is_selected);
-            sum += samples.map(|sample| sample.value).sum::<u64>();
+            sum += samples.map(|sample| sample.value as u64).sum::<u64>();
         }
         Ok(sum)
     }
@@ -139,7 +143,7 @@ impl System for Milepost {
                 let Some(sample) = Sample::parse(line, "milepost_peer_bytes_sent_total") else { continue };
                 if sample.label("zone") != Some(&zone_name(zone)) {
                     let kind = sample.label("kind").unwrap_or("unknown").to_owned();
-                    *bytes.entry(kind).or_default() += sample.value;
+                    *bytes.entry(kind).or_default() += sample.value as u64;
                 }
             }
         }
@@ -160,6 +164,22 @@ impl System for Milepost {
         self.store.as_ref().map_or_else(|| Ok(Vec::new()), |store| store.requests(network))
     }
 
+    fn has_cost_accounting(&self) -> bool {
+        true
+    }
+
+    fn reported_cost(&self, network: &ZoneNetwork) -> Result<ReportedCost> {
+        let mut cost = ReportedCost::new();
+        for broker in 0..self.count() {
+            let text = self.metrics(network, broker)?;
+            for sample in text.lines().filter_map(|line| Sample::parse(line, "milepost_cost_dollars_total")) {
+                let label = |name| sample.label(name).unwrap_or_default().to_owned();
+                *cost.entry(label("kind")).or_default().entry(label("topic")).or_default() += sample.value;
+            }
+        }
+        Ok(cost)
+    }
+
     async fn replace_broker(&mut self, network: &ZoneNetwork, zone: Zone) -> Result<()> {
         self.replaced += 1;
         // The old broker must exit first, because the new one uses the same addresses.
@@ -177,14 +197,14 @@ fn metrics_address(broker: usize) -> String {
 /// One line of the Prometheus text format.
 struct Sample<'a> {
     labels: &'a str,
-    value: u64,
+    value: f64,
 }
 
 impl<'a> Sample<'a> {
     fn parse(line: &'a str, name: &str) -> Option<Sample<'a>> {
         let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
         let labels = labels.trim_start_matches('{').trim_end_matches('}');
-        Some(Sample { labels, value: value.trim().parse::<f64>().ok()? as u64 })
+        Some(Sample { labels, value: value.trim().parse().ok()? })
     }
 
     /// Our label values contain no commas.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use milepost_test_support::prices::{Bill, Prices};
+use milepost::cost::{Prices, StoreUsage, TopicUsage};
 use serde::{Deserialize, Serialize};
 
 use crate::load::VALUE_BYTES;
@@ -118,9 +118,10 @@ impl ReportRow {
     }
 
     /// Computes the cost per GB with the price list.
-    pub fn priced(mut self, prices: &Prices) -> Result<ReportRow> {
-        let bill = Bill {
-            cross_zone_bytes: self.cross_zone_bytes as f64,
+    pub fn priced(mut self, prices: &Prices) -> ReportRow {
+        let traffic = TopicUsage { cross_zone_bytes: self.cross_zone_bytes as f64, ..TopicUsage::default() };
+        let store = StoreUsage {
+            stored_byte_seconds: 0.0,
             puts: self.store_puts as f64,
             gets: self.store_gets as f64,
             uploaded_bytes: self.store_bytes_in as f64,
@@ -128,10 +129,10 @@ impl ReportRow {
         };
         if self.produced_bytes > 0 {
             let gb = self.produced_bytes as f64 / 1e9;
-            self.dollars_per_gb = Some(prices.dollars(&bill, "s3_standard")? / gb);
-            self.dollars_per_gb_express = Some(prices.dollars(&bill, "s3_express")? / gb);
+            self.dollars_per_gb = Some(TopicUsage { regional: store, ..traffic }.priced(prices).total() / gb);
+            self.dollars_per_gb_express = Some(TopicUsage { zonal: store, ..traffic }.priced(prices).total() / gb);
         }
-        Ok(self)
+        self
     }
 }
 

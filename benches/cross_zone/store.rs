@@ -26,6 +26,8 @@ pub struct Store {
 pub struct StoreRequests {
     pub puts: u64,
     pub gets: u64,
+    pub heads: u64,
+    pub lists: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,
 }
@@ -52,6 +54,8 @@ impl Store {
             StoreRequests {
                 puts: count(&caller["requests"]["put"]),
                 gets: count(&caller["requests"]["get"]),
+                heads: count(&caller["requests"]["head"]),
+                lists: count(&caller["requests"]["list"]),
                 bytes_in: count(&caller["bytes_in"]),
                 bytes_out: count(&caller["bytes_out"]),
             }
@@ -65,6 +69,8 @@ impl StoreRequests {
         StoreRequests {
             puts: self.puts - before.puts,
             gets: self.gets - before.gets,
+            heads: self.heads - before.heads,
+            lists: self.lists - before.lists,
             bytes_in: self.bytes_in - before.bytes_in,
             bytes_out: self.bytes_out - before.bytes_out,
         }

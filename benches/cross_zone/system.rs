@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use async_trait::async_trait;
 
+use crate::accounting::ReportedCost;
 use crate::store::StoreRequests;
 use crate::zone_network::{Zone, ZoneNetwork};
 
@@ -49,6 +50,15 @@ pub trait System {
     /// Number of hedged GETs so far, if the system counts them.
     fn get_hedges(&self, _network: &ZoneNetwork) -> Result<u64> {
         Ok(0)
+    }
+
+    fn has_cost_accounting(&self) -> bool {
+        false
+    }
+
+    /// The cost that all brokers have accounted for so far.
+    fn reported_cost(&self, _network: &ZoneNetwork) -> Result<ReportedCost> {
+        Ok(ReportedCost::new())
     }
 
     /// Stops the broker of `zone` permanently, deletes its disk and starts an empty broker in its place.

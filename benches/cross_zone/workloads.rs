@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::accounting;
 use crate::load::{self, ClientLoad, ClientStats, Clients, ReadAssignment};
 use crate::measure::{Snapshot, Window};
 use crate::report::ReportRow;
@@ -13,6 +14,8 @@ use crate::zone_network::{ZONES, Zone, ZoneNetwork};
 
 /// Time after the creation of the topic until the cluster is idle.
 const SETTLE: Duration = Duration::from_secs(5);
+const TOPIC: &str = "zones";
+const SECOND_TOPIC: &str = "misaligned";
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 const CATCH_UP_MAX: Duration = Duration::from_secs(180);
 /// The zone of the reader that catches up, and the zone of the broker that is replaced.
@@ -56,7 +59,8 @@ pub struct BenchmarkRun<'a> {
 }
 
 impl BenchmarkRun<'_> {
-    pub async fn rows(mut self) -> Result<Vec<ReportRow>> {
+    /// Adds the faults of cost accounting to `problems`.
+    pub async fn rows(mut self, problems: &mut Vec<String>) -> Result<Vec<ReportRow>> {
         let system = self.system.name();
         let workload = self.workload.name.clone();
         self.print_progress("starting");
@@ -81,16 +85,39 @@ impl BenchmarkRun<'_> {
             now.into_iter().zip(requests_at_start).map(|(now, earlier)| now.since(earlier)).collect();
         load.get_hedges_since_start = self.system.get_hedges(self.network)? - hedges_at_start;
         let mut rows = vec![ReportRow::new(&system, &workload, &idle, &load, load.total_stats().acked_bytes)];
+        let mut written = ClientStats::default();
+        for zone in &mut clients {
+            written.add(&zone.halt().await?);
+        }
+        drop(clients);
+        if self.system.has_cost_accounting() {
+            problems.extend(self.check_accounting().await?);
+        }
         if self.workload.with_later_phases {
-            let mut written = ClientStats::default();
-            for zone in &mut clients {
-                written.add(&zone.halt().await?);
-            }
-            drop(clients);
             rows.push(self.catch_up(&idle, written.acked_bytes).await?);
             rows.push(self.replace(&idle).await?);
         }
         Ok(rows)
+    }
+
+    async fn check_accounting(&self) -> Result<Vec<String>> {
+        self.wait(SETTLE, "checking cost accounting").await;
+        let mut problems = accounting::compare(self.system.as_ref(), self.network, &[TOPIC])?;
+        if !self.workload.with_later_phases {
+            return Ok(problems);
+        }
+        // The clients of the first zone use the broker of the second one. Those of the third zone are aligned.
+        let read = ReadAssignment::Partitions((0..self.workload.partitions).collect());
+        let aligned = ClientLoad { topic: SECOND_TOPIC.to_owned(), bytes_per_second: 100_000, read, ..self.plan() };
+        let misaligned = ClientLoad { wrong_zone: Some(1), ..aligned.clone() };
+        load::create_topic(&self.clients, self.network, 0, &self.system.bootstrap(0, Role::Producer), &aligned).await?;
+        let mut clients = [self.start_in(0, &misaligned).await?, self.start_in(2, &aligned).await?];
+        clients.iter_mut().try_for_each(Clients::begin)?;
+        self.wait(SETTLE * 2, "a second topic, with clients in the wrong zone").await;
+        drop(clients);
+        self.wait(SETTLE, "checking cost accounting").await;
+        problems.extend(accounting::compare(self.system.as_ref(), self.network, &[TOPIC, SECOND_TOPIC])?);
+        Ok(problems)
     }
 
     /// (e): one zone reads everything again from the beginning.
@@ -148,13 +175,14 @@ impl BenchmarkRun<'_> {
     fn plan(&self) -> ClientLoad {
         let workload = &self.workload;
         ClientLoad {
-            topic: "zones".to_owned(),
+            topic: TOPIC.to_owned(),
             partitions: workload.partitions,
             bytes_per_second: workload.bytes_per_second,
             linger_ms: workload.linger_ms,
             read: ReadAssignment::GroupAssignment,
             readers: workload.readers,
             from_beginning: false,
+            wrong_zone: None,
         }
     }
 

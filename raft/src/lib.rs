@@ -57,6 +57,7 @@ pub mod simulation;
 mod snapshot;
 mod snapshot_file;
 mod snapshot_transfer;
+mod socket_meter;
 mod state_machine;
 mod sync;
 mod transport;
@@ -92,8 +93,9 @@ pub use group::{Leadership, MemberProgress, Proposal, RaftGroup, ReplicationProg
 pub use log_limit::LogLimit;
 pub use node::{ClosedGroup, LogSyncs, RaftNode};
 pub use service::{Caller, PeerIdentity, Service};
+pub use socket_meter::{MeteredWriter, SocketHandle, SocketMeter, WireBytes};
 pub use state_machine::{SnapshotStore, StateMachine, WriteSnapshot};
-pub use transport::{PeerClient, PeerTraffic, TlsConfigs, TransportTls, raft_kind_name};
+pub use transport::{APPEND_KIND, PeerClient, PeerTraffic, TlsConfigs, TransportTls, raft_kind_name};
 
 id_type! {
     /// A member of a Raft cluster. The application issues one id per data directory and never reuses the id of a lost

@@ -405,6 +405,11 @@ impl RaftNode {
         self.inner.traffic.report()
     }
 
+    /// The bytes sent to each peer since the previous call, as [`crate::SocketMeter`] counts them.
+    pub fn take_sent_wire_bytes(&self) -> Vec<(NodeId, u64)> {
+        self.inner.traffic.take_sent_wire_bytes()
+    }
+
     /// Number of log syncs since the start, and of the operations that they made durable.
     pub fn log_syncs(&self) -> LogSyncs {
         let stats = self.inner.log.stats();

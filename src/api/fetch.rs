@@ -10,6 +10,13 @@ pub async fn fetch(context: &RequestContext, version: i16, body: Bytes) -> ApiRe
     context
         .services
         .fetch
-        .fetch(version, body, &context.response_memory, &context.permissions, context.poll_time_max)
+        .fetch(
+            version,
+            body,
+            &context.response_memory,
+            &context.permissions,
+            context.poll_time_max,
+            &context.connection.meter,
+        )
         .await
 }

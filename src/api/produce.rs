@@ -11,7 +11,8 @@ use crate::server::{RequestOutcome, ResponseFuture};
 /// The body does not follow the protocol.
 pub async fn produce(context: &RequestContext, version: i16, body: Bytes) -> ApiResult<ResponseFuture> {
     let memory = context.request_memory.clone();
-    let results = context.services.produce.start(version, body, memory, &context.permissions).await?;
+    let results =
+        context.services.produce.start(version, body, memory, &context.permissions, &context.connection.meter).await?;
     let outcome = results.map(|outcome| match outcome {
         Ok(ProduceOutcome::Response(body)) => RequestOutcome::Response(body),
         Ok(ProduceOutcome::NoResponse) => RequestOutcome::NoResponse,

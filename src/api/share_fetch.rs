@@ -14,6 +14,7 @@ use crate::coordinator::share_partition::read::{AcquiredData, read_acquired};
 use crate::coordinator::share_partition::request::{ParsedAcks, parse_acks};
 use crate::coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH, MemberKey};
 use crate::coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
+use crate::cost::ObjectAccess;
 use crate::fetch::{LoadError, RESPONSE_BYTES_MAX};
 use crate::protocol::{self, ErrorCode, encode};
 use crate::security::Permissions;
@@ -50,6 +51,9 @@ pub async fn share_fetch(context: &RequestContext, version: i16, body: Bytes) ->
     let mut topics: Vec<ShareFetchableTopicResponse> = Vec::new();
     let mut topic_indexes: HashMap<TopicId, usize> = HashMap::new();
     for (partition, result) in results {
+        if !result.data.records.is_empty() {
+            context.connection.meter.add_sent(partition.topic, result.data.records.len());
+        }
         let index = *topic_indexes.entry(partition.topic).or_insert_with(|| {
             topics.push(ShareFetchableTopicResponse::default().with_topic_id(partition.topic.into()));
             topics.len() - 1
@@ -112,7 +116,8 @@ async fn handle(
     };
     // It can be much larger than its frame, and the wait can be long.
     drop(request);
-    let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory };
+    let object_access = &context.services.object_access;
+    let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory, object_access };
     let acknowledging = manager.acknowledge_partitions(permissions, &key, requested);
     let (acknowledged, mut results) = tokio::join!(acknowledging, fetch.run(partitions, deadline));
     add_acknowledgements(&mut results, acknowledged);
@@ -142,6 +147,7 @@ struct ShareFetch<'a> {
     key: &'a MemberKey,
     limits: AcquireLimits,
     memory: &'a ResponseMemory,
+    object_access: &'a ObjectAccess,
 }
 
 impl ShareFetch<'_> {
@@ -193,6 +199,7 @@ impl ShareFetch<'_> {
         {
             let error = (acquired.error_code != 0).then(|| error_from_code(acquired.error_code));
             let data = read_acquired(&self.manager.cache, &acquired, bytes_left, total_bytes == 0).await;
+            self.object_access.add_read(acquired.partition.topic, &acquired.pointers, data.records.len() as u64);
             bytes_left = bytes_left.saturating_sub(data.records.len());
             total_bytes += data.records.len();
             results.push((acquired.partition, ShareFetchResult { error, data, ..Default::default() }));

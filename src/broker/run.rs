@@ -1,5 +1,5 @@
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use crate::controller::ServedBytes;
 use crate::coordinator::group::GroupConfig;
 use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::transaction::TransactionConfig;
+use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{FetchService, prefetch};
 use crate::lifecycle::{
@@ -99,6 +100,7 @@ pub(super) struct BrokerContext {
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub served_bytes: Arc<ServedBytes>,
+    pub cost: Arc<CostLedger>,
     pub readiness: Readiness,
 }
 
@@ -162,6 +164,7 @@ impl BrokerServer {
         let JoinedCluster { cluster, rpc, paths, repair } =
             join_cluster(&config, &store, &clients, &report_wait).await?;
         let context = BrokerContext {
+            cost: Arc::new(CostLedger::new(&config, store.clone())),
             config,
             cluster,
             shards: Arc::default(),
@@ -181,7 +184,7 @@ impl BrokerServer {
         clients: ClientListeners,
         http: Option<HttpServer>,
     ) -> Result<BrokerServer, StartError> {
-        let BrokerContext { config, cluster, shards, store, paths, served_bytes, readiness } = &context;
+        let BrokerContext { config, cluster, shards, store, served_bytes, cost, readiness, .. } = &context;
         let shard_services = ShardServices::new(&context);
         let in_flight = Arc::new(InFlightBarrier::default());
         let settled = Arc::new(SettledTracker::default());
@@ -192,6 +195,7 @@ impl BrokerServer {
             in_flight: in_flight.clone(),
             settled: settled.clone(),
             served_bytes: served_bytes.clone(),
+            cost: cost.clone(),
             state_copies: StateCopies::default(),
             settings: config.settings.clone(),
         });
@@ -199,17 +203,7 @@ impl BrokerServer {
         let mut background = start_shard_tasks(&context, &shard_services, incoming);
         background.extend(repair);
 
-        let zone_peers = Arc::new(ClusterZonePeers::new(cluster.clone()));
-        let cache = match Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await {
-            Ok(cache) => Arc::new(cache),
-            Err(e) => {
-                // The caller may start the broker again in this process.
-                shard_services.stop_coordinators();
-                background.iter().for_each(JoinHandle::abort);
-                cluster.node().shutdown().await;
-                return Err(e.into());
-            }
-        };
+        let cache = open_cache(&context, &shard_services, &background).await?;
         rpc.set_cache(cache.clone());
         background.push(tokio::spawn(prefetch(cache.clone(), entries)));
 
@@ -219,6 +213,7 @@ impl BrokerServer {
         let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache);
         let admin = services.admin.clone();
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
+        background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();
         if let Some(http) = &http {
             let sources = MetricSources {
@@ -236,6 +231,7 @@ impl BrokerServer {
                 groups: shard_services.groups.clone(),
                 producers: shard_services.producer_metrics.clone(),
                 lifecycle: shard_services.lifecycle_metrics.clone(),
+                cost: cost.clone(),
                 admin,
             };
             http.attach(console::routes(sources));
@@ -378,6 +374,33 @@ fn start_shard_tasks(
     ]
 }
 
+/// Stops everything that runs already if it fails, because the caller may start the broker again in this process.
+async fn open_cache(
+    context: &BrokerContext,
+    services: &ShardServices,
+    background: &[JoinHandle<()>],
+) -> Result<Arc<Cache>, CacheOpenError> {
+    let BrokerContext { config, cluster, store, paths, .. } = context;
+    let zone_peers = Arc::new(ClusterZonePeers::new(cluster.clone()));
+    let cache = Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await;
+    if cache.is_err() {
+        services.stop_coordinators();
+        background.iter().for_each(JoinHandle::abort);
+        cluster.node().shutdown().await;
+    }
+    cache.map(Arc::new)
+}
+
+fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, server: &KafkaServer) -> JoinHandle<()> {
+    let garbage_collection = services.lifecycle_metrics.garbage_collection.clone();
+    tokio::spawn(context.cost.clone().run(CostSources {
+        cluster: context.cluster.clone(),
+        shards: context.shards.clone(),
+        clients: server.active_clients().clone(),
+        unreferenced_bytes: Box::new(move || garbage_collection.bytes_unreferenced.load(Ordering::Relaxed)),
+    }))
+}
+
 /// Object compaction and log cleaning.
 fn start_compaction(
     context: &BrokerContext,
@@ -391,6 +414,7 @@ fn start_compaction(
         sequencers: services.sequencers.clone(),
         store: store.clone(),
         paths: paths.clone(),
+        object_access: context.cost.object_access().clone(),
         // Short intervals of compaction are used by tests.
         put_timeout: COMPACTED_PUT_TIMEOUT.min(config.compaction_delay_max * 10),
         unpublished: services.unpublished_objects.clone(),
@@ -441,7 +465,15 @@ fn api_services(
     let BrokerContext { config, cluster, shards, served_bytes, .. } = context;
     let replicas = Arc::new(ReplicaReader::new(cluster.clone(), shards.clone()));
     let zones = ZoneMapping::from(config);
-    let fetch = FetchService::new(cluster.clone(), replicas.clone(), cache.clone(), zones, served_bytes.clone());
+    let object_access = context.cost.object_access().clone();
+    let fetch = FetchService::new(
+        cluster.clone(),
+        replicas.clone(),
+        cache.clone(),
+        zones,
+        served_bytes.clone(),
+        object_access.clone(),
+    );
     let quotas = Arc::new(Quotas::new(cluster.clone()));
     let admin_config = AdminConfig::from(config);
     let admin = AdminService::new(cluster.clone(), shards.clone(), replicas, quotas, admin_config);
@@ -463,5 +495,5 @@ fn api_services(
     );
     let share =
         SharePartitionManager::new(cluster.clone(), shards.clone(), cache.clone(), StaticBrokerConfigs::from(config));
-    ApiServices { produce, fetch: Arc::new(fetch), admin, groups, transactions, share: Arc::new(share) }
+    ApiServices { produce, fetch: Arc::new(fetch), admin, groups, transactions, share: Arc::new(share), object_access }
 }

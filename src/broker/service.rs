@@ -11,6 +11,7 @@ use crate::commit::{InFlightBarrier, SettledTracker, handle_slots_request, split
 use crate::config::EffectiveSetting;
 use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
+use crate::cost::CostLedger;
 use crate::ingest::PutShare;
 use crate::lifecycle::{handle_referenced_objects, handle_settled_watermark};
 use crate::metadata::{Cluster, RELEASE, RootStateMachine};
@@ -35,6 +36,7 @@ pub(super) struct RpcHandlers {
     pub in_flight: Arc<InFlightBarrier>,
     pub settled: Arc<SettledTracker>,
     pub served_bytes: Arc<ServedBytes>,
+    pub cost: Arc<CostLedger>,
     pub state_copies: StateCopies,
     pub settings: Vec<EffectiveSetting>,
 }
@@ -100,6 +102,7 @@ impl Service for RpcService {
                 ready(status.encode()).boxed()
             }
             rpc::BROKER_SETTINGS => ready(status::encode_response(&handlers.settings).encode()).boxed(),
+            rpc::COST_REPORT => ready(handlers.cost.handle_report().encode()).boxed(),
             rpc::REPORT_LOAD => {
                 let Some(put_share) = self.put_share.get() else { return ready(NOT_LEADER.encode()).boxed() };
                 if let Some(per_second) = assigned_put_share(&body) {

@@ -63,6 +63,7 @@ impl WritePath {
             failed_sequences: failed_sequences.clone(),
             counters: upload_counters.clone(),
             served_bytes: served_bytes.clone(),
+            object_access: context.cost.object_access().clone(),
             failure_log: UploadFailureLog::default(),
         };
         let (sealed, buffers) = mpsc::channel(SEALED_QUEUE);

@@ -2,10 +2,14 @@
 
 use serde::Serialize;
 
+use crate::cli::cost::format_misaligned;
 use crate::cli::snapshot::read_cluster;
 use crate::cli::table::{bytes, print_report, table};
 use crate::config::{ClusterArgs, ReportArgs};
-use crate::status::{BrokerReport, ClusterReport, ReplicaReport, ShardReport, cluster_report};
+use crate::cost::MisalignedClient;
+use crate::status::{
+    BrokerReport, ClusterReport, ReplicaReport, ShardReport, cluster_report, cost_reports, misaligned_clients,
+};
 use crate::types::ROOT_SHARD;
 
 #[derive(Serialize)]
@@ -13,9 +17,19 @@ struct BrokerList {
     brokers: Vec<BrokerReport>,
 }
 
+#[derive(Serialize)]
+struct ClusterOutput {
+    #[serde(flatten)]
+    report: ClusterReport,
+    misaligned_clients: Vec<MisalignedClient>,
+}
+
 /// Runs `milepost cluster`.
 pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
-    print_report(&cluster_report(&read_cluster(&cluster).await?), json, format_tables)
+    let snapshot = read_cluster(&cluster).await?;
+    let misaligned_clients = misaligned_clients(&cost_reports(&snapshot).await);
+    let output = ClusterOutput { report: cluster_report(&snapshot), misaligned_clients };
+    print_report(&output, json, |output| format_tables(&output.report) + &format_misaligned(&output.misaligned_clients))
 }
 
 /// Runs `milepost brokers list`.

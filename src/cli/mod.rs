@@ -6,6 +6,7 @@ pub mod audit;
 pub mod certificate;
 pub mod cluster;
 pub mod config;
+pub mod cost;
 pub mod drain;
 pub mod finalize_upgrade;
 pub mod groups;

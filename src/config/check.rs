@@ -42,6 +42,7 @@ const MIGRATION_POLICY: GroupMigrationPolicy = GroupMigrationPolicy::Bidirection
 const LOG_FILTER: &str = "warn,milepost=info,openraft=error";
 
 /// Adds defaults, some of which depend on the machine, and validates the result.
+#[expect(clippy::too_many_lines, reason = "a table with one line for each setting")]
 pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result<Config, ConfigError> {
     let buffers = buffer_sizes(&settings, machine.memory);
     let internal_tls = InternalTls::from_settings(&settings)?;
@@ -71,6 +72,8 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         puts_per_second,
         puts_burst: settings.puts_burst.unwrap_or_else(|| saved_puts(puts_per_second, settings.put_dollars_per_month)),
         hedge_percent: settings.hedge_percent.unwrap_or(5.0),
+        prices: super::Prices::load(settings.prices_file.as_deref())?,
+        cost_plan_dollars_per_month: settings.cost_plan_dollars_per_month,
         object_bytes: buffers.object_bytes,
         memory_bytes_max: buffers.memory_bytes_max,
         socket_buffer_bytes: buffers.socket_buffer_bytes,
@@ -287,6 +290,8 @@ fn check_numbers(config: &Config) -> Result<(), ConfigError> {
         "compacted_object_bytes",
         "must be from 1MiB to 256MiB",
     )?;
+    let is_valid_plan = config.cost_plan_dollars_per_month.is_none_or(|dollars| dollars.is_finite() && dollars > 0.0);
+    require(is_valid_plan, "cost_plan_dollars_per_month", "must be above 0")?;
     require(
         config.lifecycle_cost_percent.is_finite() && config.lifecycle_cost_percent >= 0.0,
         "lifecycle_cost_percent",

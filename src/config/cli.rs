@@ -3,8 +3,8 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::{
-    ClientSecurityArgs, ConfigError, GroupsCommand, HostPort, InternalTls, InternalTlsMode, ReportArgs, ServeArgs,
-    StoreUrl, TopicsCommand,
+    ClientSecurityArgs, ConfigError, CostArgs, GroupsCommand, HostPort, InternalTls, InternalTlsMode, ReportArgs,
+    ServeArgs, StoreUrl, TopicsCommand,
 };
 use crate::types::BrokerId;
 
@@ -54,6 +54,8 @@ pub enum CliCommand {
     Brokers(BrokersCommand),
     /// Raise the format level after all brokers were upgraded. Older releases can then no longer start
     FinalizeUpgrade(FinalizeUpgradeArgs),
+    /// Show what each topic of a running cluster costs, or compute the cost of a planned cluster
+    Cost(Box<CostArgs>),
     /// Compare the objects that brokers reference with the content of the object store
     Audit {
         #[command(flatten)]

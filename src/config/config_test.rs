@@ -132,6 +132,8 @@ const VALUES: &[SettingValue] = &[
     ("compacted_object_bytes", "8MiB", "\"8MiB\""),
     ("compaction_delay_max", "1min", "\"1min\""),
     ("lifecycle_cost_percent", "50", "50.0"),
+    ("prices_file", "/dev/null", "\"/dev/null\""),
+    ("cost_plan_dollars_per_month", "900", "900.0"),
     ("gc_interval", "30min", "\"30min\""),
     ("offsets_retention", "2days", "\"2days\""),
     ("offsets_topic_partitions", "10", "10"),

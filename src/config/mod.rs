@@ -12,12 +12,14 @@
 mod admin_commands;
 mod check;
 mod cli;
+mod cost_args;
 mod effective;
 mod internal_tls;
 mod listener_values;
 mod listeners;
 mod machine;
 mod memory;
+mod prices;
 mod reference;
 mod settings;
 mod text;
@@ -39,10 +41,12 @@ pub use admin_commands::{
 };
 pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
 pub use cli::{ConfigCommand, ReferenceFormat};
+pub use cost_args::{CostArgs, PlannedArgs};
 pub use effective::{EffectiveSetting, SettingSource, is_per_broker};
 pub use internal_tls::{InternalTls, InternalTlsMode};
 pub use listener_values::{ListenerAddress, ListenerValue, SecurityProtocol, SslClientAuth, TlsVersion};
 pub use listeners::{ClientCertificates, ListenerConfig, ListenerSaslConfig, ListenerSettings, ListenerTlsConfig};
+pub use prices::{Prices, StorePrices};
 pub use reference::{man_page, markdown_reference};
 pub use settings::{PartialConfig, ServeArgs};
 pub use tokens::TokenConfig;
@@ -83,6 +87,8 @@ pub struct Config {
     pub puts_per_second: Option<f64>,
     pub puts_burst: u32,
     pub hedge_percent: f64,
+    pub prices: Prices,
+    pub cost_plan_dollars_per_month: Option<f64>,
     pub object_bytes: usize,
     pub memory_bytes_max: usize,
     pub cache_bytes: usize,

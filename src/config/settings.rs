@@ -170,6 +170,11 @@ settings! {
     /// Maximum share of PUTs, GETs and reads from other brokers that are sent a second time because they are slow, in
     /// percent; 0 disables hedging [default: 5]
     hedge_percent: f64,
+    /// TOML file with the prices of the object store and of traffic between zones, for cost accounting [default: list
+    /// prices of AWS in us-east-1]
+    prices_file: PathBuf,
+    /// Planned cost of the whole cluster per month in dollars. An alert compares the cost with it [default: none]
+    cost_plan_dollars_per_month: f64,
     /// Size at which a write-ahead object is sealed and uploaded [default: 7MiB]
     object_bytes: ByteSize,
     /// Memory of the whole process, which is divided among the read cache and all buffers [default: the limit of the

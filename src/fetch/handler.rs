@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::batch::BufList;
 use crate::cache::Cache;
 use crate::controller::ServedBytes;
+use crate::cost::ObjectAccess;
 use crate::fetch::locate::{self, PartitionLocation};
 use crate::fetch::offsets_topic_warning::OffsetsTopicWarning;
 use crate::fetch::partition_set::{PartitionSet, RequestedPartition};
@@ -25,6 +26,7 @@ use crate::protocol::fetch::{AbortedTransaction, FetchPartition, FetchResponse, 
 use crate::protocol::{self, ErrorCode, fetch};
 use crate::replica::{AbortedProducer, FetchedPointers, QueryResponse, ReplicaReader};
 use crate::security::Permissions;
+use crate::server::ClientMeter;
 use crate::types::{BrokerId, ResponseMemory};
 use crate::zone::{self, ZoneMapping};
 
@@ -38,6 +40,7 @@ pub struct FetchService {
     zones: ZoneMapping,
     sessions: FetchSessions,
     served_bytes: Arc<ServedBytes>,
+    object_access: Arc<ObjectAccess>,
     pub(crate) timestamp_searcher: TimestampSearcher,
     offsets_topic_warning: OffsetsTopicWarning,
 }
@@ -49,6 +52,7 @@ impl FetchService {
         cache: Arc<Cache>,
         zones: ZoneMapping,
         served_bytes: Arc<ServedBytes>,
+        object_access: Arc<ObjectAccess>,
     ) -> Self {
         let catch_up_cache = cache.for_catch_up();
         let timestamp_searcher = TimestampSearcher::new(cache.clone());
@@ -61,6 +65,7 @@ impl FetchService {
             zones,
             sessions,
             served_bytes,
+            object_access,
             timestamp_searcher,
             offsets_topic_warning: OffsetsTopicWarning::default(),
         }
@@ -77,8 +82,10 @@ impl FetchService {
         memory: &ResponseMemory,
         permissions: &Permissions,
         poll_time_max: Duration,
+        client: &ClientMeter,
     ) -> Result<BufList, protocol::ProtocolError> {
         let request: FetchRequest = protocol::decode(version, body)?;
+        client.set_rack(&request.rack_id);
         let fetch = match self.sessions.begin(session_request(version, &request)) {
             Ok(fetch) => fetch,
             Err(error) => return fetch::encode(version, error_response(error)),
@@ -138,6 +145,7 @@ impl FetchService {
         for (position, partition) in partitions.iter().filter(|(_, partition)| !partition.records.is_empty()) {
             if let Ok(location) = &locations[*position] {
                 self.served_bytes.add_consumed(location.shard, partition.records.len() as u64);
+                client.add_sent(location.partition.topic, partition.records.len());
             }
         }
         let is_empty = |(_, p): &(usize, FetchPartition)| {
@@ -270,6 +278,7 @@ impl FetchService {
         let partition = without_records(params, requested, &fetched);
         match records {
             Ok(FetchedRecords { batches, aborted }) => {
+                self.object_access.add_read(location.partition.topic, &fetched.pointers, batches.len() as u64);
                 let aborted_transactions = params.read_committed.then(|| aborted_transactions(&aborted));
                 FetchPartition { records: batches, aborted_transactions, ..partition }
             }

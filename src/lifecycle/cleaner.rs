@@ -259,6 +259,7 @@ impl LogCleaner {
             for block in index.blocks {
                 bytes.extend_from_slice(&load_unshared(&self.catch_up_cache, &block).await?);
             }
+            self.publisher.object_access.add_read(partition.id.topic, &[*extent], extent.len);
             let of_state = partition.transactions.aborted_between(extent.base_offset, extent.last_offset + 1);
             let aborted = index.aborted.into_iter().chain(of_state).map(AbortedTransaction::from);
             Ok((bytes.freeze(), aborted.collect()))

@@ -3,6 +3,7 @@ use futures::stream::{self, StreamExt};
 use tracing::error;
 
 use crate::cache::Cache;
+use crate::cost::ObjectAccess;
 use crate::fetch::{LoadError, load_batches, load_index};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
@@ -28,7 +29,12 @@ pub(crate) struct LoadedInput {
 
 /// Loads the batches of all inputs, which were planned from `state`. Reads them in the order of the source objects, because
 /// a write-ahead object has batches of many partitions. Inputs with missing or corrupt batches are left out.
-pub(crate) async fn load_inputs(cache: &Cache, state: &ShardState, inputs: Vec<CompactionInput>) -> Vec<LoadedInput> {
+pub(crate) async fn load_inputs(
+    cache: &Cache,
+    access: &ObjectAccess,
+    state: &ShardState,
+    inputs: Vec<CompactionInput>,
+) -> Vec<LoadedInput> {
     let mut reads: Vec<(usize, BatchPointer)> = Vec::new();
     for (index, input) in inputs.iter().enumerate() {
         reads.extend(input.pointers.iter().map(|pointer| (index, *pointer)));
@@ -62,6 +68,7 @@ pub(crate) async fn load_inputs(cache: &Cache, state: &ShardState, inputs: Vec<C
         match result {
             Ok((blocks, aborted)) => {
                 if let Some(of_input) = &mut loaded[index] {
+                    access.add_read(of_input.partition.topic, &[pointer], pointer.len);
                     of_input.blocks.extend(blocks);
                     of_input.aborted.extend(aborted);
                 }
@@ -160,7 +167,8 @@ mod tests {
     async fn several_objects_are_read_at_once_however_many_partitions_they_have() {
         let (cache, store) = cache_of_hanging_store().await;
         let state = ShardState::default();
-        let load = load_inputs(&cache, &state, inputs(50, 20));
+        let access = ObjectAccess::default();
+        let load = load_inputs(&cache, &access, &state, inputs(50, 20));
         assert!(timeout(Duration::from_millis(100), load).await.is_err());
         assert_eq!(store.call_count(StoreOperation::Get), OBJECT_READS_MAX as u64);
     }
@@ -170,7 +178,7 @@ mod tests {
         let load_time = async |partitions| {
             let (cache, _) = cache_of_hanging_store().await;
             let started = Instant::now();
-            load_inputs(&cache, &ShardState::default(), inputs(partitions, 1)).await;
+            load_inputs(&cache, &ObjectAccess::default(), &ShardState::default(), inputs(partitions, 1)).await;
             started.elapsed()
         };
         assert!(load_time(100).await < 2 * load_time(1).await);

@@ -179,7 +179,7 @@ impl Compactor {
         let level = job.level;
         let mut unreadable: HashSet<Slot> = job.inputs.iter().map(|input| input.slot).collect();
         self.budget.spend(&job);
-        let loaded = load_inputs(&self.catch_up_cache, state, job.inputs).await;
+        let loaded = load_inputs(&self.catch_up_cache, &self.publisher.object_access, state, job.inputs).await;
         let published = self.publisher.publish(shard.id, term, level, loaded).await?;
         unreadable.retain(|slot| !published.slots.contains(slot));
         let now = Instant::now();

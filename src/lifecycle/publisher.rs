@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::commit::{Sequencers, decode_outcome};
+use crate::cost::ObjectAccess;
 use crate::lifecycle::compacted_object::{BuiltExtent, LoadedInput, assemble};
 use crate::lifecycle::compaction_planner::REPLACED_POINTERS_MAX;
 use crate::metadata::Cluster;
@@ -81,6 +82,7 @@ pub struct ObjectPublisher {
     pub sequencers: Arc<Sequencers>,
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
+    pub object_access: Arc<ObjectAccess>,
     pub put_timeout: Duration,
     pub unpublished: Arc<UnpublishedObjects>,
     pub in_cleaning: Mutex<Option<(ShardId, Slot)>>,
@@ -112,6 +114,10 @@ impl ObjectPublisher {
         level: u8,
         loaded: Vec<LoadedInput>,
     ) -> Result<Published, PublishError> {
+        let topics = loaded.iter().map(|input| {
+            (input.partition.topic, input.blocks.iter().map(|block| block.bytes.len() as u64).sum::<u64>())
+        });
+        let topics: Vec<_> = topics.collect();
         let assembled = spawn_blocking(move || assemble(shard, loaded)).await;
         let (bytes, extents) = assembled.map_err(|_| PublishError::Assembly)??;
         if extents.is_empty() {
@@ -133,6 +139,7 @@ impl ObjectPublisher {
         };
         self.unpublished.add(shard, term, object);
         let stored = Durable::put(&*self.store, &self.paths, object, bytes, Instant::now() + self.put_timeout).await;
+        self.object_access.add_written(object, topics);
         let replaced = match stored {
             Ok(object) => self.replace_pointers(shard, term, level, &object, extents).await,
             Err(e) => Err(e.into()),

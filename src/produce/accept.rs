@@ -23,6 +23,7 @@ use crate::protocol::produce::{ProducePartition, ProduceRequest};
 use crate::protocol::{ErrorCode, TopicRef};
 use crate::runtime::now_ms;
 use crate::security::{Operation, Permissions};
+use crate::server::ClientMeter;
 use crate::shard::{CommitResult, Slot};
 use crate::types::{MemoryPermit, Offset, Partition, ShardId, StorageClass};
 use crate::upload::{PendingBatch, producer_sequence};
@@ -72,6 +73,7 @@ impl ProduceService {
         request: ProduceRequest,
         memory: MemoryPermit,
         permissions: &Permissions,
+        client: &ClientMeter,
     ) -> Vec<AcceptedTopic> {
         let in_flight = self.in_flight.enter();
         let mut validation = ValidationState {
@@ -90,6 +92,10 @@ impl ProduceService {
             } else {
                 Err(ErrorCode::InvalidRequiredAcks)
             };
+            if let Ok((resolved, _)) = &resolved {
+                let records = topic.partitions.iter().map(|partition| partition.records.len());
+                client.add_received(resolved.id, records.sum());
+            }
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let index = partition.index;

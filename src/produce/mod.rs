@@ -31,6 +31,7 @@ use crate::metadata::Cluster;
 use crate::protocol::{ErrorCode, ProtocolError, produce};
 use crate::replica::LocalShards;
 use crate::security::Permissions;
+use crate::server::ClientMeter;
 use crate::types::MemoryPermit;
 use crate::upload::FailedSequences;
 
@@ -79,11 +80,12 @@ impl ProduceService {
         body: Bytes,
         memory: MemoryPermit,
         permissions: &Permissions,
+        client: &ClientMeter,
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         let request = produce::decode(version, body, &produce::ProduceLimits::default())?;
         let acks = request.acks;
         let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
-        let accepted = self.accept_request(version, request, memory, permissions).await;
+        let accepted = self.accept_request(version, request, memory, permissions, client).await;
         let this = self.clone();
         Ok(Box::pin(async move {
             let topics = this.commit_results(accepted, timeout).await;

@@ -1,4 +1,4 @@
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::Read;
 use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use crate::shard::{EntryOutcome, ShardEntry, ShardState, Slot};
-use crate::types::{ByteRange, ObjectId};
+use crate::types::{ByteRange, ObjectId, TopicId};
 
 /// A reader that waits for a change in one of several partitions.
 pub type ChangeWaiter = Arc<Notify>;
@@ -78,6 +78,20 @@ impl RecentEntries {
 struct Applied {
     state: ShardState,
     index: u64,
+    /// See [`ShardReplica::take_entries_by_topic`]. `None` before its first call.
+    entries_by_topic: Option<BTreeMap<TopicId, f64>>,
+}
+
+impl Applied {
+    fn count_entry(&mut self, changed: &[Slot]) {
+        let Some(entries) = &mut self.entries_by_topic else { return };
+        if changed.is_empty() {
+            *entries.entry(TopicId::ZERO).or_default() += 1.0;
+        }
+        for partition in changed.iter().filter_map(|slot| self.state.partition_in_slot(*slot)) {
+            *entries.entry(partition.id.topic).or_default() += 1.0 / changed.len() as f64;
+        }
+    }
 }
 
 /// This broker's replica of a shard: the state machine that Raft applies entries to and fetches read from.
@@ -107,6 +121,12 @@ impl ShardReplica {
     /// Index of the last entry that was applied to the state. Raft has more entries, which do not change it.
     pub(super) fn applied_index(&self) -> u64 {
         self.state.read().expect("no writer panics").index
+    }
+
+    /// The number of entries that were applied since the previous call. Each is divided among the partitions that it has
+    /// changed. Entries without one, such as offset commits, are counted for [`TopicId::ZERO`].
+    pub fn take_entries_by_topic(&self) -> BTreeMap<TopicId, f64> {
+        self.state.write().expect("no writer panics").entries_by_topic.replace(BTreeMap::new()).unwrap_or_default()
     }
 
     /// The applied index and a copy of the state at this index.
@@ -189,6 +209,7 @@ impl StateMachine for ShardReplica {
         let mut applied = self.state.write().expect("no writer panics");
         let effect = applied.state.apply(at.term, &payload).map_err(|e| StateMachineError(e.to_string()))?;
         applied.index = at.index;
+        applied.count_entry(&effect.changed_slots);
         let mut recent = self.recent.lock().expect("no holder panics");
         if let Some(entries) = &mut *recent {
             if entries.last_request.elapsed() < RECENT_IDLE_MAX {
@@ -218,7 +239,7 @@ impl StateMachine for ShardReplica {
 
     fn restore(&self, at: LogPosition, snapshot: &mut dyn Read) -> Result<(), StateMachineError> {
         let state = ShardState::read_snapshot(snapshot).map_err(|e| StateMachineError(e.to_string()))?;
-        let restored = Applied { state, index: at.index };
+        let restored = Applied { state, index: at.index, entries_by_topic: None };
         let previous = {
             let mut applied = self.state.write().expect("no writer panics");
             *self.recent.lock().expect("no holder panics") = None;

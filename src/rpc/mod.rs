@@ -107,6 +107,8 @@ request_kinds! {
     SHARD_LAG = 24, "shard_lag", BrokersAndReaders;
     /// Returns offsets and bytes of all topics in a shard. Any replica that is up to date responds.
     SHARD_TOPICS = 25, "shard_topics", BrokersAndReaders;
+    /// Returns a broker's usage by topic, its prices and its misaligned clients. Any broker responds.
+    COST_REPORT = 26, "cost_report", BrokersAndReaders;
     /// Returns the value and source of each setting of a broker, without secrets. Any broker responds.
     BROKER_SETTINGS = 28, "broker_settings", BrokersAndReaders;
     /// Ends a transaction in partitions of a shard. Returns a result for each partition.
@@ -279,8 +281,16 @@ mod tests {
     #[test]
     fn readers_may_only_read_state() {
         let allowed = |caller| (0..=u8::MAX).filter(move |kind| is_allowed(caller, *kind));
-        let reading =
-            [REPLICA_SNAPSHOT, BROKER_STATUS, TOPIC_STATUS, SHARD_GROUPS, SHARD_LAG, SHARD_TOPICS, BROKER_SETTINGS];
+        let reading = [
+            REPLICA_SNAPSHOT,
+            BROKER_STATUS,
+            TOPIC_STATUS,
+            SHARD_GROUPS,
+            SHARD_LAG,
+            SHARD_TOPICS,
+            COST_REPORT,
+            BROKER_SETTINGS,
+        ];
         assert!(allowed(PeerIdentity::Reader).eq(reading));
         assert!(allowed(PeerIdentity::Member(0)).eq(allowed(PeerIdentity::Unverified)));
     }

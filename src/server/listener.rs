@@ -6,7 +6,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use futures::FutureExt;
-use milepost_raft::{AddressShares, LogLimit};
+use milepost_raft::{AddressShares, LogLimit, SocketHandle};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -19,8 +19,8 @@ use crate::server::handshake::Handshakes;
 use crate::server::memory::SharedRequestMemory;
 use crate::server::request_reader::{DECODING_EXPANSION, PENDING_REQUEST_FACTOR};
 use crate::server::{
-    CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, Router, SMALL_FRAME_BYTES_MAX,
-    SaslPolicy, ServerLimits, ServerMetrics, sasl_gate, session,
+    ActiveClients, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, Router,
+    SMALL_FRAME_BYTES_MAX, SaslPolicy, ServerLimits, ServerMetrics, sasl_gate, session,
 };
 use crate::tls::ListenerTls;
 use crate::types::ResponseMemoryPool;
@@ -95,6 +95,7 @@ pub struct KafkaServer {
     pub(super) rebalance_memory: Arc<AddressShares>,
     response_pool: Arc<ResponseMemoryPool>,
     metrics: ServerMetrics,
+    active_clients: Arc<ActiveClients>,
     handshakes: Handshakes,
     connections: Arc<AddressCounter>,
     unauthenticated_connections: Arc<AddressShares>,
@@ -127,6 +128,7 @@ impl KafkaServer {
             response_pool: ResponseMemoryPool::new(limits.response_bytes_max),
             limits,
             metrics,
+            active_clients: Arc::default(),
             handshakes: Handshakes::new(),
             connections: Arc::default(),
             unauthenticated_connections: AddressShares::new(unauthenticated_max),
@@ -155,6 +157,10 @@ impl KafkaServer {
             MemoryUsage { budget: "rebalances", bytes: rebalances, limit_bytes: rebalances_max },
             MemoryUsage { budget: "responses", bytes: responses, limit_bytes: responses_max },
         ]
+    }
+
+    pub fn active_clients(&self) -> &Arc<ActiveClients> {
+        &self.active_clients
     }
 
     pub(super) fn limits(&self) -> &ServerLimits {
@@ -316,7 +322,10 @@ impl KafkaServer {
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), ConnectionError> {
         socket.set_nodelay(true)?;
-        session::run(self, client, socket.into_split(), shutdown).await
+        let handle = SocketHandle::of(&socket);
+        let (read, write) = socket.into_split();
+        let write = client.meter.socket.attach(handle, write);
+        session::run(self, client, (read, write), shutdown).await
     }
 
     async fn run_encrypted(
@@ -333,7 +342,10 @@ impl KafkaServer {
             // Boxed, so that its memory is free again after the handshake.
             stream = self.handshakes.accept(&tls, &client, socket).boxed() => stream?,
         };
-        session::run(self, client, tokio::io::split(stream), shutdown).await
+        let handle = SocketHandle::of(stream.get_ref().0);
+        let (read, write) = tokio::io::split(stream);
+        let write = client.meter.socket.attach(handle, write);
+        session::run(self, client, (read, write), shutdown).await
     }
 }
 
@@ -356,6 +368,7 @@ impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.server.metrics.connections_open.fetch_sub(1, Relaxed);
         self.server.metrics.connections_closed.fetch_add(1, Relaxed);
+        self.server.active_clients.add(&self.client.meter);
         self.server.router.connection_closed(&self.client);
     }
 }

@@ -35,7 +35,6 @@ pub struct ServerMetrics {
     pub memory_waits: Arc<AtomicU64>,
     /// Connections that were closed because the client read its responses too slowly.
     pub slow_readers_closed: AtomicU64,
-    pub bytes_in: AtomicU64,
     pub bytes_out: AtomicU64,
     pub stages: Arc<StageHistograms>,
     requests: [AtomicU64; API_KEYS],
@@ -53,7 +52,6 @@ impl Default for ServerMetrics {
             invalid_frames: AtomicU64::new(0),
             memory_waits: Arc::default(),
             slow_readers_closed: AtomicU64::new(0),
-            bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             stages: Arc::default(),
             requests: [const { AtomicU64::new(0) }; API_KEYS],

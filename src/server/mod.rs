@@ -38,6 +38,7 @@
 
 mod address_counter;
 mod address_queues;
+mod client_meter;
 mod frames;
 mod handshake;
 mod jwks;
@@ -71,6 +72,7 @@ use futures::future::BoxFuture;
 use milepost_raft::AddressShare;
 
 pub use address_queues::AddressQueues;
+pub use client_meter::{ActiveClients, ClientMeter, ClientTraffic, RecordBytes};
 pub use jwks::{Jwks, JwksError};
 pub use listener::{KafkaServer, ListenerSecurity};
 pub use metrics::ServerMetrics;
@@ -118,6 +120,7 @@ pub struct ClientConnection {
     pub listener: Arc<str>,
     /// Name and version of the client software, if the client has sent them (KIP-511).
     pub software: OnceLock<Arc<(String, String)>>,
+    pub meter: Arc<ClientMeter>,
     /// A hash of the group id. See [`ClientConnection::is_new_offset_change`].
     changed_group: AtomicU64,
     identity: Mutex<ClientIdentity>,
@@ -146,6 +149,7 @@ impl ClientConnection {
         ClientConnection {
             id,
             address,
+            meter: Arc::new(ClientMeter::new(address.ip(), listener.clone())),
             listener,
             software: OnceLock::new(),
             changed_group: AtomicU64::new(0),

@@ -1,6 +1,5 @@
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use tokio::io::AsyncRead;
@@ -129,7 +128,6 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         memory.charge_complete().await?;
         let poll_time_max = memory.poll_time_max();
         let metrics = self.server.metrics();
-        metrics.bytes_in.fetch_add(frame.len() as u64 + 4, Relaxed);
         metrics.count_request(api);
         let response_memory = ResponseMemory::new(self.server.response_pool());
         // No deadlock: a request that waits here already has its whole frame, and a request that is being decoded waits
@@ -144,6 +142,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             UNSUPPORTED_VERSION => RequestHeader { client_id: None, body: Bytes::new() },
             _ => RequestHeader::parse(api, version, frame)?,
         };
+        self.client.meter.set_client_id(client_id.as_deref().unwrap_or(""));
         let request = KafkaRequest {
             api,
             version,
@@ -156,6 +155,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         };
         let response = trace.scope(self.server.router().start(&self.client, request)).await;
         drop(decoding);
+        self.server.active_clients().add(&self.client.meter);
         let context = ResponseContext {
             api,
             version: version.max(0),

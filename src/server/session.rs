@@ -27,6 +27,7 @@ pub(super) async fn run(
     // The time until which a throttled client is not read from.
     let (mute_sender, muted_until) = watch::channel(None);
     let pipeline = Arc::new(Semaphore::new(limits.pipeline_max));
+    let meter = client.meter.clone();
     let reader = RequestReader {
         server: server.clone(),
         client,
@@ -78,6 +79,7 @@ pub(super) async fn run(
             }
             written = writer.write(), if !writer.is_empty() => {
                 server.metrics().bytes_out.fetch_add(written? as u64, Relaxed);
+                server.active_clients().add(&meter);
             }
             request = next(&mut requests), if requests.is_some() => match request {
                 Some(Ok(started)) => pending.push_back(finish(started)),

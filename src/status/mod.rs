@@ -17,6 +17,7 @@
 
 mod broker_status;
 mod cluster;
+mod cost;
 #[cfg(test)]
 mod golden_test;
 mod groups;
@@ -37,6 +38,7 @@ use serde::de::DeserializeOwned;
 
 pub use broker_status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage, handle_broker_status};
 pub use cluster::{BrokerReport, ClusterReport, ReplicaReport, ShardReport, ZoneReport, cluster_report};
+pub use cost::{ClusterCost, CostReports, TopicCost, cluster_cost, cost_reports, misaligned_clients};
 pub use groups::{GroupList, GroupReport, MemberReport, PartitionLag, TopicLag, group_list, group_report};
 pub use settings::{SettingReport, SettingValue, SettingsReport, settings_report};
 pub use snapshot::{ClusterSnapshot, StatusClient};

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use crate::types::ByteRange;
 
 mod class_router;
+mod counted;
 mod crc;
 mod directory;
 mod durable;
@@ -49,6 +50,7 @@ mod conformance;
 mod golden_test;
 
 pub use class_router::{BucketRef, ClassRouter, CopyState, buckets, copy_states};
+pub use counted::{CountedStore, RequestCount, RequestCounters, RequestsByObject, StoreOperation};
 pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
 pub use directory::DirectoryStore;
 pub use durable::Durable;
@@ -125,6 +127,11 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
 
     /// The router over several buckets, if the store has several.
     fn class_router(&self) -> Option<&ClassRouter> {
+        None
+    }
+
+    /// The requests to this bucket, if they are counted.
+    fn request_counters(&self) -> Option<&RequestCounters> {
         None
     }
 

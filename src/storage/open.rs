@@ -5,27 +5,33 @@ use url::Url;
 
 use crate::config::StoreUrls;
 use crate::storage::zonal::{ZonalStore, ZoneBucket};
-use crate::storage::{ClassRouter, DirectoryStore, InMemoryStore, ObjectKey, ObjectStore, S3Store, StorageError, s3};
+use crate::storage::{
+    ClassRouter, CountedStore, DirectoryStore, InMemoryStore, ObjectKey, ObjectStore, S3Store, StorageError, s3,
+};
 
 const NO_CREDENTIALS: &str = "credentials belong in the environment, not in the URL";
 
-/// Opens all stores of a cluster as one store. Reads prefer the bucket of `zone`.
+/// Opens all stores of a cluster as one store, and counts the requests to each. Reads prefer the bucket of `zone`.
 ///
 /// # Errors
 /// As for [`open_store`].
 pub async fn open_cluster_store(urls: &StoreUrls, zone: Option<&str>) -> Result<Arc<dyn ObjectStore>, StorageError> {
     let regional = match &urls.regional {
-        Some(url) => Some(open_store(url.as_str()).await?),
+        Some(url) => Some(open_counted(url.as_str()).await?),
         None => None,
     };
     let mut buckets = Vec::with_capacity(urls.zonal.len());
     for (zone, url) in &urls.zonal {
-        buckets.push(ZoneBucket { zone: zone.clone(), store: open_store(url.as_str()).await? });
+        buckets.push(ZoneBucket { zone: zone.clone(), store: open_counted(url.as_str()).await? });
     }
     match regional {
         Some(regional) if buckets.is_empty() => Ok(regional),
         regional => Ok(Arc::new(ClassRouter::new(regional, ZonalStore::new(buckets, zone)))),
     }
+}
+
+async fn open_counted(url: &str) -> Result<Arc<dyn ObjectStore>, StorageError> {
+    Ok(Arc::new(CountedStore::new(open_store(url).await?)))
 }
 
 /// Opens a store by its URL:

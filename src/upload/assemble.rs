@@ -7,12 +7,14 @@ use crate::commit::CommitResultSender;
 use crate::shard::{BatchMetadata, PartitionBatches, ProducerSequence};
 use crate::storage::layout::{LayoutError, ObjectBuilder, Section, SectionContents};
 use crate::storage::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
-use crate::types::{Partition, ShardId, Slot, Timestamp};
+use crate::types::{Partition, ShardId, Slot, Timestamp, TopicId};
 use crate::upload::PendingBatch;
 
 /// The bytes of an object, and its batches by shard.
 pub(super) struct AssembledObject {
     pub bytes: Bytes,
+    /// The topic and the length of each section.
+    pub topics: Vec<(TopicId, u64)>,
     pub shards: BTreeMap<ShardId, ShardBatches>,
 }
 
@@ -93,7 +95,8 @@ pub(super) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (L
         }
     }
     let (bytes, sections) = builder.finish();
-    Ok(AssembledObject { bytes, shards: by_shard(groups.into_values(), &sections) })
+    let topics = sections.iter().map(|section| (section.partition.topic, section.range.len)).collect();
+    Ok(AssembledObject { bytes, topics, shards: by_shard(groups.into_values(), &sections) })
 }
 
 impl ShardBatches {
@@ -155,7 +158,7 @@ mod tests {
 
     use super::*;
     use crate::commit::InFlightBarrier;
-    use crate::types::{Producer, TopicId};
+    use crate::types::Producer;
 
     fn batch(producer: i64, len: u32) -> BatchMetadata {
         let producer = Producer { id: producer, epoch: 0 };

@@ -11,6 +11,7 @@ use tracing::error;
 use crate::cache::Cache;
 use crate::commit::{CommitError, CommitLanes, CommitResultSender, ObjectInFlight, SettledTracker, Submission};
 use crate::controller::ServedBytes;
+use crate::cost::ObjectAccess;
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::shard::ProducerSequence;
 use crate::storage::{Durable, Hedger, ObjectPaths, ObjectStore, StorageError};
@@ -73,6 +74,7 @@ pub struct Uploader {
     pub failed_sequences: Arc<FailedSequences>,
     pub counters: Arc<UploadCounters>,
     pub served_bytes: Arc<ServedBytes>,
+    pub object_access: Arc<ObjectAccess>,
     pub failure_log: UploadFailureLog,
 }
 
@@ -157,6 +159,7 @@ impl Uploader {
         let stored = Durable::put_hedged(&*self.store, &self.paths, id, bytes.clone(), deadline, &self.hedger).await;
         let ended = Instant::now();
         buffer.traces.iter().for_each(|trace| trace.end_put(buffer.class, ended));
+        self.object_access.add_written(id, assembled.topics);
         match stored {
             Ok(object) => {
                 self.failure_log.record_success();

@@ -60,7 +60,8 @@ impl ZoneMapping {
         find(name).or_else(|| find(self.aliases.get(name)?))
     }
 
-    fn of_address<'k>(&self, address: IpAddr, known: &[&'k str]) -> Option<&'k str> {
+    /// The zone of the narrowest network that contains the address.
+    pub fn of_address<'k>(&self, address: IpAddr, known: &[&'k str]) -> Option<&'k str> {
         let matching = self.cidrs.iter().filter(|cidr| cidr.contains(address));
         self.resolve(&matching.max_by_key(|cidr| cidr.prefix_bits)?.zone, known)
     }

@@ -13,7 +13,10 @@ RUN_SECONDS=${1:-30} BROKERS=${BROKERS:-12} PARTITIONS=${PARTITIONS:-256} RATE=$
 CLUSTER_SEEDS=3 CLUSTER_ZONE_COUNT=3
 
 # Bytes that a broker has received from clients.
-received() { curl -s "http://${CLUSTER_METRICS[$1]}/metrics" | sed -n 's/^milepost_client_bytes_total{direction="received"} //p'; }
+received() {
+    curl -s "http://${CLUSTER_METRICS[$1]}/metrics" |
+        awk '/^milepost_client_bytes_total.direction="received"/ { sum += $2 } END { printf "%.0f", sum }'
+}
 
 build_rdkafka_cases || fail "building the client"
 cluster_start "$TEST_DIR" "$BROKERS" || fail "starting the cluster"

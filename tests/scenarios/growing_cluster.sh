@@ -27,7 +27,10 @@ finish_all() {
 trap finish_all EXIT
 
 # Bytes that a broker has received from clients.
-received() { curl -s "http://${CLUSTER_METRICS[$1]}/metrics" | sed -n 's/^milepost_client_bytes_total{direction="received"} //p'; }
+received() {
+    curl -s "http://${CLUSTER_METRICS[$1]}/metrics" |
+        awk '/^milepost_client_bytes_total.direction="received"/ { sum += $2 } END { printf "%.0f", sum }'
+}
 
 build_rdkafka_cases || fail "building the client"
 CLUSTER_DIR=$TEST_DIR CLUSTER_BROKERS=$BROKERS

@@ -138,14 +138,16 @@ impl PeerListener {
             .await
             .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"))??;
         let _counted = (handshake.caller.node == NO_NODE).then_some(counted);
+        let counters = self.traffic.peer(handshake.caller.node);
+        let socket = stream.socket();
         let result = match stream {
             PeerStream::Plain(stream) => {
                 let (read, write) = stream.into_split();
-                self.process_requests(read, write, &handshake).await
+                self.process_requests(read, counters.meter(socket, write), &handshake).await
             }
             PeerStream::Tls(stream) => {
                 let (read, write) = tokio::io::split(stream);
-                self.process_requests(read, write, &handshake).await
+                self.process_requests(read, counters.meter(socket, write), &handshake).await
             }
         };
         if handshake.class == ConnectionClass::Raft {

@@ -69,6 +69,9 @@ pub(crate) mod kind {
     pub(crate) const PING: u8 = 255;
 }
 
+/// The kind of requests with log entries, in [`PeerTraffic`].
+pub const APPEND_KIND: u8 = kind::APPEND;
+
 /// Name of a Raft request kind, for metrics; `None` for the kinds of the application.
 pub fn raft_kind_name(kind: u8) -> Option<&'static str> {
     Some(match kind {

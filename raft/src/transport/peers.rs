@@ -293,14 +293,15 @@ impl ConnectionAttempt<'_> {
     pub(super) async fn connect(&self, counters: PeerCounters) -> io::Result<PeerConnection> {
         let (stream, accepted) = self.open_stream().await?;
         count_handshake(&counters, &accepted);
+        let socket = stream.socket();
         Ok(match stream {
             PeerStream::Plain(stream) => {
                 let (read, write) = stream.into_split();
-                PeerConnection::start(read, write, self.limits, counters)
+                PeerConnection::start(read, counters.meter(socket, write), self.limits, counters)
             }
             PeerStream::Tls(stream) => {
                 let (read, write) = tokio::io::split(stream);
-                PeerConnection::start(read, write, self.limits, counters)
+                PeerConnection::start(read, counters.meter(socket, write), self.limits, counters)
             }
         })
     }

@@ -8,8 +8,8 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::PeerIdentity;
 use crate::runtime::net::TcpStream;
+use crate::{PeerIdentity, SocketHandle};
 
 /// The first byte of every TLS connection. Other connections begin with the magic bytes of the handshake.
 const TLS_FIRST_BYTE: u8 = 0x16;
@@ -37,6 +37,15 @@ pub struct TlsConfigs {
 pub(super) enum PeerStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl PeerStream {
+    pub(super) fn socket(&self) -> SocketHandle {
+        match self {
+            PeerStream::Plain(stream) => SocketHandle::of(stream),
+            PeerStream::Tls(stream) => SocketHandle::of(stream.get_ref().0),
+        }
+    }
 }
 
 impl TransportTls {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::handshake::NO_NODE;
-use crate::NodeId;
 use crate::sync::lock;
+use crate::{MeteredWriter, NodeId, SocketHandle, SocketMeter};
 
 /// Traffic with one peer for one kind of request and its responses, including frame headers, but not the overhead of
 /// TLS. Kind 254 is handshakes, 255 is keep-alives.
@@ -34,21 +34,54 @@ const PEERS_MAX: usize = 1_024;
 
 /// Counters of one peer. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct PeerCounters(Arc<[KindCounters]>);
+pub(crate) struct PeerCounters {
+    kinds: Arc<[KindCounters]>,
+    sockets: Arc<Mutex<PeerSockets>>,
+}
+
+#[derive(Default)]
+struct PeerSockets {
+    open: Vec<Arc<SocketMeter>>,
+    /// Sent on sockets that were closed, and not taken yet.
+    closed_bytes: u64,
+}
+
+impl PeerSockets {
+    fn remove_closed(&mut self) {
+        let closed = self.open.extract_if(.., |socket| !socket.is_attached());
+        self.closed_bytes += closed.map(|socket| socket.take().sent).sum::<u64>();
+    }
+}
 
 impl PeerCounters {
     pub(super) fn new() -> Self {
-        PeerCounters((0..=u8::MAX).map(|_| KindCounters::default()).collect())
+        PeerCounters { kinds: (0..=u8::MAX).map(|_| KindCounters::default()).collect(), sockets: Arc::default() }
+    }
+
+    /// Counts the bytes that the kernel sends on this socket.
+    pub(super) fn meter<W>(&self, socket: SocketHandle, writer: W) -> MeteredWriter<W> {
+        let meter = Arc::new(SocketMeter::default());
+        let writer = meter.attach(socket, writer);
+        let mut sockets = lock(&self.sockets);
+        sockets.remove_closed();
+        sockets.open.push(meter);
+        writer
+    }
+
+    fn take_sent_wire_bytes(&self) -> u64 {
+        let mut sockets = lock(&self.sockets);
+        sockets.remove_closed();
+        std::mem::take(&mut sockets.closed_bytes) + sockets.open.iter().map(|socket| socket.take().sent).sum::<u64>()
     }
 
     pub(super) fn sent(&self, kind: u8, bytes: usize) {
-        let counters = &self.0[usize::from(kind)];
+        let counters = &self.kinds[usize::from(kind)];
         counters.frames_sent.fetch_add(1, Ordering::Relaxed);
         counters.bytes_sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     pub(super) fn received(&self, kind: u8, bytes: usize) {
-        let counters = &self.0[usize::from(kind)];
+        let counters = &self.kinds[usize::from(kind)];
         counters.frames_received.fetch_add(1, Ordering::Relaxed);
         counters.bytes_received.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -70,11 +103,17 @@ impl TrafficCounters {
         lock(&self.0).remove(&peer);
     }
 
+    pub(crate) fn take_sent_wire_bytes(&self) -> Vec<(NodeId, u64)> {
+        let peers = lock(&self.0).clone();
+        let sent = peers.into_iter().map(|(peer, counters)| (peer, counters.take_sent_wire_bytes()));
+        sent.filter(|(_, bytes)| *bytes > 0).collect()
+    }
+
     pub(crate) fn report(&self) -> Vec<PeerTraffic> {
         let peers = lock(&self.0);
         let mut report = Vec::new();
         for (peer, counters) in peers.iter() {
-            for (kind, counters) in (0..=u8::MAX).zip(counters.0.iter()) {
+            for (kind, counters) in (0..=u8::MAX).zip(counters.kinds.iter()) {
                 let line = PeerTraffic {
                     peer: *peer,
                     kind,

@@ -10,6 +10,7 @@ use crate::api::common::groups::GroupService;
 use crate::api::common::transactions::TransactionService;
 use crate::batch::BufList;
 use crate::coordinator::share_partition::SharePartitionManager;
+use crate::cost::ObjectAccess;
 use crate::fetch::FetchService;
 use crate::metadata::RootState;
 use crate::produce::ProduceService;
@@ -30,6 +31,7 @@ pub struct ApiServices {
     pub groups: GroupService,
     pub transactions: TransactionService,
     pub share: Arc<SharePartitionManager>,
+    pub object_access: Arc<ObjectAccess>,
 }
 
 /// The context of one request.

@@ -32,6 +32,7 @@ use crate::commit::ProducerMetrics;
 use crate::config::Config;
 use crate::console::Readiness;
 use crate::coordinator::group::GroupCoordinators;
+use crate::cost::CostLedger;
 use crate::lifecycle::LifecycleMetrics;
 use crate::metadata::Cluster;
 use crate::produce::ProduceService;
@@ -59,6 +60,7 @@ pub struct MetricSources {
     pub certificates: CertificateExpiry,
     pub groups: Arc<GroupCoordinators>,
     pub producers: Arc<ProducerMetrics>,
+    pub cost: Arc<CostLedger>,
     pub admin: Arc<AdminService>,
     pub lifecycle: LifecycleMetrics,
 }
@@ -81,6 +83,7 @@ fn registry(sources: MetricSources) -> Registry {
     let registry = all.sub_registry_with_prefix("milepost");
     sources.groups.metrics().register(registry);
     sources.producers.register(registry);
+    sources.cost.register(registry);
     sources.zonal.iter().for_each(|zonal| zonal.metrics().register(registry));
     registry.register_collector(Box::new(sources));
     all
@@ -165,11 +168,6 @@ impl MetricSources {
         ];
         let help = "Client connections that were accepted, refused because of a limit, and closed";
         encode_counter_family(encoder, "connections", help, &connections)?;
-        let bytes = [
-            ([("direction", "received")], server.bytes_in.load(Relaxed)),
-            ([("direction", "sent")], server.bytes_out.load(Relaxed)),
-        ];
-        encode_counter_family(encoder, "client_bytes", "Bytes received from clients and sent to them", &bytes)?;
         let telemetry = self.admin.telemetry();
         let counters = [
             ("invalid_frames", "Invalid frames, which close their connection", &server.invalid_frames),
@@ -216,11 +214,6 @@ impl MetricSources {
         ];
         let help = "Parts of objects read from memory, disk, another broker of the zone, or the object store";
         encode_counter_family(encoder, "cache_reads", help, &reads)?;
-        let get = [("operation", "get")];
-        let help = "Requests to the object store, including retries and hedged requests";
-        encode_counter_family(encoder, "store_requests", help, &[(get, cache.gets.get())])?;
-        let help = "Bytes of requests to the object store and their responses";
-        encode_counter_family(encoder, "store_bytes", help, &[(get, cache.get_bytes.get())])?;
         let counters = [
             ("cache_prefetches", "Fetches started for waiting readers before the commit", &cache.prefetches),
             ("store_objects_fetched", "Objects fetched from the object store", &cache.objects_fetched),

@@ -2,6 +2,5 @@
 
 pub mod fuzz;
 pub mod golden;
-pub mod prices;
 pub mod s3;
 pub mod usage;

@@ -18,8 +18,13 @@
 //! other workloads can verify them. The model counts one packet per message; on a busy cluster several messages share a
 //! packet, so the real traffic is lower.
 
+use serde::Serialize;
+
+use crate::cost::{StoreUsage, TopicUsage};
+use crate::types::StorageClass;
+
 /// Input of the model.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize)]
 pub struct ClusterSpec {
     pub brokers: f64,
     pub zones: f64,
@@ -42,7 +47,7 @@ pub struct ClusterSpec {
 }
 
 /// Output of the model, per second unless the name contains another unit.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize)]
 pub struct ClusterCosts {
     pub object_bytes: f64,
     pub idle_floor_bytes_per_s: f64,
@@ -53,6 +58,21 @@ pub struct ClusterCosts {
     pub cross_zone_bytes: f64,
     pub uploaded_bytes: f64,
     pub retrieved_bytes: f64,
+}
+
+impl ClusterCosts {
+    /// The usage of one second with buckets of this class.
+    pub fn usage(&self, class: StorageClass) -> TopicUsage {
+        let ClusterCosts { puts, gets, uploaded_bytes, retrieved_bytes, cross_zone_bytes, .. } = *self;
+        let mut usage = TopicUsage { cross_zone_bytes, ..TopicUsage::default() };
+        *usage.store_mut(class) = StoreUsage { puts, gets, uploaded_bytes, retrieved_bytes, stored_byte_seconds: 0.0 };
+        usage
+    }
+
+    /// With each object in this many buckets.
+    pub fn with_copies(self, copies: f64) -> ClusterCosts {
+        ClusterCosts { puts: self.puts * copies, uploaded_bytes: self.uploaded_bytes * copies, ..self }
+    }
 }
 
 /// TCP, IP and Ethernet headers of a packet, with TCP timestamps.
@@ -79,8 +99,14 @@ const STORED_PER_RECORD_BYTE: f64 = 1.02;
 /// Estimate: bytes sent per byte of record values, because of headers and acknowledgements.
 const KAFKA_OVERHEAD: f64 = 1.03;
 
+/// Replicas are spread over all zones. The leader is in any of them.
+fn followers_in_other_zones(cluster: &ClusterSpec) -> f64 {
+    let replicas = cluster.replication_factor;
+    replicas - (replicas / cluster.zones).max(1.0)
+}
+
 pub fn milepost(cluster: &ClusterSpec) -> ClusterCosts {
-    let ClusterSpec { brokers, zones, replication_factor, topics, partitions, bytes_per_second, .. } = *cluster;
+    let ClusterSpec { brokers, zones, topics, partitions, bytes_per_second, .. } = *cluster;
     let bytes_per_broker = bytes_per_second / brokers;
     let object_bytes = (bytes_per_broker * cluster.flush_seconds).clamp(cluster.batch_bytes, cluster.object_bytes_max);
     let objects = bytes_per_second / object_bytes;
@@ -91,7 +117,7 @@ pub fn milepost(cluster: &ClusterSpec) -> ClusterCosts {
     let shards_per_object = expected_distinct(shard_count.min(brokers), partitions_per_object);
     let committed_batches = if cluster.idempotent { batches } else { partitions_per_object };
     let other_zone_share = (zones - 1.0) / zones;
-    let followers = replication_factor - 1.0;
+    let followers = followers_in_other_zones(cluster);
     let pointers = partitions_per_object * PARTITION_BYTES + committed_batches * BATCH_BYTES;
     let forwarded = shards_per_object * FORWARD_BYTES + pointers + committed_batches * COMMIT_RESULT_BYTES;
     let bytes_per_object = other_zone_share * forwarded + followers * (shards_per_object * APPEND_BYTES + pointers);
@@ -101,7 +127,8 @@ pub fn milepost(cluster: &ClusterSpec) -> ClusterCosts {
     // All consumers in a zone share one GET.
     let gets_per_object_per_zone = if cluster.fan_out > 0.0 { 1.0 } else { 0.0 };
     let gets = objects * (zones - 1.0) * gets_per_object_per_zone;
-    let load_bytes = objects * bytes_per_object + cluster.group_members * MEMBER_BYTES_PER_S;
+    let member_bytes = if zones > 1.0 { cluster.group_members * MEMBER_BYTES_PER_S } else { 0.0 };
+    let load_bytes = objects * bytes_per_object + member_bytes;
     ClusterCosts {
         object_bytes,
         idle_floor_bytes_per_s: idle_bytes,
@@ -119,7 +146,7 @@ pub fn milepost(cluster: &ClusterSpec) -> ClusterCosts {
 pub fn kafka(cluster: &ClusterSpec, follower_fetching: bool) -> ClusterCosts {
     let other_zone_share = (cluster.zones - 1.0) / cluster.zones;
     let consumer_ratio = if follower_fetching { 0.0 } else { cluster.fan_out * other_zone_share };
-    let ratio = (other_zone_share + (cluster.replication_factor - 1.0) + consumer_ratio) * KAFKA_OVERHEAD;
+    let ratio = (other_zone_share + followers_in_other_zones(cluster) + consumer_ratio) * KAFKA_OVERHEAD;
     ClusterCosts {
         object_bytes: 0.0,
         idle_floor_bytes_per_s: 0.0,

@@ -1,14 +1,13 @@
-//! Compares the model with the measurements of the cross-zone benchmark.
+//! Compares the model of `milepost cost` with the measurements of the cross-zone benchmark.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use milepost_test_support::prices::Prices;
+use milepost::cost::Prices;
+use milepost::cost::model::{self, ClusterCosts, ClusterSpec};
+use milepost::types::StorageClass;
 use serde::Deserialize;
-
-use crate::billed_quantities;
-use crate::model::{self, ClusterCosts, ClusterSpec};
 
 const DIFFERENCE_MAX: f64 = 0.15;
 const ZONES: f64 = 3.0;
@@ -34,7 +33,7 @@ struct MeasuredRow {
 pub fn check(report: &Path) -> Result<()> {
     let text = fs::read_to_string(report).with_context(|| report.display().to_string())?;
     let rows: Vec<MeasuredRow> = serde_json::from_str(&text)?;
-    let prices = Prices::load()?;
+    let prices = Prices::default();
     let mut failures = 0;
     for row in &rows {
         let Some(cluster) = cluster(row) else { continue };
@@ -45,7 +44,7 @@ pub fn check(report: &Path) -> Result<()> {
             _ => continue,
         };
         println!("{}, {}", row.system, row.workload);
-        failures += compare(row, &cluster, &costs, &prices)?;
+        failures += compare(row, &cluster, &costs, &prices);
     }
     ensure!(failures == 0, "{failures} quantities differ by more than {:.0} %", DIFFERENCE_MAX * 100.0);
     Ok(())
@@ -80,9 +79,9 @@ fn cluster(row: &MeasuredRow) -> Option<ClusterSpec> {
 }
 
 /// Prints all measured and computed quantities; returns how many differ too much.
-fn compare(row: &MeasuredRow, cluster: &ClusterSpec, costs: &ClusterCosts, prices: &Prices) -> Result<usize> {
+fn compare(row: &MeasuredRow, cluster: &ClusterSpec, costs: &ClusterCosts, prices: &Prices) -> usize {
     let is_milepost = row.system == "milepost";
-    let dollars = prices.dollars(&billed_quantities(costs), "s3_standard")? / (cluster.bytes_per_second / 1e9);
+    let dollars = costs.usage(StorageClass::Regional).priced(prices).total() / (cluster.bytes_per_second / 1e9);
     let gets_per_put = |gets: f64, puts: f64| (puts > 0.0).then(|| gets / puts);
     let quantities = [
         ("cross_zone_ratio_above_idle", row.cross_zone_ratio_above_idle, costs.cross_zone_ratio_above_idle),
@@ -99,5 +98,5 @@ fn compare(row: &MeasuredRow, cluster: &ClusterSpec, costs: &ClusterCosts, price
         let mark = if differs { "  differs too much" } else { "" };
         println!("  {name:30} measured {measured:12.5}  computed {computed:12.5}  {:+6.1} %{mark}", difference * 100.0);
     }
-    Ok(failures)
+    failures
 }

@@ -1,0 +1,49 @@
+//! Compares the cost that the brokers report with what the object store and the kernel have counted.
+//!
+//! Both are totals since the start of the run, and are read while the cluster is idle. So it does not matter that brokers
+//! update their metrics only once per second.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use milepost::cost::{CLUSTER, Prices, TopicUsage};
+
+use crate::system::System;
+use crate::zone_network::ZoneNetwork;
+
+const DIFFERENCE_MAX: f64 = 0.02;
+
+/// Dollars by kind, then by topic.
+pub type ReportedCost = BTreeMap<String, BTreeMap<String, f64>>;
+
+/// Prints the comparison, and returns what is wrong. Each of `topics` must have a part of each kind of cost.
+pub fn compare(system: &dyn System, network: &ZoneNetwork, topics: &[&str]) -> Result<Vec<String>> {
+    let mut counted = TopicUsage { cross_zone_bytes: network.cross_bytes()? as f64, ..TopicUsage::default() };
+    let reported = system.reported_cost(network)?;
+    for zone in system.store_requests(network)? {
+        counted.regional.puts += (zone.puts + zone.lists) as f64;
+        counted.regional.gets += (zone.gets + zone.heads) as f64;
+    }
+    let dollars = counted.priced(&Prices::default());
+    let kinds = [
+        ("put", "PUT and LIST", counted.regional.puts, dollars.put),
+        ("get", "GET and HEAD", counted.regional.gets, dollars.get),
+        ("cross_zone", "cross-zone bytes", counted.cross_zone_bytes, dollars.cross_zone),
+    ];
+    println!("\ncost accounting since the start, converted from dollars");
+    let mut problems = Vec::new();
+    for (kind, unit, amount, dollars) in kinds {
+        let of_topic = |topic: &str| reported.get(kind).and_then(|of| of.get(topic)).unwrap_or(&0.0) / dollars * amount;
+        let accounts = || topics.iter().copied().chain([CLUSTER]);
+        let sum: f64 = accounts().map(of_topic).sum();
+        let difference = sum / amount - 1.0;
+        let parts: Vec<String> = accounts().map(|topic| format!("{topic} {:.0}", of_topic(topic))).collect();
+        println!("  {unit:16}  {} = {sum:.0}; counted {amount:.0}; {:+.2} %", parts.join(" + "), difference * 100.0);
+        if difference.is_nan() || difference.abs() > DIFFERENCE_MAX {
+            problems.push(format!("{unit} differ by {:+.2} %", difference * 100.0));
+        }
+        let uncharged = topics.iter().filter(|topic| of_topic(topic) <= 0.0);
+        problems.extend(uncharged.map(|topic| format!("topic {topic} has no {unit}")));
+    }
+    Ok(problems)
+}

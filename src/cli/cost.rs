@@ -1,0 +1,169 @@
+//! `milepost cost`: the cost of a running cluster by topic, or that of a planned one.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde::Serialize;
+
+use crate::cli::snapshot::read_cluster;
+use crate::cli::table::{bytes, print_report, table};
+use crate::config::{CostArgs, PlannedArgs, Prices};
+use crate::cost::model::{self, ClusterCosts, ClusterSpec};
+use crate::cost::{Dollars, MisalignedClient, SECONDS_PER_MONTH, TopicUsage, UNKNOWN_ZONE};
+use crate::status::{ClusterCost, CostReports, cluster_cost, cost_reports};
+use crate::types::StorageClass;
+
+/// JSON has all of them.
+const CLIENTS_SHOWN_MAX: usize = 20;
+
+/// Zonal storage needs this many zones.
+const ZONAL_ZONES_MIN: f64 = 3.0;
+
+/// Runs `milepost cost`.
+pub async fn run(args: CostArgs) -> anyhow::Result<()> {
+    if let Some(mb_per_second) = args.mb_per_second {
+        let prices = Prices::load(args.planned.prices_file.as_deref())?;
+        let planned = planned_cost(cluster_spec(mb_per_second, &args.planned)?, &prices);
+        return print_report(&planned, args.json, format_planned);
+    }
+    let snapshot = read_cluster(&args.cluster).await?;
+    let earlier = if args.seconds > 0 { cost_reports(&snapshot).await } else { CostReports::new() };
+    tokio::time::sleep(Duration::from_secs(args.seconds.into())).await;
+    let reports = cost_reports(&snapshot).await;
+    ensure!(!reports.is_empty(), "no broker has reported its cost");
+    print_report(&cluster_cost(&snapshot, &earlier, &reports), args.json, format_measured)
+}
+
+fn dollars(amount: f64) -> String {
+    format!("{amount:.2}")
+}
+
+fn rate(bytes_per_second: f64) -> String {
+    format!("{}/s", bytes(bytes_per_second as u64))
+}
+
+fn format_measured(cost: &ClusterCost) -> String {
+    let mut text = format!(
+        "The cluster costs ${:.2} a month at the rate of the last {:.0} s.",
+        cost.dollars_per_month, cost.seconds
+    );
+    text.extend(cost.plan_dollars_per_month.map(|plan| format!(" The plan is ${plan:.2}.")));
+    text.extend(cost.missing_brokers.iter().map(|broker| format!(" The part of broker {broker} is missing.")));
+    let rows = cost.topics.iter().map(|topic| {
+        let month = &topic.dollars_per_month;
+        let amounts =
+            [month.total(), month.put, month.get, month.storage, month.cross_zone + month.cross_zone_estimated];
+        let sizes =
+            [rate(topic.received_bytes_per_second), rate(topic.sent_bytes_per_second), bytes(topic.stored_bytes)];
+        [topic.topic.clone()].into_iter().chain(amounts.map(dollars)).chain(sizes).collect()
+    });
+    let header = ["TOPIC", "$/MONTH", "PUT", "GET", "STORAGE", "CROSS-ZONE", "RECEIVED", "SENT", "STORED"];
+    format!("{text}\n\n{}{}", table(&header, &rows.collect::<Vec<_>>()), format_misaligned(&cost.misaligned_clients))
+}
+
+/// A table after an empty line, or nothing if there are no such clients.
+pub(super) fn format_misaligned(clients: &[MisalignedClient]) -> String {
+    if clients.is_empty() {
+        return String::new();
+    }
+    let rows = clients.iter().take(CLIENTS_SHOWN_MAX).map(|client| {
+        vec![
+            client.client_id.clone(),
+            client.address.to_string(),
+            client.client_zone.as_deref().unwrap_or(UNKNOWN_ZONE).to_owned(),
+            client.broker_zone.clone(),
+            rate(client.bytes_per_second),
+            dollars(client.dollars_per_month),
+            client.fix.clone(),
+        ]
+    });
+    let header = ["MISALIGNED CLIENT", "ADDRESS", "ZONE", "BROKER ZONE", "TRAFFIC", "$/MONTH", "FIX"];
+    let omitted = clients.len().saturating_sub(CLIENTS_SHOWN_MAX);
+    let omitted = if omitted > 0 { format!("and {omitted} more (--json)\n") } else { String::new() };
+    format!("\n{}{omitted}", table(&header, &rows.collect::<Vec<_>>()))
+}
+
+#[derive(Debug, Serialize)]
+struct PlannedCost {
+    cluster: ClusterSpec,
+    systems: Vec<SystemCost>,
+    /// In the regional bucket.
+    storage_dollars_per_month_and_day_retained: f64,
+}
+
+/// Traffic and requests.
+#[derive(Debug, Serialize)]
+struct SystemCost {
+    system: &'static str,
+    dollars_per_month: f64,
+    by_kind: Dollars,
+    dollars_per_gb: f64,
+    per_second: ClusterCosts,
+}
+
+fn cluster_spec(mb_per_second: f64, args: &PlannedArgs) -> anyhow::Result<ClusterSpec> {
+    let zones = args.zones.unwrap_or(args.brokers.min(3));
+    let partitions = args.partitions.unwrap_or(args.topics.saturating_mul(16));
+    ensure!(zones <= args.brokers, "--zones: each zone needs a broker");
+    ensure!(args.topics <= partitions, "--partitions: each topic needs a partition");
+    ensure!(args.batch_kb <= args.object_mb * 1e3, "--batch-kb: a batch must fit into an object");
+    Ok(ClusterSpec {
+        brokers: args.brokers.into(),
+        zones: zones.into(),
+        replication_factor: args.brokers.min(3).into(),
+        topics: args.topics.into(),
+        partitions: partitions.into(),
+        bytes_per_second: mb_per_second * 1e6,
+        batch_bytes: args.batch_kb * 1e3,
+        idempotent: args.idempotent,
+        flush_seconds: 1.0 / args.puts_per_second,
+        object_bytes_max: args.object_mb * 1e6,
+        group_members: args.group_members.into(),
+        fan_out: args.fan_out.into(),
+    })
+}
+
+fn planned_cost(cluster: ClusterSpec, prices: &Prices) -> PlannedCost {
+    let milepost = model::milepost(&cluster);
+    let zonal = (cluster.zones >= ZONAL_ZONES_MIN).then(|| milepost.with_copies(cluster.zones));
+    let systems = [
+        ("Milepost", Some(milepost), StorageClass::Regional),
+        ("Milepost, zonal buckets", zonal, StorageClass::Zonal),
+        ("Apache Kafka", Some(model::kafka(&cluster, false)), StorageClass::Regional),
+        ("Apache Kafka, follower fetching", Some(model::kafka(&cluster, true)), StorageClass::Regional),
+    ];
+    let monthly = |second: &TopicUsage| {
+        let mut month = TopicUsage::default();
+        month.add_scaled(second, SECONDS_PER_MONTH);
+        month.priced(prices)
+    };
+    let systems = systems.into_iter().filter_map(|(system, costs, class)| {
+        let per_second = costs?;
+        let by_kind = monthly(&per_second.usage(class));
+        let dollars_per_gb = by_kind.total() / (cluster.bytes_per_second * SECONDS_PER_MONTH / 1e9);
+        Some(SystemCost { system, dollars_per_month: by_kind.total(), by_kind, dollars_per_gb, per_second })
+    });
+    let mut day_retained = TopicUsage::default();
+    day_retained.regional.stored_byte_seconds = milepost.uploaded_bytes * 86_400.0;
+    let storage_dollars_per_month_and_day_retained = monthly(&day_retained).storage;
+    PlannedCost { cluster, systems: systems.collect(), storage_dollars_per_month_and_day_retained }
+}
+
+fn format_planned(planned: &PlannedCost) -> String {
+    let rows = planned.systems.iter().map(|system| {
+        let Dollars { put, get, cross_zone, .. } = system.by_kind;
+        let amounts = [system.dollars_per_month, put, get, cross_zone].map(dollars);
+        let rates = [format!("{:.5}", system.dollars_per_gb), format!("{:.1}", system.per_second.puts)];
+        [system.system.to_owned()].into_iter().chain(amounts).chain(rates).collect()
+    });
+    let ClusterSpec { bytes_per_second, brokers, zones, .. } = planned.cluster;
+    format!(
+        "Requests and cross-zone traffic cost ${:.2} a month (MB/s: {}, brokers: {brokers}, zones: {zones}).\n\n{}\n\
+         Each day of retention adds ${:.2} a month for storage.\n\
+         Not included: machines, Kafka's disks, object compaction.\n",
+        planned.systems[0].dollars_per_month,
+        bytes_per_second / 1e6,
+        table(&["SYSTEM", "$/MONTH", "PUT", "GET", "CROSS-ZONE", "$/GB", "PUTS/S"], &rows.collect::<Vec<_>>()),
+        planned.storage_dollars_per_month_and_day_retained,
+    )
+}

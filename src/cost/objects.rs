@@ -1,0 +1,176 @@
+//! Divides the requests for each object among the topics that wrote or read it.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use crate::cost::TopicUsage;
+use crate::cost::accounts::{Charges, NO_TOPIC, Weights};
+use crate::shard::BatchPointer;
+use crate::storage::{RequestsByObject, StoreOperation};
+use crate::types::{ObjectId, StorageClass, TopicId};
+
+/// The most accesses that are recorded in one second: 12 MB. Later ones have no part in the division.
+const ACCESSES_MAX: usize = 200_000;
+
+/// Requests wait this many seconds for an access to their object. A prefetch ends before its reader begins.
+const WAIT_TICKS_MAX: u32 = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Direction {
+    Write,
+    Read,
+}
+
+#[derive(Debug)]
+pub(super) struct Access {
+    direction: Direction,
+    object: ObjectId,
+    topic: TopicId,
+    bytes: u64,
+}
+
+/// The bytes of topics that this broker has written to objects and read from them. Record an access after its requests
+/// have ended.
+#[derive(Debug, Default)]
+pub struct ObjectAccess(Mutex<Vec<Access>>);
+
+impl ObjectAccess {
+    /// Also for an object that could not be stored.
+    pub fn add_written(&self, object: ObjectId, topics: impl IntoIterator<Item = (TopicId, u64)>) {
+        self.add(topics.into_iter().map(|(topic, bytes)| Access { direction: Direction::Write, object, topic, bytes }));
+    }
+
+    /// `bytes` were read from these pointers, starting with the first one.
+    pub fn add_read(&self, topic: TopicId, pointers: &[BatchPointer], bytes: u64) {
+        let mut left = bytes;
+        self.add(pointers.iter().filter(|pointer| pointer.stored_bytes() > 0).map_while(|pointer| {
+            let bytes = pointer.len.min(left);
+            left -= bytes;
+            (bytes > 0).then_some(Access { direction: Direction::Read, object: pointer.object, topic, bytes })
+        }));
+    }
+
+    fn add(&self, accesses: impl Iterator<Item = Access>) {
+        let mut all = self.0.lock().expect("no holder panics");
+        let room = ACCESSES_MAX - all.len();
+        all.extend(accesses.take(room));
+    }
+
+    pub(super) fn take(&self) -> Vec<Access> {
+        std::mem::take(&mut self.0.lock().expect("no holder panics"))
+    }
+}
+
+/// A hedged PUT writes the same object under the next attempt.
+fn without_attempt(object: ObjectId) -> ObjectId {
+    ObjectId { attempt: 0, ..object }
+}
+
+/// Requests that have ended, but are not charged yet.
+#[derive(Debug, Default)]
+pub(super) struct PendingRequests {
+    /// With the number of ticks that they have waited.
+    by_object: BTreeMap<(Direction, ObjectId), (TopicUsage, u32)>,
+    without_object: TopicUsage,
+}
+
+impl PendingRequests {
+    /// Adds the requests of one bucket.
+    pub fn add(&mut self, class: StorageClass, requests: RequestsByObject) {
+        for ((object, operation), count) in requests {
+            // A HEAD of such an object finds out whether a PUT has succeeded.
+            let direction = if operation == StoreOperation::Get { Direction::Read } else { Direction::Write };
+            let usage = match object {
+                Some(object) => &mut self.by_object.entry((direction, without_attempt(object))).or_default().0,
+                None => &mut self.without_object,
+            };
+            let usage = usage.store_mut(class);
+            match operation {
+                StoreOperation::Put | StoreOperation::List => {
+                    usage.puts += count.requests as f64;
+                    usage.uploaded_bytes += count.bytes as f64;
+                }
+                StoreOperation::Get | StoreOperation::Head => {
+                    usage.gets += count.requests as f64;
+                    usage.retrieved_bytes += count.bytes as f64;
+                }
+                StoreOperation::Delete => {}
+            }
+        }
+    }
+
+    /// Charges the requests for the accessed objects. Requests whose object is not accessed in time, such as late zonal
+    /// copies and GETs for other brokers of the zone, are divided by all accesses in the same direction.
+    ///
+    /// Returns the topics of the written objects, with a weight of 1 for each object.
+    pub fn charge(&mut self, accesses: Vec<Access>, charges: &mut Charges) -> Weights {
+        charges.of(NO_TOPIC).add(&std::mem::take(&mut self.without_object));
+        let mut of_objects: BTreeMap<(Direction, ObjectId), Weights> = BTreeMap::new();
+        let mut of_all: [Weights; 2] = Default::default();
+        for Access { direction, object, topic, bytes } in accesses {
+            let of_object = of_objects.entry((direction, without_attempt(object))).or_default();
+            for weights in [of_object, &mut of_all[direction as usize]] {
+                *weights.entry(topic).or_default() += bytes as f64;
+            }
+        }
+        let mut unmatched = [TopicUsage::default(); 2];
+        self.by_object.retain(|key, (usage, ticks)| {
+            *ticks += 1;
+            match of_objects.get(key) {
+                Some(weights) => charges.divide(usage, weights),
+                None if *ticks > WAIT_TICKS_MAX => unmatched[key.0 as usize].add(usage),
+                None => return true,
+            }
+            false
+        });
+        unmatched.iter().zip(&of_all).for_each(|(usage, weights)| charges.divide(usage, weights));
+        let mut written = Weights::new();
+        for (_, weights) in of_objects.iter().filter(|((direction, _), _)| *direction == Direction::Write) {
+            let bytes = weights.values().sum::<f64>().max(1.0);
+            weights.iter().for_each(|(topic, weight)| *written.entry(*topic).or_default() += weight / bytes);
+        }
+        written
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::RequestCount;
+
+    fn object(sequence: u64, attempt: u16) -> ObjectId {
+        ObjectId { sequence, attempt, ..ObjectId::default() }
+    }
+
+    #[test]
+    fn requests_are_divided_by_the_accesses_to_their_own_object() {
+        let [a, b] = [1, 2].map(|byte| TopicId::from_bytes([byte; 16]));
+        let count = |requests| RequestCount { requests, bytes: 0 };
+        let mut pending = PendingRequests::default();
+        let requests = [
+            ((Some(object(1, 1)), StoreOperation::Put), count(3)),
+            ((Some(object(1, 2)), StoreOperation::Put), count(1)),
+            ((Some(object(2, 1)), StoreOperation::Get), count(2)),
+            ((Some(object(3, 1)), StoreOperation::Get), count(5)),
+            ((None, StoreOperation::List), count(7)),
+        ];
+        pending.add(StorageClass::Regional, requests.into());
+        let access = ObjectAccess::default();
+        let read = |object, topic, bytes| {
+            access.add([Access { direction: Direction::Read, object, topic, bytes }].into_iter())
+        };
+        let mut charges = Charges::default();
+        let mut tick = || {
+            pending.charge(access.take(), &mut charges);
+            [a, b, NO_TOPIC].map(|topic| (charges.of(topic).regional.puts, charges.of(topic).regional.gets))
+        };
+        access.add_written(object(1, 1), [(a, 300), (b, 100)]);
+        // From the cache, so it costs nothing.
+        read(object(1, 1), a, 1 << 30);
+        assert_eq!(tick(), [(3.0, 0.0), (1.0, 0.0), (7.0, 0.0)]);
+        read(object(2, 1), b, 1);
+        assert_eq!(tick(), [(3.0, 0.0), (1.0, 2.0), (7.0, 0.0)]);
+        tick();
+        assert_eq!(tick(), [(3.0, 0.0), (1.0, 2.0), (7.0, 5.0)], "no topic has read the third object");
+    }
+}
