@@ -65,9 +65,9 @@ fi
 
 cat <<EOF
 three brokers are ready
-  az1  ${CLUSTER_KAFKA[1]}   metrics http://${CLUSTER_METRICS[1]}/metrics
-  az2  ${CLUSTER_KAFKA[2]}   metrics http://${CLUSTER_METRICS[2]}/metrics
-  az3  ${CLUSTER_KAFKA[3]}   metrics http://${CLUSTER_METRICS[3]}/metrics
+  az1  ${CLUSTER_KAFKA[1]}   console http://${CLUSTER_METRICS[1]}/
+  az2  ${CLUSTER_KAFKA[2]}   console http://${CLUSTER_METRICS[2]}/
+  az3  ${CLUSTER_KAFKA[3]}   console http://${CLUSTER_METRICS[3]}/
   S3   $CLUSTER_S3   counters at /_milepost/stats
   logs $CLUSTER_DIR/logs
 

@@ -9,7 +9,8 @@ The clone has the last commit. The commands run in namespaces of their own, so t
 outlives the test. This needs root or user namespaces.
 
 The blocks of the page are marked as ```console title="terminal N". Their lines are:
-    $ COMMAND          continued by a backslash. With a comment that contains "repeat", it is repeated until its output matches
+    $ COMMAND          continues in the next line if it ends with a backslash or "&". With a comment that contains "repeat",
+                       it is repeated until its output matches
     TEXT ⏎, ^C         input for the command that is running
     <keeps running>    the command does not end. Otherwise it must end with exit code 0
     <...>              any number of lines
@@ -61,14 +62,14 @@ def parse(page):
             terminal, step = title and title[1], None
         elif not terminal:
             continue
-        elif step and step.is_command and step.keys.endswith("\\"):
+        elif step and step.is_command and step.keys.endswith(("\\", "&")):
             step.keys += "\n" + line
         elif line.startswith("$ ") or line.endswith(" ⏎") or line == "^C":
             step = Step(terminal, number, line.removeprefix("$ ").removesuffix(" ⏎"), line.startswith("$ "))
             steps.append(step)
         else:
             if not step:
-                step = Step(terminal, number, None)
+                step = Step(terminal, number, None, keeps_running=True)
                 steps.append(step)
             if line == KEEPS_RUNNING:
                 step.keeps_running = True
