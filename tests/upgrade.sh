@@ -34,7 +34,7 @@ build_release() { # TAG
 # Reports and the names of commands may grow. All other files have formats that every later release must read.
 check_golden_files() { # TAG
     git -C "$CLUSTER_ROOT" diff --no-renames --name-only --diff-filter=MD "$1" -- tests/golden |
-        grep -vE '^tests/golden/(cli|config|status|console|cost|metrics)/|/inspection.hex$' >"$OUT"
+        grep -vE '^tests/golden/(cli|config)/|/inspection.hex$' >"$OUT"
     [ ! -s "$OUT" ] || fail "golden files of $1 have changed: $(cat "$OUT")"
 }
 

@@ -94,7 +94,7 @@ fn decoding_metadata_allocates_in_proportion_to_its_size() {
     fuzz.run("root entry", &entries.map(|entry| entry.encode().to_vec()), MESSAGE_PACK, unchanged, |bytes| {
         let _ = RootEntry::decode(&bytes);
     });
-    let root = [&[5u8][..], &rmp_serde::to_vec(&RootState::default()).unwrap()].concat();
+    let root = [&[6u8][..], &rmp_serde::to_vec(&RootState::default()).unwrap()].concat();
     assert!(RootStateMachine::read_snapshot(&root[..]).is_ok());
     fuzz.run("root snapshot", &[root], MESSAGE_PACK, unchanged, |bytes| {
         let _ = RootStateMachine::read_snapshot(&bytes[..]);

@@ -164,7 +164,7 @@ async fn endpoint(kafka: &KafkaClient, address: &HostPort, broker: BrokerId) -> 
 pub(crate) async fn read_root_state(client: &PeerClient, brokers: &[BrokerEndpoint]) -> anyhow::Result<RootState> {
     for endpoint in brokers {
         match read_state(client, endpoint, ROOT_SHARD).await {
-            Ok(Some((_, state))) => return Ok(RootStateMachine::read_snapshot(state)?),
+            Ok(Some((_, state))) => return RootStateMachine::read_snapshot(state).map_err(|e| anyhow::anyhow!(e.0)),
             Ok(None) => {}
             Err(e) => eprintln!("broker {}: {}", endpoint.broker, with_causes(e.as_ref())),
         }

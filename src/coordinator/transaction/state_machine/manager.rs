@@ -273,13 +273,22 @@ impl TransactionStateManager {
         let has_proposal = active.proposed.is_some();
         let mut next: Option<(TransactionChange, Vec<(TransactionRequestId, TransactionResponse)>)> = None;
         let mut still_waiting = VecDeque::new();
+        let mut has_pending_add = false;
         for waiting in std::mem::take(&mut active.waiting) {
             // Verify reads only committed state, so it does not wait for the proposed change.
             if has_proposal && !matches!(waiting.request, TransactionRequest::Verify { .. }) {
                 still_waiting.push_back(waiting);
                 continue;
             }
-            match (rules::decide(now, transaction.as_deref(), &waiting.request), &mut next) {
+            let decision = match &waiting.request {
+                // librdkafka sends an abort without waiting for the response to the first AddPartitionsToTxn. If the abort
+                // overtook it, it would apply to the previous transaction, and its error would be fatal for the producer.
+                TransactionRequest::End(end) if has_pending_add && !end.commit => Decision::Wait,
+                _ => rules::decide(now, transaction.as_deref(), &waiting.request),
+            };
+            has_pending_add |=
+                matches!(waiting.request, TransactionRequest::Add(_)) && !matches!(decision, Decision::Respond(_));
+            match (decision, &mut next) {
                 (Decision::Respond(response), _) => {
                     self.commands.push(TransactionCommand::Respond(waiting.request_id, response));
                 }

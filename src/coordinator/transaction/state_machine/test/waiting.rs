@@ -18,6 +18,21 @@ fn the_next_transaction_starts_after_the_markers_of_the_previous_one() {
 }
 
 #[test]
+fn an_abort_does_not_overtake_partitions_that_wait_for_the_previous_transaction() {
+    for was_committed in [true, false] {
+        let mut test = ManagerTest::at_epoch(0);
+        test.request(add(MINE, [0]));
+        test.request(end(MINE, was_committed));
+        let add_id = test.send(add(MINE, [1]));
+        let abort_id = test.send(end(MINE, false));
+        test.finish_markers();
+        assert_eq!(test.responses.remove(&add_id), Some(TransactionResponse::Added { txn_no: 2 }));
+        assert_eq!(test.responses.remove(&abort_id), next_producer(FIRST_ID, 0));
+        assert_eq!(test.state(), Some(TransactionState::CompleteAbort));
+    }
+}
+
+#[test]
 fn requests_that_wait_too_long_fail_with_concurrent_transactions() {
     let mut test = ManagerTest::at_epoch(0);
     test.request(add(MINE, [0]));
