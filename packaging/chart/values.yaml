@@ -1,36 +1,41 @@
 # Bucket of the cluster, for example s3://my-bucket/kafka?region=eu-west-1. Required.
 store: ""
 
-# Availability zones, as in the label topology.kubernetes.io/zone of the Kubernetes nodes. Required. With three zones,
-# the cluster continues without one of them. The brokers of the first zone have the ids 100, 101 and so on, those of the
-# second one begin with 200. So add new zones at the end, and replace the name of a removed one by "".
-zones: []
-brokersPerZone: 1
+# Credentials for the bucket: a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or annotations of the service
+# account, such as eks.amazonaws.com/role-arn.
+credentialsSecret: ""
+serviceAccountAnnotations: {}
 
 image:
   repository: milepost
   # By default, the version of the chart.
   tag: ""
 
-# Credentials for the bucket: a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or annotations of the service
-# account, such as eks.amazonaws.com/role-arn.
-credentialsSecret: ""
-serviceAccount:
-  annotations: {}
+# Number of brokers, best a multiple of the number of zones. Drain the last ones before you lower it.
+brokers: 3
 
-# Ports for clients by protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. All but the first need settings in `config`
-# and volumes with certificates. Every client of a PLAINTEXT port can read and change everything.
+# Zones of the brokers, as in the label topology.kubernetes.io/zone of the nodes. By default all zones, at least three.
+# Each zone in this list also gets a Service for its clients, with the protocol `zoneProtocol`. Add new zones at the end.
+zones: []
+zoneProtocol: PLAINTEXT
+
+# A broker reads its zone from a label that Kubernetes 1.35 copies from the node to the pod. Set this to confirm that
+# Kubernetes 1.34 has the feature gate PodTopologyLabelsAdmission.
+podTopologyLabels: false
+
+# Ports for clients by protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. All but the first need settings in `config`.
+# Every client of a PLAINTEXT port can read and change everything; `PLAINTEXT: null` closes it.
 listeners:
   PLAINTEXT: 9092
 
-# More settings of all brokers, in the format of milepost.toml (see `milepost serve --help`).
+# More settings of all brokers, in the format of milepost.toml.
 config: ""
 
 # Disks for Raft logs. They have no records, but a cluster that loses most of them is lost.
 disk:
   size: 10Gi
   # By default, the default class of the Kubernetes cluster.
-  storageClass: null
+  storageClass: ""
 
 # The broker divides the memory limit among its caches and buffers.
 resources:
@@ -40,11 +45,23 @@ resources:
   limits:
     memory: 2Gi
 
+# Pause between two restarts of an upgrade. Clients need it to find the new address of a pod, which name servers cache.
+minReadySeconds: 30
+
+# An upgrade is refused while a broker is not ready, because it could stop a second one. Set this for an upgrade that
+# repairs the broker.
+upgradeUnready: false
+
 # Only brokers can connect to the internal port, which has no access control by default.
 networkPolicy: true
 
-# For the Prometheus operator.
-podMonitor: false
+monitoring:
+  # Objects for the Prometheus operator, with the alerts.
+  prometheus: false
+  # A ConfigMap with the dashboard, for the sidecar of Grafana.
+  grafana: false
+  # Labels by which Prometheus selects its objects, such as `release: prometheus`.
+  labels: {}
 
 # Further environment variables and volumes of the container, for example with certificates. A variable can contain
 # $(MILEPOST_BROKER_ID) and $(POD_NAME).

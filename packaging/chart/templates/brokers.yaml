@@ -1,43 +1,23 @@
-{{- if not .Values.store }}
-{{- fail "set `store` to a bucket, for example: --set 'store=s3://my-bucket/kafka?region=eu-west-1'" }}
-{{- end }}
-{{- if not (compact .Values.zones) }}
-{{- fail "set `zones` to those of your nodes, for example: --set 'zones={eu-west-1a,eu-west-1b,eu-west-1c}'" }}
-{{- end }}
-{{- $name := include "milepost.name" . }}
-{{- $domain := include "milepost.domain" . }}
-{{- $listen := dict "listeners" .Values.listeners "host" "0.0.0.0" }}
-{{- $advertise := dict "listeners" .Values.listeners "host" (printf "$(POD_NAME).%s" $domain) }}
-{{- range $index, $zone := .Values.zones }}
-{{- if $zone }}
----
+{{- include "milepost.check" . }}
+{{- $name := include "milepost.name" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}-{{ $zone }}
-  labels:
-    {{- include "milepost.labels" $ | nindent 4 }}
-    milepost/zone: {{ $zone | quote }}
+  name: {{ $name }}
+  labels: {{- include "milepost.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-brokers
-  replicas: {{ $.Values.brokersPerZone }}
-  ordinals:
-    start: {{ mul 100 (add1 $index) }}
+  replicas: {{ .Values.brokers }}
+  # A restarted broker is not ready without a majority of the others. Upgrades still restart one pod at a time.
   podManagementPolicy: Parallel
-  # Otherwise, an upgrade would restart a broker in each zone at the same time. See the notes after an installation.
-  updateStrategy:
-    type: OnDelete
+  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
-    matchLabels:
-      {{- include "milepost.selector" $ | nindent 6 }}
-      milepost/zone: {{ $zone | quote }}
+    matchLabels: {{- include "milepost.selector" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "milepost.labels" $ | nindent 8 }}
-        milepost/zone: {{ $zone | quote }}
+      labels: {{- include "milepost.labels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ $.Values.config | sha256sum }}
+        checksum/config: {{ .Values.config | sha256sum }}
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: false
@@ -52,6 +32,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      {{- with .Values.zones }}
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -59,103 +40,121 @@ spec:
               - matchExpressions:
                   - key: topology.kubernetes.io/zone
                     operator: In
-                    values: [{{ $zone | quote }}]
+                    values: {{ toJson . }}
+      {{- end }}
       topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          minDomains: {{ len .Values.zones | default 3 }}
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: {{- include "milepost.selector" . | nindent 14 }}
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels:
-              {{- include "milepost.selector" $ | nindent 14 }}
+            matchLabels: {{- include "milepost.selector" . | nindent 14 }}
       containers:
         - name: milepost
-          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           env:
             - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: MILEPOST_BROKER_ID
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - name: MILEPOST_ZONE
-              value: {{ $zone | quote }}
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: MILEPOST_STORE
-              value: {{ $.Values.store | quote }}
-            - name: MILEPOST_LISTENERS
-              value: {{ include "milepost.listeners" $listen }}
-            - name: MILEPOST_ADVERTISED_LISTENERS
-              value: {{ include "milepost.listeners" $advertise }}
+              value: {{ .Values.store | quote }}
+            {{- include "milepost.listeners" . | nindent 12 }}
             - name: MILEPOST_INTERNAL_LISTEN
               value: 0.0.0.0:9192
             - name: MILEPOST_INTERNAL_ADVERTISE
-              value: $(POD_NAME).{{ $domain }}:9192
+              value: $(POD_NAME).{{ include "milepost.domain" . }}:9192
             - name: MILEPOST_SEEDS
-              value: {{ include "milepost.seeds" $ }}
+              value: {{ include "milepost.seeds" . }}
             - name: MILEPOST_METRICS_LISTEN
               value: 0.0.0.0:9292
             - name: MILEPOST_DATA_DIR
               value: /var/lib/milepost
-            {{- with $.Values.env }}
+            {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          {{- with $.Values.credentialsSecret }}
+          {{- with .Values.credentialsSecret }}
           envFrom:
-            - secretRef:
-                name: {{ . }}
+            - secretRef: {name: {{ quote . }}}
           {{- end }}
           ports:
-            {{- range $protocol, $port := $.Values.listeners }}
-            - name: {{ $protocol | lower | replace "_" "-" }}
-              containerPort: {{ $port }}
+            {{- range $listener, $port := include "milepost.ports" . | fromJson }}
+            - {name: {{ $listener | lower | replace "_" "-" }}, containerPort: {{ $port }}}
             {{- end }}
-            - name: internal
-              containerPort: 9192
-            - name: metrics
-              containerPort: 9292
-          # There is no liveness probe. A broker that fails exits, and whether it is ready depends on other brokers.
+            - {name: internal, containerPort: 9192}
+            - {name: http, containerPort: 9292}
+          # /live depends neither on the bucket nor on other brokers.
+          livenessProbe:
+            httpGet: {path: /live, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
           readinessProbe:
-            httpGet:
-              path: /ready
-              port: metrics
+            httpGet: {path: /ready, port: http}
             periodSeconds: 2
-          resources:
-            {{- toYaml $.Values.resources | nindent 12 }}
+            timeoutSeconds: 2
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            capabilities: {drop: [ALL]}
           volumeMounts:
-            - name: data
-              mountPath: /var/lib/milepost
-            - name: config
-              mountPath: /etc/milepost/milepost.toml
-              subPath: milepost.toml
-            {{- with $.Values.volumeMounts }}
+            - {name: data, mountPath: /var/lib/milepost}
+            - {name: config, mountPath: /etc/milepost/milepost.toml, subPath: milepost.toml}
+            {{- with .Values.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
-        - name: config
-          configMap:
-            name: {{ $name }}
-        {{- with $.Values.volumes }}
+        - {name: config, configMap: {name: {{ $name }}}}
+        {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- with $.Values.pod }}
+      {{- with .Values.pod }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $.Values.disk.storageClass }}
+        {{- with .Values.disk.storageClass }}
         storageClassName: {{ . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ $.Values.disk.size }}
-{{- end }}
-{{- end }}
+            storage: {{ .Values.disk.size }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "milepost.labels" . | nindent 4 }}
+  annotations: {{- toYaml .Values.serviceAccountAnnotations | nindent 4 }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "milepost.labels" . | nindent 4 }}
+data:
+  milepost.toml: {{ .Values.config | quote }}
+---
+# At most one broker is stopped at a time when Kubernetes nodes are drained.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels: {{- include "milepost.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "milepost.selector" . | nindent 6 }}

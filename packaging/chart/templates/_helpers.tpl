@@ -1,0 +1,78 @@
+{{- define "milepost.name" -}}
+{{ if contains .Chart.Name .Release.Name }}{{ .Release.Name }}{{ else }}{{ .Release.Name }}-{{ .Chart.Name }}{{ end }}
+{{- end }}
+
+{{- /* Labels that select all brokers of this release. */}}
+{{- define "milepost.selector" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "milepost.labels" -}}
+{{ include "milepost.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- /* The ports for clients as JSON, by the name of the listener: one for each protocol, and one for each zone. */}}
+{{- define "milepost.ports" -}}
+{{- $ports := deepCopy .Values.listeners }}
+{{- range $index, $_ := .Values.zones }}
+{{- $_ := set $ports (printf "ZONE%d" $index) (add 9100 $index) }}
+{{- end }}
+{{- toJson $ports }}
+{{- end }}
+
+{{- /* The settings of the listeners, as environment variables. */}}
+{{- define "milepost.listeners" -}}
+{{- $listen := list }}{{ $advertise := list }}{{ $protocols := list }}{{ $zones := list }}
+{{- range $name, $port := include "milepost.ports" . | fromJson }}
+{{- $listen = append $listen (printf "%s://0.0.0.0:%v" $name $port) }}
+{{- $advertise = append $advertise (printf "%s://$(POD_NAME).%s:%v" $name (include "milepost.domain" $) $port) }}
+{{- end }}
+{{- range $index, $zone := .Values.zones }}
+{{- $protocols = append $protocols (printf "ZONE%d:%s" $index $.Values.zoneProtocol) }}
+{{- $zones = append $zones (printf "ZONE%d:%s" $index $zone) }}
+{{- end -}}
+- name: MILEPOST_LISTENERS
+  value: {{ join "," $listen }}
+- name: MILEPOST_ADVERTISED_LISTENERS
+  value: {{ join "," $advertise }}
+{{- if $zones }}
+- name: MILEPOST_LISTENER_SECURITY_PROTOCOL_MAP
+  value: {{ join "," $protocols }}
+- name: MILEPOST_LISTENER_ZONES
+  value: {{ join "," $zones }}
+{{- end }}
+{{- end }}
+
+{{- /* The domain of the pods' names. */}}
+{{- define "milepost.domain" -}}
+{{ include "milepost.name" . }}-brokers.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- /* Internal addresses of the first three brokers. Adding more brokers then restarts none. */}}
+{{- define "milepost.seeds" -}}
+{{- range $id := until (min 3 .Values.brokers | int) }}
+{{- if $id }},{{ end }}{{ include "milepost.name" $ }}-{{ $id }}.{{ include "milepost.domain" $ }}:9192
+{{- end }}
+{{- end }}
+
+{{- define "milepost.check" -}}
+{{- if not .Values.store }}
+{{- fail "set `store` to a bucket, for example: --set 'store=s3://my-bucket/kafka?region=eu-west-1'" }}
+{{- end }}
+{{- if and (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) (not .Values.podTopologyLabels) }}
+{{- fail "brokers would have no zone: use Kubernetes 1.35, or see `podTopologyLabels` in the values" }}
+{{- end }}
+{{- if and .Values.zones (not (hasKey .Values.listeners .Values.zoneProtocol)) }}
+{{- fail "set `zoneProtocol` to one of `listeners`" }}
+{{- end }}
+{{- if and .Release.IsUpgrade (not .Values.upgradeUnready) }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "milepost.name" .) }}
+{{- if lt (int .status.readyReplicas) (int .spec.replicas) }}
+{{- fail "a broker is not ready, and an upgrade could stop a second one: wait, or use --set upgradeUnready=true" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

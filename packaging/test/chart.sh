@@ -1,0 +1,94 @@
+# shellcheck shell=bash disable=SC2154
+# The Helm chart in Kubernetes. Sourced by case.sh.
+
+test_chart() {
+    use_package "$PACKAGES"/milepost-*.tgz
+    cat >values.yaml <<END
+store: s3://milepost/chart?endpoint=http://$CONTROL_PLANE:9000&region=us-east-1
+credentialsSecret: bucket
+config: allow_store_without_tls = true
+zones: [az1, az2, az3]
+podTopologyLabels: true
+disk: {storageClass: local}
+minReadySeconds: 5
+# Lower than the default, which would take the processor from the API server.
+resources: {requests: {cpu: 100m}}
+monitoring: {grafana: true}
+END
+    helm lint --strict --kube-version 1.35.0 "$package" -f values.yaml --set monitoring.prometheus=true >lint.log
+    start_kubernetes "$PACKAGES"/milepost-*-image-*.tar
+    "$CLUSTER_BIN/examples/s3_server" --listen $CONTROL_PLANE:9000 --access-key key --secret-key secret \
+        --bucket milepost >s3.log 2>&1 &
+    trap '[ $? = 0 ] || { kubectl get pods; kubectl logs --prefix -l app.kubernetes.io/name=milepost; } >&2' EXIT
+    {
+        kubectl create secret generic bucket --from-literal=AWS_{ACCESS_KEY_ID=key,SECRET_ACCESS_KEY=secret}
+        kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
+        kubectl create -f - <<<'{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "local"},
+            "provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}'
+    } >/dev/null
+    # The API server checks all objects against its schemas, and refuses unknown fields.
+    helm template milepost "$package" --kube-version 1.35.0 -f values.yaml |
+        kubectl create --dry-run=server --validate=strict -f - >/dev/null
+
+    timed "helm install until all are ready" deploy
+    check_zones
+    write_records milepost:9092
+    under_history "rolling restart" upgrade
+    python3 "$HERE/../tests/lib/client_errors.py" history.jsonl faults
+    under_history "loss of a volume" lose_volume
+    check_zones
+    check_records milepost:9092
+    kubectl exec milepost-0 -- milepost cluster
+    expect "restarts of containers" "0 0 0" "$(pods '.status.containerStatuses[0].restartCount')"
+}
+
+pods() { kubectl get pods -o "jsonpath={.items[*]$1}"; }
+
+deploy() {
+    helm upgrade --install milepost "$package" -f values.yaml "$@" >>helm.log
+    kubectl rollout status statefulset/milepost --timeout 4m >>helm.log
+}
+
+# Clients of a zone's Service only use the broker in that zone.
+check_zones() {
+    local zone broker
+    for zone in az1 az2 az3; do
+        broker=$(kubectl get pods -l topology.kubernetes.io/zone=$zone -o 'jsonpath={..labels.apps\.kubernetes\.io/pod-index}')
+        wait_until 1 has_leader "milepost-$zone:9092" "$broker"
+    done
+}
+
+has_leader() { [ "$(kcat -b "$1" -L -J -t packages | jq '.topics[0].partitions[0].leader')" = "$2" ]; }
+
+# under_history WHAT COMMAND: runs the command while clients in all zones write and read, also in groups and transactions.
+under_history() {
+    rm -f history.jsonl faults && touch faults
+    "$RDKAFKA_HISTORY" run --bootstrap milepost:9092 --zones az1,az2,az3 --history history.jsonl \
+        --records-per-second 100 --transactions 2 --topic-seconds 600 2>clients.log &
+    local clients=$!
+    wait_until 0.5 grep -q copy_of history.jsonl
+    timed "$1" "$2"
+    sleep 3
+    kill $clients && wait $clients
+    "$RDKAFKA_HISTORY" check --history history.jsonl --faults faults | sed 's/^/    /'
+}
+
+upgrade() {
+    kubectl get statefulset milepost --watch -o 'jsonpath={.status.readyReplicas}{"\n"}' >ready.log &
+    deploy --set config=$'allow_store_without_tls = true\nnum_partitions = 2'
+    kill $!
+    expect "ready brokers during the upgrade" "3 2 3 2 3 2 3" "$(uniq ready.log | xargs)"
+}
+
+# Broker 1 hangs and loses its volume. The rest is as in docs/install.md.
+lose_volume() {
+    kill -STOP "$(grep -lzx MILEPOST_BROKER_ID=1 /proc/[0-9]*/environ | cut -d / -f 3)"
+    wait_until 1 kubectl wait --for condition=Ready=false pod/milepost-1
+    wait_until 1 is_upgrade_refused
+    kubectl delete pvc data-milepost-1 --wait=false >/dev/null
+    kubectl delete pod milepost-1 --grace-period 1 >/dev/null
+    wait_until 1 kubectl wait --for condition=Ready pod/milepost-1
+    expect "volumes that were given up" 1 "$(kubectl get pv | grep -c Released)"
+}
+
+is_upgrade_refused() { [[ $(helm upgrade --dry-run=server milepost "$package" -f values.yaml 2>&1) == *upgradeUnready=true* ]]; }
