@@ -45,7 +45,7 @@ resources:
   limits:
     memory: 2Gi
 
-# Pause between two restarts of an upgrade. Clients need it to find the new address of a pod, which name servers cache.
+# Pause between two restarts of an upgrade. Clients return to the restarted broker in this time.
 minReadySeconds: 30
 
 # An upgrade is refused while a broker is not ready, because it could stop a second one. Set this for an upgrade that

@@ -46,7 +46,7 @@ start_control_plane() {
     kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $CONTROL_PLANE --token-auth-file tokens \
         --tls-cert-file cert.pem --tls-private-key-file key.pem --service-cluster-ip-range 10.91.0.0/24 \
         --service-account-key-file cert.pem --service-account-signing-key-file key.pem --service-account-issuer test \
-        --feature-gates PodTopologyLabelsAdmission=true 2>kube-apiserver.log &
+        --kubelet-preferred-address-types InternalIP --feature-gates PodTopologyLabelsAdmission=true 2>kube-apiserver.log &
     wait_until 1 kubectl get namespace default
     local program
     for program in kube-controller-manager kube-scheduler; do

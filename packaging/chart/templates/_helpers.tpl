@@ -25,10 +25,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{- /* The settings of the listeners, as environment variables. */}}
 {{- define "milepost.listeners" -}}
+{{- $host := printf "%s-broker-$(MILEPOST_BROKER_ID).%s.svc" (include "milepost.name" .) .Release.Namespace }}
 {{- $listen := list }}{{ $advertise := list }}{{ $protocols := list }}{{ $zones := list }}
 {{- range $name, $port := include "milepost.ports" . | fromJson }}
 {{- $listen = append $listen (printf "%s://0.0.0.0:%v" $name $port) }}
-{{- $advertise = append $advertise (printf "%s://$(POD_NAME).%s:%v" $name (include "milepost.domain" $) $port) }}
+{{- $advertise = append $advertise (printf "%s://%s:%v" $name $host $port) }}
 {{- end }}
 {{- range $index, $zone := .Values.zones }}
 {{- $protocols = append $protocols (printf "ZONE%d:%s" $index $.Values.zoneProtocol) }}

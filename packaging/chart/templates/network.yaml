@@ -1,5 +1,5 @@
 {{- $name := include "milepost.name" . -}}
-# Names of the pods. Brokers need them before they are ready.
+# Names of the pods, for other brokers. They need them before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -25,6 +25,24 @@ spec:
     - {name: {{ $protocol | lower | replace "_" "-" }}, port: {{ $port }}}
     {{- end }}
     - {name: http, port: 9292}
+{{- range $id := until (int .Values.brokers) }}
+---
+# The address of one broker for clients. Unlike the name and address of its pod, it stays during a restart.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-broker-{{ $id }}
+  labels: {{- include "milepost.labels" $ | nindent 4 }}
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "milepost.selector" $ | nindent 4 }}
+    apps.kubernetes.io/pod-index: {{ quote $id }}
+  ports:
+    {{- range $listener, $port := include "milepost.ports" $ | fromJson }}
+    - {name: {{ $listener | lower | replace "_" "-" }}, port: {{ $port }}}
+    {{- end }}
+{{- end }}
 {{- range $index, $zone := .Values.zones }}
 ---
 # The bootstrap address of the clients in one zone. Every broker has their listener, so the zone's own ones can be down.
