@@ -75,6 +75,7 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     let readiness = Readiness::default();
     let systemd =
         std::env::var_os("NOTIFY_SOCKET").map(|socket| tokio::spawn(notify_systemd(socket, readiness.clone())));
+    let exit_delay = config.exit_delay;
     let starting = BrokerServer::start_with_readiness(readiness, config);
     let broker = tokio::select! {
         started = starting => started?,
@@ -95,6 +96,7 @@ async fn serve(config: Config) -> anyhow::Result<()> {
         systemd.await?;
     }
     info!("stopped");
+    tokio::time::sleep(exit_delay).await;
     failed.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
 }
 

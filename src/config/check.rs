@@ -111,6 +111,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         request_bytes_max: buffers.request_bytes_max,
         connections_max: settings.connections_max.unwrap_or_else(|| connections_max(machine)),
         connections_max_idle: duration(settings.connections_max_idle, Duration::from_secs(600)),
+        exit_delay: duration(settings.exit_delay, Duration::ZERO),
         metrics_listen: settings.metrics_listen,
         zone_cidrs: settings.zone_cidrs.unwrap_or_default(),
         zone_aliases: settings.zone_aliases.unwrap_or_default(),

@@ -128,6 +128,7 @@ pub struct Config {
     pub request_bytes_max: usize,
     pub connections_max: usize,
     pub connections_max_idle: Duration,
+    pub exit_delay: Duration,
     pub metrics_listen: Option<HostPort>,
     pub zone_cidrs: Vec<ZoneCidr>,
     pub zone_aliases: Vec<ZoneAlias>,

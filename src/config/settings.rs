@@ -253,6 +253,9 @@ settings! {
     connections_max: usize,
     /// Time after which idle client connections are closed [default: 10min]
     connections_max_idle: HumanDuration,
+    /// Time for which a broker that has stopped refuses connections before its process exits. For containers, whose
+    /// address vanishes with the process: connections to it would hang [default: 0s]
+    exit_delay: HumanDuration,
     /// Listen address for metrics [default: disabled]
     metrics_listen: HostPort,
     /// Zones of clients by address, as 10.1.0.0/16=az1, separated by commas [default: none]

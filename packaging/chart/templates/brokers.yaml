@@ -77,6 +77,9 @@ spec:
               value: 0.0.0.0:9292
             - name: MILEPOST_DATA_DIR
               value: /var/lib/milepost
+            # Clients move to other brokers in this time. Afterwards, connections to the address of the pod would hang.
+            - name: MILEPOST_EXIT_DELAY
+              value: 5s
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
