@@ -51,7 +51,7 @@ prepare_files() {
     "$binary" config reference --format man | gzip -9n | put usr/share/man/man1/milepost.1.gz
     put $doc/copyright <"$ROOT/LICENSE"
     install -m 644 "$ROOT"/docs/*.md "$FILES/$doc"
-    cp -r "$HERE/monitoring" "$FILES/$doc"
+    install -D -m 644 -t "$FILES/$doc/monitoring" "$HERE"/monitoring/{alerts.yml,dashboard.json,prometheus.yml}
     python3 "$HERE/dependencies.py" "$ROOT" "$FILES/$doc"
     mkdir "$FILES/usr/bin"
     strip -o "$FILES/usr/bin/milepost" "$binary"
@@ -108,7 +108,7 @@ build_image() {
     cat /usr/share/ca-certificates/mozilla/*.crt | put etc/ssl/certs/ca-certificates.crt
     echo 'hosts: files dns' | put etc/nsswitch.conf
     for library in $(ldd "$binary" | grep -o '/[^ ]*'); do
-        put "$library" 755 <"$library"
+        install -D -m 755 "$library" "$FILES$library"
         packages+=("$(dpkg-query --search "*/${library##*/}" | sed -n "1s/:.*//p")")
     done
     # Scanners for vulnerabilities find the versions in these files.
@@ -127,7 +127,7 @@ build_image() {
 
 build_chart() {
     cp -r "$HERE/chart" "$WORK/chart"
-    cp -r "$HERE/monitoring" "$WORK/chart"
+    install -D -m 644 -t "$WORK/chart/monitoring" "$HERE"/monitoring/{alerts.yml,dashboard.json}
     helm package "$WORK/chart" --version "$VERSION" --app-version "$VERSION" --destination "$out" >/dev/null
 }
 

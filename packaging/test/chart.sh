@@ -17,7 +17,7 @@ monitoring: {grafana: true}
 END
     helm lint --strict --kube-version 1.35.0 "$package" -f values.yaml --set monitoring.prometheus=true >lint.log
     start_kubernetes "$PACKAGES"/milepost-*-image-*.tar
-    "$CLUSTER_BIN/examples/s3_server" --listen $CONTROL_PLANE:9000 --access-key key --secret-key secret \
+    "$CLUSTER_BIN/examples/s3_server" --listen "$CONTROL_PLANE:9000" --access-key key --secret-key secret \
         --bucket milepost >s3.log 2>&1 &
     trap '[ $? = 0 ] || { kubectl get pods; kubectl logs --prefix -l app.kubernetes.io/name=milepost --tail -1 >broker.log; } || true' EXIT
     {
