@@ -39,6 +39,8 @@ run_case() (
         mkdir "$group"
         # A new cpuset of cgroup v1 is empty.
         if [ -e "$group/cpuset.memory_migrate" ]; then cp "$group"/../cpuset.{cpus,mems} "$group"; fi
+        # By default, all brokers, clients and nodes together would get the processor time of a single thread.
+        if [ -e "$group/cpu.shares" ]; then echo 8192 >"$group/cpu.shares"; fi
         echo $BASHPID >"$group/cgroup.procs"
     done
     exec unshare --mount --net --uts --cgroup --pid --fork --kill-child --mount-proc bash "$HERE/test/case.sh" "$1"

@@ -11,8 +11,6 @@ zones: [az1, az2, az3]
 podTopologyLabels: true
 disk: {storageClass: local}
 minReadySeconds: 5
-# Lower than the default, which would take the processor from the API server.
-resources: {requests: {cpu: 100m}}
 monitoring: {grafana: true}
 END
     helm lint --strict --kube-version 1.35.0 "$package" -f values.yaml --set monitoring.prometheus=true >lint.log
