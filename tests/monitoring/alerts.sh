@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Each alert fires after its fault in a cluster that Prometheus scrapes, and ends after the repair. No alert is active
-# before a fault. The durations in the rules are shortened to seconds. At the end, every query of the dashboard must
+# Each alert fires after its fault in a cluster that Prometheus scrapes, and ends after the repair. Without a fault,
+# no alert is active. The durations in the rules are shortened to seconds. At the end, every query of the dashboard must
 # return data, and the metrics of rules, dashboard and docs/metrics.md must be those that the brokers have exported.
 #
 #   tests/monitoring/alerts.sh [FAULT…]      all by default; with a selection, the checks at the end are omitted
@@ -11,8 +11,11 @@ set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 # The last one needs a bucket in each zone, and gets a cluster of its own.
-ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts other_version
-    lost_brokers lost_cluster changed_log_entry lost_bucket)
+ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts lost_brokers
+    other_version lost_cluster changed_log_entry lost_bucket)
+# A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
+# metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
+WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
 DISK=$TEST_DIR/regional/broker-3 DISK_MIB=64
 
 fires() {
@@ -87,6 +90,15 @@ failing_puts() {
     repair_store
 }
 
+# The clients of az3 have to use brokers in other zones.
+lost_brokers() {
+    cluster_kill_broker 3
+    fires 'MilepostShardAtMinimumMajority{shard="0"}' 'MilepostBrokerDown{broker="3"}' MilepostClientsCrossZones
+    cluster_kill_broker 2
+    fires 'MilepostShardWithoutLeader{shard="1"}' "MilepostBrokerNotReady$(on_broker 1)"
+    restart_brokers 2 3
+}
+
 other_version() {
     local version
     mkdir -p "$TEST_DIR/other"
@@ -100,14 +112,6 @@ other_version() {
     fires MilepostVersionsDiffer
     stop_processes "${CLUSTER_PIDS[2]}"
     restart_brokers 2
-}
-
-lost_brokers() {
-    cluster_kill_broker 3
-    fires 'MilepostShardAtMinimumMajority{shard="0"}' 'MilepostBrokerDown{broker="3"}'
-    cluster_kill_broker 2
-    fires 'MilepostShardWithoutLeader{shard="1"}' "MilepostBrokerNotReady$(on_broker 1)"
-    restart_brokers 2 3
 }
 
 lost_cluster() {
@@ -167,7 +171,7 @@ start_zonal_cluster() {
 }
 
 main() {
-    local faults=("$@")
+    local faults=("$@") ignored
     [ $# -gt 0 ] || faults=("${ALL_FAULTS[@]}")
     prepare_monitoring
     start_regional_cluster
@@ -179,7 +183,9 @@ main() {
         fi
         echo "--- $FAULT (after $SECONDS s)"
         "$FAULT"
-        monitor silent || fail "$FAULT: an alert is still active after the repair"
+        ignored=MilepostClientsCrossZones
+        [[ $WITH_ALIGNED_CLIENTS != *" $FAULT "* ]] || ignored=
+        monitor silent "$ignored" || fail "$FAULT: an alert is still active after the repair"
     done
     monitor names >>"$TEST_DIR/names"
     [ $# -gt 0 ] || monitor coverage "$TEST_DIR/names" "$TEST_DIR/fired" || fail "rules, dashboard and documents"

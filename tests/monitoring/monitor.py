@@ -3,7 +3,7 @@
 usage: monitor.py configure original|scaled DIR ADDRESS...   writes prometheus.yml and alerts.yml to DIR
        monitor.py wait-for QUERY                             waits until the query has a result
        monitor.py fires ALERT[{LABELS}]...                   waits until these alerts fire
-       monitor.py silent                                     waits until no alert is pending or firing
+       monitor.py silent [ALERT]                             waits until no other alert is pending or firing
        monitor.py exposition ADDRESS...                      checks the responses of brokers
        monitor.py names                                      prints the names of all stored metrics
        monitor.py dashboard SECONDS                          runs the queries of the dashboard over this time
@@ -109,10 +109,11 @@ def check_rules_are_evaluated():
             sys.exit(f"{rule['name']} is {rule['health']}: {rule.get('lastError')}")
 
 
-def silent():
+def silent(ignored=None):
+    active = lambda: [a["labels"] for a in api("alerts")["alerts"] if a["labels"]["alertname"] != ignored]
     is_evaluated = lambda: all(rule["health"] != "unknown" for g in api("rules")["groups"] for rule in g["rules"])
-    if not wait_until(lambda: is_evaluated() and not api("alerts")["alerts"]):
-        sys.exit(f"active alerts: {[alert['labels'] for alert in api('alerts')['alerts']]}")
+    if not wait_until(lambda: is_evaluated() and not active()):
+        sys.exit(f"active alerts: {active()}")
     check_rules_are_evaluated()
 
 
