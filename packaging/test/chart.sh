@@ -31,13 +31,14 @@ END
     timed "helm install until all are ready" deploy
     check_zones
     write_records milepost:9092
-    under_history "rolling restart" upgrade
-    python3 "$HERE/../tests/lib/client_errors.py" history.jsonl faults
-    under_history "loss of a volume" lose_volume
+    under_history upgrade
+    under_history lose_volume
     check_zones
     check_records milepost:9092
     kubectl exec milepost-0 -- milepost cluster
     expect "restarts of containers" "0 0 0" "$(pods '.status.containerStatuses[0].restartCount')"
+    echo "  during the upgrade:"
+    python3 "$HERE/../tests/lib/client_errors.py" upgrade.jsonl faults "$UPGRADE_SECONDS" | sed 's/^/    /'
 }
 
 pods() { kubectl get pods -o "jsonpath={.items[*]$1}"; }
@@ -58,24 +59,27 @@ check_zones() {
 
 has_leader() { [ "$(kcat -b "$1" -L -J -t packages | jq '.topics[0].partitions[0].leader')" = "$2" ]; }
 
-# under_history WHAT COMMAND: runs the command while clients in all zones write and read, also in groups and transactions.
+# Runs a function while clients in all zones write and read, also in a group and in transactions.
 under_history() {
-    rm -f history.jsonl faults && touch faults
-    "$RDKAFKA_HISTORY" run --bootstrap milepost:9092 --zones az1,az2,az3 --history history.jsonl \
+    "$RDKAFKA_HISTORY" run --bootstrap milepost:9092 --zones az1,az2,az3 --history "$1.jsonl" \
         --records-per-second 100 --transactions 2 --topic-seconds 600 2>clients.log &
     local clients=$!
-    wait_until 0.5 grep -q copy_of history.jsonl
-    timed "$1" "$2"
+    wait_until 0.5 grep -q copy_of "$1.jsonl"
+    timed "$1" "$1"
     sleep 3
     kill $clients && wait $clients
-    "$RDKAFKA_HISTORY" check --history history.jsonl --faults faults | sed 's/^/    /'
+    "$RDKAFKA_HISTORY" check --history "$1.jsonl" --faults /dev/null | sed 's/^/    /'
 }
 
 upgrade() {
+    local began=$SECONDS
+    echo "$(date +%s%N) upgrade" >faults
     kubectl get statefulset milepost --watch -o 'jsonpath={.status.readyReplicas}{"\n"}' >ready.log &
+    wait_until 0.2 test -s ready.log
     deploy --set config=$'allow_store_without_tls = true\nnum_partitions = 2'
     kill $!
     expect "ready brokers during the upgrade" "3 2 3 2 3 2 3" "$(uniq ready.log | xargs)"
+    UPGRADE_SECONDS=$((SECONDS - began + 3))
 }
 
 # Broker 1 hangs and loses its volume. The rest is as in docs/install.md.

@@ -17,6 +17,8 @@ start_kubernetes() { # IMAGE
         cat "/proc/sys/$setting" >"/run/${setting##*/}"
         mount --bind "/run/${setting##*/}" "/proc/sys/$setting"
     done
+    # Otherwise all containers together would get the processor time of one thread of a client.
+    mkdir /sys/fs/cgroup/cpu/k8s.io && echo 32768 >/sys/fs/cgroup/cpu/k8s.io/cpu.shares
     for n in 1 2 3; do start_node $n "$1"; done
     wait_until 1 kubectl wait --for condition=Ready node/node{1,2,3}
     # Clients run in the network of the control plane, and use Services and names like a pod.

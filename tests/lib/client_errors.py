@@ -1,6 +1,6 @@
 """Finds the errors that clients returned in a recorded history, and prints the longest pause of each kind of work.
 
-usage: client_errors.py HISTORY FAULTS
+usage: client_errors.py HISTORY FAULTS [DOWN_SECONDS]
 
 Exits with 1 if there is an error. The following are counted separately, because no operation fails by a broker's fault:
 - librdkafka reports each closed connection as an event, and connects again by itself.
@@ -8,7 +8,8 @@ Exits with 1 if there is an error. The following are counted separately, because
 - The workload lets a producer commit after another one has taken its transactional id. It must be fenced.
 - The workload replaces members of the group. A transaction with offsets of the previous generation must be aborted.
 - librdkafka sends a query for watermarks only to the broker that was the leader when the call began, and waits for that
-  broker until the call times out. So a query that begins while a broker stops can time out.
+  broker until the call times out. So a query that begins while a broker stops can time out. A client without
+  other work also keeps the old leader: with DOWN_SECONDS, its queries may time out for so long after a fault.
 """
 
 import json
@@ -24,7 +25,8 @@ STOP_NS = 2e9
 
 
 class History:
-    def __init__(self, path, faults_path):
+    def __init__(self, path, faults_path, down_ns):
+        self.down_ns = down_ns
         with open(path) as lines:
             self.events = [json.loads(line) for line in lines]
         with open(faults_path) as lines:
@@ -54,8 +56,8 @@ class History:
         if self.clients[event["process"]]["role"] == "worker" and self.is_zombie(event):
             return "rejections of producers that the workload replaced"
         began = self.queries.get(event["op"])
-        if began and "OperationTimedOut" in error and any(-0.1e9 < began - stop < STOP_NS for stop in self.faults):
-            return "timeouts of queries for watermarks at a broker that was stopping"
+        if began and "OperationTimedOut" in error and any(-0.1e9 < began - stop < self.down_ns for stop in self.faults):
+            return "timeouts of queries for watermarks at a broker that was stopping or down"
         is_member_replaced = any(0 <= event["t"] - start < REBALANCE_NS for start in self.copier_starts)
         if is_member_replaced and any(text in error for text in STALE_MEMBER):
             return "aborts after the workload replaced a member of the group"
@@ -92,8 +94,8 @@ def completed_work(role, event):
     return None
 
 
-def main(history_path, faults_path):
-    history = History(history_path, faults_path)
+def main(history_path, faults_path, down_seconds=0):
+    history = History(history_path, faults_path, max(STOP_NS, int(down_seconds) * 1e9))
     end = max(e["t"] for e in history.events if e["f"] == "send" and "txn" not in e)
     pauses = history.longest_pauses(min(history.faults, default=0), end)
     print("longest pause:", ", ".join(f"{work} {ns // 1_000_000} ms" for work, ns in sorted(pauses.items())))
