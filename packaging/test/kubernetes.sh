@@ -3,6 +3,7 @@
 # kubelet. Sourced by case.sh.
 #
 # The control plane and the name server are at 10.89.0.100. Node N is at 10.89.0.N, and its pods are in 10.90.N.0/24.
+# Services are in 10.91.0.0/24. Packets for a pod that no longer exists are dropped.
 CONTROL_PLANE=10.89.0.100
 
 start_kubernetes() { # IMAGE
@@ -21,10 +22,11 @@ start_kubernetes() { # IMAGE
     mkdir /sys/fs/cgroup/cpu/k8s.io && echo 32768 >/sys/fs/cgroup/cpu/k8s.io/cpu.shares
     for n in 1 2 3; do start_node $n "$1"; done
     wait_until 1 kubectl wait --for condition=Ready node/node{1,2,3}
-    # Clients run in the network of the control plane, and use Services and names like a pod.
-    ip route add default via 10.89.0.1
+    # Clients run in the network of the control plane, and use Services and names like a pod. It also proxies for pods.
+    ip route add 10.91.0.0/24 dev nodes
+    echo 1 >/proc/sys/net/ipv4/ip_forward
     kube-proxy --kubeconfig "$KUBECONFIG" --hostname-override node1 --proxy-mode nftables --conntrack-max-per-core 0 \
-        --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 2>kube-proxy.log &
+        --masquerade-all --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 2>kube-proxy.log &
     echo ". {
         kubernetes cluster.local {
             kubeconfig $KUBECONFIG test
@@ -72,7 +74,7 @@ start_node() { # NUMBER IMAGE
     ip netns add "$node"
     ip link add "$node" master nodes up type veth peer eth0 netns "$node"
     on_node "$1" sh -ec "ip link set lo up; ip link set eth0 up; ip address add 10.89.0.$1/24 dev eth0
-        ip route add default via $CONTROL_PLANE"
+        ip route add 10.91.0.0/24 via $CONTROL_PLANE; ip route add blackhole 10.90.$1.0/24"
     ip route add "10.90.$1.0/24" via "10.89.0.$1"
     for other in 1 2 3; do
         [ $other = "$1" ] || ip -n "$node" route add 10.90.$other.0/24 via 10.89.0.$other
