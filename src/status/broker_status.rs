@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use milepost_raft::{NodeId, RaftGroup, StateMachine};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,10 @@ use crate::rpc::RpcResponse;
 use crate::shard::PartitionState;
 use crate::status::encode_response;
 use crate::types::{BrokerId, Offset, ShardId, TopicId};
+
+/// A Raft leader keeps its role when it loses its majority, but can commit nothing. After this time it is not reported
+/// as the leader.
+const MAJORITY_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerStatus {
@@ -42,7 +47,7 @@ pub struct ShardStatus {
     pub applied: u64,
     /// Readers may use this replica.
     pub can_serve_reads: bool,
-    /// The members, if this broker leads the shard.
+    /// The members, if this broker leads the shard and a majority responds.
     pub quorum: Option<Quorum>,
 }
 
@@ -87,7 +92,8 @@ pub fn handle_broker_status(
 }
 
 fn group_status<S: StateMachine>(node: NodeId, group: &RaftGroup<S>) -> ShardStatus {
-    let is_leader = group.leadership().borrow().is_ready;
+    let has_majority = group.last_contact().is_some_and(|at| at.elapsed() <= MAJORITY_SILENCE_MAX);
+    let is_leader = group.leadership().borrow().is_ready && has_majority;
     let quorum = group.progress().filter(|_| is_leader).map(|progress| Quorum::new(node, progress));
     ShardStatus { shard: group.id(), applied: group.applied().borrow().index, can_serve_reads: false, quorum }
 }

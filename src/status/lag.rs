@@ -13,6 +13,10 @@ use crate::types::{Offset, Partition, ShardId, Timestamp, TopicId};
 
 /// Offsets in one request, and partitions of share groups in one response.
 const POSITIONS_MAX: usize = 100_000;
+/// Largest encoded sizes: a partition index with an offset; a topic id with the head of its list; the head of a string.
+const POSITION_BYTES: usize = 15;
+const TOPIC_BYTES: usize = 24;
+const STRING_BYTES: usize = 5;
 
 /// A partition and an offset in it.
 pub(super) type Position = (Partition, Offset);
@@ -101,7 +105,7 @@ pub(super) struct Lags {
 }
 
 impl Lags {
-    /// Sends each shard one request for up to [`POSITIONS_MAX`] distinct positions. With share groups, all shards get one.
+    /// Sends the distinct positions to their shards, in as few requests as possible. Share groups are sent to all shards.
     pub async fn read(snapshot: &ClusterSnapshot, mut positions: Vec<Position>, share_groups: Vec<String>) -> Lags {
         positions.sort_unstable();
         positions.dedup();
@@ -146,11 +150,17 @@ async fn read_shard(
     share_groups: &[String],
 ) -> Option<LagResponse> {
     let mut all = LagResponse::default();
-    if !share_groups.is_empty() {
-        let request = LagRequest { offsets: Vec::new(), share_groups: share_groups.to_vec() };
-        all = snapshot.call_shard(shard, rpc::SHARD_LAG, &encode(&request)).await?;
+    let bytes_max = snapshot.client.request_bytes_max();
+    for groups in split_by_size(share_groups, bytes_max, |_, id| STRING_BYTES + id.len()) {
+        let request = LagRequest { offsets: Vec::new(), share_groups: groups.to_vec() };
+        let response: LagResponse = snapshot.call_shard(shard, rpc::SHARD_LAG, &encode(&request)).await?;
+        // A full response may lack partitions, so the lag is unknown.
+        if response.share_groups.iter().map(Vec::len).sum::<usize>() >= POSITIONS_MAX {
+            return None;
+        }
+        all.share_groups.extend(response.share_groups);
     }
-    for positions in positions.chunks(POSITIONS_MAX) {
+    for positions in split_by_size(positions, bytes_max, position_bytes) {
         let request = LagRequest { offsets: by_topic(positions), share_groups: Vec::new() };
         let response: LagResponse = snapshot.call_shard(shard, rpc::SHARD_LAG, &encode(&request)).await?;
         all.lags.extend(response.lags);
@@ -158,8 +168,46 @@ async fn read_shard(
     Some(all)
 }
 
+fn position_bytes(previous: Option<&Position>, (partition, _): &Position) -> usize {
+    let is_same_topic = previous.is_some_and(|(previous, _)| previous.topic == partition.topic);
+    POSITION_BYTES + if is_same_topic { 0 } else { TOPIC_BYTES }
+}
+
+/// Splits items into parts of at most `bytes_max`, or of one item. `bytes_of` also gets the previous item of the part.
+fn split_by_size<T>(mut items: &[T], bytes_max: usize, bytes_of: fn(Option<&T>, &T) -> usize) -> Vec<&[T]> {
+    let mut parts = Vec::new();
+    while !items.is_empty() {
+        let mut bytes = 0;
+        let is_too_large = |index: &usize| {
+            bytes += bytes_of(items[..*index].last(), &items[*index]);
+            bytes > bytes_max
+        };
+        let (part, rest) = items.split_at((0..items.len()).find(is_too_large).unwrap_or(items.len()).max(1));
+        parts.push(part);
+        items = rest;
+    }
+    parts
+}
+
 /// `positions` must be ordered by topic.
 pub(super) fn by_topic(positions: &[Position]) -> Vec<(TopicId, Vec<(i32, Offset)>)> {
     let offsets = |of_topic: &[Position]| of_topic.iter().map(|(id, offset)| (id.index, *offset)).collect();
     positions.chunk_by(|a, b| a.0.topic == b.0.topic).map(|topic| (topic[0].0.topic, offsets(topic))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_stay_below_the_size_limit() {
+        for per_topic in [1, 1000] {
+            let topic = |number: u128| TopicId::from_bytes((number / per_topic).to_be_bytes());
+            let positions: Vec<Position> =
+                (0..5000).map(|n| (Partition { topic: topic(n), index: i32::MAX - n as i32 }, Offset::MAX)).collect();
+            let parts = split_by_size(&positions, 10_000, position_bytes);
+            assert_eq!(parts.concat(), positions);
+            assert!(parts.len() <= 20 && parts.iter().all(|part| encode(&by_topic(part)).len() <= 10_003));
+        }
+    }
 }

@@ -73,13 +73,11 @@ pub async fn handle_shard_request(
     groups: &GroupCoordinators,
     body: Bytes,
 ) -> RpcResponse {
-    let mut listings = Vec::new();
-    if kind == rpc::SHARD_GROUPS {
-        let Ok(listed) = groups.list_shard(shard.id).await else { return RpcResponse::NotLeader { leader: None } };
-        listings = listed;
-    } else if kind != rpc::TOPIC_STATUS && !shard.can_serve_reads() {
+    if kind != rpc::TOPIC_STATUS && !shard.can_serve_reads() {
         return RpcResponse::NotLeader { leader: None };
     }
+    let listings = if kind == rpc::SHARD_GROUPS { groups.list_shard(shard.id).await } else { Ok(Vec::new()) };
+    let Ok(listings) = listings else { return RpcResponse::NotLeader { leader: None } };
     // A shard may have millions of pointers and committed offsets.
     let response = runtime::spawn_blocking(move || {
         let state = || shard.replica().applied().1;
@@ -94,7 +92,7 @@ pub async fn handle_shard_request(
 }
 
 /// Limits the memory of a decoded request. The largest regular request has half of this size.
-const REQUEST_BYTES_MAX: usize = 8 << 20;
+const REQUEST_BYTES_MAX: usize = 2 << 20;
 
 fn respond<Q: DeserializeOwned, R: Serialize>(body: &[u8], handle: impl FnOnce(Q) -> R) -> RpcResponse {
     if body.len() > REQUEST_BYTES_MAX {

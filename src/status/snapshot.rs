@@ -37,6 +37,14 @@ impl StatusClient {
         }
     }
 
+    /// The size of the items in one request. Brokers accept at most 64 KiB from callers that are not brokers.
+    pub(super) fn request_bytes_max(&self) -> usize {
+        match self {
+            StatusClient::Broker(_) => 1 << 20,
+            StatusClient::Command(_) => 60 << 10,
+        }
+    }
+
     /// Sends a request whose response is in MessagePack.
     ///
     /// # Errors

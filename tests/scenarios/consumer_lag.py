@@ -306,11 +306,10 @@ def compacted():
     groups = listed_groups()
     expect({partitions_of(groups[id])["timed", 0]["interpolated"] for id in times}, {True}, "interpolated")
     expect((groups["marker"]["lag"], groups["marker"]["lag_seconds"]), (1, 0), "lag before a compacted marker")
-    errors, _ = age_errors(ages_from_command, times)
+    errors, duration = age_errors(ages_from_metrics, times)
     extents = milepost("topics", "describe", "timed")["pointers"]
-    print(f"40 s of records in {extents} extents: median error {sorted(errors)[len(errors) // 2]:.3f} s, largest {max(errors):.3f} s")
-    # The first extent has no predecessor, so its start is extrapolated.
-    expect(max(errors[len(errors) // 2 :]) < ERROR_MAX_SECONDS or extents < 3, True, "the error at a steady rate is small")
+    print(f"40 s of records in {extents} extents: largest error {max(errors):.3f} s (request: {duration:.3f} s)")
+    expect(max(errors) < ERROR_MAX_SECONDS, True, "the error at a steady rate is small")
 
 
 {check.__name__: check for check in (records, seconds, offsets_topic, one_broker_down, no_quorum, compacted)}[CHECK]()
