@@ -6,7 +6,7 @@ use crate::shard::{
     BatchMetadata, BrokerFence, CreatePartitions, Extent, ObjectAppend, PartitionBatches, ReplacePointers, ShardEntry,
     ShardState, TxnMarkerTarget, WriteTxnMarkers,
 };
-use crate::types::{BrokerEpoch, ByteRange, LeaderEpoch, ObjectId, Producer, Slot};
+use crate::types::{BrokerEpoch, ByteRange, LeaderEpoch, ObjectId, ObjectKind, Producer, Slot};
 
 const TERM: u64 = 1;
 
@@ -56,7 +56,7 @@ impl Log {
         self.apply(ShardEntry::FenceBrokers(vec![fence]));
         let pointers: Vec<BatchPointer> = self.partition().pointers.iter().collect();
         let extents = vec![Extent::replacing(Slot(0), &pointers[indexes.clone()], ByteRange::new(0, 100))];
-        let object = ObjectId { epoch: BrokerEpoch(1), sequence: 1, attempt: 1, ..ObjectId::default() };
+        let object = ObjectId { kind: ObjectKind::Compacted, sequence: 1, attempt: 1, ..ObjectId::default() };
         self.apply(ShardEntry::ReplacePointers(ReplacePointers { term: TERM, object, level: 1, extents }));
         assert_eq!(self.partition().pointers.iter().nth(indexes.start).unwrap().level, 1);
     }
