@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use uuid::Uuid;
 
-use crate::support::{ReservedPort, TestClient, TestTopic, record_batch, start_broker_in};
+use crate::support::{ReservedPort, TestClient, TestTopic, record_batch, start_broker_in, wait_until};
 
 const DOCUMENT: &str = include_str!("../../docs/metrics.md");
 
@@ -74,5 +74,18 @@ async fn requests_are_counted_by_error_and_their_stages_add_up() {
     for (api, error) in [("Produce", "NONE"), ("Produce", "UNKNOWN_TOPIC_ID"), ("Fetch", "UNKNOWN_TOPIC_ID")] {
         assert_eq!(read(&format!("requests_total{{api=\"{api}\",error=\"{error}\"}}")).await, 1.0, "{api} {error}");
     }
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_has_a_size_and_an_age() {
+    let dir = tempfile::tempdir().unwrap();
+    let (broker, _client, address, _port) = start_broker_with_metrics(dir.path()).await;
+    assert_eq!(read_gauge(address, "milepost_snapshot_bytes").await, 0.0);
+    broker.cluster().root().snapshot_now().await.unwrap();
+    let age = r#"milepost_snapshot_age_seconds{shard="0"}"#;
+    wait_until("a snapshot", async || read_metrics(address).await.contains(age)).await;
+    assert!(read_gauge(address, age).await < 3600.0);
+    assert!(read_gauge(address, "milepost_snapshot_bytes").await > 0.0);
     broker.shut_down().await;
 }

@@ -27,6 +27,8 @@ from pathlib import Path
 FILES = Path(__file__).parent
 WAIT_SECONDS_MAX = 120
 METRIC_NAME = r"\b(?:milepost|kafka|process)_[a-z0-9_]+"
+# A snapshot needs 20,000 log entries. tests/broker/metrics.rs requests one.
+AFTER_A_SNAPSHOT = {"milepost_snapshot_age_seconds"}
 UNITS = {"m": 60, "h": 3600, "d": 86400}
 
 
@@ -179,7 +181,7 @@ def coverage(names_file, fired_file):
     alerts = set(re.findall(r"alert: (\w+)", read("alerts.yml")))
     problems = {
         "used, but never exported": used - stored,
-        "documented, but never exported": (documented | in_runbooks) - families,
+        "documented, but never exported": (documented | in_runbooks) - families - AFTER_A_SNAPSHOT,
         "exported, but not documented": families - documented,
         "alerts that did not fire": alerts - set(Path(fired_file).read_text().split()),
         "alerts and runbooks differ": alerts ^ set(re.findall(r"(?m)^## (Milepost\w+)", read("runbooks.md"))),

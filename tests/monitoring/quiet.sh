@@ -12,7 +12,7 @@ main() {
     local seconds=$((${1:-60} * 60)) n
     prepare_monitoring
     . "$CLUSTER_ROOT/tests/lib/certificates.sh"
-    create_authorities && signed_certificate kafka -days 90 || fail "creating a certificate"
+    create_authorities >/dev/null && signed_certificate kafka -days 90 || fail "creating a certificate"
     for n in 1 2 3; do CLUSTER_LISTENERS[n]=,SSL://127.0.0.1:$(free_port $((400 + n))); done
     export MILEPOST_SSL_KEYSTORE_LOCATION=$CERTIFICATES/kafka.pem MILEPOST_COST_PLAN_DOLLARS_PER_MONTH=500
     CLUSTER_STORES=zonal CLUSTER_S3_ARGS="--put-latency-ms 10 --get-latency-ms 5"
