@@ -8,6 +8,7 @@ from mkdocs.structure.files import File
 
 ROOT = Path(__file__).resolve().parents[2]
 LINK = re.compile(r'(?:\]\(|src=")([^)"#:\s]+)[)"#]')
+LIST_ITEM = re.compile(r"(-|\d+\.) ")
 
 
 def on_files(files, config):
@@ -23,6 +24,23 @@ def on_files(files, config):
         if path.suffix == ".md":
             pending += [Path(os.path.normpath(path.parent / link)) for link in LINK.findall(path.read_text())]
     return files
+
+
+def on_page_markdown(markdown, **_):
+    """Unlike GitHub, Python-Markdown needs an empty line before a list, and four spaces before the blocks of an item."""
+    lines, in_code, in_list = [], False, False
+    for line in markdown.splitlines():
+        if line.startswith("```"):
+            in_code, in_list = not in_code, False
+        elif not in_code and LIST_ITEM.match(line):
+            lines += [] if in_list and not lines[-1].endswith("```") else [""]
+            in_list = True
+        elif in_list and line.startswith(" "):
+            line = re.sub("^ {2,3}", "    ", line)
+        elif line:
+            in_list = False
+        lines.append(line)
+    return "\n".join(lines)
 
 
 def pages(nav):

@@ -11,7 +11,7 @@ extra_css: [site.css]
 theme:
   name: material
   font: false
-  features: [navigation.sections, navigation.footer, content.code.copy, search.highlight]
+  features: [navigation.sections, navigation.footer, search.highlight]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -38,7 +38,7 @@ validation:
   anchors: warn
 
 nav:
-  - Milepost: README.md
+  - Overview: README.md
   - All pages: docs/index.md
   - Start:
       - docs/getting-started.md
