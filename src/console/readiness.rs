@@ -90,7 +90,7 @@ impl Readiness {
         let mut contact = LeaderContact::default();
         let mut has_caught_up = false;
         loop {
-            let has_contact = cluster.root().last_contact().is_some_and(|at| at.elapsed() <= SILENCE_MAX);
+            let has_contact = cluster.root().last_contact().is_some_and(is_recent);
             let no_quorum_since = contact.record(has_contact, Instant::now());
             // Only after a start. Later, one shard without a leader would make all its brokers unready at once.
             let behind = if has_caught_up { None } else { reason_to_wait(&cluster, &shards) };
@@ -128,11 +128,17 @@ fn reason_to_wait(cluster: &Cluster, shards: &LocalShards) -> Option<String> {
 
 fn describe_replica(id: ShardId, replica: Option<&LocalShard>) -> String {
     let Some(replica) = replica else { return format!("shard {id} is being read from disk") };
-    match (replica.leader(), replica.entries_behind()) {
+    // After a restart, the replica knows the leader that it had when it stopped.
+    let leader = replica.leader().filter(|_| replica.group.last_contact().is_some_and(is_recent));
+    match (leader, replica.entries_behind()) {
         (None, _) => format!("shard {id} has no leader"),
         (Some(_), 0) => format!("shard {id} is waiting for its leader"),
         (Some(_), entries) => format!("shard {id} is {entries} entries behind"),
     }
+}
+
+fn is_recent(contact: Instant) -> bool {
+    contact.elapsed() <= SILENCE_MAX
 }
 
 /// Finds out from regular samples since when the root shard has had no leader with a majority.

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::metrics::read_gauge;
 use crate::support::{
     ReservedPort, TEST_TIMEOUT, TOPIC, TestClient, TestCluster, config, shut_down_all, start_broker_in, str_bytes,
     wait_until,
@@ -48,8 +49,8 @@ impl Probe {
     async fn wait_for(&self, expected: &str) {
         wait_until(expected, async || self.get("/ready").await.starts_with(expected)).await;
         assert_eq!(self.get("/live").await, "200 live");
-        let gauge = format!("milepost_ready {}", u8::from(expected.starts_with("200")));
-        assert!(self.get("/metrics").await.lines().any(|line| line == gauge));
+        let gauge = read_gauge(([127, 0, 0, 1], self.0.number).into(), "milepost_ready").await;
+        assert_eq!(gauge, if expected.starts_with("200") { 1.0 } else { 0.0 });
     }
 
     /// Starts a broker of the cluster with this port, and does not wait for it.
