@@ -64,6 +64,9 @@ step "the load of six brokers"
 TEST_DIR=$TEST_DIR/balance BROKERS=6 RATE=500000 PROFILE=dev "$CLUSTER_ROOT/tests/scenarios/balanced_brokers.sh" 10 ||
     fail "brokers with equal load"
 
+step "the broker process"
+TEST_DIR=$TEST_DIR/process "$CLUSTER_ROOT/tests/scenarios/process.sh" || fail "the broker process"
+
 step "the example"
 TEST_DIR=$TEST_DIR/example "$CLUSTER_ROOT/tests/scenarios/example.sh" || fail "the example"
 
