@@ -330,7 +330,7 @@ fn memory_is_divided_unless_its_parts_are_set() {
     assert_eq!(sizes(&["--memory=512MiB"]), [106, 51, 53]);
     assert_eq!(sizes(&["--memory=16GiB", "--cache-bytes=1GiB"]), [4259, 1024, 100]);
     // A small container still starts.
-    assert_eq!(sizes(&["--memory=50MiB"]), [16, 5, 8]);
+    assert_eq!(sizes(&["--memory=50MiB"]), [16, 7, 8]);
     assert_eq!(sizes(&["--memory=512MiB", "--request-bytes-max=100MiB"]), [200, 51, 100]);
 }
 

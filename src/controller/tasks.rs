@@ -154,12 +154,15 @@ struct ControllerTerm {
 
 impl ControllerTerm {
     /// Proposes an entry in this term only, because the decision may be outdated in a later one.
-    async fn propose(&self, entry: RootEntry) {
+    /// Returns whether the entry was committed.
+    async fn propose(&self, entry: RootEntry) -> bool {
         let response = Cluster::propose_in_term(self.cluster.root(), self.term, &entry);
-        match timeout(STEP_TIMEOUT, response).await {
-            Ok(RpcResponse::Done(_)) => {}
-            result => debug!(?result, "root entry not committed, retrying in the next round"),
+        let result = timeout(STEP_TIMEOUT, response).await;
+        let is_committed = matches!(result, Ok(RpcResponse::Done(_)));
+        if !is_committed {
+            debug!(?result, "root entry not committed, retrying in the next round");
         }
+        is_committed
     }
 
     /// Marks brokers as alive or dead. `can_judge_silence` is `false` for a new leader: it has not waited long enough
@@ -174,9 +177,9 @@ impl ControllerTerm {
             let is_responsive =
                 if can_judge_silence { acknowledged.get(&broker.node) == Some(&true) } else { broker.alive };
             let alive = broker.ready && is_responsive && !self.cluster.node().has_exited(broker.node).await;
-            if alive != broker.alive {
+            let entry = RootEntry::SetBrokerAlive { broker: broker.id, epoch: broker.epoch, alive };
+            if alive != broker.alive && self.propose(entry).await {
                 info!(peer = broker.id.0, alive, "broker liveness changed");
-                self.propose(RootEntry::SetBrokerAlive { broker: broker.id, epoch: broker.epoch, alive }).await;
             }
         }
     }
