@@ -3,30 +3,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::join_all;
-#[cfg(not(feature = "simulation"))]
-use socket2::SockRef;
 use tokio::net::lookup_host;
 use tokio::sync::watch;
 use tracing::warn;
 
 use crate::broker::StartError;
+use crate::broker::client_socket::ClientSocket;
 use crate::config::{Config, HostPort, ListenerConfig, SecurityProtocol};
 use crate::console::{HttpServer, Readiness};
 use crate::metadata::{FORMAT_LEVELS, ListenerEndpoint, RELEASE, RegistrationRequest};
-use crate::runtime::net::TcpListener;
 use crate::security::AuthorizerMode;
 use crate::server::{Jwks, KafkaServer, ListenerSecurity, SaslPolicy};
 use crate::tls::{CertificateExpiry, ListenerTls};
 use crate::types::NodeId;
 
-/// Connections that the operating system keeps until the broker accepts them (Kafka: `socket.listen.backlog.size`). It
-/// ignores others, and their clients try again after a second. The default is 128.
-#[cfg(not(feature = "simulation"))]
-const LISTEN_BACKLOG: i32 = 4096;
-
 /// The client listeners in the configured order. The first one is the main listener.
 pub(super) struct ClientListeners {
-    listeners: Vec<(String, TcpListener, ListenerSecurity)>,
+    listeners: Vec<(String, ClientSocket, ListenerSecurity)>,
     pub addresses: Vec<SocketAddr>,
     pub certificates: CertificateExpiry,
 }
@@ -38,10 +31,8 @@ impl ClientListeners {
         for settings in &config.client_listeners {
             let security = security(settings, &bound.certificates).await?;
             let address = &settings.listen;
-            let listener = TcpListener::bind((address.host.as_str(), address.port)).await;
+            let listener = ClientSocket::bind(address, config.socket_buffer_bytes).await;
             let listener = listener.map_err(|e| listen_error("listener", address, e))?;
-            #[cfg(not(feature = "simulation"))]
-            configure(SockRef::from(&listener), config).map_err(|e| listen_error("listener", address, e))?;
             bound.addresses.push(listener.local_addr().map_err(|e| listen_error("listener", address, e))?);
             bound.listeners.push((settings.name.clone(), listener, security));
         }
@@ -76,26 +67,26 @@ impl ClientListeners {
         }
     }
 
-    /// Accepts clients until `stopping` becomes true. Returns when the last connection has closed.
-    pub async fn serve(self, server: Arc<KafkaServer>, stopping: watch::Receiver<bool>) {
-        let serve = |(name, listener, security): (String, TcpListener, ListenerSecurity)| {
+    /// Starts to listen. The returned future accepts clients until `stopping` becomes true, and ends when the last
+    /// connection has closed.
+    ///
+    /// # Errors
+    /// Another process has started to listen at one of the addresses since it was bound.
+    pub fn listen(
+        self,
+        server: Arc<KafkaServer>,
+        stopping: &watch::Receiver<bool>,
+    ) -> Result<impl Future<Output = ()> + Send + use<>, StartError> {
+        let mut serving = Vec::new();
+        for ((name, socket, security), address) in self.listeners.into_iter().zip(self.addresses) {
+            let error = |cause| StartError::Listen { option: "listener", address: address.to_string(), cause };
+            let listener = socket.listen().map_err(error)?;
             let server = server.clone();
             let stopping = stopping.clone();
-            async move { server.serve(listener, &name, security, stopping).await }
-        };
-        join_all(self.listeners.into_iter().map(serve)).await;
+            serving.push(async move { server.serve(listener, &name, security, stopping).await });
+        }
+        Ok(async move { drop(join_all(serving).await) })
     }
-}
-
-/// Accepted connections inherit the sizes of the buffers.
-#[cfg(not(feature = "simulation"))]
-fn configure(listener: SockRef<'_>, config: &Config) -> io::Result<()> {
-    if config.socket_buffer_bytes > 0 {
-        let bytes = config.socket_buffer_bytes.min(i32::MAX as usize);
-        listener.set_recv_buffer_size(bytes)?;
-        listener.set_send_buffer_size(bytes)?;
-    }
-    listener.listen(LISTEN_BACKLOG)
 }
 
 fn warn_about_authorizer(config: &Config) {

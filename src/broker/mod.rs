@@ -15,6 +15,8 @@
 //! | `write_path.rs` | produce, ingest, upload and commit |
 //! | `systemd.rs`, `log_format.rs` | what the process reports to its service manager and its log |
 
+mod client_socket;
+mod error;
 mod join;
 mod listeners;
 mod log_format;
@@ -27,6 +29,7 @@ mod systemd;
 mod test_format_level;
 mod write_path;
 
+pub use error::StartError;
 pub use log_format::WithBrokerId;
-pub use run::{BrokerServer, StartError};
+pub use run::BrokerServer;
 pub use systemd::notify_systemd;

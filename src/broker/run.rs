@@ -9,12 +9,13 @@ use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
+use crate::broker::StartError;
 use crate::broker::join::{JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
 use crate::broker::service::{RpcHandlers, RpcService};
 use crate::broker::shard_services::ShardServices;
 use crate::broker::write_path::{PUT_TIMEOUT, WritePath};
-use crate::cache::{Cache, CacheConfig, CacheMetrics, CacheOpenError, ClusterZonePeers};
+use crate::cache::{Cache, CacheConfig, CacheMetrics, ClusterZonePeers};
 use crate::commit::{CommitLanes, InFlightBarrier, SettledTracker, expire_idle_producers};
 use crate::config::Config;
 use crate::console::{self, HttpServer, MetricSources, Readiness, ReadinessState};
@@ -29,13 +30,12 @@ use crate::lifecycle::{
     Compactor, CostBudget, GarbageCollector, LogCleaner, ObjectPublisher, advance_settled_watermarks, apply_retention,
     concurrent_jobs,
 };
-use crate::metadata::{Cluster, JoinError, RegistrationError, RootEntry};
+use crate::metadata::{Cluster, RootEntry};
 use crate::produce::ProduceService;
 use crate::quota::Quotas;
 use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, ShardReplica, StateCopies};
-use crate::server::{JwksError, KafkaServer, ServerLimits};
-use crate::storage::{self, ObjectPaths, ObjectStore, StorageError};
-use crate::tls::{InternalTlsError, ListenerTlsError};
+use crate::server::{KafkaServer, ServerLimits};
+use crate::storage::{self, ObjectPaths, ObjectStore};
 use crate::types::ShardId;
 use crate::upload::UploadCounters;
 use crate::zone::ZoneMapping;
@@ -51,46 +51,6 @@ const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Log entries that wait for the prefetcher. If the queue is full, readers fetch the objects themselves.
 const INCOMING_QUEUE: usize = 64;
-
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error("object store: {0}")]
-    Store(StorageError),
-    #[error(transparent)]
-    Join(#[from] JoinError),
-    #[error(transparent)]
-    Registration(#[from] RegistrationError),
-    #[error("raft: {0}")]
-    Raft(milepost_raft::NodeError),
-    #[error("internal_tls: {0}")]
-    InternalTls(InternalTlsError),
-    #[error(transparent)]
-    Cache(#[from] CacheOpenError),
-    #[error("listener {listener}: {cause}")]
-    Tls { listener: String, cause: ListenerTlsError },
-    #[error("listener {listener}: sasl_oauthbearer_jwks_endpoint_url: {cause}")]
-    Jwks { listener: String, cause: JwksError },
-    #[error("{option} {address}: {cause}")]
-    Listen { option: &'static str, address: String, cause: std::io::Error },
-}
-
-impl From<StorageError> for StartError {
-    fn from(cause: StorageError) -> Self {
-        StartError::Store(cause)
-    }
-}
-
-impl From<milepost_raft::NodeError> for StartError {
-    fn from(cause: milepost_raft::NodeError) -> Self {
-        StartError::Raft(cause)
-    }
-}
-
-impl From<InternalTlsError> for StartError {
-    fn from(cause: InternalTlsError) -> Self {
-        StartError::InternalTls(cause)
-    }
-}
 
 /// Handles that most components of a broker are created from.
 pub(super) struct BrokerContext {
@@ -203,7 +163,7 @@ impl BrokerServer {
         let mut background = start_shard_tasks(&context, &shard_services, incoming);
         background.extend(repair);
 
-        let cache = open_cache(&context, &shard_services, &background).await?;
+        let cache = stop_on_error(open_cache(&context).await, cluster, &shard_services, &background).await?;
         rpc.set_cache(cache.clone());
         background.push(tokio::spawn(prefetch(cache.clone(), entries)));
 
@@ -236,15 +196,10 @@ impl BrokerServer {
             };
             http.attach(console::routes(sources));
         }
-        // Until the replicas have caught up, clients wait in the listen backlog. A replica that fails now may never
-        // catch up; then [`BrokerServer::failed`] returns immediately, which ends the process.
-        tokio::select! {
-            () = crate::controller::announce_ready(cluster.clone(), shards.clone()) => {}
-            _ = cluster.node().wait_for_failure() => {}
-        }
         let (stop, stopping) = watch::channel(false);
         let address = clients.addresses[0];
-        let server = tokio::spawn(clients.serve(server, stopping));
+        let server = accept_clients(&context, clients, server, stopping).await;
+        let server = stop_on_error(server, cluster, &shard_services, &background).await?;
         info!(%address, "accepting clients");
         Ok(BrokerServer {
             address,
@@ -374,21 +329,47 @@ fn start_shard_tasks(
     ]
 }
 
-/// Stops everything that runs already if it fails, because the caller may start the broker again in this process.
-async fn open_cache(
-    context: &BrokerContext,
+/// Stops everything that runs already if a step of the start has failed, because the caller may start the broker again in
+/// this process.
+async fn stop_on_error<T>(
+    step: Result<T, StartError>,
+    cluster: &Cluster,
     services: &ShardServices,
     background: &[JoinHandle<()>],
-) -> Result<Arc<Cache>, CacheOpenError> {
-    let BrokerContext { config, cluster, store, paths, .. } = context;
-    let zone_peers = Arc::new(ClusterZonePeers::new(cluster.clone()));
-    let cache = Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await;
-    if cache.is_err() {
+) -> Result<T, StartError> {
+    if step.is_err() {
         services.stop_coordinators();
         background.iter().for_each(JoinHandle::abort);
         cluster.node().shutdown().await;
     }
-    cache.map(Arc::new)
+    step
+}
+
+async fn open_cache(context: &BrokerContext) -> Result<Arc<Cache>, StartError> {
+    let BrokerContext { config, cluster, store, paths, .. } = context;
+    let zone_peers = Arc::new(ClusterZonePeers::new(cluster.clone()));
+    Ok(Arc::new(Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await?))
+}
+
+/// Accepts clients as soon as the replicas have caught up, and then lets Metadata responses list this broker. A replica
+/// that fails now may never catch up; then [`BrokerServer::failed`] returns immediately, which ends the process.
+async fn accept_clients(
+    context: &BrokerContext,
+    clients: ClientListeners,
+    server: Arc<KafkaServer>,
+    stopping: watch::Receiver<bool>,
+) -> Result<JoinHandle<()>, StartError> {
+    let BrokerContext { cluster, shards, .. } = context;
+    tokio::select! {
+        () = crate::controller::wait_for_replicas(cluster, shards) => {}
+        _ = cluster.node().wait_for_failure() => {}
+    }
+    let serving = clients.listen(server, &stopping)?;
+    tokio::select! {
+        () = crate::controller::announce_ready(cluster) => {}
+        _ = cluster.node().wait_for_failure() => {}
+    }
+    Ok(tokio::spawn(serving))
 }
 
 fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, server: &KafkaServer) -> JoinHandle<()> {

@@ -90,11 +90,10 @@ fn shards_to_close(
     left.into_iter().filter(is_due).collect()
 }
 
-/// Marks this broker as ready after a start, so that Metadata responses list it. It is ready when its replicas have
-/// caught up, or after [`READY_TIMEOUT`], because one unavailable shard must not keep the others from serving their
-/// zone. A broker with a new data directory also waits until it has replaced its former node as a voter, so that a
-/// rolling restart does not stop the next broker too early.
-pub async fn announce_ready(cluster: Cluster, shards: Arc<LocalShards>) {
+/// Returns when this broker can serve clients after a start: when its replicas have caught up, or after
+/// [`READY_TIMEOUT`], because one unavailable shard must not keep the others from serving their zone. A broker with a new
+/// data directory also waits until it has replaced its former node as a voter.
+pub async fn wait_for_replicas(cluster: &Cluster, shards: &LocalShards) {
     let started = Instant::now();
     let caught_up = |view: &RootState| {
         let mut local_shards = view.shards().filter(|s| s.voters.contains(&cluster.node_id()));
@@ -103,7 +102,7 @@ pub async fn announce_ready(cluster: Cluster, shards: Arc<LocalShards>) {
     while !caught_up(&cluster.view()) && started.elapsed() < READY_TIMEOUT {
         sleep(TICK / 10).await;
     }
-    while let Some(node) = unreplaced_node(&cluster) {
+    while let Some(node) = unreplaced_node(cluster) {
         if started.elapsed() > REPLACE_TIMEOUT {
             warn!(
                 node = node.0,
@@ -113,6 +112,10 @@ pub async fn announce_ready(cluster: Cluster, shards: Arc<LocalShards>) {
         }
         sleep(TICK / 10).await;
     }
+}
+
+/// Marks this broker as ready, so that Metadata responses list it.
+pub async fn announce_ready(cluster: &Cluster) {
     let entry = RootEntry::SetBrokerReady { broker: cluster.broker_id(), epoch: cluster.epoch() };
     while let Err(e) = cluster.propose(entry.clone(), STEP_TIMEOUT).await {
         debug!(error = %e, "broker not marked as ready yet");

@@ -91,15 +91,20 @@ async fn the_port_is_open_from_before_the_store_responds_until_the_broker_has_st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_broker_names_the_seeds_that_do_not_respond() {
+async fn a_new_broker_names_the_seeds_that_do_not_respond_and_refuses_clients() {
     let cluster = TestCluster::new(2);
     let probe = Probe::new();
     cluster.start(0, &[0]).await.shut_down().await;
-    let joining = probe.spawn(&cluster, 1);
+    let clients = Probe::new();
+    let mut flags = cluster.flags(1, "z1", &[0]);
+    flags.extend([probe.flag(), format!("--listen=127.0.0.1:{}", clients.0.number)]);
+    let joining = tokio::spawn(BrokerServer::start(config(&cluster.data_dir(1), &flags)));
     probe.wait_for("503 joining: no seed responds (127.0.0.1:").await;
+    assert!(clients.connect().await.is_none());
     let first = cluster.start(0, &[0]).await;
     probe.wait_for("200 ready").await;
-    shut_down_all(vec![first, joining.await.unwrap()]).await;
+    assert!(clients.connect().await.is_some());
+    shut_down_all(vec![first, joining.await.unwrap().unwrap()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,45 @@
+use crate::cache::CacheOpenError;
+use crate::metadata::{JoinError, RegistrationError};
+use crate::server::JwksError;
+use crate::storage::StorageError;
+use crate::tls::{InternalTlsError, ListenerTlsError};
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("object store: {0}")]
+    Store(StorageError),
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    #[error(transparent)]
+    Registration(#[from] RegistrationError),
+    #[error("raft: {0}")]
+    Raft(milepost_raft::NodeError),
+    #[error("internal_tls: {0}")]
+    InternalTls(InternalTlsError),
+    #[error(transparent)]
+    Cache(#[from] CacheOpenError),
+    #[error("listener {listener}: {cause}")]
+    Tls { listener: String, cause: ListenerTlsError },
+    #[error("listener {listener}: sasl_oauthbearer_jwks_endpoint_url: {cause}")]
+    Jwks { listener: String, cause: JwksError },
+    #[error("{option} {address}: {cause}")]
+    Listen { option: &'static str, address: String, cause: std::io::Error },
+}
+
+impl From<StorageError> for StartError {
+    fn from(cause: StorageError) -> Self {
+        StartError::Store(cause)
+    }
+}
+
+impl From<milepost_raft::NodeError> for StartError {
+    fn from(cause: milepost_raft::NodeError) -> Self {
+        StartError::Raft(cause)
+    }
+}
+
+impl From<InternalTlsError> for StartError {
+    fn from(cause: InternalTlsError) -> Self {
+        StartError::InternalTls(cause)
+    }
+}
