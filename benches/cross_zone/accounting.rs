@@ -1,7 +1,8 @@
 //! Compares the cost that the brokers report with what the object store and the kernel have counted.
 //!
 //! Both are totals since the start of the run, and are read while the cluster is idle. So it does not matter that brokers
-//! update their metrics only once per second.
+//! update their metrics only once per second. Brokers do not count the packets with which they find each other and
+//! join, about 25 KB. These are measured before the load and left out, because a run is too short to make them negligible.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +17,17 @@ const DIFFERENCE_MAX: f64 = 0.02;
 /// Dollars by kind, then by topic.
 pub type ReportedCost = BTreeMap<String, BTreeMap<String, f64>>;
 
+/// The cross-zone bytes so far that no broker has accounted for.
+pub fn unaccounted_bytes(system: &dyn System, network: &ZoneNetwork) -> Result<f64> {
+    let counted = network.cross_bytes()? as f64;
+    let dollars: f64 = system.reported_cost(network)?.get("cross_zone").into_iter().flat_map(BTreeMap::values).sum();
+    Ok(counted - dollars / Prices::default().cross_zone_gb * 1e9)
+}
+
 /// Prints the comparison, and returns what is wrong. Each of `topics` must have a part of each kind of cost.
-pub fn compare(system: &dyn System, network: &ZoneNetwork, topics: &[&str]) -> Result<Vec<String>> {
-    let mut counted = TopicUsage { cross_zone_bytes: network.cross_bytes()? as f64, ..TopicUsage::default() };
+pub fn compare(system: &dyn System, network: &ZoneNetwork, start_bytes: f64, topics: &[&str]) -> Result<Vec<String>> {
+    let cross_zone_bytes = network.cross_bytes()? as f64 - start_bytes;
+    let mut counted = TopicUsage { cross_zone_bytes, ..TopicUsage::default() };
     let reported = system.reported_cost(network)?;
     for zone in system.store_requests(network)? {
         counted.regional.puts += (zone.puts + zone.lists) as f64;
@@ -30,7 +39,7 @@ pub fn compare(system: &dyn System, network: &ZoneNetwork, topics: &[&str]) -> R
         ("get", "GET and HEAD", counted.regional.gets, dollars.get),
         ("cross_zone", "cross-zone bytes", counted.cross_zone_bytes, dollars.cross_zone),
     ];
-    println!("\ncost accounting since the start, converted from dollars");
+    println!("\ncost accounting, converted from dollars; without {start_bytes:.0} unaccounted bytes of the start");
     let mut problems = Vec::new();
     for (kind, unit, amount, dollars) in kinds {
         let of_topic = |topic: &str| reported.get(kind).and_then(|of| of.get(topic)).unwrap_or(&0.0) / dollars * amount;

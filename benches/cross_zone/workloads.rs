@@ -68,6 +68,7 @@ impl BenchmarkRun<'_> {
         let bootstrap = self.system.bootstrap(0, Role::Producer);
         load::create_topic(&self.clients, self.network, 0, &bootstrap, &self.plan()).await?;
         tokio::time::sleep(SETTLE).await;
+        let start_bytes = accounting::unaccounted_bytes(self.system.as_ref(), self.network)?;
         let before = self.snapshot(&mut []).await?;
         self.wait(self.times.idle, "idle").await;
         let idle = self.snapshot(&mut []).await?.since(before);
@@ -91,7 +92,7 @@ impl BenchmarkRun<'_> {
         }
         drop(clients);
         if self.system.has_cost_accounting() {
-            problems.extend(self.check_accounting().await?);
+            problems.extend(self.check_accounting(start_bytes).await?);
         }
         if self.workload.with_later_phases {
             rows.push(self.catch_up(&idle, written.acked_bytes).await?);
@@ -100,9 +101,9 @@ impl BenchmarkRun<'_> {
         Ok(rows)
     }
 
-    async fn check_accounting(&self) -> Result<Vec<String>> {
+    async fn check_accounting(&self, start_bytes: f64) -> Result<Vec<String>> {
         self.wait(SETTLE, "checking cost accounting").await;
-        let mut problems = accounting::compare(self.system.as_ref(), self.network, &[TOPIC])?;
+        let mut problems = accounting::compare(self.system.as_ref(), self.network, start_bytes, &[TOPIC])?;
         if !self.workload.with_later_phases {
             return Ok(problems);
         }
@@ -116,7 +117,7 @@ impl BenchmarkRun<'_> {
         self.wait(SETTLE * 2, "a second topic, with clients in the wrong zone").await;
         drop(clients);
         self.wait(SETTLE, "checking cost accounting").await;
-        problems.extend(accounting::compare(self.system.as_ref(), self.network, &[TOPIC, SECOND_TOPIC])?);
+        problems.extend(accounting::compare(self.system.as_ref(), self.network, start_bytes, &[TOPIC, SECOND_TOPIC])?);
         Ok(problems)
     }
 

@@ -99,3 +99,34 @@ fn requests_to_shards_have_stable_bytes() {
     let response = ShardTopics::from([(topic, (totals, vec![offsets]))]);
     check("cli/shard_topics", (TopicsRequest { with_offsets: true }, response));
 }
+
+#[test]
+fn cost_report_has_stable_bytes() {
+    use crate::config::StorePrices;
+    use crate::cost::{CostReport, MisalignedClient, Misalignment, Prices, TopicUsage, Usage, ZoneBytes};
+
+    let zones = ZoneBytes::from([("az1".into(), [("az2".into(), 900)].into())]);
+    let topics = [("orders".into(), TopicUsage { received_bytes: 70.0, ..TopicUsage::default() })].into();
+    let client = MisalignedClient {
+        client_id: "app".into(),
+        address: [10, 0, 0, 1].into(),
+        client_zone: Some("az1".into()),
+        broker_zone: "az2".into(),
+        reason: Misalignment::ClientId,
+        fix: "set client.id=app,zone=az1".into(),
+        bytes: 900,
+        bytes_per_second: 90.0,
+        dollars_per_month: 0.5,
+    };
+    let store =
+        StorePrices { put_thousand: 1.0, get_thousand: 2.0, upload_gb: 3.0, retrieval_gb: 4.0, storage_gb_month: 5.0 };
+    let report = CostReport {
+        usage: Usage { seconds: 10.0, topics, broker_bytes: zones.clone(), client_bytes: zones },
+        stored_bytes: [("orders".into(), 70)].into(),
+        misaligned_clients: vec![client],
+        prices: Prices { cross_zone_gb: 6.0, regional: store, zonal: store },
+        plan_dollars_per_month: Some(100.0),
+    };
+    golden::check("cli/cost_report", &rmp_serde::to_vec_named(&report).unwrap());
+    assert_eq!(rmp_serde::from_slice::<CostReport>(&golden::read("cli/cost_report")).unwrap(), report);
+}
