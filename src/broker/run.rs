@@ -175,27 +175,25 @@ impl BrokerServer {
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();
-        if let Some(http) = &http {
-            let sources = MetricSources {
-                readiness: readiness.clone(),
-                config: config.clone(),
-                cluster: cluster.clone(),
-                shards: shards.clone(),
-                cache,
-                zonal: store.class_router().map(|classes| classes.zonal().clone()),
-                produce: write_path.produce,
-                uploads: write_path.upload_counters,
-                put_hedges: write_path.put_hedges,
-                server: server.clone(),
-                certificates: clients.certificates.clone(),
-                groups: shard_services.groups.clone(),
-                producers: shard_services.producer_metrics.clone(),
-                lifecycle: shard_services.lifecycle_metrics.clone(),
-                cost: cost.clone(),
-                admin,
-            };
-            http.attach(console::routes(sources));
-        }
+        let sources = MetricSources {
+            readiness: readiness.clone(),
+            config: config.clone(),
+            cluster: cluster.clone(),
+            shards: shards.clone(),
+            cache,
+            zonal: store.class_router().map(|classes| classes.zonal().clone()),
+            produce: write_path.produce,
+            uploads: write_path.upload_counters,
+            put_hedges: write_path.put_hedges,
+            server: server.clone(),
+            certificates: clients.certificates.clone(),
+            groups: shard_services.groups.clone(),
+            producers: shard_services.producer_metrics.clone(),
+            lifecycle: shard_services.lifecycle_metrics.clone(),
+            cost: cost.clone(),
+            admin,
+        };
+        background.push(start_console(sources, rpc, http.as_ref()));
         let (stop, stopping) = watch::channel(false);
         let address = clients.addresses[0];
         let server = accept_clients(&context, clients, server, stopping).await;
@@ -380,6 +378,16 @@ fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, serv
         clients: server.active_clients().clone(),
         unreferenced_bytes: Box::new(move || garbage_collection.bytes_unreferenced.load(Ordering::Relaxed)),
     }))
+}
+
+/// A broker without an HTTP port also keeps its history, for the consoles of the others.
+fn start_console(sources: MetricSources, rpc: &RpcService, http: Option<&HttpServer>) -> JoinHandle<()> {
+    let history = Arc::new(console::HistoryRecorder::new(&sources));
+    rpc.set_history(history.clone());
+    if let Some(http) = http {
+        http.attach(console::routes(sources, history.clone()));
+    }
+    tokio::spawn(history.run())
 }
 
 /// Object compaction and log cleaning.

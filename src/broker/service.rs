@@ -9,6 +9,7 @@ use crate::broker::shard_services::ShardServices;
 use crate::cache::Cache;
 use crate::commit::{InFlightBarrier, SettledTracker, handle_slots_request, split_shard};
 use crate::config::EffectiveSetting;
+use crate::console::HistoryRecorder;
 use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
 use crate::cost::CostLedger;
@@ -26,6 +27,7 @@ pub(super) struct RpcService {
     handlers: OnceLock<RpcHandlers>,
     cache: OnceLock<Arc<Cache>>,
     put_share: OnceLock<PutShare>,
+    history: OnceLock<Arc<HistoryRecorder>>,
 }
 
 pub(super) struct RpcHandlers {
@@ -43,7 +45,13 @@ pub(super) struct RpcHandlers {
 
 impl RpcService {
     pub fn new(root: Arc<RootStateMachine>) -> RpcService {
-        RpcService { root, handlers: OnceLock::new(), cache: OnceLock::new(), put_share: OnceLock::new() }
+        RpcService {
+            root,
+            handlers: OnceLock::new(),
+            cache: OnceLock::new(),
+            put_share: OnceLock::new(),
+            history: OnceLock::new(),
+        }
     }
 
     pub fn set_handlers(&self, handlers: RpcHandlers) {
@@ -56,6 +64,13 @@ impl RpcService {
     pub fn set_put_share(&self, put_share: PutShare) {
         if self.put_share.set(put_share).is_err() {
             tracing::error!("the share of PUT requests was set twice");
+        }
+    }
+
+    /// From now on, the consoles of all brokers include this broker.
+    pub fn set_history(&self, history: Arc<HistoryRecorder>) {
+        if self.history.set(history).is_err() {
+            tracing::error!("the history was set twice");
         }
     }
 
@@ -103,6 +118,10 @@ impl Service for RpcService {
             }
             rpc::BROKER_SETTINGS => ready(status::encode_response(&handlers.settings).encode()).boxed(),
             rpc::COST_REPORT => ready(handlers.cost.handle_report().encode()).boxed(),
+            rpc::CONSOLE_HISTORY => match self.history.get() {
+                Some(history) => history.clone().handle_request(body).map(|response| response.encode()).boxed(),
+                None => ready(NOT_LEADER.encode()).boxed(),
+            },
             rpc::REPORT_LOAD => {
                 let Some(put_share) = self.put_share.get() else { return ready(NOT_LEADER.encode()).boxed() };
                 if let Some(per_second) = assigned_put_share(&body) {

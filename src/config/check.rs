@@ -113,6 +113,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         connections_max_idle: duration(settings.connections_max_idle, Duration::from_secs(600)),
         exit_delay: duration(settings.exit_delay, Duration::ZERO),
         metrics_listen: settings.metrics_listen,
+        console: settings.console.unwrap_or(true),
         zone_cidrs: settings.zone_cidrs.unwrap_or_default(),
         zone_aliases: settings.zone_aliases.unwrap_or_default(),
         authorizer,

@@ -146,6 +146,7 @@ const VALUES: &[SettingValue] = &[
     ("connections_max_idle", "30s", "\"30s\""),
     ("exit_delay", "5s", "\"5s\""),
     ("metrics_listen", "0.0.0.0:3", "\"0.0.0.0:3\""),
+    ("console", "false", "false"),
     ("zone_cidrs", "10.1.0.0/16=az1,10.2.0.0/16=az2", "[\"10.1.0.0/16=az1\", \"10.2.0.0/16=az2\"]"),
     ("zone_listeners", "az1=h:4@b:5,az2=h:5", "[\"az1=h:4@b:5\", \"az2=h:5\"]"),
     ("zone_aliases", "use1-az4=az1,use1-az6=az2", "[\"use1-az4=az1\", \"use1-az6=az2\"]"),

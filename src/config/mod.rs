@@ -130,6 +130,7 @@ pub struct Config {
     pub connections_max_idle: Duration,
     pub exit_delay: Duration,
     pub metrics_listen: Option<HostPort>,
+    pub console: bool,
     pub zone_cidrs: Vec<ZoneCidr>,
     pub zone_aliases: Vec<ZoneAlias>,
     pub authorizer: Authorizer,

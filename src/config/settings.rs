@@ -258,6 +258,9 @@ settings! {
     exit_delay: HumanDuration,
     /// Listen address for metrics [default: disabled]
     metrics_listen: HostPort,
+    /// Serve the console and its API on `metrics_listen`. They have no authentication, and show the names of topics,
+    /// groups and clients [default: true]
+    console: bool,
     /// Zones of clients by address, as 10.1.0.0/16=az1, separated by commas [default: none]
     #[arg(value_delimiter = ',')]
     zone_cidrs: Vec<ZoneCidr>,

@@ -101,6 +101,8 @@ request_kinds! {
     /// Returns the address of the broker that leads the root shard, for a broker that is not a member yet. Any broker
     /// responds.
     FIND_ROOT_LEADER = 21, "find_root_leader", Brokers;
+    /// Returns a broker's recent usage and latencies, and its health (`console/history`). Any broker responds.
+    CONSOLE_HISTORY = 22, "console_history", Brokers;
     /// Returns a page of the groups of a shard, with their committed offsets. Sent to the group coordinator.
     SHARD_GROUPS = 23, "shard_groups", BrokersAndReaders;
     /// Returns the lag of offsets in partitions of a shard. Any replica that is up to date responds.

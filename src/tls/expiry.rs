@@ -29,6 +29,13 @@ impl CertificateExpiry {
         self.0.lock().expect("no holder panics").clone()
     }
 
+    /// The shortest remaining time of the certificates that expire soon. `now` is in seconds since the Unix epoch.
+    pub fn seconds_left_if_soon(&self, now: i64) -> Option<i64> {
+        let is_soon =
+            |period: &Range<i64>| period.end - now < WARNING_SECONDS.min((period.end - period.start) / WARNING_SHARE);
+        self.periods().into_values().filter(is_soon).map(|period| period.end - now).min()
+    }
+
     /// `file` contains the certificate of the listener.
     pub(super) fn monitor(&self, listener: &str, file: &Path) -> ExpiryMonitor {
         ExpiryMonitor { expiry: self.clone(), listener: listener.to_owned(), file: file.to_owned(), last_warning: None }

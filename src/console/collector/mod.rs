@@ -1,0 +1,236 @@
+//! Collects the data of the screens from all brokers, when a page needs it.
+
+mod lag_history;
+mod report_cache;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use lag_history::LagHistory;
+pub use lag_history::{BEHIND_SECONDS, LagSample, SPAN_MS as LAG_SPAN_MS, STEP_MS as LAG_STEP_MS, Trend};
+use report_cache::ReportCache;
+
+use crate::config::Prices;
+use crate::console::MetricSources;
+use crate::console::history::{Amounts, BrokerHistory, HistoryRecorder, HistoryRequest, Point};
+use crate::console::screens::Failure;
+use crate::dynamic_config::StaticBrokerConfigs;
+use crate::metadata::{Cluster, Topic};
+use crate::rpc;
+use crate::runtime::now_ms;
+use crate::status::{
+    self, ClusterReport, ClusterSnapshot, GroupList, GroupReport, ReplicaReport, SettingsReport, StatusError,
+    TopicList, TopicReport,
+};
+use crate::types::{BrokerId, ROOT_SHARD, TopicId};
+
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
+
+pub struct Collector {
+    pub cluster: Cluster,
+    pub recorder: Arc<HistoryRecorder>,
+    pub prices: Prices,
+    pub static_configs: StaticBrokerConfigs,
+    /// Pages with work for each topic take turns, so that they use at most one core.
+    pub large_tasks: Arc<Semaphore>,
+    lag_history: Arc<Mutex<LagHistory>>,
+    state: ReportCache<(), ClusterState>,
+    histories: ReportCache<HistoryRequest, Histories>,
+    settings: ReportCache<(), SettingsReport>,
+    topic_list: ReportCache<(), TopicList>,
+    topics: ReportCache<TopicId, TopicReport>,
+    group_list: ReportCache<(), GroupList>,
+    groups: ReportCache<String, Result<Option<GroupReport>, StatusError>>,
+}
+
+pub struct ClusterState {
+    pub snapshot: ClusterSnapshot,
+    pub report: ClusterReport,
+}
+
+/// Of the brokers that have responded.
+#[derive(Default)]
+pub struct Histories(pub BTreeMap<BrokerId, BrokerHistory>);
+
+impl Collector {
+    pub fn start(sources: &MetricSources, recorder: Arc<HistoryRecorder>) -> Arc<Collector> {
+        let seconds = Duration::from_secs;
+        let collector = Arc::new(Collector {
+            cluster: sources.cluster.clone(),
+            recorder,
+            prices: *sources.cost.prices(),
+            static_configs: StaticBrokerConfigs::from(&sources.config),
+            large_tasks: Arc::new(Semaphore::new(1)),
+            lag_history: Arc::default(),
+            state: ReportCache::new(seconds(1)),
+            histories: ReportCache::new(seconds(5)),
+            settings: ReportCache::new(seconds(20)),
+            topic_list: ReportCache::new(seconds(10)),
+            topics: ReportCache::new(seconds(5)),
+            group_list: ReportCache::new(seconds(5)),
+            groups: ReportCache::new(seconds(2)),
+        });
+        let weak = Arc::downgrade(&collector);
+        tokio::spawn(async move {
+            while weak.upgrade().map(|collector| collector.expire()).is_some() {
+                sleep(EXPIRY_INTERVAL).await;
+            }
+        });
+        collector
+    }
+
+    fn expire(&self) {
+        self.state.expire();
+        self.histories.expire();
+        self.settings.expire();
+        self.topic_list.expire();
+        self.topics.expire();
+        self.group_list.expire();
+        self.groups.expire();
+    }
+
+    /// All other reports are only requested from the brokers that have responded for this one.
+    pub async fn state(&self) -> Result<Arc<ClusterState>, Failure> {
+        let cluster = self.cluster.clone();
+        let collect = async move {
+            let snapshot = ClusterSnapshot::from_broker(&cluster).await;
+            let mut report = status::cluster_report(&snapshot);
+            // Without a leader, only a replica knows the voters of the root shard.
+            if let Some(root) = report.shards.iter_mut().find(|s| s.shard == ROOT_SHARD && s.leader.is_none()) {
+                let brokers = cluster.root().voters().into_iter().map(|node| snapshot.root.broker_by_node(node));
+                let replica = |broker| ReplicaReport { broker, voter: true, lag: None, silent_ms: None };
+                root.replicas = brokers.map(|broker| replica(broker.map(|broker| broker.id))).collect();
+                root.replication_factor = root.replicas.len();
+            }
+            ClusterState { snapshot, report }
+        };
+        self.state.get((), collect).await.ok_or_else(Failure::collecting)
+    }
+
+    /// Empty while the first collection is running.
+    pub async fn histories(&self, state: &Arc<ClusterState>, request: HistoryRequest) -> Arc<Histories> {
+        let cluster = self.cluster.clone();
+        let state = state.clone();
+        let collect = async move {
+            let body = Bytes::from(rmp_serde::to_vec_named(&request).expect("writing to memory does not fail"));
+            let brokers: Vec<_> =
+                state.snapshot.statuses.keys().filter_map(|id| state.snapshot.root.broker(*id)).collect();
+            let call = |node| cluster.node().call_bulk(node, rpc::CONSOLE_HISTORY, body.clone(), HISTORY_TIMEOUT);
+            let calls: Vec<_> = brokers.iter().map(|broker| call(broker.node)).collect();
+            let responses = join_all(calls).await;
+            let histories = brokers
+                .iter()
+                .zip(responses)
+                .filter_map(|(broker, response)| Some((broker.id, status::decode_response(response.ok()?).ok()?)));
+            Histories(histories.collect())
+        };
+        self.histories.get(request, collect).await.unwrap_or_default()
+    }
+
+    pub async fn settings(&self, state: &Arc<ClusterState>) -> Option<Arc<SettingsReport>> {
+        let state = state.clone();
+        self.settings.get((), async move { status::settings_report(&state.snapshot).await }).await
+    }
+
+    pub async fn topic_list(&self, state: &Arc<ClusterState>) -> Result<Arc<TopicList>, Failure> {
+        let state = state.clone();
+        let collect = async move { status::topic_list(&state.snapshot, false).await };
+        self.topic_list.get((), collect).await.ok_or_else(Failure::collecting)
+    }
+
+    pub async fn topic(&self, state: &Arc<ClusterState>, topic: Arc<Topic>) -> Result<Arc<TopicReport>, Failure> {
+        let state = state.clone();
+        let id = topic.id;
+        let collect = async move { status::topic_report(&state.snapshot, &topic).await };
+        self.topics.get(id, collect).await.ok_or_else(Failure::collecting)
+    }
+
+    /// Ordered by urgency: groups that are behind although they have members, then by lag in seconds.
+    pub async fn group_list(&self, state: &Arc<ClusterState>) -> Result<Arc<GroupList>, Failure> {
+        let state = state.clone();
+        let history = self.lag_history.clone();
+        let collect = async move {
+            let mut list = status::group_list(&state.snapshot).await;
+            let seconds = |group: &GroupReport| group.lag_seconds.unwrap_or(-1.0);
+            // Rounded, so that the rows of groups that keep up do not change places all the time.
+            let key = |group: &GroupReport| {
+                let behind = if seconds(group) >= BEHIND_SECONDS { seconds(group) as i64 } else { 0 };
+                std::cmp::Reverse((behind > 0 && group.member_count > 0, behind))
+            };
+            list.groups.sort_by_cached_key(key);
+            let mut history = history.lock().expect("no holder panics");
+            list.groups.iter().take(lag_history::GROUPS_MAX / 2).for_each(|group| history.record(now_ms(), group));
+            list
+        };
+        self.group_list.get((), collect).await.ok_or_else(Failure::collecting)
+    }
+
+    pub async fn group(
+        &self,
+        state: &Arc<ClusterState>,
+        id: &str,
+    ) -> Result<Arc<Result<Option<GroupReport>, StatusError>>, Failure> {
+        let state = state.clone();
+        let history = self.lag_history.clone();
+        let group = id.to_owned();
+        let collect = async move {
+            let report = status::group_report(&state.snapshot, &group).await;
+            if let Ok(Some(report)) = &report {
+                history.lock().expect("no holder panics").record(now_ms(), report);
+            }
+            report
+        };
+        self.groups.get(id.to_owned(), collect).await.ok_or_else(Failure::collecting)
+    }
+
+    pub fn lag_history(&self) -> MutexGuard<'_, LagHistory> {
+        self.lag_history.lock().expect("no holder panics")
+    }
+
+    /// The option that makes a command use this broker.
+    pub fn bootstrap(&self, state: &ClusterState) -> String {
+        let own = state.report.brokers.iter().find(|broker| broker.broker == self.cluster.broker_id());
+        own.map(|broker| format!("--bootstrap {}", broker.address)).unwrap_or_default()
+    }
+}
+
+impl Histories {
+    /// Per second. Each broker's sums are divided by its own time, which is shorter after a restart.
+    pub fn total_rate(&self) -> Amounts {
+        let mut rate = Amounts::default();
+        self.0.values().for_each(|history| rate.add(&history.sum.total.scaled(history.sum.per_second())));
+        rate
+    }
+
+    /// As [`Histories::total_rate`], by topic.
+    pub fn topic_rates(&self) -> BTreeMap<&str, Amounts> {
+        let mut rates = BTreeMap::<&str, Amounts>::new();
+        for sum in self.0.values().map(|history| &history.sum) {
+            for (topic, amounts) in &sum.topics {
+                rates.entry(topic).or_default().add(&amounts.scaled(sum.per_second()));
+            }
+        }
+        rates
+    }
+
+    /// The sums of all brokers, up to the last interval that each has recorded.
+    pub fn points(&self) -> Vec<Point> {
+        let end = self.0.values().filter_map(|history| Some(history.points.last()?.time_ms)).min();
+        let mut sums = BTreeMap::new();
+        for point in self.0.values().flat_map(|history| &history.points).filter(|point| Some(point.time_ms) <= end) {
+            let sum = sums.entry(point.time_ms).or_insert(Point { time_ms: point.time_ms, ..Point::default() });
+            sum.received_bytes_per_second += point.received_bytes_per_second;
+            sum.sent_bytes_per_second += point.sent_bytes_per_second;
+            sum.produce.add(&point.produce);
+            sum.fetch.add(&point.fetch);
+        }
+        sums.into_values().collect()
+    }
+}

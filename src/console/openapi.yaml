@@ -1,0 +1,368 @@
+openapi: 3.1.0
+info:
+  title: Milepost console
+  version: "1"
+  description: >-
+    Each path returns the content of one screen, for the whole cluster. Every broker serves it on the port of
+    metrics_listen, without authentication. Later releases may add fields. The sentences are for people and may change.
+servers: [{ url: /api/v1 }]
+paths:
+  /overview:
+    get:
+      summary: Problems, throughput and events
+      parameters: [&window { $ref: "#/components/parameters/window" }]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Overview" } } } }
+        default: &failure { $ref: "#/components/responses/Failure" }
+  /zones:
+    get:
+      summary: Traffic between zones, and the clients that cause it
+      parameters: [*window, &page { $ref: "#/components/parameters/page" }]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Zones" } } } }
+        default: *failure
+  /topics:
+    get:
+      summary: The cost of each topic
+      parameters: [*window, *page, &search { $ref: "#/components/parameters/search" }, &sort { $ref: "#/components/parameters/sort" }]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Topics" } } } }
+        default: *failure
+  /topics.csv:
+    get:
+      summary: The cost of all matching topics per month, without pages
+      parameters: [*window, *search, *sort]
+      responses:
+        "200": { description: A header and one line for each row, content: { text/csv: { schema: { type: string } } } }
+        default: *failure
+  /topic:
+    get:
+      summary: The partitions, configs, cost and groups of one topic
+      parameters: [&name { $ref: "#/components/parameters/name" }, *window, *page]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Topic" } } } }
+        default: *failure
+  /latency:
+    get:
+      summary: The durations of Produce and Fetch requests, by stage
+      parameters: [*window]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Latency" } } } }
+        default: *failure
+  /groups:
+    get:
+      summary: Groups, beginning with those that are behind
+      parameters: [*page, *search]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Groups" } } } }
+        default: *failure
+  /group:
+    get:
+      summary: The members of one group, and its lag in each partition
+      parameters: [*name, *page]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Group" } } } }
+        default: *failure
+  /brokers:
+    get:
+      summary: Brokers and shards, and which broker can be stopped
+      parameters: [*window, *page]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Brokers" } } } }
+        default: *failure
+components:
+  parameters:
+    name: { name: name, in: query, required: true, schema: { type: string } }
+    window: { name: window, in: query, description: The period of rates and charts, schema: { enum: [5m, 1h, 24h], default: 5m } }
+    page: { name: page, in: query, description: A page has 50 rows, schema: { type: integer, minimum: 1, default: 1 } }
+    search: { name: search, in: query, description: A part of the name in any case, schema: { type: string } }
+    sort: { name: sort, in: query, schema: { enum: [cost, name, received, stored, put, get, storage, cross_zone], default: cost } }
+  responses:
+    Failure:
+      description: 400 for an invalid parameter, 404 for an unknown name, 503 if the data is not available now (retry)
+      content:
+        application/json: { schema: { type: object, properties: { answer: &answer { $ref: "#/components/schemas/Answer" } } } }
+        text/plain: { schema: { type: string, description: "The broker is starting, stopping or busy" } }
+  schemas:
+    Severity: { enum: [ok, info, warning, critical] }
+    Answer:
+      type: object
+      properties:
+        severity: &severity { $ref: "#/components/schemas/Severity" }
+        headline: &string { type: string }
+        detail: *string
+    Paging:
+      type: object
+      properties: { page: &integer { type: integer }, pages: *integer, rows: *integer }
+    Coverage:
+      type: object
+      description: What the rates are based on
+      properties:
+        window: *string
+        seconds: &number { type: number }
+        missing_brokers: &integers { type: array, items: *integer }
+    Dollars:
+      type: object
+      description: The total is the sum of all five
+      properties:
+        put: *number
+        get: *number
+        storage: *number
+        cross_zone: *number
+        cross_zone_estimated: { type: number, description: For clients whose zone is not known }
+    Overview:
+      type: object
+      properties:
+        answer: *answer
+        problems:
+          type: array
+          description: The most severe one first
+          items:
+            type: object
+            properties:
+              severity: *severity
+              title: *string
+              advice: *string
+              command: &optional_string { type: [string, "null"] }
+              link: *optional_string
+        brokers: *integer
+        brokers_up: *integer
+        zones: *integer
+        topics: *integer
+        partitions: *integer
+        coverage: &coverage { $ref: "#/components/schemas/Coverage" }
+        received_bytes_per_second: *number
+        sent_bytes_per_second: *number
+        dollars_per_month: *number
+        throughput:
+          type: array
+          items:
+            type: object
+            properties: { time_ms: *integer, received_bytes_per_second: *number, sent_bytes_per_second: *number }
+        events:
+          type: array
+          description: Seen by the responding broker, newest first
+          items: { type: object, properties: { time_ms: *integer, severity: *severity, text: *string } }
+    Traffic:
+      type: object
+      properties: { from: *string, to: *string, bytes_per_second: *number, dollars_per_month: *number }
+    Zones:
+      type: object
+      properties:
+        answer: *answer
+        coverage: *coverage
+        zones: &strings { type: array, items: *string }
+        client_traffic:
+          type: array
+          description: Both directions. `from` is the zone of the client or `unknown`, `to` that of the broker
+          items: &traffic { $ref: "#/components/schemas/Traffic" }
+        broker_traffic: { type: array, items: *traffic }
+        misaligned_clients:
+          type: array
+          items:
+            type: object
+            properties:
+              client_id: *string
+              address: *string
+              client_zone: *optional_string
+              reason: *string
+              fix: *string
+              bytes_per_second: *number
+              dollars_per_month: *number
+        paging: &paging { $ref: "#/components/schemas/Paging" }
+    Topics:
+      type: object
+      properties:
+        answer: *answer
+        coverage: *coverage
+        dollars_per_month: &dollars { $ref: "#/components/schemas/Dollars" }
+        topics:
+          type: array
+          items:
+            type: object
+            properties:
+              topic: { type: string, description: "Also `(cluster)`, `(other)`, and deleted topics with recent cost" }
+              partitions: &optional_integer { type: [integer, "null"] }
+              stored_bytes: *optional_integer
+              received_bytes_per_second: *number
+              sent_bytes_per_second: *number
+              dollars_per_month: *dollars
+        paging: *paging
+    Topic:
+      type: object
+      properties:
+        answer: *answer
+        topic: *string
+        id: *string
+        coverage: *coverage
+        received_bytes_per_second: *number
+        sent_bytes_per_second: *number
+        dollars_per_month: *dollars
+        groups:
+          type: array
+          maxItems: 20
+          items:
+            type: object
+            properties: { group: *string, lag: *optional_integer, lag_seconds: &optional_number { type: [number, "null"] } }
+        configs:
+          type: array
+          items: { type: object, properties: { name: *string, value: *string, source: { enum: [topic, broker, cluster, default] } } }
+        partitions:
+          type: array
+          description: As in `milepost topics describe --json`. Offsets and sizes are absent if no replica has responded
+          items:
+            type: object
+            properties:
+              partition: *integer
+              shard: *integer
+              leader: *optional_integer
+              replicas: *integers
+              log_start_offset: *integer
+              high_watermark: *integer
+              pointers: *integer
+              objects: *integer
+              levels: *integers
+              bytes: *integer
+        paging: *paging
+    Durations:
+      type: object
+      properties: { requests: *integer, mean_seconds: *optional_number, p50_seconds: *optional_number, p99_seconds: *optional_number }
+    Latency:
+      type: object
+      properties:
+        answer: *answer
+        coverage: *coverage
+        produce: &durations { $ref: "#/components/schemas/Durations" }
+        fetch: *durations
+        produce_stages: &stages { type: array, items: { type: object, properties: { stage: *string, durations: *durations } } }
+        fetch_stages: *stages
+        put_advice: *string
+        brokers:
+          type: array
+          items: { type: object, properties: { broker: *integer, produce: *durations, fetch: *durations, puts_per_second: *number } }
+        history:
+          type: array
+          items: { type: object, properties: { time_ms: *integer, produce: *durations, fetch: *durations } }
+    GroupSummary:
+      type: object
+      properties:
+        group: *string
+        type: *string
+        state: *string
+        member_count: *integer
+        topic_count: *integer
+        topics: { type: array, maxItems: 20, items: *string }
+        lag: *optional_integer
+        lag_seconds: *optional_number
+        trend: { enum: [growing, steady, shrinking, null] }
+    Groups:
+      type: object
+      properties:
+        answer: *answer
+        groups: { type: array, items: &group { $ref: "#/components/schemas/GroupSummary" } }
+        paging: *paging
+    Group:
+      type: object
+      properties:
+        answer: *answer
+        summary: *group
+        history:
+          type: array
+          items: { type: object, properties: { time_ms: *integer, lag: *integer, lag_seconds: *number } }
+        members:
+          type: array
+          maxItems: 100
+          description: As in `milepost groups describe --json`
+          items:
+            type: object
+            properties:
+              member: *string
+              instance_id: *optional_string
+              client_id: *string
+              host: *string
+              rack: *optional_string
+              assignment: { type: object, additionalProperties: *integers }
+        partitions:
+          type: array
+          items:
+            type: object
+            properties:
+              topic: *string
+              client_id: *optional_string
+              partition: *integer
+              committed_offset: *optional_integer
+              high_watermark: *optional_integer
+              lag: *optional_integer
+              lag_seconds: *optional_number
+              interpolated: &boolean { type: boolean }
+              below_log_start: *boolean
+        paging: *paging
+    Brokers:
+      type: object
+      properties:
+        answer: *answer
+        brokers:
+          type: array
+          description: As in `milepost cluster --json`, with the last three fields in addition
+          items:
+            type: object
+            properties:
+              broker: *integer
+              zone: *string
+              address: *string
+              alive: *boolean
+              draining: *boolean
+              answers: *boolean
+              epoch: *integer
+              release: *string
+              format_levels: { type: object, properties: { min: *integer, max: *integer } }
+              shards_led: *integer
+              replicas: *integer
+              store_gets: *integer
+              store_get_bytes: *integer
+              needed_by: { type: array, items: *integer, description: Shards that have no majority without this broker }
+              client_bytes_per_second: *optional_number
+              health:
+                type: [object, "null"]
+                properties:
+                  version: *string
+                  uptime_seconds: *integer
+                  disk_free_bytes: *integer
+                  disk_bytes: *integer
+                  reads: *integer
+                  store_reads: *integer
+                  uploads_fail: *boolean
+                  unavailable_buckets: *strings
+                  diverged_shards: *integers
+                  throttled_shards: *integer
+                  certificate_seconds_left: *optional_integer
+        shards:
+          type: array
+          description: As in `milepost cluster --json`, with the last three fields in addition
+          items:
+            type: object
+            properties:
+              shard: *integer
+              replication_factor: *integer
+              partitions: *integer
+              leader: *optional_integer
+              preferred: *optional_integer
+              term: *optional_integer
+              committed: *optional_integer
+              replicas:
+                type: array
+                items:
+                  type: object
+                  properties: { broker: *optional_integer, voter: *boolean, lag: *optional_integer, silent_ms: *optional_integer }
+              moving: *boolean
+              healthy_voters: *integers
+              spare_voters: *integer
+              has_majority: *boolean
+        paging: *paging
+        different_settings:
+          type: array
+          items:
+            type: object
+            properties:
+              name: *string
+              brokers: { type: array, items: *integers, description: "For each value, the brokers that have it" }

@@ -1,0 +1,159 @@
+//! How far is one group behind, and in which partitions?
+
+use std::cmp::Reverse;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use serde::Serialize;
+
+use super::groups::{GroupRow, lag_cells};
+use super::{Answer, Failure, Paging, Params, Screen};
+use crate::console::collector::{BEHIND_SECONDS, Collector, LAG_SPAN_MS, LAG_STEP_MS, LagSample};
+use crate::console::html::chart::{Line, TimeChart};
+use crate::console::html::parts::{pager, table, topic_link};
+use crate::console::html::units::{count, duration, number, quoted, rounded, shortened};
+use crate::status::{GroupReport, MemberReport, PartitionLag};
+use crate::types::Offset;
+
+const MEMBERS_MAX: usize = 100;
+
+#[derive(Serialize)]
+pub struct GroupDetail {
+    answer: Answer,
+    summary: GroupRow,
+    history: Vec<LagSample>,
+    members: Vec<MemberReport>,
+    /// Those that are behind come first.
+    partitions: Vec<PartitionRow>,
+    paging: Paging,
+}
+
+#[derive(Serialize)]
+struct PartitionRow {
+    topic: String,
+    /// Of the member that it is assigned to.
+    client_id: Option<String>,
+    #[serde(flatten)]
+    lag: PartitionLag,
+}
+
+impl Screen for GroupDetail {
+    const PATH: &'static str = "group";
+    const SECTION: &'static str = "Groups";
+    const QUESTION: &'static str = "Does this group keep up?";
+
+    async fn collect(collector: &Collector, params: &Params) -> Result<GroupDetail, Failure> {
+        let name = params.get("name");
+        let result = collector.group(&collector.state().await?, name).await?;
+        let report = match &*result {
+            Ok(report) => report.as_ref().ok_or_else(|| Failure::not_found("group", name))?,
+            Err(_) => {
+                let headline = format!("The coordinator of {} does not respond.", quoted(name));
+                return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, headline, "The overview shows the cause."));
+            }
+        };
+        let members = report.members.as_deref().unwrap_or_default();
+        let mut partitions: Vec<(&String, &PartitionLag)> =
+            report.topics.iter().flat_map(|topic| topic.partitions.iter().map(|lag| (&topic.topic, lag))).collect();
+        partitions.sort_by_key(|(_, lag)| Reverse(lag.lag_seconds.filter(|s| *s >= BEHIND_SECONDS).map(|s| s as i64)));
+        let (page, paging) = params.page_of(&partitions);
+        let rows = page.iter().map(|(topic, lag)| {
+            let is_owner =
+                |member: &&MemberReport| member.assignment.get(*topic).is_some_and(|p| p.contains(&lag.partition));
+            let client_id = members.iter().find(is_owner).map(|member| member.client_id.clone());
+            PartitionRow { topic: (*topic).clone(), client_id, lag: (*lag).clone() }
+        });
+        let summary = GroupRow::new(report, collector);
+        let history = collector.lag_history().samples(name);
+        Ok(GroupDetail {
+            answer: summary.answer(detail(report)),
+            summary,
+            history,
+            members: members.iter().take(MEMBERS_MAX).cloned().collect(),
+            partitions: rows.collect(),
+            paging,
+        })
+    }
+
+    fn answer(&self) -> &Answer {
+        &self.answer
+    }
+
+    fn evidence(&self, params: &Params) -> Markup {
+        let offset = |offset: Option<Offset>| offset.map_or("–".to_owned(), |offset| number(offset.0.max(0) as u64));
+        let partitions = html! {
+            @for PartitionRow { topic, client_id, lag } in &self.partitions {
+                tr {
+                    th scope="row" { (topic_link(topic)) span.muted { " / " (lag.partition) } }
+                    td.wide.value.muted { bdi { (client_id.as_deref().map_or("–".to_owned(), shortened)) } }
+                    td.n.wide { (offset(lag.committed_offset)) }
+                    td.n.wide { (offset(lag.high_watermark)) }
+                    (lag_cells(lag.lag, lag.lag_seconds))
+                }
+            }
+        };
+        let members = html! {
+            @for member in &self.members {
+                tr {
+                    th scope="row" { bdi { (shortened(&member.client_id)) } small { bdi { (shortened(&member.member)) } } }
+                    td.wide { (shortened(member.host.trim_start_matches('/'))) }
+                    td.wide.value { bdi { (member.rack.as_deref().filter(|rack| !rack.is_empty()).map_or("–".to_owned(), shortened)) } }
+                    td.n { (member.assignment.values().map(Vec::len).sum::<usize>()) }
+                }
+            }
+        };
+        let partition_head = html! {
+            th { "Partition" } th.wide { "Assigned to" } th.n.wide { "Committed" } th.n.wide { "Next offset" }
+            th.n { "Lag in records" } th.n { "Behind" }
+        };
+        let member_head =
+            html! { th { "Client and member id" } th.wide { "Address" } th.wide { "Rack" } th.n { "Partitions" } };
+        let cut = html! { @if self.summary.member_count > MEMBERS_MAX { span.note { "The first " (MEMBERS_MAX) } } };
+        html! {
+            div.columns {
+                (self.chart("Time behind", "Latest", duration, |sample| sample.lag_seconds))
+                (self.chart("Lag in records", "Latest", rounded, |sample| sample.lag as f64))
+            }
+            (table("Partitions", html! {}, partition_head, partitions))
+            (pager(params, &self.paging))
+            (table("Members", cut, member_head, members))
+            p.note { "The charts have values for the time in which a console of this broker was open. For compacted records, the time is a rough estimate." }
+        }
+    }
+}
+
+impl GroupDetail {
+    fn chart(&self, title: &str, label: &str, unit: fn(f64) -> String, value: fn(&LagSample) -> f64) -> Markup {
+        let mut times_ms: Vec<i64> = Vec::new();
+        let mut values = Vec::new();
+        for sample in &self.history {
+            if let Some(last) = times_ms.last().copied().filter(|last| sample.time_ms - last > 6 * LAG_STEP_MS) {
+                times_ms.push(last + LAG_STEP_MS);
+                values.push(None);
+            }
+            times_ms.push(sample.time_ms);
+            values.push(Some(value(sample)));
+        }
+        TimeChart { title, times_ms, span_ms: LAG_SPAN_MS, lines: vec![Line { label, values }], unit }.render()
+    }
+}
+
+fn detail(report: &GroupReport) -> String {
+    let partitions = || report.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut detail = format!(
+        "It is a {} group in state {}, with {}",
+        report.group_type,
+        report.state,
+        count(report.member_count, "member")
+    );
+    detail += &match report.lag {
+        Some(lag) => {
+            format!(" and a lag of {} in {}.", count(lag as usize, "record"), count(partitions().count(), "partition"))
+        }
+        None => ". It has no committed offsets, or a shard does not respond.".to_owned(),
+    };
+    if partitions().any(|partition| partition.below_log_start) {
+        detail += " Records were deleted before it has committed them.";
+    }
+    detail
+}

@@ -1,0 +1,183 @@
+//! Is the cluster healthy, and what should the operator do?
+
+use maud::{Markup, html};
+use serde::Serialize;
+
+use super::problems::{Problem, Problems};
+use super::shards::ShardHealth;
+use super::{Answer, Coverage, Failure, Params, Screen, Severity};
+use crate::console::collector::Collector;
+use crate::console::history::Event;
+use crate::console::html::chart::{Line, TimeChart};
+use crate::console::html::parts::{badge, command, stat, window_picker};
+use crate::console::html::units::{byte_rate, clock, count, number, round_dollars, timestamp};
+use crate::cost::SECONDS_PER_MONTH;
+use crate::metadata::is_internal;
+
+/// More events are folded.
+const EVENTS_SHOWN: usize = 6;
+
+#[derive(Serialize)]
+pub struct Overview {
+    answer: Answer,
+    problems: Vec<Problem>,
+    brokers: usize,
+    brokers_up: usize,
+    zones: usize,
+    topics: usize,
+    partitions: usize,
+    coverage: Coverage,
+    received_bytes_per_second: f64,
+    sent_bytes_per_second: f64,
+    dollars_per_month: f64,
+    throughput: Vec<Throughput>,
+    events: Vec<Event>,
+}
+
+#[derive(Serialize)]
+struct Throughput {
+    time_ms: i64,
+    received_bytes_per_second: f64,
+    sent_bytes_per_second: f64,
+}
+
+impl Screen for Overview {
+    const PATH: &'static str = "overview";
+    const SECTION: &'static str = "Overview";
+    const QUESTION: &'static str = "Is the cluster healthy?";
+
+    async fn collect(collector: &Collector, params: &Params) -> Result<Overview, Failure> {
+        let state = collector.state().await?;
+        let (histories, groups) =
+            tokio::join!(collector.histories(&state, params.history()), collector.group_list(&state));
+        let report = &state.report;
+        let shards = ShardHealth::of_all(report);
+        let mut problems = Problems { found: Vec::new(), bootstrap: collector.bootstrap(&state) };
+        problems.check_brokers(report);
+        problems.check_shards(&shards, collector.cluster.broker_id());
+        problems.check_health(&histories);
+        problems.check_clients(&histories, groups.as_deref().ok());
+        let mut problems = problems.found;
+        problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+        let topics = state.snapshot.root.live_topics().filter(|topic| !is_internal(&topic.name));
+        let (topics, partitions) = topics.fold((0, 0), |(n, sum), topic| (n + 1, sum + topic.live_partitions as usize));
+        let rate = histories.total_rate();
+        let throughput = histories.points().into_iter().map(|point| Throughput {
+            time_ms: point.time_ms,
+            received_bytes_per_second: point.received_bytes_per_second,
+            sent_bytes_per_second: point.sent_bytes_per_second,
+        });
+        Ok(Overview {
+            answer: answer(&problems, &shards),
+            problems,
+            brokers: report.brokers.len(),
+            brokers_up: report.brokers.iter().filter(|broker| broker.responds).count(),
+            zones: report.zones.len(),
+            topics,
+            partitions,
+            coverage: Coverage::new(params.window, &state, &histories),
+            received_bytes_per_second: rate.received_bytes,
+            sent_bytes_per_second: rate.sent_bytes,
+            dollars_per_month: rate.dollars.total() * SECONDS_PER_MONTH,
+            throughput: throughput.collect(),
+            events: collector.recorder.events(),
+        })
+    }
+
+    fn answer(&self) -> &Answer {
+        &self.answer
+    }
+
+    fn evidence(&self, params: &Params) -> Markup {
+        let line = |label, value: fn(&Throughput) -> f64| Line {
+            label,
+            values: self.throughput.iter().map(|point| Some(value(point))).collect(),
+        };
+        let chart = TimeChart {
+            title: "Throughput",
+            times_ms: self.throughput.iter().map(|point| point.time_ms).collect(),
+            span_ms: params.window.span_ms(),
+            lines: vec![
+                line("Produced", |p| p.received_bytes_per_second),
+                line("Consumed", |p| p.sent_bytes_per_second),
+            ],
+            unit: byte_rate,
+        };
+        let (latest, older) = self.events.split_at(self.events.len().min(EVENTS_SHOWN));
+        html! {
+            div.card hidden[self.problems.is_empty()] {
+                div.heading { h2 { "What to do" } }
+                ul.problems { @for problem in &self.problems { (problem_item(problem)) } }
+            }
+            (window_picker(params, &self.coverage.remark()))
+            dl.stats {
+                (stat("Brokers up", &format!("{} of {}", self.brokers_up, self.brokers), &format!("in {}", count(self.zones, "zone"))))
+                (stat("Topics", &number(self.topics as u64), &count(self.partitions, "partition")))
+                (stat("Produced", &byte_rate(self.received_bytes_per_second), &format!("{} consumed", byte_rate(self.sent_bytes_per_second))))
+                (stat("Cost per month", &round_dollars(self.dollars_per_month), "without machines"))
+            }
+            (chart.render())
+            div.card {
+                div.heading { h2 { "Events" } span.note { "Seen by this broker in the last 24 hours" } }
+                @if latest.is_empty() { p.empty { "Nothing has changed." } } @else { (event_list(latest)) }
+                @if !older.is_empty() { details { summary { (count(older.len(), "older event")) } (event_list(older)) } }
+            }
+        }
+    }
+}
+
+fn answer(problems: &[Problem], shards: &[ShardHealth]) -> Answer {
+    let serious: Vec<&Problem> = problems.iter().filter(|problem| problem.severity >= Severity::Warning).collect();
+    if let Some((first, others)) = serious.split_first() {
+        let mut detail: Vec<&str> = others.iter().take(2).map(|problem| problem.title.as_str()).collect();
+        if first.severity == Severity::Warning && shards.iter().all(|shard| shard.report.leader.is_some()) {
+            detail.insert(0, "Every shard has a leader, so all partitions are available.");
+        }
+        return Answer::new(first.severity, &first.title, detail.join(" "));
+    }
+    let fragile = shards.iter().filter(|shard| shard.spare_voters() == 0).count();
+    match shards.iter().map(ShardHealth::spare_voters).min().unwrap_or(0) {
+        0 => {
+            let detail = format!(
+                "{fragile} of {} cannot lose a broker: that takes three replicas.",
+                count(shards.len(), "shard")
+            );
+            Answer::new(Severity::Ok, "Healthy, but one failure can stop partitions.", detail)
+        }
+        1 => Answer::new(Severity::Ok, "Healthy. Every shard tolerates the failure of one broker.", ""),
+        spare => {
+            Answer::new(Severity::Ok, format!("Healthy. Every shard tolerates the failure of {spare} brokers."), "")
+        }
+    }
+}
+
+fn problem_item(problem: &Problem) -> Markup {
+    let label = match problem.severity {
+        Severity::Critical => "Critical",
+        Severity::Warning => "Warning",
+        Severity::Info | Severity::Ok => "Notice",
+    };
+    html! {
+        li {
+            (badge(problem.severity, label))
+            div {
+                h3 { (problem.title) }
+                p { (problem.advice) @if let Some(link) = &problem.link { " " a href=(link) { "Show details" } } }
+                @if let Some(text) = &problem.command { (command(text)) }
+            }
+        }
+    }
+}
+
+fn event_list(events: &[Event]) -> Markup {
+    html! {
+        ol.events {
+            @for event in events {
+                li class=(event.severity.class()) {
+                    time datetime=(timestamp(event.time_ms)) { (clock(event.time_ms)) }
+                    span { (event.text) }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! What is wrong with the cluster, and what helps.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::Severity::{Critical, Info, Warning};
+use super::shards::{ShardHealth, shard_names};
+use super::{Severity, capitalized, query, verb};
+use crate::console::collector::{BEHIND_SECONDS, Histories};
+use crate::console::history::BrokerHealth;
+use crate::console::html::units::{count, duration, list, named, quoted, round_dollars};
+use crate::status::{BrokerReport, ClusterReport, GroupList};
+use crate::types::{BrokerId, ROOT_SHARD};
+
+#[derive(Debug, Clone, Serialize)]
+pub struct Problem {
+    pub severity: Severity,
+    pub title: String,
+    pub advice: String,
+    pub command: Option<String>,
+    /// The screen with the details, as a relative URL.
+    pub link: Option<String>,
+}
+
+/// Collects problems. Their order is that of importance within a severity.
+pub(super) struct Problems {
+    pub found: Vec<Problem>,
+    /// The option that makes a command use this broker.
+    pub bootstrap: String,
+}
+
+impl Problems {
+    fn add(&mut self, severity: Severity, title: String, advice: &str, command: Option<&str>) -> &mut Problem {
+        let command = command.map(|command| format!("milepost {command} {}", self.bootstrap));
+        self.found.push(Problem {
+            severity,
+            title: capitalized(&title),
+            advice: advice.to_owned(),
+            command,
+            link: None,
+        });
+        self.found.last_mut().expect("it was just added")
+    }
+
+    pub fn check_brokers(&mut self, report: &ClusterReport) {
+        let brokers = |is: fn(&BrokerReport) -> bool| {
+            let found = report.brokers.iter().filter(|broker| is(broker));
+            found.map(|broker| format!("{} ({})", broker.broker, broker.zone)).collect::<Vec<_>>()
+        };
+        let down = brokers(|broker| !broker.alive);
+        if !down.is_empty() {
+            let title = format!("{} {} down.", named("broker", &down), verb(down.len(), "is", "are"));
+            let advice = "Look at the end of the broker's log, and start it again with its data directory. This command \
+                          shows when it is back.";
+            self.add(Warning, title, advice, Some("brokers list"));
+        }
+        let silent = brokers(|broker| broker.alive && !broker.responds);
+        if !silent.is_empty() {
+            let title = format!("{} {} not respond.", named("broker", &silent), verb(silent.len(), "does", "do"));
+            let advice = "Check that the process runs, and that other brokers can reach its internal port.";
+            self.add(Warning, title, advice, Some("brokers list"));
+        }
+        for broker in report.brokers.iter().filter(|broker| broker.draining) {
+            let title = format!("broker {} is draining.", broker.broker);
+            let advice = "It gets no partitions and no replicas. When its maintenance is over, end this.";
+            self.add(Info, title, advice, Some(&format!("brokers drain {} --cancel", broker.broker)));
+        }
+    }
+
+    pub fn check_shards(&mut self, shards: &[ShardHealth], local: BrokerId) {
+        let select = |is: fn(&ShardHealth) -> bool| shards.iter().filter(|shard| is(shard)).collect::<Vec<_>>();
+        let lost = select(|shard| !shard.has_majority());
+        if !lost.is_empty() {
+            self.add_lost_majority(&lost, lost.len() == shards.len(), local);
+        }
+        let leaderless = select(|shard| shard.has_majority() && shard.report.leader.is_none());
+        if !leaderless.is_empty() {
+            let title = format!("{} {} no leader.", shard_names(&leaderless), verb(leaderless.len(), "has", "have"));
+            let advice = "Enough voters respond, so an election should end within seconds. Until then, writes wait. If it \
+                          does not end, check the network between the brokers.";
+            self.add(Warning, title, advice, Some("cluster"));
+        }
+        let fragile =
+            select(|s| s.has_majority() && s.report.leader.is_some() && s.is_degraded() && s.spare_voters() == 0);
+        if !fragile.is_empty() {
+            let title = format!("The next failure stops {}.", shard_names(&fragile));
+            let advice = "Voters are missing or behind. Do not stop another broker until they have caught up.";
+            self.add(Warning, title, advice, Some("cluster")).link = Some("brokers".to_owned());
+        }
+        let moving = select(|shard| shard.report.moving);
+        if !moving.is_empty() {
+            let title =
+                format!("{} {} moving to other brokers.", shard_names(&moving), verb(moving.len(), "is", "are"));
+            self.add(Info, title, "No records are copied, and clients are not affected.", Some("cluster"));
+        }
+    }
+
+    fn add_lost_majority(&mut self, lost: &[&ShardHealth], is_all: bool, local: BrokerId) {
+        let missing = lost.iter().flat_map(|shard| {
+            let voters = shard.report.replicas.iter().filter(|replica| replica.voter).filter_map(|r| r.broker);
+            voters.filter(|voter| !shard.responding.contains(voter))
+        });
+        let missing = Vec::from_iter(missing.collect::<BTreeSet<_>>());
+        let subject = if is_all { "the cluster".to_owned() } else { shard_names(lost) };
+        let title = format!("{subject} {} no quorum.", verb(if is_all { 1 } else { lost.len() }, "has", "have"));
+        let partitions = count(lost.iter().map(|shard| shard.report.partitions).sum(), "partition");
+        let has_root = lost.iter().any(|shard| shard.report.shard == ROOT_SHARD);
+        let advice = format!(
+            "Writes to {partitions} fail{}. Start {} with the existing data {}. If {} running, broker {local} is cut off: \
+             open the console of another broker.",
+            if has_root { ", and topics cannot be changed" } else { "" },
+            named("broker", &missing),
+            verb(missing.len(), "directory", "directories"),
+            verb(missing.len(), "it is", "they are"),
+        );
+        self.add(Critical, title, &advice, None).link = Some("brokers".to_owned());
+    }
+
+    pub fn check_health(&mut self, histories: &Histories) {
+        let all = || histories.0.values().map(|history| &history.health);
+        let on = |is: &dyn Fn(&BrokerHealth) -> bool| {
+            let brokers: Vec<_> = histories.0.iter().filter(|(_, h)| is(&h.health)).map(|(id, _)| id).collect();
+            (!brokers.is_empty()).then(|| named("broker", &brokers))
+        };
+        if let Some(brokers) = on(&|health| health.uploads_fail) {
+            let advice = "Producers get errors and retry. The log has the response of the store: look for “upload failed”. \
+                          This command tests the access to the bucket.";
+            self.add(Critical, format!("Uploads to the object store fail on {brokers}."), advice, Some("audit"));
+        }
+        let diverged = Vec::from_iter(all().flat_map(|health| &health.diverged_shards).collect::<BTreeSet<_>>());
+        if !diverged.is_empty() {
+            let advice = "The metric milepost_replica_diverged names the replica. Keep a copy of its data directory, and \
+                          follow the runbook.";
+            self.add(Critical, format!("The replicas of {} differ.", named("shard", &diverged)), advice, Some("audit"));
+        }
+        let buckets = Vec::from_iter(all().flat_map(|health| &health.unavailable_buckets).collect::<BTreeSet<_>>());
+        if !buckets.is_empty() {
+            let advice = "Writes need a majority of the buckets. Missing copies are restored when the bucket is back.";
+            self.add(
+                Warning,
+                format!("The bucket of {} is unreachable.", list(&buckets)),
+                advice,
+                Some("audit --copies"),
+            );
+        }
+        if let Some(brokers) = on(&|health| health.disk_free_bytes < health.disk_bytes / 10) {
+            let advice = "Less than a tenth is free, and a broker with a full disk stops. Enlarge the volume.";
+            self.add(Warning, format!("The disk is nearly full on {brokers}."), advice, None).link =
+                Some("brokers".into());
+        }
+        if let Some(brokers) = on(&|health| health.throttled_shards > 0) {
+            let advice = "Object compaction has fallen behind. Check the latency of the object store and the log.";
+            self.add(Warning, format!("Producers are throttled by {brokers}."), advice, None);
+        }
+        if let Some(brokers) = on(&|health| health.certificate_seconds_left.is_some()) {
+            let left = all().filter_map(|health| health.certificate_seconds_left).min().unwrap_or(0);
+            let when =
+                if left > 0 { format!("expires in {}", duration(left as f64)) } else { "has expired".to_owned() };
+            let advice = "Replace its file. Brokers read it again without a restart.";
+            self.add(
+                if left > 0 { Warning } else { Critical },
+                format!("A certificate of {brokers} {when}."),
+                advice,
+                None,
+            );
+        }
+        let versions = Vec::from_iter(all().map(|health| &health.version).collect::<BTreeSet<_>>());
+        if versions.len() > 1 {
+            let title = format!("Brokers run different versions: {}.", list(&versions));
+            self.add(Info, title, "This is normal during an upgrade.", None).link = Some("brokers".to_owned());
+        }
+    }
+
+    pub fn check_clients(&mut self, histories: &Histories, groups: Option<&GroupList>) {
+        let groups = groups.iter().flat_map(|list| &list.groups);
+        let behind: Vec<_> = groups.filter(|g| g.member_count > 0 && g.lag_seconds >= Some(BEHIND_SECONDS)).collect();
+        if let Some(group) = behind.first() {
+            let lag = duration(group.lag_seconds.unwrap_or_default());
+            let title = format!("Group {} is {lag} behind.", quoted(&group.group));
+            let mut advice = "Its members commit records long after they were produced.".to_owned();
+            if behind.len() > 1 {
+                advice += &format!(" The same applies to {}.", count(behind.len() - 1, "other group"));
+            }
+            self.add(Info, title, &advice, None).link = Some(query("group", [("name", group.group.as_str())]));
+        }
+        let dollars: f64 = histories.0.values().map(|history| history.misaligned_dollars).sum();
+        if dollars >= 0.01 {
+            let title = format!("Clients use brokers in other zones: about {} a month.", round_dollars(dollars));
+            self.add(Info, title, "One setting of each client avoids this cost.", None).link = Some("zones".to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::{ReplicaReport, ShardReport};
+    use crate::types::ShardId;
+
+    fn shard(leader: Option<BrokerId>) -> ShardReport {
+        let replica = |id| ReplicaReport { broker: Some(BrokerId(id)), voter: true, lag: None, silent_ms: None };
+        ShardReport {
+            shard: ShardId(3),
+            replication_factor: 3,
+            partitions: 12,
+            leader,
+            preferred: None,
+            term: None,
+            committed: None,
+            replicas: (1..=3).map(replica).collect(),
+            moving: false,
+        }
+    }
+
+    fn titles(report: &ShardReport, responding: i32, healthy: i32) -> Vec<String> {
+        let brokers = |count| (1..=count).map(BrokerId).collect();
+        let mut problems = Problems { found: Vec::new(), bootstrap: String::new() };
+        let health = ShardHealth { report, responding: brokers(responding), healthy: brokers(healthy) };
+        problems.check_shards(&[health], BrokerId(1));
+        problems.found.into_iter().map(|problem| problem.title).collect()
+    }
+
+    #[test]
+    fn each_state_of_a_shard_is_one_problem() {
+        let led = shard(Some(BrokerId(1)));
+        assert!(titles(&led, 3, 3).is_empty());
+        assert_eq!(titles(&led, 3, 2), ["The next failure stops shard 3."]);
+        assert_eq!(titles(&shard(None), 2, 0), ["Shard 3 has no leader."]);
+        // The leader has not noticed it yet.
+        assert_eq!(titles(&led, 1, 1), ["The cluster has no quorum."]);
+    }
+}
