@@ -60,7 +60,8 @@ prepare_files() {
 build_tar() {
     local name=milepost-$VERSION-linux-$ARCHITECTURE
     mkdir "$WORK/$name"
-    cp -a "$FILES"/usr/{bin,share} "$FILES/etc" "$HERE/linux/milepost.service" "$WORK/$name"
+    cp -a "$FILES"/usr/{bin,share} "$FILES/etc" "$WORK/$name"
+    cp "$HERE/linux/milepost.service" "$WORK/$name/share/doc/milepost"
     reproducible_tar -C "$WORK" -c "$name" | gzip -n >"$out/$name.tar.gz"
 }
 

@@ -17,7 +17,7 @@ END
     start_kubernetes "$PACKAGES"/milepost-*-image-*.tar
     "$CLUSTER_BIN/examples/s3_server" --listen "$CONTROL_PLANE:9000" --access-key key --secret-key secret \
         --bucket milepost >s3.log 2>&1 &
-    trap '[ $? = 0 ] || { kubectl get pods; kubectl logs --prefix -l app.kubernetes.io/name=milepost --tail -1 >broker.log; } || true' EXIT
+    trap '[ $? = 0 ] || kubectl logs --prefix -l app.kubernetes.io/name=milepost --tail -1 >broker.log' EXIT
     {
         kubectl create secret generic bucket --from-literal=AWS_{ACCESS_KEY_ID=key,SECRET_ACCESS_KEY=secret}
         kubectl label namespace default pod-security.kubernetes.io/enforce=restricted

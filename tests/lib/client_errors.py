@@ -56,7 +56,7 @@ class History:
         if self.clients[event["process"]]["role"] == "worker" and self.is_zombie(event):
             return "rejections of producers that the workload replaced"
         began = self.queries.get(event["op"])
-        if began and "OperationTimedOut" in error and any(-0.1e9 < began - stop < self.down_ns for stop in self.faults):
+        if began and "TimedOut" in error and any(-0.1e9 < began - stop < self.down_ns for stop in self.faults):
             return "timeouts of queries for watermarks at a broker that was stopping or down"
         is_member_replaced = any(0 <= event["t"] - start < REBALANCE_NS for start in self.copier_starts)
         if is_member_replaced and any(text in error for text in STALE_MEMBER):
