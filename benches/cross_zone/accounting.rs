@@ -2,7 +2,7 @@
 //!
 //! Both are totals since the start of the run, and are read while the cluster is idle. So it does not matter that brokers
 //! update their metrics only once per second. Brokers do not count the packets with which they find each other and
-//! join, about 25 KB. These are measured before the load and left out, because a run is too short to make them negligible.
+//! join, about 25 KB for three. These are measured before the load and left out, because a run is too short to make them negligible.
 
 use std::collections::BTreeMap;
 
@@ -54,5 +54,6 @@ pub fn compare(system: &dyn System, network: &ZoneNetwork, start_bytes: f64, top
         let uncharged = topics.iter().filter(|topic| of_topic(topic) <= 0.0);
         problems.extend(uncharged.map(|topic| format!("topic {topic} has no {unit}")));
     }
+    println!("  {} requests were cancelled; the store may not have received them", system.cancelled_requests(network)?);
     Ok(problems)
 }

@@ -164,6 +164,10 @@ impl System for Milepost {
         self.store.as_ref().map_or_else(|| Ok(Vec::new()), |store| store.requests(network))
     }
 
+    fn cancelled_requests(&self, network: &ZoneNetwork) -> Result<u64> {
+        self.sum(network, "milepost_store_requests_total", |sample| sample.label("result") == Some("cancelled"))
+    }
+
     fn has_cost_accounting(&self) -> bool {
         true
     }

@@ -52,6 +52,11 @@ pub trait System {
         Ok(0)
     }
 
+    /// Requests to the store that brokers have cancelled so far. The store may not have received them.
+    fn cancelled_requests(&self, _network: &ZoneNetwork) -> Result<u64> {
+        Ok(0)
+    }
+
     fn has_cost_accounting(&self) -> bool {
         false
     }

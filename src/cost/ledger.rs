@@ -186,6 +186,7 @@ impl CostLedger {
         for bucket in buckets(&*self.store) {
             let Some(counters) = bucket.store.request_counters() else { continue };
             state.pending.add(bucket_class(&bucket), counters.take());
+            state.pending.add_contents(counters.take_contents());
         }
         let mut entries = state.pending.charge(accesses, &mut charges);
         for (topic, weight) in sources.shards.all().iter().flat_map(|shard| shard.replica().take_entries_by_topic()) {

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use crate::cost::TopicUsage;
 use crate::cost::accounts::{Charges, NO_TOPIC, Weights};
 use crate::shard::BatchPointer;
-use crate::storage::{RequestsByObject, StoreOperation};
+use crate::storage::{FetchedContent, RequestsByObject, StoreOperation};
 use crate::types::{ObjectId, StorageClass, TopicId};
 
 /// The most accesses that are recorded in one second: 12 MB. Later ones have no part in the division.
@@ -66,11 +66,18 @@ fn without_attempt(object: ObjectId) -> ObjectId {
     ObjectId { attempt: 0, ..object }
 }
 
+#[derive(Debug, Default)]
+struct ObjectRequests {
+    usage: TopicUsage,
+    waited_ticks: u32,
+    /// The bytes of each topic in the object. Empty unless it was fetched whole.
+    contents: Weights,
+}
+
 /// Requests that have ended, but are not charged yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
-    /// With the number of ticks that they have waited.
-    by_object: BTreeMap<(Direction, ObjectId), (TopicUsage, u32)>,
+    by_object: BTreeMap<(Direction, ObjectId), ObjectRequests>,
     without_object: TopicUsage,
 }
 
@@ -81,7 +88,7 @@ impl PendingRequests {
             // A HEAD of such an object finds out whether a PUT has succeeded.
             let direction = if operation == StoreOperation::Get { Direction::Read } else { Direction::Write };
             let usage = match object {
-                Some(object) => &mut self.by_object.entry((direction, without_attempt(object))).or_default().0,
+                Some(object) => &mut self.by_object.entry((direction, without_attempt(object))).or_default().usage,
                 None => &mut self.without_object,
             };
             let usage = usage.store_mut(class);
@@ -99,8 +106,16 @@ impl PendingRequests {
         }
     }
 
-    /// Charges the requests for the accessed objects. Requests whose object is not accessed in time, such as late zonal
-    /// copies and GETs for other brokers of the zone, are divided by all accesses in the same direction.
+    pub fn add_contents(&mut self, contents: Vec<FetchedContent>) {
+        for (object, topic, bytes) in contents {
+            let requests = self.by_object.entry((Direction::Read, without_attempt(object))).or_default();
+            *requests.contents.entry(topic).or_default() += bytes as f64;
+        }
+    }
+
+    /// Charges the requests for the accessed objects. An object that is not accessed in time was fetched for other brokers
+    /// of the zone: its GETs are divided by its contents. Other requests without an access, such as late zonal copies, are
+    /// divided by all accesses in the same direction.
     ///
     /// Returns the topics of the written objects, with a weight of 1 for each object.
     pub fn charge(&mut self, accesses: Vec<Access>, charges: &mut Charges) -> Weights {
@@ -114,12 +129,13 @@ impl PendingRequests {
             }
         }
         let mut unmatched = [TopicUsage::default(); 2];
-        self.by_object.retain(|key, (usage, ticks)| {
-            *ticks += 1;
+        self.by_object.retain(|key, ObjectRequests { usage, waited_ticks, contents }| {
+            *waited_ticks += 1;
             match of_objects.get(key) {
                 Some(weights) => charges.divide(usage, weights),
-                None if *ticks > WAIT_TICKS_MAX => unmatched[key.0 as usize].add(usage),
-                None => return true,
+                None if *waited_ticks <= WAIT_TICKS_MAX => return true,
+                None if contents.is_empty() => unmatched[key.0 as usize].add(usage),
+                None => charges.divide(usage, contents),
             }
             false
         });

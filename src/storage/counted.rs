@@ -7,11 +7,12 @@ use std::time::SystemTime;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::storage::layout::Footer;
 use crate::storage::{
     KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, PAGE_KEYS_MAX, StorageError,
     paths,
 };
-use crate::types::{ByteRange, ObjectId};
+use crate::types::{ByteRange, ObjectId, TopicId};
 
 /// Beyond this number of entries that have not been taken, requests are counted without their object.
 const UNTAKEN_MAX: usize = 100_000;
@@ -57,6 +58,9 @@ pub struct RequestCount {
 /// Requests by the object with record batches that they were for, if any.
 pub type RequestsByObject = BTreeMap<(Option<ObjectId>, StoreOperation), RequestCount>;
 
+/// Bytes of a topic in an object that was fetched whole.
+pub type FetchedContent = (ObjectId, TopicId, u64);
+
 /// The requests to one bucket that have ended.
 #[derive(Debug, Default)]
 pub struct RequestCounters(Mutex<Counts>);
@@ -65,6 +69,7 @@ pub struct RequestCounters(Mutex<Counts>);
 struct Counts {
     totals: BTreeMap<(StoreOperation, &'static str), RequestCount>,
     untaken: RequestsByObject,
+    contents: Vec<FetchedContent>,
 }
 
 impl RequestCounters {
@@ -81,6 +86,22 @@ impl RequestCounters {
     /// The requests since the previous call.
     pub fn take(&self) -> RequestsByObject {
         std::mem::take(&mut self.counts().untaken)
+    }
+
+    /// The contents of the objects that were fetched since the previous call.
+    pub fn take_contents(&self) -> Vec<FetchedContent> {
+        std::mem::take(&mut self.counts().contents)
+    }
+
+    /// Adds nothing for a part of an object.
+    fn add_contents(&self, object: ObjectId, bytes: &[u8]) {
+        let Ok(Footer { sections, .. }) = Footer::parse(bytes, bytes.len() as u64) else { return };
+        let topics = sections.chunk_by(|a, b| a.partition.topic == b.partition.topic).map(|sections| {
+            (object, sections[0].partition.topic, sections.iter().map(|section| section.range.len).sum())
+        });
+        let contents = &mut self.counts().contents;
+        let room = UNTAKEN_MAX - contents.len();
+        contents.extend(topics.take(room));
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
@@ -110,13 +131,16 @@ impl Attempt<'_> {
 
     fn end_with_bytes(mut self, result: Result<Bytes, StorageError>) -> Result<Bytes, StorageError> {
         self.bytes = result.as_ref().map_or(0, Bytes::len);
+        if let (Some(object), Ok(bytes)) = (self.object, &result) {
+            self.counters.add_contents(object, bytes);
+        }
         self.end(result)
     }
 }
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        let Counts { totals, untaken } = &mut *self.counters.counts();
+        let Counts { totals, untaken, .. } = &mut *self.counters.counts();
         let object = self.object.filter(|_| untaken.len() < UNTAKEN_MAX);
         let total = totals.entry((self.operation, self.result)).or_default();
         for count in [total, untaken.entry((object, self.operation)).or_default()] {

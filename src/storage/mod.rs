@@ -50,7 +50,7 @@ mod conformance;
 mod golden_test;
 
 pub use class_router::{BucketRef, ClassRouter, CopyState, buckets, copy_states};
-pub use counted::{CountedStore, RequestCount, RequestCounters, RequestsByObject, StoreOperation};
+pub use counted::{CountedStore, FetchedContent, RequestCount, RequestCounters, RequestsByObject, StoreOperation};
 pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
 pub use directory::DirectoryStore;
 pub use durable::Durable;
