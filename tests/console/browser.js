@@ -11,7 +11,7 @@ const pids = BROKER_PIDS.split(" ").map(Number);
 // Name: path, and the first line under the load of load.py.
 const SCREENS = {
   overview: ["", /^Healthy\. Every shard tolerates/],
-  zones: ["zones", /^Clients without a zone use brokers in all zones: about \$\d/],
+  zones: ["zones", /^Clients without a zone cause traffic between zones: about \$\d/],
   topics: ["topics", /^“[\w-]+” costs the most: \$[\d.]+ of \$\d/],
   topic: ["topic?name=clicks", /^“clicks” has [\d.]+\sMB in 12 partitions/],
   latency: ["latency", /^Produce takes [\d.]+\sm?s on average/],

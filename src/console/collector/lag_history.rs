@@ -13,7 +13,7 @@ pub const GROUPS_MAX: usize = 200;
 pub const SPAN_MS: i64 = 5 * 60_000;
 pub const STEP_MS: i64 = 5000;
 /// A trend compares the latest sample with the oldest one in this range of ages.
-const TREND_AGES_MS: std::ops::Range<i64> = 10_000..60_000;
+const TREND_AGES_MS: std::ops::Range<i64> = 10_000..120_000;
 
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct LagSample {

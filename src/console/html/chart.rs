@@ -120,7 +120,8 @@ pub fn bar(parts: &[f64], full: f64) -> Markup {
     html! {
         svg.bar aria-hidden="true" {
             @for (index, part) in parts.iter().enumerate() {
-                rect class={ "c" (index) } x=(percent(parts[..index].iter().sum())) width=(percent(*part)) height="100%" {}
+                rect class={ "c" (index) }
+                x=(percent(parts[..index].iter().sum())) width=(percent(*part)) height="100%" {}
             }
         }
     }

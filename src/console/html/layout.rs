@@ -57,7 +57,8 @@ impl Page<'_> {
                             a.brand href="./" { img src=(asset("icon.svg")) alt="" width="22" height="22"; "Milepost" }
                             nav aria-label="Screens" {
                                 @for (name, path) in SECTIONS {
-                                    a href=(params.link_to(path)) aria-current=[(name == self.section).then_some("page")] {
+                                    @let current = (name == self.section).then_some("page");
+                                    a href=(params.link_to(path)) aria-current=[current] {
                                         (name)
                                     }
                                 }

@@ -70,7 +70,10 @@ pub fn pager(params: &Params, paging: &Paging) -> Markup {
     html! {
         @if paging.pages > 1 {
             nav.pager aria-label="Pages" {
-                span { "Page " (paging.page) " of " (number(paging.pages as u64)) " · " (number(paging.rows as u64)) " rows" }
+                span {
+                    "Page " (paging.page) " of " (number(paging.pages as u64)) " · " (number(paging.rows as u64)) " \
+                     rows"
+                }
                 @if paging.page > 1 { a.button href=(link(paging.page - 1)) rel="prev" { "Previous" } }
                 @if paging.page < paging.pages { a.button href=(link(paging.page + 1)) rel="next" { "Next" } }
             }

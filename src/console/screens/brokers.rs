@@ -1,6 +1,6 @@
 //! Which broker can be stopped?
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use serde::Serialize;
@@ -113,7 +113,7 @@ impl Screen for Brokers {
 
     fn evidence(&self, params: &Params) -> Markup {
         let broker_head = html! {
-            th { "Broker" } th { "State" } th { "Can stop" } th.n.wide { "Leads" } th.n.wide { "Client traffic" }
+            th { "Broker" } th { "State" } th { "Can stop" } th.n.wide { "Shards led" } th.n.wide { "Client traffic" }
             th.n.wide { "Cache hits" } th.n.wide { "Disk free" } th.n.wide { "Uptime" } th.wide { "Version" }
         };
         let shard_head =
@@ -124,20 +124,19 @@ impl Screen for Brokers {
                 tr { th scope="row" { (setting.name) } td { (groups.join(" · ")) } }
             }
         };
-        let can_stop = self.brokers.iter().find(|broker| broker.report.responds && broker.needed_by.is_empty());
+        let can_stop = self.brokers.iter().any(|broker| broker.report.responds && broker.needed_by.is_empty());
         html! {
             (table("Brokers", html! {}, broker_head, html! { @for broker in &self.brokers { (broker.render()) } }))
-            div.note hidden[can_stop.is_none()] {
+            div.note hidden[!can_stop] {
                 "A restart needs no preparation. Before a longer stop, drain the broker: "
-                @if let Some(broker) = can_stop {
-                    (command(&format!("milepost brokers drain {} {}", broker.report.broker, self.bootstrap)))
-                }
+                (command(&format!("milepost brokers drain BROKER_ID {}", self.bootstrap)))
             }
             (table("Shards", html! {}, shard_head, html! { @for shard in &self.shards { (shard.render()) } }))
             (pager(params, &self.paging))
             @if !self.different_settings.is_empty() {
                 @let show_values = command(&format!("milepost config show {}", self.bootstrap));
-                (table("Settings that differ", show_values, html! { th { "Setting" } th { "Brokers with the same value" } }, settings))
+                (table("Settings that differ", show_values,
+                    html! { th { "Setting" } th { "Brokers with the same value" } }, settings))
             }
         }
     }
@@ -159,9 +158,16 @@ impl BrokerRow {
         };
         html! {
             tr {
-                th scope="row" { (broker.broker) @if !broker.zone.is_empty() { " in " (broker.zone) } small { (broker.address) } }
+                th scope="row" {
+                    "Broker " (broker.broker) small { @if !broker.zone.is_empty() { (broker.zone) " · " }
+                    (broker.address) }
+                }
                 td { (state) }
-                td { @if !broker.responds { "–" } @else if self.needed_by.is_empty() { "Yes" } @else { span.late { "No" } } }
+                td {
+                    @if !broker.responds { "–" }
+                    @else if self.needed_by.is_empty() { "Yes" }
+                    @else { span.late { "No" } }
+                }
                 td.n.wide { (broker.shards_led) " of " (broker.replicas) }
                 td.n.wide { (self.client_bytes_per_second.map_or("–".to_owned(), byte_rate)) }
                 td.n.wide { (health(hits)) }
@@ -179,13 +185,14 @@ impl ShardRow {
         let state = match self.spare_voters {
             _ if !self.has_majority => badge(Severity::Critical, "No quorum"),
             _ if shard.leader.is_none() => badge(Severity::Warning, "No leader"),
-            0 => badge(Severity::Warning, "No spare voter"),
-            1 => badge(Severity::Ok, "1 spare voter"),
-            spare => badge(Severity::Ok, &format!("{spare} spare voters")),
+            0 => badge(Severity::Warning, "Tolerates no failure"),
+            1 => badge(Severity::Ok, "Tolerates 1 failure"),
+            spare => badge(Severity::Ok, &format!("Tolerates {spare} failures")),
         };
         let voters = shard.replicas.iter().filter(|replica| replica.voter).filter_map(|replica| replica.broker);
+        let voters = BTreeSet::from_iter(voters);
         let (healthy, missing): (Vec<_>, Vec<_>) =
-            voters.partition(|voter| shard.leader.is_none() || self.healthy_voters.contains(voter));
+            voters.into_iter().partition(|voter| shard.leader.is_none() || self.healthy_voters.contains(voter));
         html! {
             tr {
                 th scope="row" { @if shard.shard == ROOT_SHARD { "Root" } @else { (shard.shard) } }

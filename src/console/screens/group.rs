@@ -1,7 +1,5 @@
 //! How far is one group behind, and in which partitions?
 
-use std::cmp::Reverse;
-
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use serde::Serialize;
@@ -55,7 +53,9 @@ impl Screen for GroupDetail {
         let members = report.members.as_deref().unwrap_or_default();
         let mut partitions: Vec<(&String, &PartitionLag)> =
             report.topics.iter().flat_map(|topic| topic.partitions.iter().map(|lag| (&topic.topic, lag))).collect();
-        partitions.sort_by_key(|(_, lag)| Reverse(lag.lag_seconds.filter(|s| *s >= BEHIND_SECONDS).map(|s| s as i64)));
+        // Not by the exact lag, or the rows would change places all the time.
+        let large = BEHIND_SECONDS.max(report.lag_seconds.unwrap_or(0.0) / 2.0);
+        partitions.sort_by_key(|(_, lag)| (lag.lag_seconds < Some(large), lag.lag_seconds < Some(BEHIND_SECONDS)));
         let (page, paging) = params.page_of(&partitions);
         let rows = page.iter().map(|(topic, lag)| {
             let is_owner =
@@ -95,9 +95,15 @@ impl Screen for GroupDetail {
         let members = html! {
             @for member in &self.members {
                 tr {
-                    th scope="row" { bdi { (shortened(&member.client_id)) } small { bdi { (shortened(&member.member)) } } }
+                    th scope="row" {
+                        bdi { (shortened(&member.client_id)) } small { bdi { (shortened(&member.member)) } }
+                    }
                     td.wide { (shortened(member.host.trim_start_matches('/'))) }
-                    td.wide.value { bdi { (member.rack.as_deref().filter(|rack| !rack.is_empty()).map_or("–".to_owned(), shortened)) } }
+                    td.wide.value {
+                        bdi {
+                            (member.rack.as_deref().filter(|rack| !rack.is_empty()).map_or("–".to_owned(), shortened))
+                        }
+                    }
                     td.n { (member.assignment.values().map(Vec::len).sum::<usize>()) }
                 }
             }
@@ -111,19 +117,32 @@ impl Screen for GroupDetail {
         let cut = html! { @if self.summary.member_count > MEMBERS_MAX { span.note { "The first " (MEMBERS_MAX) } } };
         html! {
             div.columns {
-                (self.chart("Time behind", "Latest", duration, |sample| sample.lag_seconds))
-                (self.chart("Lag in records", "Latest", rounded, |sample| sample.lag as f64))
+                (self.age_chart())
+                (self.chart("Lag in records", rounded, |sample| sample.lag as f64))
             }
             (table("Partitions", html! {}, partition_head, partitions))
             (pager(params, &self.paging))
             (table("Members", cut, member_head, members))
-            p.note { "The charts have values for the time in which a console of this broker was open. For compacted records, the time is a rough estimate." }
+            p.note {
+                "The charts have values for the time in which a console of this broker was open. For compacted \
+                 records, the time is a rough estimate."
+            }
         }
     }
 }
 
 impl GroupDetail {
-    fn chart(&self, title: &str, label: &str, unit: fn(f64) -> String, value: fn(&LagSample) -> f64) -> Markup {
+    /// In a unit in which the marks of the axis are round.
+    fn age_chart(&self) -> Markup {
+        let title = "Time behind";
+        match self.history.iter().map(|sample| sample.lag_seconds).fold(0.0, f64::max) {
+            ..100.0 => self.chart(title, duration, |sample| sample.lag_seconds),
+            ..6000.0 => self.chart(title, |minutes| duration(minutes * 60.0), |sample| sample.lag_seconds / 60.0),
+            _ => self.chart(title, |hours| duration(hours * 3600.0), |sample| sample.lag_seconds / 3600.0),
+        }
+    }
+
+    fn chart(&self, title: &str, unit: fn(f64) -> String, value: fn(&LagSample) -> f64) -> Markup {
         let mut times_ms: Vec<i64> = Vec::new();
         let mut values = Vec::new();
         for sample in &self.history {
@@ -134,7 +153,8 @@ impl GroupDetail {
             times_ms.push(sample.time_ms);
             values.push(Some(value(sample)));
         }
-        TimeChart { title, times_ms, span_ms: LAG_SPAN_MS, lines: vec![Line { label, values }], unit }.render()
+        TimeChart { title, times_ms, span_ms: LAG_SPAN_MS, lines: vec![Line { label: "Latest", values }], unit }
+            .render()
     }
 }
 

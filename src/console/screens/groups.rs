@@ -59,7 +59,12 @@ impl Screen for Groups {
 
     fn evidence(&self, params: &Params) -> Markup {
         let head = html! {
-            th { "Group" } th.wide { "Status" } th.wide { "Topics" } th.n.wide { "Members" } th.n { "Lag in records" } th.n { "Behind" }
+            th { "Group" }
+            th.wide { "Status" }
+            th.wide { "Topics" }
+            th.n.wide { "Members" }
+            th.n { "Lag in records" }
+            th.n { "Behind" }
         };
         let rows = html! {
             @for group in &self.groups {
@@ -75,7 +80,10 @@ impl Screen for Groups {
         html! {
             (table("Groups", html! { div.controls { (search(params, "Find groups")) } }, head, rows))
             (pager(params, &self.paging))
-            p.note { "A group is behind by the age of the oldest record that it has not committed. Up to " (duration(BEHIND_SECONDS)) " count as keeping up." }
+            p.note {
+                "A group is behind by the age of the oldest record that it has not committed. Up to "
+                (duration(BEHIND_SECONDS)) " count as keeping up."
+            }
         }
     }
 }

@@ -158,7 +158,11 @@ impl Screen for Latency {
         };
         let sources = html! {
             @for Stage { label, durations, .. } in &self.fetch_stages {
-                tr { th scope="row" { (label) } td.n { (number(durations.requests)) } td.n { (text(durations.p99_seconds)) } }
+                tr {
+                    th scope="row" { (label) }
+                    td.n { (number(durations.requests)) }
+                    td.n { (text(durations.p99_seconds)) }
+                }
             }
         };
         let brokers = html! {
@@ -180,10 +184,12 @@ impl Screen for Latency {
                 (self.chart("Produce", params, |point| point.produce))
                 (self.chart("Fetch", params, |point| point.fetch))
                 (table("By broker", html! {}, broker_head, brokers))
-                (table("Sources of Fetch requests", html! {}, html! { th { "Source" } th.n { "Requests" } th.n { "p99" } }, sources))
+                (table("Sources of Fetch requests", html! {},
+                    html! { th { "Source" } th.n { "Requests" } th.n { "p99" } }, sources))
             }
             p.note {
-                "Times are measured in the brokers, without the network to the client, and without the time that a Fetch \
+                "Times are measured in the brokers, without the network to the client, and without the time that a \
+                 Fetch \
                  waits for new records. Means are exact. Percentiles are estimates from buckets that double in size."
             }
         }

@@ -111,16 +111,20 @@ impl Screen for Overview {
             }
             (window_picker(params, &self.coverage.remark()))
             dl.stats {
-                (stat("Brokers up", &format!("{} of {}", self.brokers_up, self.brokers), &format!("in {}", count(self.zones, "zone"))))
+                (stat("Brokers up", &format!("{} of {}", self.brokers_up, self.brokers), &format!("in {}",
+                    count(self.zones, "zone"))))
                 (stat("Topics", &number(self.topics as u64), &count(self.partitions, "partition")))
-                (stat("Produced", &byte_rate(self.received_bytes_per_second), &format!("{} consumed", byte_rate(self.sent_bytes_per_second))))
+                (stat("Produced", &byte_rate(self.received_bytes_per_second), &format!("{} consumed",
+                    byte_rate(self.sent_bytes_per_second))))
                 (stat("Cost per month", &round_dollars(self.dollars_per_month), "without machines"))
             }
             (chart.render())
             div.card {
                 div.heading { h2 { "Events" } span.note { "Seen by this broker in the last 24 hours" } }
                 @if latest.is_empty() { p.empty { "Nothing has changed." } } @else { (event_list(latest)) }
-                @if !older.is_empty() { details { summary { (count(older.len(), "older event")) } (event_list(older)) } }
+                @if !older.is_empty() {
+                    details { summary { (count(older.len(), "older event")) } (event_list(older)) }
+                }
             }
         }
     }

@@ -51,8 +51,8 @@ impl Problems {
         let down = brokers(|broker| !broker.alive);
         if !down.is_empty() {
             let title = format!("{} {} down.", named("broker", &down), verb(down.len(), "is", "are"));
-            let advice = "Look at the end of the broker's log, and start it again with its data directory. This command \
-                          shows when it is back.";
+            let advice = "Look at the end of the broker's log, and start it again with its data directory. This \
+                          command shows when it is back.";
             self.add(Warning, title, advice, Some("brokers list"));
         }
         let silent = brokers(|broker| broker.alive && !broker.responds);
@@ -77,8 +77,8 @@ impl Problems {
         let leaderless = select(|shard| shard.has_majority() && shard.report.leader.is_none());
         if !leaderless.is_empty() {
             let title = format!("{} {} no leader.", shard_names(&leaderless), verb(leaderless.len(), "has", "have"));
-            let advice = "Enough voters respond, so an election should end within seconds. Until then, writes wait. If it \
-                          does not end, check the network between the brokers.";
+            let advice = "Enough voters respond, so an election should end within seconds. Until then, requests wait. \
+                          If it does not end, check the network between the brokers.";
             self.add(Warning, title, advice, Some("cluster"));
         }
         let fragile =
@@ -107,7 +107,13 @@ impl Problems {
         let partitions = count(lost.iter().map(|shard| shard.report.partitions).sum(), "partition");
         let has_root = lost.iter().any(|shard| shard.report.shard == ROOT_SHARD);
         let advice = format!(
-            "Writes to {partitions} fail{}. Start {} with the existing data {}. If {} running, broker {local} is cut off: \
+            "Writes to {partitions}
+            fail{}
+            . Start {}
+            with the existing data {}
+            . If {}
+            running, broker {local}
+            is cut off: \
              open the console of another broker.",
             if has_root { ", and topics cannot be changed" } else { "" },
             named("broker", &missing),
@@ -124,14 +130,14 @@ impl Problems {
             (!brokers.is_empty()).then(|| named("broker", &brokers))
         };
         if let Some(brokers) = on(&|health| health.uploads_fail) {
-            let advice = "Producers get errors and retry. The log has the response of the store: look for “upload failed”. \
-                          This command tests the access to the bucket.";
+            let advice = "Producers get errors and retry. The log has the response of the store: look for “upload \
+                          failed”. This command tests the access to the bucket.";
             self.add(Critical, format!("Uploads to the object store fail on {brokers}."), advice, Some("audit"));
         }
         let diverged = Vec::from_iter(all().flat_map(|health| &health.diverged_shards).collect::<BTreeSet<_>>());
         if !diverged.is_empty() {
-            let advice = "The metric milepost_replica_diverged names the replica. Keep a copy of its data directory, and \
-                          follow the runbook.";
+            let advice = "The metric milepost_replica_diverged names the replica. Keep a copy of its data directory, \
+                          and follow the runbook.";
             self.add(Critical, format!("The replicas of {} differ.", named("shard", &diverged)), advice, Some("audit"));
         }
         let buckets = Vec::from_iter(all().flat_map(|health| &health.unavailable_buckets).collect::<BTreeSet<_>>());

@@ -108,7 +108,11 @@ impl Screen for TopicDetail {
         };
         let configs = html! {
             @for config in &self.configs {
-                tr { th scope="row" { (config.name) } td.value { (config.readable_value()) } td.muted.wide { (config.source) } }
+                tr {
+                    th scope="row" { (config.name) }
+                    td.value { (config.readable_value()) }
+                    td.muted.wide { (config.source) }
+                }
             }
         };
         html! {
@@ -116,7 +120,8 @@ impl Screen for TopicDetail {
             (cost_stats(&self.dollars_per_month))
             div.columns {
                 (table("Configs", html! {}, html! { th { "Name" } th { "Value" } th.wide { "Set by" } }, configs))
-                (table("Groups", html! {}, html! { th { "Group" } th.n { "Lag in records" } th.n { "Behind" } }, groups))
+                (table("Groups", html! {}, html! { th { "Group" } th.n { "Lag in records" } th.n { "Behind" } },
+                    groups))
             }
             (self.partition_table())
             (pager(params, &self.paging))
@@ -128,12 +133,18 @@ impl TopicDetail {
     fn partition_table(&self) -> Markup {
         let largest = self.partitions.iter().filter_map(|p| Some(p.status.as_ref()?.bytes)).max().unwrap_or(0);
         let head = html! {
-            th { "Partition" } th.n.wide { "Shard" } th.n.wide { "Leader" } th.n.wide { "First offset" } th.n { "Next offset" }
+            th { "Partition" }
+            th.n.wide { "Shard" }
+            th.n.wide { "Leader" }
+            th.n.wide { "First offset" }
+            th.n { "Next offset" }
             th.n.wide { "Objects" } th.n { "Stored" } td.wide {}
         };
         let rows = html! {
             @for partition in &self.partitions {
-                @let cell = |text: fn(&PartitionStatus) -> String| partition.status.as_ref().map_or("–".to_owned(), text);
+                @let cell = |text: fn(&PartitionStatus) -> String| {
+                    partition.status.as_ref().map_or("–".to_owned(), text)
+                };
                 tr {
                     th scope="row" { (partition.partition) }
                     td.n.wide { (partition.shard) }
@@ -142,7 +153,9 @@ impl TopicDetail {
                     td.n { (cell(|status| number(status.high_watermark.0 as u64))) }
                     td.n.wide { (cell(|status| number(status.objects))) }
                     td.n { (cell(|status| bytes(status.bytes as f64))) }
-                    td.share.wide { (bar(&[partition.status.as_ref().map_or(0.0, |s| s.bytes as f64)], largest as f64)) }
+                    td.share.wide {
+                        (bar(&[partition.status.as_ref().map_or(0.0, |s| s.bytes as f64)], largest as f64))
+                    }
                 }
             }
         };

@@ -100,7 +100,10 @@ impl Screen for Topics {
             (cost_stats(&self.dollars_per_month))
             (table("Cost per topic", controls, head, rows))
             (pager(params, &self.paging))
-            p.note { "The cost of a month at the measured rate, without machines. Topics share the requests for an object by their bytes in it." }
+            p.note {
+                "The cost of a month at the measured rate and the present size, without machines. Topics share the \
+                 requests for an object by their bytes in it."
+            }
         }
     }
 }
@@ -143,8 +146,9 @@ impl TopicRow {
                         (None, topic) => { (topic) small { "Deleted" } }
                     }
                 }
-                td.n.wide { @if self.received_bytes_per_second > 0.0 { (byte_rate(self.received_bytes_per_second)) } @else { span.muted { "–" } } }
-                td.n { @if let Some(stored) = self.stored_bytes { (bytes(stored as f64)) } @else { span.muted { "–" } } }
+                @let received = self.received_bytes_per_second;
+                td.n.wide { @if received > 0.0 { (byte_rate(received)) } @else { "–" } }
+                td.n { @if let Some(stored) = self.stored_bytes { (bytes(stored as f64)) } @else { "–" } }
                 @for value in kinds { td.n.wide.muted { (dollars(value)) } }
                 td.n { b { (dollars(self.dollars_per_month.total())) } }
                 td.share.wide { (bar(&kinds, largest)) }

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use maud::{Markup, html};
 use serde::Serialize;
 
-use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity, capitalized, verb};
+use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity, capitalized};
 use crate::console::collector::{Collector, Histories};
 use crate::console::history::{HistoryRequest, Interval};
 use crate::console::html::parts::{pager, table, window_picker};
-use crate::console::html::units::{byte_rate, count, dollars, percent, round_dollars, shortened};
+use crate::console::html::units::{byte_rate, count, dollars, percent, quoted, round_dollars, shortened};
 use crate::cost::{Misalignment, SECONDS_PER_MONTH, UNKNOWN_ZONE, ZoneBytes};
 
 #[derive(Serialize)]
@@ -79,11 +79,17 @@ impl Screen for Zones {
     }
 
     fn evidence(&self, params: &Params) -> Markup {
-        let head = html! { th { "Client and fix" } th.wide { "Address" } th.wide { "Zone" } th.n.wide { "Traffic" } th.n { "Per month" } };
+        let head = html! {
+            th { "Client and fix" }
+            th.wide { "Address" }
+            th.wide { "Zone" }
+            th.n.wide { "Traffic" }
+            th.n { "Per month" }
+        };
         let rows = html! {
             @for client in &self.misaligned_clients {
                 tr {
-                    th scope="row" { bdi { (shortened(&client.client_id)) } small { (capitalized(&client.fix)) } }
+                    th scope="row" { bdi { (shortened(&client.client_id)) } small.fix { (capitalized(&client.fix)) } }
                     td.wide { (client.address) }
                     td.wide { (client.client_zone.as_deref().unwrap_or(UNKNOWN_ZONE)) }
                     td.n.wide { (byte_rate(client.bytes_per_second)) }
@@ -116,11 +122,13 @@ impl Zones {
                 tr {
                     th scope="row" { (from) }
                     @for to in &self.zones {
-                        @match traffic.iter().find(|cell| cell.from == *from && cell.to == *to && cell.bytes_per_second > 0.0) {
+                        @let cell = traffic.iter().find(|cell| cell.from == *from && cell.to == *to);
+                        @match cell.filter(|cell| cell.bytes_per_second > 0.0) {
                             Some(cell) => {
                                 td.n.crossing[cell.dollars_per_month >= 1.0] {
                                     (byte_rate(cell.bytes_per_second))
-                                    small { @if cell.dollars_per_month > 0.0 { (dollars(cell.dollars_per_month)) } @else { "free" } }
+                                    @let month = cell.dollars_per_month;
+                                    small { @if month > 0.0 { (dollars(month)) } @else { "free" } }
                                 }
                             }
                             None => { td.n.muted { "–" } }
@@ -186,11 +194,14 @@ fn answer(clients: &[Client], broker_traffic: &[Traffic], zones: usize) -> Answe
     let total = round_dollars(sum(costs));
     let headline = match zone {
         Some(zone) => format!("Clients in {zone} use brokers in other zones: {total} a month."),
-        None => format!("Clients without a zone use brokers in all zones: about {total} a month."),
+        None => format!("Clients without a zone cause traffic between zones: about {total} a month."),
     };
     let largest = (1..=costs.len()).find(|n| sum(&costs[..*n]) >= 0.9 * sum(costs)).unwrap_or(costs.len());
     let share = percent(sum(&costs[..largest]), sum(costs));
-    let causes = verb(largest, "causes", "cause");
-    let detail = format!("{} {causes} {share} of it. {between_brokers}", count(largest, "client"));
+    let causes = match clients.iter().find(|client| client.client_zone.as_deref() == *zone) {
+        Some(client) if largest == 1 => format!("{} causes", quoted(&client.client_id)),
+        _ => format!("{} cause", count(largest, "client")),
+    };
+    let detail = format!("{causes} {share} of it. {between_brokers}");
     Answer::new(Severity::Warning, headline, detail)
 }
