@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Opens the console of a busy three-zone cluster in Chromium: content, API, accessibility, hostile names, a killed broker
-# and a lost quorum. Takes about three minutes.
+# and a lost quorum. Takes about four minutes.
 #
 #   SCREENSHOTS=DIR   keeps a picture of every screen: both themes, 1280 and 390 pixels wide
 #   WARM_UP=SECONDS   load before the first page is opened (45); 300 fills the charts

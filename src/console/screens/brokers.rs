@@ -120,8 +120,8 @@ impl Screen for Brokers {
             html! { th { "Shard" } th { "State" } th.wide { "Leader" } th { "Voters" } th.n.wide { "Partitions" } };
         let settings = html! {
             @for setting in &self.different_settings {
-                @let groups: Vec<String> = setting.brokers.iter().map(|brokers| list(brokers)).collect();
-                tr { th scope="row" { (setting.name) } td { (groups.join(" · ")) } }
+                @let groups: Vec<String> = setting.brokers.iter().map(|ids| named("broker", ids)).collect();
+                tr { th scope="row" { (setting.name) } td { (groups.join(" ≠ ")) } }
             }
         };
         let can_stop = self.brokers.iter().any(|broker| broker.report.responds && broker.needed_by.is_empty());
@@ -136,7 +136,7 @@ impl Screen for Brokers {
             @if !self.different_settings.is_empty() {
                 @let show_values = command(&format!("milepost config show {}", self.bootstrap));
                 (table("Settings that differ", show_values,
-                    html! { th { "Setting" } th { "Brokers with the same value" } }, settings))
+                    html! { th { "Setting" } th { "Difference" } }, settings))
             }
         }
     }

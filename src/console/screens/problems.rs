@@ -84,7 +84,8 @@ impl Problems {
         let fragile =
             select(|s| s.has_majority() && s.report.leader.is_some() && s.is_degraded() && s.spare_voters() == 0);
         if !fragile.is_empty() {
-            let title = format!("The next failure stops {}.", shard_names(&fragile));
+            let subject = if fragile.len() == shards.len() { "the cluster".to_owned() } else { shard_names(&fragile) };
+            let title = format!("The next failure stops {subject}.");
             let advice = "Voters are missing or behind. Do not stop another broker until they have caught up.";
             self.add(Warning, title, advice, Some("cluster")).link = Some("brokers".to_owned());
         }
@@ -105,6 +106,7 @@ impl Problems {
         let subject = if is_all { "the cluster".to_owned() } else { shard_names(lost) };
         let title = format!("{subject} {} no quorum.", verb(if is_all { 1 } else { lost.len() }, "has", "have"));
         let partitions = count(lost.iter().map(|shard| shard.report.partitions).sum(), "partition");
+        let partitions = if is_all { "all partitions".to_owned() } else { partitions };
         let has_root = lost.iter().any(|shard| shard.report.shard == ROOT_SHARD);
         let advice = format!(
             "Writes to {partitions}
@@ -231,7 +233,7 @@ mod tests {
     fn each_state_of_a_shard_is_one_problem() {
         let led = shard(Some(BrokerId(1)));
         assert!(titles(&led, 3, 3).is_empty());
-        assert_eq!(titles(&led, 3, 2), ["The next failure stops shard 3."]);
+        assert_eq!(titles(&led, 3, 2), ["The next failure stops the cluster."]);
         assert_eq!(titles(&shard(None), 2, 0), ["Shard 3 has no leader."]);
         // The leader has not noticed it yet.
         assert_eq!(titles(&led, 1, 1), ["The cluster has no quorum."]);
