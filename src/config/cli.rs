@@ -96,7 +96,7 @@ pub enum ConfigCommand {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        cluster: ClusterArgs,
+        cluster: Box<ClusterArgs>,
         #[command(flatten, next_help_heading = "Settings")]
         args: Box<ServeArgs>,
     },
