@@ -205,7 +205,9 @@ impl FromStr for PointInTime {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, &'static str> {
-        if let Ok(time) = humantime::parse_rfc3339_weak(text) {
+        // After fractions of a second, humantime would ignore an offset.
+        let has_offset = text.contains('+') && !text.ends_with("+00:00");
+        if !has_offset && let Ok(time) = humantime::parse_rfc3339_weak(text) {
             return Ok(PointInTime::At(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)));
         }
         let duration = humantime::parse_duration(text);
@@ -230,6 +232,7 @@ mod tests {
         assert_eq!(at("1970-01-01T00:00:01.5Z"), Some(1500));
         assert_eq!([at("30s"), at("1h"), at("500000000000y")], [Some(70_000), Some(0), Some(0)]);
         assert_eq!([at("1500"), at("2026-03-01T08:00:00+02:00"), at("yesterday")], [None; 3]);
+        assert_eq!([at("2026-03-01T08:00:00.000+02:00"), at("2026-03-01T08:00:00.000-02:00")], [None; 2]);
     }
 
     #[test]
