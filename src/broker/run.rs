@@ -119,7 +119,7 @@ impl BrokerServer {
             None => storage::open_cluster_store(&config.store, config.zone.as_deref()).await?,
         };
         storage::probe(&*store, Instant::now() + PROBE_TIMEOUT).await?;
-        // Before joining, so that a start without a free address changes nothing in the cluster.
+        // Before joining, so that a start changes nothing in the cluster if another process listens at an address.
         let clients = ClientListeners::bind(&config).await?;
         let JoinedCluster { cluster, rpc, paths, repair } =
             join_cluster(&config, &store, &clients, &report_wait).await?;
@@ -349,7 +349,7 @@ async fn open_cache(context: &BrokerContext) -> Result<Arc<Cache>, StartError> {
     Ok(Arc::new(Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await?))
 }
 
-/// Accepts clients as soon as the replicas have caught up, and then lets Metadata responses list this broker. A replica
+/// Accepts clients as soon as the replicas have caught up and Metadata responses list this broker. A replica
 /// that fails now may never catch up; then [`BrokerServer::failed`] returns immediately, which ends the process.
 async fn accept_clients(
     context: &BrokerContext,
@@ -362,12 +362,11 @@ async fn accept_clients(
         () = crate::controller::wait_for_replicas(cluster, shards) => {}
         _ = cluster.node().wait_for_failure() => {}
     }
-    let serving = clients.listen(server, &stopping)?;
     tokio::select! {
         () = crate::controller::announce_ready(cluster) => {}
         _ = cluster.node().wait_for_failure() => {}
     }
-    Ok(tokio::spawn(serving))
+    Ok(tokio::spawn(clients.listen(server, &stopping)?))
 }
 
 fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, server: &KafkaServer) -> JoinHandle<()> {
