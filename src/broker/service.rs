@@ -117,7 +117,12 @@ impl Service for RpcService {
                 ready(status.encode()).boxed()
             }
             rpc::BROKER_SETTINGS => ready(status::encode_response(&handlers.settings).encode()).boxed(),
-            rpc::COST_REPORT => ready(handlers.cost.handle_report().encode()).boxed(),
+            rpc::COST_REPORT => {
+                // Waits while the ledger reads the counters of all sockets.
+                let cost = handlers.cost.clone();
+                let report = crate::runtime::spawn_blocking(move || cost.handle_report());
+                async move { report.await.unwrap_or(RpcResponse::OutcomeUnknown).encode() }.boxed()
+            }
             rpc::CONSOLE_HISTORY => match self.history.get() {
                 Some(history) => history.clone().handle_request(body).map(|response| response.encode()).boxed(),
                 None => ready(NOT_LEADER.encode()).boxed(),

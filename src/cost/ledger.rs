@@ -182,6 +182,9 @@ impl CostLedger {
         // Before the requests, so that the requests of each access are among them.
         let accesses = self.object_access.take();
         let mut charges = Charges::default();
+        // Before the lock of the ledger, because it waits for those of the replicas.
+        let applied: Vec<_> =
+            sources.shards.all().iter().flat_map(|shard| shard.replica().take_entries_by_topic()).collect();
         let mut state = self.state();
         for bucket in buckets(&*self.store) {
             let Some(counters) = bucket.store.request_counters() else { continue };
@@ -189,7 +192,7 @@ impl CostLedger {
             state.pending.add_contents(counters.take_contents());
         }
         let mut entries = state.pending.charge(accesses, &mut charges);
-        for (topic, weight) in sources.shards.all().iter().flat_map(|shard| shard.replica().take_entries_by_topic()) {
+        for (topic, weight) in applied {
             *entries.entry(topic).or_default() += weight;
         }
         state.charge_peers(&sources.cluster, &view, zones.local, &entries, &mut charges);
