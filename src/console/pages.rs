@@ -11,9 +11,10 @@ use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
+use bytes::Bytes;
 use maud::html;
 use serde::Serialize;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::console::MetricSources;
 use crate::console::collector::Collector;
@@ -27,6 +28,20 @@ use crate::console::screens::{
 const REQUESTS_MAX: usize = 32;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+/// A table of 100,000 topics has tens of megabytes, which stay in memory until the client has read them.
+static DOWNLOADS: Semaphore = Semaphore::const_new(2);
+
+struct Download {
+    text: String,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl AsRef<[u8]> for Download {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
 
 type Routes = Router<Arc<Collector>>;
 
@@ -93,7 +108,11 @@ async fn api<S: Screen>(State(collector): State<Arc<Collector>>, uri: Uri) -> Re
 }
 
 async fn topics_csv(State(collector): State<Arc<Collector>>, uri: Uri) -> Result<Response, Failure> {
-    let csv = topics::csv(&collector, &Params::parse(uri.query().unwrap_or_default())?).await?;
+    let Ok(_permit) = DOWNLOADS.try_acquire() else {
+        return Ok((StatusCode::SERVICE_UNAVAILABLE, "too many downloads\n").into_response());
+    };
+    let text = topics::csv(&collector, &Params::parse(uri.query().unwrap_or_default())?).await?;
+    let csv = Bytes::from_owner(Download { text, _permit });
     let headers = [(CONTENT_TYPE, "text/csv"), (CONTENT_DISPOSITION, "attachment; filename=\"topic-costs.csv\"")];
     Ok((headers, csv).into_response())
 }

@@ -153,7 +153,7 @@ impl LeaderContact {
     fn record(&mut self, has_contact: bool, now: Instant) -> Option<SystemTime> {
         if !has_contact {
             self.regained_at = None;
-            self.lost_at.get_or_insert_with(|| (now, SystemTime::now() - SILENCE_MAX));
+            self.lost_at.get_or_insert_with(|| (now, crate::runtime::now() - SILENCE_MAX));
         } else if now - *self.regained_at.get_or_insert(now) >= CONTACT_MIN {
             self.lost_at = None;
         }

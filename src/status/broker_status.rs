@@ -104,11 +104,9 @@ pub(super) fn handle_topic_status(shard: &LocalShard, topic: &[u8]) -> RpcRespon
         return RpcResponse::Rejected("a topic id has 16 bytes".into());
     };
     // Count outside of the lock, which would block apply.
-    let partitions = shard.replica().read(|state| {
-        let all = state.partitions().filter(|partition| partition.id.topic == topic);
-        all.cloned().collect::<Vec<_>>()
-    });
-    let status: Vec<PartitionStatus> = partitions.iter().map(|partition| partition_status(partition)).collect();
+    let (_, state) = shard.replica().applied();
+    let partitions = state.partitions().filter(|partition| partition.id.topic == topic);
+    let status: Vec<PartitionStatus> = partitions.map(|partition| partition_status(partition)).collect();
     encode_response(&status)
 }
 

@@ -15,6 +15,8 @@ const STALE_MAX: Duration = Duration::from_secs(30);
 /// A report that took longer than [`WAIT`] is reused for up to this time, so that brokers don't collect all the time.
 const SLOW_AGE_MAX: Duration = Duration::from_secs(20);
 const KEYS_MAX: usize = 16;
+/// A key is not replaced earlier, so that requests with changing keys cannot cause collections without a pause.
+const KEY_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// Runs at most one collection for each key at a time, and keeps its result.
 pub struct ReportCache<K, V> {
@@ -47,7 +49,9 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> ReportCache<K, V> {
                 return Some(report);
             }
             if !entries.contains_key(&key) && entries.len() >= KEYS_MAX {
-                let finished = entries.iter().filter(|(_, entry)| entry.collection.is_finished());
+                let is_done =
+                    |entry: &Entry<V>| entry.collection.is_finished() && entry.started.elapsed() >= KEY_AGE_MIN;
+                let finished = entries.iter().filter(|(_, entry)| is_done(entry));
                 let oldest = finished.min_by_key(|(_, entry)| entry.started)?.0.clone();
                 entries.remove(&oldest);
             }
@@ -113,6 +117,14 @@ mod tests {
         assert_eq!(start.elapsed(), WAIT);
         sleep(Duration::from_secs(9)).await;
         assert_eq!(cache.get((), after(0, 3)).await.as_deref(), Some(&1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changing_keys_do_not_cause_collections_without_a_pause() {
+        let cache = ReportCache::new(Duration::from_secs(2));
+        for key in 0..2 * KEYS_MAX {
+            assert_eq!(cache.get(key, async move { key }).await.is_some(), key < KEYS_MAX);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -22,6 +22,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+use tokio::sync::Semaphore;
 
 pub(super) use process::process_registry;
 pub use response::encode_response;
@@ -31,6 +32,7 @@ use crate::cache::Cache;
 use crate::commit::ProducerMetrics;
 use crate::config::Config;
 use crate::console::Readiness;
+use crate::console::shared_result::SharedResult;
 use crate::coordinator::group::GroupCoordinators;
 use crate::cost::CostLedger;
 use crate::lifecycle::LifecycleMetrics;
@@ -69,10 +71,18 @@ pub struct MetricSources {
 pub(super) fn router(sources: MetricSources) -> Router {
     let groups = sources.groups.clone();
     let registry = Arc::new(registry(sources));
+    // Callers are not authenticated, so they share the counting of groups, and take turns for one blocking thread.
+    let counted = SharedResult::default();
+    let turn = Arc::new(Semaphore::new(1));
     let metrics = |headers: HeaderMap| async move {
-        groups.update_group_metrics().await;
+        let _ = counted.get(async move { groups.update_group_metrics().await }).await;
+        let permit = turn.acquire_owned().await;
         // Some metrics are read from the disk.
-        let response = runtime::spawn_blocking(move || encode_response(&headers, &registry)).await;
+        let encode = move || {
+            let _permit = permit;
+            encode_response(&headers, &registry)
+        };
+        let response = runtime::spawn_blocking(encode).await;
         response.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
     };
     Router::new().route("/metrics", get(metrics))

@@ -209,7 +209,7 @@ fn answer(brokers: &[BrokerRow], shards: &[ShardHealth]) -> Answer {
     let ids =
         |is: fn(&BrokerRow) -> bool| brokers.iter().filter(|b| is(b)).map(|b| b.report.broker).collect::<Vec<_>>();
     let needed = ids(|broker| !broker.needed_by.is_empty());
-    if needed.is_empty() {
+    if needed.is_empty() && shards.iter().all(ShardHealth::has_majority) {
         return Answer::new(
             Severity::Ok,
             "Yes, any one of them.",

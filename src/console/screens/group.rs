@@ -50,6 +50,7 @@ impl Screen for GroupDetail {
                 return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, headline, "The overview shows the cause."));
             }
         };
+        let _turn = collector.large_tasks.acquire().await;
         let members = report.members.as_deref().unwrap_or_default();
         let mut partitions: Vec<(&String, &PartitionLag)> =
             report.topics.iter().flat_map(|topic| topic.partitions.iter().map(|lag| (&topic.topic, lag))).collect();

@@ -42,6 +42,7 @@ impl Screen for Groups {
 
     async fn collect(collector: &Collector, params: &Params) -> Result<Groups, Failure> {
         let list = collector.group_list(&collector.state().await?).await?;
+        let _turn = collector.large_tasks.acquire().await;
         let search = params.get("search").trim().to_lowercase();
         let matches = |group: &&GroupReport| search.is_empty() || group.group.to_lowercase().contains(&search);
         let matching: Vec<&GroupReport> = list.groups.iter().filter(matches).collect();

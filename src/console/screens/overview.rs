@@ -50,6 +50,7 @@ impl Screen for Overview {
         let state = collector.state().await?;
         let (histories, groups) =
             tokio::join!(collector.histories(&state, params.history()), collector.group_list(&state));
+        let _turn = collector.large_tasks.acquire().await;
         let report = &state.report;
         let shards = ShardHealth::of_all(report);
         let mut problems = Problems { found: Vec::new(), bootstrap: collector.bootstrap(&state) };

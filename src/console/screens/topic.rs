@@ -65,6 +65,7 @@ impl Screen for TopicDetail {
             collector.group_list(&state),
         );
         let report = report?;
+        let _turn = collector.large_tasks.acquire().await;
         let rate = histories.topic_rates().get(name).copied();
         let month = rate.unwrap_or_default().scaled(SECONDS_PER_MONTH).dollars;
         let detail = match rate {
