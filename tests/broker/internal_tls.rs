@@ -103,8 +103,19 @@ async fn callers_without_a_certificate_can_do_nothing_and_readers_can_read() {
         }
         let response = reader.call(&address, kind, Bytes::new(), TEST_TIMEOUT).await.unwrap();
         let response = RpcResponse::decode(response).unwrap();
-        let is_rejected = matches!(&response, RpcResponse::Rejected(e) if e.starts_with("the caller may not send"));
-        let reads_state = [rpc::REPLICA_SNAPSHOT, rpc::BROKER_STATUS, rpc::TOPIC_STATUS].contains(&kind);
+        let reasons = ["the caller may not send", "does not support requests of kind"];
+        let is_rejected = matches!(&response, RpcResponse::Rejected(e) if reasons.iter().any(|text| e.contains(text)));
+        let reads_state = [
+            rpc::REPLICA_SNAPSHOT,
+            rpc::BROKER_STATUS,
+            rpc::TOPIC_STATUS,
+            rpc::SHARD_GROUPS,
+            rpc::SHARD_LAG,
+            rpc::SHARD_TOPICS,
+            rpc::COST_REPORT,
+            rpc::BROKER_SETTINGS,
+        ]
+        .contains(&kind);
         assert_eq!(is_rejected, !reads_state, "kind {kind}: {response:?}");
     }
     shut_down_all(brokers).await;

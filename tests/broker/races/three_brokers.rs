@@ -152,8 +152,8 @@ async fn replica(broker: &BrokerServer, shard: ShardId) -> Option<(u64, ShardSta
     Some((applied, ShardState::read_snapshot(state).unwrap()))
 }
 
-/// The first bytes of a connection between nodes: magic "MPRT", version (u16), lane (u8), node id of the caller.
-const HELLO_BYTES: usize = 15;
+/// The first bytes of a connection between nodes: magic "MPRT", two versions (u16), class (u8), node id of the caller.
+const HELLO_BYTES: usize = 17;
 
 async fn relay(broker: usize, isolated: watch::Sender<BTreeSet<usize>>) -> Relay {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -174,7 +174,7 @@ async fn forward(mut caller: TcpStream, to: usize, target: u16, mut isolated: wa
     if caller.read_exact(&mut hello).await.is_err() {
         return;
     }
-    let from = u64::from_le_bytes(hello[7..].try_into().expect("eight bytes"));
+    let from = u64::from_le_bytes(hello[9..].try_into().expect("eight bytes"));
     let from = usize::try_from(from).ok().and_then(|node| node.checked_sub(1));
     let forwarding = async {
         let mut listener = TcpStream::connect(("127.0.0.1", target)).await?;
