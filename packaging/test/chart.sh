@@ -38,7 +38,7 @@ END
     kubectl exec milepost-0 -- milepost cluster
     expect "restarts of containers" "0 0 0" "$(pods '.status.containerStatuses[0].restartCount')"
     echo "  during the upgrade:"
-    python3 "$HERE/../tests/lib/client_errors.py" upgrade.jsonl faults "$UPGRADE_SECONDS" | sed 's/^/    /'
+    python3 "$HERE/../tests/lib/client_errors.py" upgrade.jsonl faults | sed 's/^/    /'
 }
 
 pods() { kubectl get pods -o "jsonpath={.items[*]$1}"; }
@@ -72,14 +72,12 @@ under_history() {
 }
 
 upgrade() {
-    local began=$SECONDS
     echo "$(date +%s%N) upgrade" >faults
     kubectl get statefulset milepost --watch -o 'jsonpath={.status.readyReplicas}{"\n"}' >ready.log &
     wait_until 0.2 test -s ready.log
     deploy --set config=$'allow_store_without_tls = true\nnum_partitions = 2'
     kill $!
     expect "ready brokers during the upgrade" "3 2 3 2 3 2 3" "$(uniq ready.log | xargs)"
-    UPGRADE_SECONDS=$((SECONDS - began + 3))
 }
 
 # Broker 1 hangs and loses its volume. The rest is as in docs/install.md.

@@ -103,8 +103,9 @@ async fn callers_without_a_certificate_can_do_nothing_and_readers_can_read() {
         }
         let response = reader.call(&address, kind, Bytes::new(), TEST_TIMEOUT).await.unwrap();
         let response = RpcResponse::decode(response).unwrap();
-        let reasons = ["the caller may not send", "does not support requests of kind"];
-        let is_rejected = matches!(&response, RpcResponse::Rejected(e) if reasons.iter().any(|text| e.contains(text)));
+        let reason =
+            if rpc::min_level(kind).is_some() { "the caller may not send" } else { "does not support requests" };
+        let is_rejected = matches!(&response, RpcResponse::Rejected(e) if e.contains(reason));
         let reads_state = [
             rpc::REPLICA_SNAPSHOT,
             rpc::BROKER_STATUS,

@@ -23,6 +23,7 @@ import os
 import pty
 import re
 import select
+import signal
 import socket
 import struct
 import subprocess
@@ -98,6 +99,8 @@ class Terminal:
     def __init__(self, directory):
         pid, self.fd = pty.fork()
         if pid == 0:
+            # A background job inherits an ignored SIGINT, which scripts cannot trap.
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
             attributes = termios.tcgetattr(0)
             attributes[3] &= ~termios.ECHO
             termios.tcsetattr(0, termios.TCSANOW, attributes)

@@ -1,15 +1,12 @@
 """Finds the errors that clients returned in a recorded history, and prints the longest pause of each kind of work.
 
-usage: client_errors.py HISTORY FAULTS [DOWN_SECONDS]
+usage: client_errors.py HISTORY FAULTS
 
 Exits with 1 if there is an error. The following are counted separately, because no operation fails by a broker's fault:
 - librdkafka reports each closed connection as an event, and connects again by itself.
 - The workload drops clients and aborts transactions at random. Their queued records are purged.
 - The workload lets a producer commit after another one has taken its transactional id. It must be fenced.
 - The workload replaces members of the group. A transaction with offsets of the previous generation must be aborted.
-- librdkafka sends a query for watermarks only to the broker that was the leader when the call began, and waits for that
-  broker until the call times out. So a query that begins while a broker stops can time out. A client without
-  other work also keeps the old leader: with DOWN_SECONDS, its queries may time out for so long after a fault.
 """
 
 import json
@@ -20,18 +17,14 @@ CONNECTION_EVENTS = ("BrokerTransportFailure", "AllBrokersDown")
 STALE_MEMBER = ("generation id is not valid", "Unknown member", "no member of the group")
 # A rebalance that the workload causes follows within this time after it has dropped a member: the session timeout.
 REBALANCE_NS = 10e9
-# A stopping broker disconnects its clients within this time, and they find another leader.
-STOP_NS = 2e9
 
 
 class History:
-    def __init__(self, path, faults_path, down_ns):
-        self.down_ns = down_ns
+    def __init__(self, path, faults_path):
         with open(path) as lines:
             self.events = [json.loads(line) for line in lines]
         with open(faults_path) as lines:
             self.faults = [int(line.split()[0]) - self.events[0]["wall_ns"] for line in lines]
-        self.queries = {e["op"]: e["t"] for e in self.events if e["f"] == "list"}
         self.clients = {e["process"]: e for e in self.events if e["f"] == "open"}
         self.copier_starts = [e["t"] for e in self.clients.values() if e["role"] == "copier"]
         self.transactional_ids = {e["process"]: e["id"] for e in self.events if e["f"] == "begin"}
@@ -55,9 +48,6 @@ class History:
             return "purges by clients that the workload dropped or aborted"
         if self.clients[event["process"]]["role"] == "worker" and self.is_zombie(event):
             return "rejections of producers that the workload replaced"
-        began = self.queries.get(event["op"])
-        if began and "TimedOut" in error and any(-0.1e9 < began - stop < self.down_ns for stop in self.faults):
-            return "timeouts of queries for watermarks at a broker that was stopping or down"
         is_member_replaced = any(0 <= event["t"] - start < REBALANCE_NS for start in self.copier_starts)
         if is_member_replaced and any(text in error for text in STALE_MEMBER):
             return "aborts after the workload replaced a member of the group"
@@ -94,8 +84,8 @@ def completed_work(role, event):
     return None
 
 
-def main(history_path, faults_path, down_seconds=0):
-    history = History(history_path, faults_path, max(STOP_NS, int(down_seconds) * 1e9))
+def main(history_path, faults_path):
+    history = History(history_path, faults_path)
     end = max(e["t"] for e in history.events if e["f"] == "send" and "txn" not in e)
     pauses = history.longest_pauses(min(history.faults, default=0), end)
     print("longest pause:", ", ".join(f"{work} {ns // 1_000_000} ms" for work, ns in sorted(pauses.items())))
