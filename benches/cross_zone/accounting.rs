@@ -1,4 +1,4 @@
-//! Compares the cost that the brokers report with what the object store and the kernel have counted.
+//! Compares the cost that the brokers report with the counters of the object store and the kernel.
 //!
 //! Both are totals since the start of the run, and are read while the cluster is idle. So it does not matter that brokers
 //! update their metrics only once per second. Brokers do not count the packets with which they find each other and
@@ -24,7 +24,7 @@ pub fn unaccounted_bytes(system: &dyn System, network: &ZoneNetwork) -> Result<f
     Ok(counted - dollars / Prices::default().cross_zone_gb * 1e9)
 }
 
-/// Prints the comparison, and returns what is wrong. Each of `topics` must have a part of each kind of cost.
+/// Prints the comparison, and returns the failed checks. Each of `topics` must have a part of each kind of cost.
 pub fn compare(system: &dyn System, network: &ZoneNetwork, start_bytes: f64, topics: &[&str]) -> Result<Vec<String>> {
     let cross_zone_bytes = network.cross_bytes()? as f64 - start_bytes;
     let mut counted = TopicUsage { cross_zone_bytes, ..TopicUsage::default() };

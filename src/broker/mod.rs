@@ -13,7 +13,7 @@
 //! | `service.rs` | passes the requests of other brokers to their handlers |
 //! | `shard_services.rs` | the services of each shard that this broker leads |
 //! | `write_path.rs` | produce, ingest, upload and commit |
-//! | `systemd.rs`, `log_format.rs` | what the process reports to its service manager and its log |
+//! | `systemd.rs`, `log_format.rs` | notifications to systemd; the format of log lines |
 
 mod client_socket;
 mod error;

@@ -89,7 +89,7 @@ async fn check(args: ServeArgs, probe_store: bool, json: bool) -> anyhow::Result
     result
 }
 
-/// Checks what a broker reads after it has loaded its settings, with the same functions.
+/// Checks the files that the settings name, with the functions that a broker uses.
 async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Result<()> {
     EnvFilter::try_new(&config.log_filter).context("log_filter")?;
     for url in config.store.all() {

@@ -67,7 +67,7 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> ReportCache<K, V> {
         younger(&latest.borrow(), STALE_MAX)
     }
 
-    /// Frees the memory of reports that nobody requests any more.
+    /// Removes expired reports.
     pub fn expire(&self) {
         let mut entries = self.entries.lock().expect("no holder panics");
         entries

@@ -1,4 +1,4 @@
-//! What a broker has counted, in intervals that are aligned with the wall clock, so that those of all brokers match.
+//! The counters of a broker by interval. Intervals are aligned with the wall clock, so that all brokers use the same.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ use crate::config::Prices;
 use crate::cost::{Dollars, OTHER_TOPICS, TOPICS_MAX, TopicUsage, Usage, ZoneBytes};
 use crate::metrics::StageSnapshot;
 
-/// The ledger replaces its topics over time, so an interval can get more than it has at once.
+/// Above [`TOPICS_MAX`], because the ledger may replace topics during an interval.
 const ACCOUNTS_MAX: usize = TOPICS_MAX + 100;
 
 /// The period that figures cover. It ends now.
@@ -88,7 +88,7 @@ impl Amounts {
     }
 }
 
-/// What one broker has counted during some time.
+/// The increase of one broker's counters during an interval.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Interval {
@@ -165,7 +165,7 @@ impl HistoryRing {
         HistoryRing { window, intervals: VecDeque::new() }
     }
 
-    /// Adds what was counted from `time_ms` on.
+    /// Adds an interval that begins at `time_ms`.
     pub fn record(&mut self, time_ms: i64, counted: &Interval) {
         let start = time_ms - time_ms.rem_euclid(self.window.step_ms());
         // Also drops the intervals that are in the future after the clock was set back.

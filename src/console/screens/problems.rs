@@ -1,4 +1,4 @@
-//! What is wrong with the cluster, and what helps.
+//! Problems of the cluster, each with its remedy.
 
 use std::collections::BTreeSet;
 
