@@ -49,8 +49,9 @@ run_seed() {
 export -f run_seed simulate
 export binary out
 
-for mutant in store producer gc; do
-    simulate 1 --seconds 30 --trace "$out/mutant.log" --mutant "$mutant" >/dev/null 2>&1 &&
+# Each with a seed that finds it. That of gc needs a complete cycle of garbage collection between the faults.
+for mutant in store:1 producer:1 gc:4; do
+    simulate "${mutant#*:}" --seconds 30 --trace "$out/mutant.log" --mutant "${mutant%:*}" >/dev/null 2>&1 &&
         echo "the simulation is blind: mutant $mutant passes" >>"$out/failed"
 done
 
