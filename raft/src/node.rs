@@ -424,6 +424,14 @@ impl RaftNode {
         reason.clone().unwrap_or_default()
     }
 
+    /// Transfers the leadership of all groups that this node leads, within a time limit. Its replicas continue as
+    /// followers.
+    pub async fn transfer_leadership(&self) {
+        let replicas = self.inner.dispatcher.replicas();
+        let transfers = join_all(replicas.iter().map(|replica| replica.transfer_leadership()));
+        let _ = timeout(self.inner.config.shutdown_timeout, transfers).await;
+    }
+
     /// Transfers leadership to followers with equal logs, within a time limit, then stops everything.
     pub async fn shutdown(&self) {
         let replicas = self.inner.dispatcher.replicas();

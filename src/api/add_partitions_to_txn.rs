@@ -87,19 +87,43 @@ impl TransactionService {
             return vec![ErrorCode::InvalidRequest; found.len()];
         }
         let producer = Producer { id: transaction.producer_id.0, epoch: transaction.producer_epoch };
+        let without_shards: Vec<Partition> = partitions.iter().map(|(partition, _)| *partition).collect();
         let request = if transaction.verify_only {
-            let partitions = partitions.into_iter().map(|(partition, _)| partition).collect();
-            TransactionRequest::Verify { producer, partitions }
+            TransactionRequest::Verify { producer, partitions: without_shards.clone() }
         } else {
             TransactionRequest::Add(AddPartitions { producer, partitions })
         };
-        match self.call(id, request).await {
+        let response = match self.call(id, request).await {
+            TransactionResponse::Failed(error) if version < BATCHED_SINCE && has_coordinator_changed(error) => {
+                self.forward(id, producer, &without_shards).await.unwrap_or(TransactionResponse::Failed(error))
+            }
+            response => response,
+        };
+        match response {
             TransactionResponse::Verified(results) => {
                 results.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None)).collect()
             }
             other => vec![error_for_version(error_of(&other), version, PRODUCER_FENCED_SINCE); found.len()],
         }
     }
+
+    /// Adds the partitions at the current coordinator; `None` if it is not reached. Kafka lets the client retry, but
+    /// librdkafka may have sent an abort already, and then retries only that. Without the partitions, the abort would apply
+    /// to the previous transaction, and its error would be fatal for the producer.
+    async fn forward(&self, id: &str, producer: Producer, partitions: &[Partition]) -> Option<TransactionResponse> {
+        match self.verifier.verify(id, producer, partitions, true).await.pop()? {
+            Ok(txn_no) => Some(TransactionResponse::Added { txn_no }),
+            Err(error) if has_coordinator_changed(error) => None,
+            Err(error) => Some(TransactionResponse::Failed(error)),
+        }
+    }
+}
+
+fn has_coordinator_changed(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable
+    )
 }
 
 /// The requested partitions and their shards, in the order of the request. Clients, which send no later version than 3,

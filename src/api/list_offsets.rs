@@ -10,6 +10,7 @@ use crate::fetch::timestamp_search::{
     EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP, NO_OFFSET, query_kind,
 };
 use crate::fetch::{self, FetchService, PartitionLookup, look_up_partitions};
+use crate::metadata::Topic;
 use crate::protocol::{self, ErrorCode, TopicRef};
 use crate::replica::QueryResponse;
 use crate::security::Operation;
@@ -36,6 +37,12 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
     for topic in &topics {
         let name = TopicRef::Name(topic.name.0.clone());
         let found = fetch::find_topic(&service.cluster, &name, Operation::Describe, &context.permissions);
+        // A librdkafka client that only lists offsets keeps its cached leader, even if that is down, until it gets an
+        // error. After this one it drops the cached leader, but retries the request here.
+        let is_redirected =
+            |topic: &Topic| service.cluster.is_deregistered() && context.connection.is_first_redirect(topic.id);
+        let found =
+            found.and_then(|topic| if is_redirected(&topic) { Err(ErrorCode::LeaderNotAvailable) } else { Ok(topic) });
         let duplicates = duplicates.of(&topic.name);
         lookups.extend(topic.partitions.iter().map(|requested| {
             let found = found.as_ref().map_err(|e| *e);

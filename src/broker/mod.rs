@@ -3,13 +3,14 @@
 //!
 //! - **In**: a [`Config`](crate::config::Config). **Out**: a running [`BrokerServer`].
 //! - **Promises**: accepts clients only when the broker is registered and its replicas have caught up. A shutdown
-//!   finishes pending requests and uploads before it transfers leadership.
+//!   moves leadership and clients to other brokers first, and finishes pending requests and uploads.
 //! - **Never**: interprets requests of clients, or makes decisions for the cluster.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `run.rs` | the order in which everything starts and stops |
 //! | `join.rs` | creates or joins the cluster, and registers this start of the broker |
+//! | `handover.rs` | moves leadership and clients to other brokers before a shutdown |
 //! | `service.rs` | passes the requests of other brokers to their handlers |
 //! | `shard_services.rs` | the services of each shard that this broker leads |
 //! | `write_path.rs` | produce, ingest, upload and commit |
@@ -17,6 +18,7 @@
 
 mod client_socket;
 mod error;
+mod handover;
 mod join;
 mod listeners;
 mod log_format;

@@ -10,6 +10,7 @@ use tracing::info;
 
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
 use crate::broker::StartError;
+use crate::broker::handover::hand_over;
 use crate::broker::join::{JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
 use crate::broker::service::{RpcHandlers, RpcService};
@@ -30,7 +31,7 @@ use crate::lifecycle::{
     Compactor, CostBudget, GarbageCollector, LogCleaner, ObjectPublisher, advance_settled_watermarks, apply_retention,
     concurrent_jobs,
 };
-use crate::metadata::{Cluster, RootEntry};
+use crate::metadata::Cluster;
 use crate::produce::ProduceService;
 use crate::quota::Quotas;
 use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, ShardReplica, StateCopies};
@@ -47,7 +48,6 @@ const SETTLE_INTERVAL: Duration = Duration::from_secs(10);
 const COMPACTED_PUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Kafka: `log.cleaner.backoff.ms`.
 const CLEANER_BACKOFF: Duration = Duration::from_secs(15);
-const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Log entries that wait for the prefetcher. If the queue is full, readers fetch the objects themselves.
 const INCOMING_QUEUE: usize = 64;
@@ -72,7 +72,8 @@ pub struct BrokerServer {
     shard_services: ShardServices,
     shards: Arc<LocalShards>,
     stop: watch::Sender<bool>,
-    server: JoinHandle<()>,
+    server: Arc<KafkaServer>,
+    listeners: JoinHandle<()>,
     uploader: JoinHandle<()>,
     background: Vec<JoinHandle<()>>,
     readiness: Readiness,
@@ -172,6 +173,7 @@ impl BrokerServer {
         background.extend(start_compaction(&context, &shard_services, &cache, write_path.upload_counters.clone()));
         let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache);
         let admin = services.admin.clone();
+        background.push(tokio::spawn(admin.advertised_brokers.clone().follow(cluster.clone())));
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();
@@ -196,8 +198,8 @@ impl BrokerServer {
         background.push(start_console(sources, rpc, http.as_ref()));
         let (stop, stopping) = watch::channel(false);
         let address = clients.addresses[0];
-        let server = accept_clients(&context, clients, server, stopping).await;
-        let server = stop_on_error(server, cluster, &shard_services, &background).await?;
+        let listeners = accept_clients(&context, clients, server.clone(), stopping).await;
+        let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
         info!(%address, "accepting clients");
         Ok(BrokerServer {
             address,
@@ -207,6 +209,7 @@ impl BrokerServer {
             shards: shards.clone(),
             stop,
             server,
+            listeners,
             uploader: write_path.uploader,
             background,
             readiness: readiness.clone(),
@@ -244,32 +247,22 @@ impl BrokerServer {
         &self.cache_metrics
     }
 
-    /// Shuts down in reverse order: clients are disconnected after their pending responses, uploads finish, leadership
-    /// is transferred.
+    /// Moves leadership and clients to other brokers, then shuts down in reverse order: the remaining clients are
+    /// disconnected after their pending responses, and uploads finish.
     pub async fn shut_down(self) {
         self.readiness.set(ReadinessState::Stopping);
-        self.deregister().await;
+        hand_over(&self.cluster, self.server).await;
         self.shard_services.stop_coordinators();
         let _ = self.stop.send(true);
         // Returns when all pending responses are written. The console also holds the server; when both are gone, ingest
         // is dropped, and the uploader ends after its last commit.
-        let _ = self.server.await;
+        let _ = self.listeners.await;
         self.http.iter().for_each(HttpServer::detach);
         let _ = timeout(PUT_TIMEOUT, self.uploader).await;
         self.background.iter().for_each(JoinHandle::abort);
         self.cluster.node().shutdown().await;
         if let Some(http) = self.http {
             http.close().await;
-        }
-    }
-
-    /// Removes this broker from Metadata responses until its next start, unless it is the only one.
-    async fn deregister(&self) {
-        if self.cluster.view().brokers().filter(|b| b.alive).count() > 1 {
-            let broker = self.cluster.broker_id();
-            let epoch = self.cluster.epoch();
-            let entry = RootEntry::DeregisterBroker { broker, epoch };
-            let _ = self.cluster.propose(entry, DEREGISTER_TIMEOUT).await;
         }
     }
 }
@@ -479,6 +472,7 @@ fn api_services(
         shards.clone(),
         admin.clone(),
         shard_services.transactions.clone(),
+        produce.verifier.clone(),
         TransactionConfig::from(config),
     );
     let share =

@@ -28,13 +28,16 @@ pub(crate) fn find_topic(
 /// Finds a topic of a Fetch request. A replica needs a permission for the cluster instead of one for each topic.
 ///
 /// # Errors
-/// As for [`find_topic`].
+/// As for [`find_topic`]; [`ErrorCode::NotLeaderOrFollower`] if this broker is about to stop.
 pub(super) fn find_fetched_topic(
     cluster: &Cluster,
     topic: &TopicRef,
     is_replica: bool,
     permissions: &Permissions,
 ) -> Result<Arc<Topic>, ErrorCode> {
+    if cluster.is_deregistered() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     if !is_replica {
         return find_topic(cluster, topic, Operation::Read, permissions);
     }

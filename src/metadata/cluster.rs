@@ -1,4 +1,5 @@
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ struct Inner {
     addresses: AddressBook,
     broker_id: BrokerId,
     epoch: BrokerEpoch,
+    is_deregistered: AtomicBool,
     /// The unused part of the latest block of producer ids.
     producer_ids: Mutex<Range<i64>>,
     /// Held while a new block of producer ids is allocated.
@@ -59,6 +61,7 @@ impl Cluster {
             addresses,
             broker_id,
             epoch,
+            is_deregistered: AtomicBool::new(false),
             producer_ids: Mutex::new(0..0),
             refill: tokio::sync::Mutex::new(()),
         };
@@ -86,6 +89,21 @@ impl Cluster {
     /// This broker's current epoch. Larger than all earlier ones.
     pub fn epoch(&self) -> BrokerEpoch {
         self.inner.epoch
+    }
+
+    /// Makes Metadata responses name other leaders than this broker, until its next start.
+    ///
+    /// # Errors
+    /// As for [`Cluster::propose`].
+    pub async fn deregister(&self, timeout: Duration) -> Result<(), MetadataError> {
+        self.propose(RootEntry::DeregisterBroker { broker: self.broker_id(), epoch: self.epoch() }, timeout).await?;
+        self.inner.is_deregistered.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Whether this broker is about to stop. Its clients should be told to look for other leaders.
+    pub fn is_deregistered(&self) -> bool {
+        self.inner.is_deregistered.load(Ordering::Relaxed)
     }
 
     pub fn cluster_id(&self) -> &str {

@@ -173,6 +173,10 @@ impl ProduceService {
         if batches.iter().map(|batch| batch.bytes().len()).sum::<usize>() > config.append_bytes_max {
             return Err(ErrorCode::RecordListTooLarge.into());
         }
+        // This broker is about to stop. Only idempotent producers are sure to retry at another one.
+        if self.cluster.is_deregistered() && batches.iter().any(|batch| producer_sequence(batch).is_some()) {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
         let partition = Partition { topic: topic.id, index };
         let shard = topic.placement[index as usize];
         let min_insync_replicas = config.min_insync_replicas;

@@ -58,6 +58,7 @@ mod listener_test;
 mod memory_pool_test;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
@@ -83,7 +84,7 @@ use crate::batch::BufList;
 use crate::config::Config;
 use crate::protocol::{self, ApiKey, StrBytes};
 use crate::security::{AclStore, Authorizer, Caller, Permissions, Principal};
-use crate::types::{MemoryPermit, ResponseMemory};
+use crate::types::{MemoryPermit, ResponseMemory, TopicId};
 
 /// Largest frame of any API except Produce.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -123,6 +124,8 @@ pub struct ClientConnection {
     pub meter: Arc<ClientMeter>,
     /// A hash of the group id. See [`ClientConnection::is_new_offset_change`].
     changed_group: AtomicU64,
+    /// See [`ClientConnection::is_first_redirect`].
+    redirected_topics: Mutex<BTreeSet<TopicId>>,
     identity: Mutex<ClientIdentity>,
     sasl: Option<SaslGate>,
 }
@@ -153,6 +156,7 @@ impl ClientConnection {
             listener,
             software: OnceLock::new(),
             changed_group: AtomicU64::new(0),
+            redirected_topics: Mutex::default(),
             identity: Mutex::new(identity),
             sasl: None,
         }
@@ -184,6 +188,11 @@ impl ClientConnection {
         group.hash(&mut hasher);
         let hash = hasher.finish();
         self.changed_group.swap(hash, Relaxed) != hash
+    }
+
+    /// Call while the broker is stopping. Returns true once per topic: the client is then told to look for its leaders.
+    pub fn is_first_redirect(&self, topic: TopicId) -> bool {
+        self.redirected_topics.lock().expect("no holder panics").insert(topic)
     }
 
     fn count_until_authenticated(&self, counted: AddressShare) {

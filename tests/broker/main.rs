@@ -33,6 +33,7 @@ mod schema_registry;
 mod share_delivery;
 mod share_group_offsets;
 mod share_groups;
+mod shutdown;
 mod status_commands;
 mod storage_classes;
 mod support;

@@ -21,7 +21,7 @@ use crate::support::transactional_client::{
 };
 use crate::support::{
     TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestCluster, call_shard, coordinator_of, shut_down_all,
-    start_broker, start_broker_in, str_bytes,
+    start_broker, start_broker_in, str_bytes, wait_for_metadata,
 };
 
 /// The response to an entry that was applied.
@@ -254,6 +254,19 @@ async fn the_next_coordinator_ends_acknowledged_transactions() {
     let mut client = TestClient::connect(&brokers[second]).await;
     client.wait_for_completion("x").await;
     assert_eq!((client.end_offset(0).await, client.end_offset(1).await), (6, 6));
+    shut_down_all(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_broker_adds_partitions_so_that_an_abort_behind_them_finds_its_transaction() {
+    let cluster = TestCluster::new(3);
+    let brokers = cluster.start_all(&[0, 1, 2]).await;
+    TestClient::connect(&brokers[2]).await.create_topic(TOPIC, 1).await;
+    let (coordinator, producer) = call_coordinator(&brokers, async |client| client.init(4, "x", None).await).await;
+    let other = &brokers[(coordinator + 1) % 3];
+    wait_for_metadata(other, |view| view.topic_by_name(TOPIC).is_some_and(|topic| topic.is_live())).await;
+    assert_eq!(TestClient::connect(other).await.add_partition(3, "x", producer, TOPIC).await, 0);
+    call_coordinator(&brokers, async |client| client.end(3, "x", producer, false).await).await;
     shut_down_all(brokers).await;
 }
 

@@ -150,14 +150,19 @@ impl RaftReplica {
         }
     }
 
-    /// Transfers leadership if this node leads, then stops the replica.
-    pub(crate) async fn shut_down(&self) {
+    /// Transfers leadership to the best successor, if this node leads.
+    pub(crate) async fn transfer_leadership(&self) {
         if let Some(successor) = self.successor()
             && let Err(error) = self.transfer_leader(successor).await
         {
             // No action is needed: if a majority is left, the other nodes elect a leader after the election timeout.
             tracing::info!(shard = self.parts.group.0, successor = successor.0, %error, "leadership not transferred");
         }
+    }
+
+    /// Transfers leadership if this node leads, then stops the replica.
+    pub(crate) async fn shut_down(&self) {
+        self.transfer_leadership().await;
         self.stop("node is shut down").await;
     }
 }

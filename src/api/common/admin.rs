@@ -79,7 +79,7 @@ pub struct AdminService {
     pub(in crate::api) config: Arc<AdminConfig>,
     pub(in crate::api) quotas: Arc<Quotas>,
     pub(in crate::api) telemetry: Arc<TelemetryCounters>,
-    pub(in crate::api) advertised_brokers: Arc<AdvertisedBrokers>,
+    pub(crate) advertised_brokers: Arc<AdvertisedBrokers>,
     pub(in crate::api) audit_log: Arc<AuditLog>,
     /// Limits the passwords that are checked at the same time to half of the cores.
     pub(in crate::api) password_checks: Arc<Semaphore>,

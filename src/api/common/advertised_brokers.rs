@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::metadata::{BrokerRegistration, RootState};
+use crate::metadata::{BrokerRegistration, Cluster, RootState};
 use crate::protocol::StrBytes;
 use crate::types::BrokerId;
 
@@ -36,6 +36,17 @@ impl AdvertisedBrokers {
             None => false,
         });
         listed.collect()
+    }
+
+    /// Notes each change of the brokers, so that the list does not depend on when clients have last requested it.
+    pub async fn follow(self: Arc<Self>, cluster: Cluster) {
+        let mut applied = cluster.root().applied();
+        loop {
+            self.list(&cluster.view(), Instant::now());
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
     }
 }
 

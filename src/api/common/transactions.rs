@@ -7,6 +7,7 @@ use crate::coordinator::transaction::state_machine::{TransactionRequest, Transac
 use crate::coordinator::transaction::{TransactionConfig, TransactionCoordinators};
 use crate::coordinator::{coordinator_partition, wait_for_coordinator_read};
 use crate::metadata::{Cluster, TRANSACTION_STATE};
+use crate::produce::VerifyTransaction;
 use crate::protocol::ErrorCode;
 use crate::replica::{LocalShard, LocalShards};
 use crate::types::{Partition, ShardId};
@@ -17,6 +18,8 @@ pub struct TransactionService {
     pub(in crate::api) shards: Arc<LocalShards>,
     pub(in crate::api) admin: Arc<AdminService>,
     pub(in crate::api) coordinators: Arc<TransactionCoordinators>,
+    /// Reaches the coordinators of other brokers.
+    pub(in crate::api) verifier: Arc<dyn VerifyTransaction>,
     pub(in crate::api) config: TransactionConfig,
 }
 
@@ -26,9 +29,10 @@ impl TransactionService {
         shards: Arc<LocalShards>,
         admin: Arc<AdminService>,
         coordinators: Arc<TransactionCoordinators>,
+        verifier: Arc<dyn VerifyTransaction>,
         config: TransactionConfig,
     ) -> Self {
-        TransactionService { cluster, shards, admin, coordinators, config }
+        TransactionService { cluster, shards, admin, coordinators, verifier, config }
     }
 
     /// Sends a request to the coordinator of a transactional id. The response is NOT_COORDINATOR if that is another
