@@ -157,12 +157,12 @@ cluster_wait_ready() {
     done
 }
 
-# Stops the brokers first, with ten seconds for a clean shutdown, so that they can still write to the store.
+# Stops the brokers first, with 30 seconds for a clean shutdown, so that they can still write to the store.
 cluster_stop() {
     local pid waited=0 pids=("${CLUSTER_PIDS[@]:1}")
     for pid in "${pids[@]}"; do kill "$pid" 2>/dev/null; done
     for pid in "${pids[@]}"; do
-        while kill -0 "$pid" 2>/dev/null && [ $((waited += 1)) -le 100 ]; do sleep 0.1; done
+        while kill -0 "$pid" 2>/dev/null && [ $((waited += 1)) -le 300 ]; do sleep 0.1; done
         kill -9 "$pid" 2>/dev/null
         wait "$pid" 2>/dev/null
     done

@@ -5,8 +5,8 @@
 #
 #   tests/upgrade.sh
 #
-# The new binary is this checkout with the feature test-format-level. The old one is the latest tag v*, or this checkout
-# without the feature if there is no tag.
+# The new binary is this checkout with the feature test-format-level. The old one is the latest release: the commit that
+# added its heading to CHANGELOG.md. Before the first release it is this checkout without the feature.
 #
 # Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=200
 # (records per second and writer), PAUSE_SECONDS=2 (between two restarts), PROFILE=dev.
@@ -24,24 +24,30 @@ build() { # SOURCE TARGET COPY [CARGO_ARGUMENTS…]
         cp "$2/${profile/#dev/debug}/milepost" "$3"
 }
 
+latest_release() {
+    local heading
+    heading=$(git -C "$CLUSTER_ROOT" show HEAD:CHANGELOG.md | grep -m 1 -oE '^## v[0-9.]+') || return 0
+    git -C "$CLUSTER_ROOT" log -1 --format=%H -S"$heading" -- CHANGELOG.md
+}
+
 # With its own target directory: cargo compares times of files, and would take one version for the other.
-build_release() { # TAG
+build_release() { # COMMIT
     local source=$CLUSTER_TARGET/releases/$1
     mkdir -p "$source" && git -C "$CLUSTER_ROOT" archive "$1" | tar -x -C "$source" &&
         build "$source" "$source/target" "$OLD" --locked
 }
 
 # Reports and the names of commands may grow. All other files have formats that every later release must read.
-check_golden_files() { # TAG
+check_golden_files() { # COMMIT
     git -C "$CLUSTER_ROOT" diff --no-renames --name-only --diff-filter=MD "$1" -- tests/golden |
         grep -vE '^tests/golden/(cli|config)/|/inspection.hex$' >"$OUT"
     [ ! -s "$OUT" ] || fail "golden files of $1 have changed: $(cat "$OUT")"
 }
 
 prepare_binaries() {
-    local tag
-    tag=$(git -C "$CLUSTER_ROOT" describe --tags --abbrev=0 --match 'v*' 2>/dev/null)
-    [ -z "$tag" ] || check_golden_files "$tag"
+    local release
+    release=$(latest_release)
+    [ -z "$release" ] || check_golden_files "$release"
     mkdir -p "$TEST_DIR/old" "$TEST_DIR/new"
     if [ -n "${NEW_BINARY:-}" ]; then
         cp "$NEW_BINARY" "$NEW"
@@ -52,8 +58,8 @@ prepare_binaries() {
     cluster_build || fail "building the cluster"
     if [ -n "${OLD_BINARY:-}" ]; then
         cp "$OLD_BINARY" "$OLD"
-    elif [ -n "$tag" ]; then
-        build_release "$tag"
+    elif [ -n "$release" ]; then
+        build_release "$release"
     else
         cp "$CLUSTER_BIN/milepost" "$OLD"
     fi || fail "building the old binary"

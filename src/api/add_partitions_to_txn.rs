@@ -1,9 +1,12 @@
+use std::time::Duration;
+
 use bytes::Bytes;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use tokio::time::{Instant, sleep};
 
 use crate::api::common::transactions::{error_for_version, error_of};
 use crate::api::{ApiResult, RequestContext, TransactionService};
@@ -19,6 +22,9 @@ use crate::types::{Partition, Producer, ShardId};
 const BATCHED_SINCE: i16 = 4;
 /// Clients support PRODUCER_FENCED since this version.
 const PRODUCER_FENCED_SINCE: i16 = 2;
+/// How long a client's partitions wait for its previous transaction. Longer than a change of a shard's leader.
+const RETRY_TIME: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// AddPartitionsToTxn (API 24, KIP-98).
 ///
@@ -30,6 +36,7 @@ pub async fn add_partitions_to_txn(context: &RequestContext, version: i16, body:
     let request: AddPartitionsToTxnRequest = decode(version, body)?;
     let response = AddPartitionsToTxnResponse::default();
     if version < BATCHED_SINCE {
+        let _adding = context.connection.adding_partitions.lock().await;
         let transaction = AddPartitionsToTxnTransaction::default()
             .with_transactional_id(request.v3_and_below_transactional_id)
             .with_producer_id(request.v3_and_below_producer_id)
@@ -87,17 +94,13 @@ impl TransactionService {
             return vec![ErrorCode::InvalidRequest; found.len()];
         }
         let producer = Producer { id: transaction.producer_id.0, epoch: transaction.producer_epoch };
-        let without_shards: Vec<Partition> = partitions.iter().map(|(partition, _)| *partition).collect();
-        let request = if transaction.verify_only {
-            TransactionRequest::Verify { producer, partitions: without_shards.clone() }
+        let response = if transaction.verify_only {
+            let partitions = partitions.into_iter().map(|(partition, _)| partition).collect();
+            self.call(id, TransactionRequest::Verify { producer, partitions }).await
+        } else if version < BATCHED_SINCE {
+            self.add_with_retries(id, AddPartitions { producer, partitions }).await
         } else {
-            TransactionRequest::Add(AddPartitions { producer, partitions })
-        };
-        let response = match self.call(id, request).await {
-            TransactionResponse::Failed(error) if version < BATCHED_SINCE && has_coordinator_changed(error) => {
-                self.forward(id, producer, &without_shards).await.unwrap_or(TransactionResponse::Failed(error))
-            }
-            response => response,
+            self.call(id, TransactionRequest::Add(AddPartitions { producer, partitions })).await
         };
         match response {
             TransactionResponse::Verified(results) => {
@@ -107,11 +110,26 @@ impl TransactionService {
         }
     }
 
-    /// Adds the partitions at the current coordinator; `None` if it is not reached. Kafka lets the client retry, but
-    /// librdkafka may have sent an abort already, and then retries only that. Without the partitions, the abort would apply
-    /// to the previous transaction, and its error would be fatal for the producer.
-    async fn forward(&self, id: &str, producer: Producer, partitions: &[Partition]) -> Option<TransactionResponse> {
-        match self.verifier.verify(id, producer, partitions, true).await.pop()? {
+    /// Kafka leaves these retries to the client. But librdkafka may have sent an abort already, and then retries only that.
+    /// Without the partitions, the abort would apply to the previous transaction, and its error would be fatal.
+    async fn add_with_retries(&self, id: &str, add: AddPartitions) -> TransactionResponse {
+        let deadline = Instant::now() + RETRY_TIME;
+        loop {
+            let mut response = self.call(id, TransactionRequest::Add(add.clone())).await;
+            if has_coordinator_changed(error_of(&response)) && !self.coordinators.is_stopped() {
+                response = self.forward(id, &add).await.unwrap_or(response);
+            }
+            if error_of(&response) != ErrorCode::ConcurrentTransactions || Instant::now() >= deadline {
+                return response;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Adds the partitions at the current coordinator. `None` if it is not reached.
+    async fn forward(&self, id: &str, add: &AddPartitions) -> Option<TransactionResponse> {
+        let partitions: Vec<Partition> = add.partitions.iter().map(|(partition, _)| *partition).collect();
+        match self.verifier.verify(id, add.producer, &partitions, true).await.pop()? {
             Ok(txn_no) => Some(TransactionResponse::Added { txn_no }),
             Err(error) if has_coordinator_changed(error) => None,
             Err(error) => Some(TransactionResponse::Failed(error)),
@@ -120,10 +138,8 @@ impl TransactionService {
 }
 
 fn has_coordinator_changed(error: ErrorCode) -> bool {
-    matches!(
-        error,
-        ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable
-    )
+    use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
+    matches!(error, NotCoordinator | CoordinatorLoadInProgress | CoordinatorNotAvailable)
 }
 
 /// The requested partitions and their shards, in the order of the request. Clients, which send no later version than 3,

@@ -14,7 +14,8 @@ use crate::server::{KafkaServer, ServerMetrics};
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Clients have moved when none has read for this long. Longer than the default wait of a fetch.
 const QUIET_TIME: Duration = Duration::from_secs(1);
-/// The same after the first read. A client that lists offsets moves one topic at a time, and has others in between.
+/// The same after the first read. A client that lists offsets moves one topic at a time, between its requests to other
+/// brokers.
 const QUIET_TIME_AFTER_READ: Duration = Duration::from_secs(2);
 /// Some clients never move, for example those that ignore Metadata.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -173,7 +173,7 @@ impl BrokerServer {
         background.extend(start_compaction(&context, &shard_services, &cache, write_path.upload_counters.clone()));
         let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache);
         let admin = services.admin.clone();
-        background.push(tokio::spawn(admin.advertised_brokers.clone().follow(cluster.clone())));
+        background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();

@@ -130,6 +130,10 @@ impl<S: CoordinatorService> CoordinatorRuntime<S> {
         self.stop.send_replace(true);
     }
 
+    pub fn is_stopped(&self) -> bool {
+        *self.stop.borrow()
+    }
+
     pub(super) fn open_shards(&self) -> Vec<ShardId> {
         self.queues.read().expect("no writer panics").keys().copied().collect()
     }

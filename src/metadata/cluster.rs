@@ -101,7 +101,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether this broker is about to stop. Its clients should be told to look for other leaders.
+    /// Whether this broker is about to stop. Its clients then get errors that make them look for other leaders.
     pub fn is_deregistered(&self) -> bool {
         self.inner.is_deregistered.load(Ordering::Relaxed)
     }

@@ -122,6 +122,8 @@ pub struct ClientConnection {
     /// Name and version of the client software, if the client has sent them (KIP-511).
     pub software: OnceLock<Arc<(String, String)>>,
     pub meter: Arc<ClientMeter>,
+    /// Held by AddPartitionsToTxn, so that a later EndTxn of this connection does not overtake it.
+    pub adding_partitions: tokio::sync::Mutex<()>,
     /// A hash of the group id. See [`ClientConnection::is_new_offset_change`].
     changed_group: AtomicU64,
     /// See [`ClientConnection::is_first_redirect`].
@@ -155,6 +157,7 @@ impl ClientConnection {
             meter: Arc::new(ClientMeter::new(address.ip(), listener.clone())),
             listener,
             software: OnceLock::new(),
+            adding_partitions: tokio::sync::Mutex::new(()),
             changed_group: AtomicU64::new(0),
             redirected_topics: Mutex::default(),
             identity: Mutex::new(identity),
@@ -190,7 +193,7 @@ impl ClientConnection {
         self.changed_group.swap(hash, Relaxed) != hash
     }
 
-    /// Call while the broker is stopping. Returns true once per topic: the client is then told to look for its leaders.
+    /// Call while the broker is stopping. Returns true once per topic, for the request that gets an error.
     pub fn is_first_redirect(&self, topic: TopicId) -> bool {
         self.redirected_topics.lock().expect("no holder panics").insert(topic)
     }

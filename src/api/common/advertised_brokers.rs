@@ -39,7 +39,7 @@ impl AdvertisedBrokers {
     }
 
     /// Notes each change of the brokers, so that the list does not depend on when clients have last requested it.
-    pub async fn follow(self: Arc<Self>, cluster: Cluster) {
+    pub async fn track_liveness(self: Arc<Self>, cluster: Cluster) {
         let mut applied = cluster.root().applied();
         loop {
             self.list(&cluster.view(), Instant::now());

@@ -16,7 +16,7 @@ use crate::types::{Partition, Producer, ShardId, Timestamp};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionStateConfig {
     /// The longest time that a request waits for a change or markers in progress. After that, its response is
-    /// CONCURRENT_TRANSACTIONS. Partitions with an abort behind them wait without a limit.
+    /// CONCURRENT_TRANSACTIONS.
     pub request_wait_max: Duration,
     /// Waiting requests per id. The response to further ones is CONCURRENT_TRANSACTIONS, without waiting.
     pub waiting_requests_max: usize,
@@ -108,26 +108,7 @@ struct WaitingTransactionRequest {
     deadline: Instant,
 }
 
-impl WaitingTransactionRequest {
-    fn is_add(&self) -> bool {
-        matches!(self.request, TransactionRequest::Add(_))
-    }
-
-    fn is_abort_of_version_1(&self) -> bool {
-        matches!(&self.request, TransactionRequest::End(end) if !end.commit && !end.bumps_epoch)
-    }
-}
-
 impl ActiveId {
-    /// librdkafka sends an abort without waiting for the response to the first AddPartitionsToTxn, and does not retry the
-    /// latter. Without its partitions, the abort would apply to the previous transaction, and its error would be fatal.
-    fn has_abort_behind_add(&self) -> bool {
-        self.waiting
-            .iter()
-            .skip_while(|waiting| !waiting.is_add())
-            .any(WaitingTransactionRequest::is_abort_of_version_1)
-    }
-
     fn new(slot: Slot) -> ActiveId {
         ActiveId { slot, proposed: None, writes_markers: false, has_permit: false, waiting: VecDeque::new() }
     }
@@ -262,11 +243,9 @@ impl TransactionStateManager {
         while self.deadline().is_some_and(|at| at <= now.at) {
             let Some((_, id)) = self.timeouts.pop_front() else { return };
             let Some(active) = self.active.get_mut(&id) else { continue };
-            let has_abort_behind_add = active.has_abort_behind_add();
             let commands = &mut self.commands;
             active.waiting.retain(|waiting| {
-                let must_wait = has_abort_behind_add && (waiting.is_add() || waiting.is_abort_of_version_1());
-                let has_expired = waiting.deadline <= now.at && !must_wait;
+                let has_expired = waiting.deadline <= now.at;
                 if has_expired {
                     let response = TransactionResponse::Failed(ErrorCode::ConcurrentTransactions);
                     commands.push(TransactionCommand::Respond(waiting.request_id, response));
@@ -302,11 +281,13 @@ impl TransactionStateManager {
                 continue;
             }
             let decision = match &waiting.request {
-                // See `ActiveId::has_abort_behind_add`.
+                // librdkafka sends an abort without waiting for the response to the first AddPartitionsToTxn. If the abort
+                // overtook it, it would apply to the previous transaction, and its error would be fatal for the producer.
                 TransactionRequest::End(end) if has_pending_add && !end.commit => Decision::Wait,
                 _ => rules::decide(now, transaction.as_deref(), &waiting.request),
             };
-            has_pending_add |= waiting.is_add() && !matches!(decision, Decision::Respond(_));
+            has_pending_add |=
+                matches!(waiting.request, TransactionRequest::Add(_)) && !matches!(decision, Decision::Respond(_));
             match (decision, &mut next) {
                 (Decision::Respond(response), _) => {
                     self.commands.push(TransactionCommand::Respond(waiting.request_id, response));

@@ -25,7 +25,6 @@ fn an_abort_does_not_overtake_partitions_that_wait_for_the_previous_transaction(
         test.request(end(MINE, was_committed));
         let add_id = test.send(add(MINE, [1]));
         let abort_id = test.send(end(MINE, false));
-        test.advance(2 * WAIT);
         test.finish_markers();
         assert_eq!(test.responses.remove(&add_id), Some(TransactionResponse::Added { txn_no: 2 }));
         assert_eq!(test.responses.remove(&abort_id), next_producer(FIRST_ID, 0));
