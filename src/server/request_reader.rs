@@ -44,6 +44,8 @@ pub(super) struct RequestReader<R> {
     /// No request is started before this time.
     pub(super) muted_until: watch::Receiver<Option<Instant>>,
     pub(super) shutdown: watch::Receiver<bool>,
+    /// A fetch may be in progress.
+    pub(super) has_fetched: bool,
 }
 
 /// A request that is in progress.
@@ -108,8 +110,15 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             return Ok(None);
         };
         let (api, version) = self.check_frame(arriving)?;
-        if matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) && !self.wait_for_earlier_responses().await {
-            return Ok(None);
+        let is_fetch = matches!(api, ApiKey::Fetch | ApiKey::ShareFetch);
+        // An end offset that is read during an earlier long poll can be below the records that this poll returns. librdkafka
+        // would then assume that the log was truncated.
+        let reads_end_offsets = matches!(api, ApiKey::OffsetForLeaderEpoch | ApiKey::ListOffsets);
+        if is_fetch || (reads_end_offsets && self.has_fetched) {
+            if !self.wait_for_earlier_responses().await {
+                return Ok(None);
+            }
+            self.has_fetched = is_fetch;
         }
         let permits = permits(api, self.server.limits().pipeline_max);
         let pipeline = self.pipeline.clone().acquire_many_owned(permits).await.expect(OPEN);

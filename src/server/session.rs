@@ -35,6 +35,7 @@ pub(super) async fn run(
         pipeline,
         muted_until,
         shutdown,
+        has_fetched: false,
     };
     let requests =
         try_unfold(reader, |mut reader| async move { Ok(reader.next().await?.map(|started| (started, reader))) });
