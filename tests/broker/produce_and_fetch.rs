@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::support::{
     T0, TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, call_shard, idempotent_options, record_batch,
-    start_broker, start_broker_in,
+    start_broker, start_broker_in, str_bytes,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,6 +57,32 @@ async fn a_fetch_starts_with_the_batch_of_the_offset_and_respects_its_limits() {
         let response = topic.fetch_partition(&mut client, 12, outside, 1 << 20).await;
         assert_eq!(response.error_code, ErrorCode::OffsetOutOfRange.code());
     }
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_end_offset_is_not_below_the_records_of_an_earlier_fetch() {
+    use offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+
+    let (broker, mut producer, _dir) = start_broker().await;
+    let topic = TestTopic::create(&mut producer, 1, &[]).await;
+    topic.produce_records(&mut producer, 1).await;
+    let epoch = topic.list_offsets(&mut producer, -1).await.leader_epoch;
+    let partitions = vec![OffsetForLeaderPartition::default().with_leader_epoch(epoch)];
+    let of_topic = OffsetForLeaderTopic::default().with_topic(str_bytes(TOPIC).into()).with_partitions(partitions);
+    let epoch_end = OffsetForLeaderEpochRequest::default().with_topics(vec![of_topic]);
+
+    let mut consumer = TestClient::connect(&broker).await;
+    consumer.send(ApiKey::Fetch, 12, &topic.fetch_request(12, 1, 1000, 60_000)).await;
+    consumer.send(ApiKey::OffsetForLeaderEpoch, 4, &epoch_end).await;
+    // Gives the broker time to process the second request too early.
+    for _ in 0..20 {
+        topic.list_offsets(&mut producer, -1).await;
+    }
+    topic.produce_records(&mut producer, 2).await;
+    let fetched: FetchResponse = consumer.receive(ApiKey::Fetch, 12).await;
+    let ended: OffsetForLeaderEpochResponse = consumer.receive(ApiKey::OffsetForLeaderEpoch, 4).await;
+    assert_eq!((fetched.responses[0].partitions[0].high_watermark, ended.topics[0].partitions[0].end_offset), (3, 3));
     broker.shut_down().await;
 }
 
