@@ -145,8 +145,8 @@ build_debug() {
 install_build_tools
 if [ -z "$binary" ]; then
     commit=$(git -C "$ROOT" describe --always --dirty --abbrev=12 --exclude '*')
-    (cd "$ROOT" && MILEPOST_BUILD_COMMIT=$commit cargo build --locked --release --bin milepost)
-    binary=$TARGET_DIR/release/milepost
+    (cd "$ROOT" && MILEPOST_BUILD_COMMIT=$commit cargo build --locked --profile dist --bin milepost)
+    binary=$TARGET_DIR/dist/milepost
 fi
 found=$("$binary" --version)
 [[ $found == "milepost $VERSION "* ]] || { echo "$binary is $found, but Cargo.toml has $VERSION" >&2 && exit 1; }
