@@ -22,7 +22,7 @@ use crate::types::{Partition, Producer, ShardId};
 const BATCHED_SINCE: i16 = 4;
 /// Clients support PRODUCER_FENCED since this version.
 const PRODUCER_FENCED_SINCE: i16 = 2;
-/// How long a client's partitions wait for its previous transaction. Longer than a change of a shard's leader.
+/// How long CONCURRENT_TRANSACTIONS is retried. Longer than a leader election.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 

@@ -32,6 +32,7 @@ pub async fn end_txn(context: &RequestContext, version: i16, body: Bytes) -> Api
     } else if id.is_empty() {
         TransactionResponse::Failed(ErrorCode::InvalidRequest)
     } else {
+        // Waits for earlier AddPartitionsToTxn requests of this connection.
         drop(context.connection.adding_partitions.lock().await);
         transactions.call_with_producer_id(id, end).await
     };

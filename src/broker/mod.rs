@@ -10,15 +10,15 @@
 //! |---|---|
 //! | `run.rs` | the order in which everything starts and stops |
 //! | `join.rs` | creates or joins the cluster, and registers this start of the broker |
-//! | `handover.rs` | moves leadership and clients to other brokers before a shutdown |
+//! | `controlled_shutdown.rs` | moves leadership and clients to other brokers before a shutdown |
 //! | `service.rs` | passes the requests of other brokers to their handlers |
 //! | `shard_services.rs` | the services of each shard that this broker leads |
 //! | `write_path.rs` | produce, ingest, upload and commit |
 //! | `systemd.rs`, `log_format.rs` | notifications to systemd; the format of log lines |
 
 mod client_socket;
+mod controlled_shutdown;
 mod error;
-mod handover;
 mod join;
 mod listeners;
 mod log_format;

@@ -10,7 +10,7 @@ use tracing::info;
 
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
 use crate::broker::StartError;
-use crate::broker::handover::hand_over;
+use crate::broker::controlled_shutdown::move_leadership_and_clients;
 use crate::broker::join::{JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
 use crate::broker::service::{RpcHandlers, RpcService};
@@ -251,7 +251,7 @@ impl BrokerServer {
     /// disconnected after their pending responses, and uploads finish.
     pub async fn shut_down(self) {
         self.readiness.set(ReadinessState::Stopping);
-        hand_over(&self.cluster, self.server).await;
+        move_leadership_and_clients(&self.cluster, self.server).await;
         self.shard_services.stop_coordinators();
         let _ = self.stop.send(true);
         // Returns when all pending responses are written. The console also holds the server; when both are gone, ingest

@@ -96,7 +96,8 @@ impl FetchService {
         let visibility =
             Visibility { read_committed: params.read_committed, permissions_version: permissions.version() };
         let deadline = Instant::now() + Duration::from_millis(params.wait_ms).min(poll_time_max);
-        // A reader in another zone must get a preferred read replica as soon as there is one (KIP-392).
+        // A reader in another zone must get a preferred read replica as soon as there is one (KIP-392). During a
+        // shutdown, idle sessions must get errors too.
         let can_watch = params.other_zone.is_none() && !self.cluster.is_deregistered();
         if let Some(watch) = params.fetch.watch.take().filter(|_| can_watch) {
             let wait_until = if params.bytes_min == 0 { Instant::now() } else { deadline };

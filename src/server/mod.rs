@@ -5,7 +5,8 @@
 //!
 //! **Promises**
 //! * Requests of one connection start in the order in which they arrive and may run concurrently. Their responses are
-//!   sent in the same order. A fetch starts only when all earlier responses are written.
+//!   sent in the same order. A fetch starts only when all earlier responses are written. ListOffsets and
+//!   OffsetForLeaderEpoch wait for an earlier fetch.
 //! * A request is charged for the bytes of its frame that have arrived, until it is processed. The announced size of a
 //!   frame costs nothing. When there is no memory left, the broker stops reading.
 //! * Small requests never wait for large frames ([`memory_pool`]). Decoding has a separate memory budget, which is

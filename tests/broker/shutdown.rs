@@ -1,4 +1,4 @@
-//! What clients see while a broker stops.
+//! Responses of a broker during its controlled shutdown.
 
 use std::time::Duration;
 

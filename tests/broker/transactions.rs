@@ -258,7 +258,7 @@ async fn the_next_coordinator_ends_acknowledged_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_broker_adds_partitions_so_that_an_abort_behind_them_finds_its_transaction() {
+async fn a_broker_forwards_add_partitions_to_the_coordinator() {
     let cluster = TestCluster::new(3);
     let brokers = cluster.start_all(&[0, 1, 2]).await;
     TestClient::connect(&brokers[2]).await.create_topic(TOPIC, 1).await;

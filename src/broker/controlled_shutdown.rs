@@ -1,4 +1,4 @@
-//! The first part of a shutdown: leadership and clients move to other brokers while this one still accepts requests.
+//! Controlled shutdown: leadership and clients move to other brokers while this one still accepts requests.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,7 +21,7 @@ const QUIET_TIME_AFTER_READ: Duration = Duration::from_secs(2);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns when the clients have moved, or immediately if there is no other broker for them.
-pub(super) async fn hand_over(cluster: &Cluster, server: Arc<KafkaServer>) {
+pub(super) async fn move_leadership_and_clients(cluster: &Cluster, server: Arc<KafkaServer>) {
     let has_others = cluster.view().brokers().filter(|broker| broker.alive).count() > 1;
     if !has_others || cluster.deregister(DEREGISTER_TIMEOUT).await.is_err() {
         return;
