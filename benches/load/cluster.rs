@@ -1,7 +1,7 @@
 //! A real cluster as child processes: one S3 server, and brokers in different zones. Dropping the value kills all
 //! processes.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -48,6 +48,8 @@ pub struct BenchCluster {
     pub brokers: Vec<BrokerProcess>,
     /// `None` if the objects are in a local directory.
     store: Option<OwnedProcess>,
+    /// The address of the S3 server, unless it uses TLS.
+    store_address: Option<String>,
     _data: tempfile::TempDir,
 }
 
@@ -95,7 +97,8 @@ impl BenchCluster {
             let address = BrokerAddress { socket: address.clone(), tls: connector.clone() };
             brokers.push(BrokerProcess { address, process });
         }
-        let cluster = BenchCluster { brokers, store: Some(store), _data: data };
+        let store_address = url.strip_prefix("http://").map(str::to_owned);
+        let cluster = BenchCluster { brokers, store: Some(store), store_address, _data: data };
         cluster.wait_ready().await?;
         Ok(cluster)
     }
@@ -110,7 +113,7 @@ impl BenchCluster {
         let process = OwnedProcess(command.spawn().context("starting a broker")?);
         let address = BrokerAddress { socket: addresses[0].clone(), tls: None };
         let brokers = vec![BrokerProcess { address, process }];
-        let cluster = BenchCluster { brokers, store: None, _data: data };
+        let cluster = BenchCluster { brokers, store: None, store_address: None, _data: data };
         cluster.wait_ready().await?;
         Ok(cluster)
     }
@@ -133,6 +136,16 @@ impl BenchCluster {
 
     pub fn store_cpu(&self) -> Result<Duration> {
         self.store.as_ref().map_or(Ok(Duration::ZERO), |store| usage::cpu(store.0.id()))
+    }
+
+    /// The bytes that the S3 server has received; 0 if it uses TLS, or if there is none.
+    pub fn uploaded_bytes(&self) -> Result<u64> {
+        let Some(address) = &self.store_address else { return Ok(0) };
+        let mut stream = std::net::TcpStream::connect(address)?;
+        stream.write_all(b"GET /_milepost/stats HTTP/1.0\r\n\r\n")?;
+        let response = std::io::read_to_string(stream)?;
+        let (_, body) = response.split_once("\r\n\r\n").context("the response has no end of header")?;
+        serde_json::from_str::<serde_json::Value>(body)?["bytes_in"].as_u64().context("no statistics")
     }
 }
 

@@ -45,8 +45,13 @@ impl BufList {
 
     /// Appends all bytes of `other`.
     pub fn append(&mut self, other: BufList) {
-        for chunk in other.into_chunks() {
+        for chunk in other.chunks {
             self.push(chunk);
+        }
+        if other.buffer.len() < SHARED_BYTES_MIN {
+            self.put(&other.buffer);
+        } else {
+            self.push(other.buffer.freeze());
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout_at};
 
 use crate::batch::{ValidBatch, validate};
@@ -240,8 +240,12 @@ impl ProduceService {
         let deadline = Instant::now() + timeout.max(TIMEOUT_MIN);
         let mut topics = Vec::with_capacity(accepted.len());
         for AcceptedTopic { topic, partitions } in accepted {
-            let results = partitions.into_iter().map(|(index, pending)| partition_result(index, pending, deadline));
-            topics.push(TopicProduceResult { topic, partitions: join_all(results).await });
+            let mut results = Vec::with_capacity(partitions.len());
+            // One after the other, since all have the same deadline, and a result that has arrived never times out.
+            for (index, pending) in partitions {
+                results.push(partition_result(index, pending, deadline).await);
+            }
+            topics.push(TopicProduceResult { topic, partitions: results });
         }
         RequestTrace::end_current_stage(ProduceStage::Commit);
         topics
@@ -303,7 +307,8 @@ async fn partition_result(
     };
     let mut first = None;
     for receiver in receivers {
-        let result = match timeout_at(deadline, receiver).await {
+        // Without `unconstrained`, a result that has arrived could time out when the task has used up its cooperative budget.
+        let result = match timeout_at(deadline, unconstrained(receiver)).await {
             Ok(Ok(Ok(result))) => result,
             Ok(Ok(Err(e))) => return PartitionProduceResult::from_failure(index, e.into()),
             Ok(Err(_)) | Err(_) => return outcome_unknown(),
@@ -321,4 +326,23 @@ async fn partition_result(
     }
     let (base_offset, append_time) = first.unwrap_or((Offset(-1), None));
     PartitionProduceResult { index, error: ErrorCode::None, record_errors: None, base_offset, append_time }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commit::InFlightBarrier;
+
+    #[tokio::test(start_paused = true)]
+    async fn results_that_have_arrived_count_after_the_deadline() {
+        let in_flight = Arc::new(InFlightBarrier::default()).enter();
+        let deadline = Instant::now();
+        tokio::time::sleep(TIMEOUT_MIN).await;
+        for index in 0..1000 {
+            let (sender, receiver) = CommitResultSender::channel(&in_flight);
+            sender.send(Ok(CommitResult::Appended { base_offset: Offset(7), append_time: None }));
+            let pending = PendingResults { receivers: vec![receiver], unverified: false };
+            assert_eq!(partition_result(index, Ok(pending), deadline).await.error, ErrorCode::None, "{index}");
+        }
+    }
 }

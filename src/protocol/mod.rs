@@ -88,7 +88,8 @@ pub fn decode<T: Decodable + 'static>(version: i16, mut body: Bytes) -> Result<T
 /// A field is set that this version does not have: a bug of the caller.
 pub fn encode<T: Encodable + 'static>(version: i16, body: &T) -> Result<BufList, ProtocolError> {
     RequestTrace::record_error(response_error::first_error(body));
-    let mut out = BytesMut::new();
+    // Enough for most responses, which would otherwise grow four times.
+    let mut out = BytesMut::with_capacity(128);
     body.encode(&mut out, version).map_err(|error| ProtocolError::Codec(error.to_string()))?;
     Ok(BufList::from(out))
 }

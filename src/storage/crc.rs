@@ -7,13 +7,18 @@ pub const CONCAT_BYTES_MIN: usize = 16 * 1024;
 
 const POLYNOMIAL: u32 = 0x82F6_3B78;
 
-/// Element `n` is the factor that appends 2ⁿ bytes.
-const SHIFTS: [u32; 64] = {
-    let mut shifts = [1 << (31 - 8); 64];
-    let mut n = 1;
+/// `SHIFTS[n][k]` is the factor that appends k × 256ⁿ bytes.
+static SHIFTS: [[u32; 256]; 8] = {
+    let mut shifts = [[0; 256]; 8];
+    let mut step = 1 << (31 - 8);
+    let mut n = 0;
     while n < shifts.len() {
-        shifts[n] = multiply(shifts[n - 1], shifts[n - 1]);
-        n += 1;
+        let (mut k, mut factor) = (0, 1 << 31);
+        while k < 256 {
+            shifts[n][k] = factor;
+            (k, factor) = (k + 1, multiply(factor, step));
+        }
+        (n, step) = (n + 1, factor);
     }
     shifts
 };
@@ -27,8 +32,8 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 /// builds no matrices for each part.
 pub fn concat_crc32c(parts: impl IntoIterator<Item = (u32, u64)>) -> u32 {
     parts.into_iter().fold(0, |before, (crc, len)| {
-        let bits = (0..SHIFTS.len()).filter(|bit| len >> bit & 1 == 1);
-        bits.fold(before, |shifted, bit| multiply(shifted, SHIFTS[bit])) ^ crc
+        let digits = len.to_le_bytes().into_iter().zip(&SHIFTS).filter(|(digit, _)| *digit != 0);
+        digits.fold(before, |shifted, (digit, factors)| multiply(shifted, factors[usize::from(digit)])) ^ crc
     })
 }
 
@@ -58,6 +63,13 @@ mod tests {
             let parts: Vec<Vec<u8>> = parts.into_iter().map(|(byte, len)| vec![byte; len]).collect();
             let concatenated = concat_crc32c(parts.iter().map(|part| (crc32c(part), part.len() as u64)));
             prop_assert_eq!(concatenated, crc32c(&parts.concat()));
+        }
+
+        #[test]
+        fn long_parts_are_concatenated_as_by_crc_fast(first: u32, second: u32, len in 1u64..1 << 60) {
+            let algorithm = crc_fast::CrcAlgorithm::Crc32Iscsi;
+            let expected = crc_fast::checksum_combine(algorithm, first.into(), second.into(), len) as u32;
+            prop_assert_eq!(concat_crc32c([(first, 1), (second, len)]), expected);
         }
     }
 }

@@ -18,16 +18,19 @@ use crate::tls::TlsPlan;
 /// Estimate per GB produced: the kernel copies each byte in and out (0.3 s), a copy in the broker and a
 /// checksum (0.3 s), 16 k frames of 64 KB (0.1 s), 140 PUTs at 0.2 ms, 140 entries on three brokers at 85 µs: about 1
 /// s.
+///
+/// Object compaction begins ten seconds after the start, and uploads every byte again. The column "uploaded" shows how
+/// much of it a run includes: about 1.0 bytes per produced byte with the default `--mb`, and up to 2.0 in a long run.
 pub async fn throughput(options: &LoadOptions) -> Result<()> {
     println!(
         "\nfull rate, 1 KB records in 64 KB batches, default budget, full caches; CPU-s/GB; targets: 1.2 in, 1.0 out \
          of cache"
     );
     println!(
-        "| producers × batches per request | in: MB/s | brokers | S3 server | clients | ack p50 / p99 ms | out: MB/s \
-         | brokers | clients |"
+        "| producers × batches per request | in: MB/s | uploaded | brokers | S3 server | clients | ack p50 / p99 ms \
+         | out: MB/s | brokers | clients |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|---|");
     for batches in [1usize, 16] {
         let mut runs = Vec::new();
         for _ in 0..options.runs {
@@ -35,9 +38,10 @@ pub async fn throughput(options: &LoadOptions) -> Result<()> {
         }
         let median_of = |value: fn(&ThroughputRun) -> f64| median_of_runs(&runs, value);
         println!(
-            "| {} × {batches} | {:.0} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
+            "| {} × {batches} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
             BATCHES_IN_FLIGHT / batches * BROKERS,
             median_of(|run| run.produce.mb_per_second),
+            median_of(|run| run.uploaded_per_byte),
             median_of(|run| run.produce.broker_cpu_per_gb),
             median_of(|run| run.produce.store_cpu_per_gb),
             median_of(|run| run.produce.client_cpu_per_gb),
@@ -60,6 +64,8 @@ pub struct ThroughputRun {
     pub produce: ResourceUse,
     pub consume: ResourceUse,
     ack_latencies: Vec<Duration>,
+    /// Bytes that were sent to the store per produced byte.
+    uploaded_per_byte: f64,
 }
 
 pub struct ResourceUse {
@@ -131,8 +137,10 @@ pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsP
 
     let fill_bytes = CACHE_BYTES * BROKERS as u64 * 3 / 2;
     produce(producer_plans(&cluster, per_broker, partitions, pace(fill_bytes)), epoch).await?;
+    let uploaded_before = cluster.uploaded_bytes()?;
     let meter = ResourceMeter::start(&cluster)?;
     let report = produce(producer_plans(&cluster, per_broker, partitions, pace(options.bytes)), epoch).await?;
     let produce = meter.finish(report.bytes)?;
-    Ok(ThroughputRun { produce, consume, ack_latencies: report.latencies })
+    let uploaded_per_byte = (cluster.uploaded_bytes()? - uploaded_before) as f64 / report.bytes as f64;
+    Ok(ThroughputRun { produce, consume, ack_latencies: report.latencies, uploaded_per_byte })
 }

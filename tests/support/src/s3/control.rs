@@ -153,14 +153,23 @@ impl Control {
         Ok(())
     }
 
-    pub(super) fn record_request(&self, client: IpAddr, operation: Operation, bytes_in: u64) -> Option<S3Fault> {
+    /// Counts a request when its header has arrived, even if the client does not wait for the response.
+    pub(super) fn record_request(&self, client: IpAddr, operation: Operation) {
+        self.with_state(|state| {
+            for counts in [&mut state.all, state.callers.entry(client).or_default()] {
+                *counts.requests.entry(operation).or_default() += 1;
+            }
+        });
+    }
+
+    /// Returns the fault for a request whose body has arrived.
+    pub(super) fn record_body(&self, client: IpAddr, operation: Operation, bytes_in: u64) -> Option<S3Fault> {
         self.with_state(|state| {
             let queued = state.faults.get_mut(&operation).and_then(VecDeque::pop_front);
             let mut rates = state.rates.iter().filter(|(faulty, ..)| *faulty == operation);
             let drawn = || rates.find(|(_, p, _)| rand::random::<f64>() < *p).map(|(.., fault)| *fault);
             let fault = queued.or_else(drawn);
             for counts in [&mut state.all, state.callers.entry(client).or_default()] {
-                *counts.requests.entry(operation).or_default() += 1;
                 counts.bytes_in += bytes_in;
                 if fault.is_some() {
                     *counts.hit.entry(operation).or_default() += 1;

@@ -27,6 +27,8 @@ use self::body::{BodyFault, collect};
 use self::bucket::MemoryBucket;
 pub use self::control::{Control, Operation, S3Fault};
 
+const CONTROL_PATH: &str = "/_milepost/";
+
 #[derive(Debug, Clone)]
 pub struct S3ServerOptions {
     pub listen: SocketAddr,
@@ -152,9 +154,12 @@ async fn serve(handler: Arc<RequestHandler>, tls: Option<TlsAcceptor>, stream: T
 }
 
 async fn serve_requests(handler: Arc<RequestHandler>, stream: impl AsyncRead + AsyncWrite + Unpin, client: IpAddr) {
-    let service = service_fn(move |request| {
-        let handler = handler.clone();
-        async move { handler.handle(client, request).await }
+    let service = service_fn(move |request: Request<_>| {
+        // Not in the future, which hyper never polls if the client has already closed the connection.
+        if !request.uri().path().starts_with(CONTROL_PATH) {
+            handler.control.record_request(client, Operation::of(request.method(), request.uri()));
+        }
+        handler.clone().handle(client, request)
     });
     // Ignore the error: clients and injected faults close connections.
     let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
@@ -181,12 +186,12 @@ impl RequestHandler {
         let (parts, mut body) = request.into_parts();
         // Read the whole body first, as S3 does: clients treat a response during an upload as a broken connection.
         let body = collect(&mut body).await?;
-        if let Some(path) = parts.uri.path().strip_prefix("/_milepost/") {
+        if let Some(path) = parts.uri.path().strip_prefix(CONTROL_PATH) {
             return Ok(self.control_path(&parts.method, path, &body));
         }
         let operation = Operation::of(&parts.method, &parts.uri);
         let len = body.len() as u64;
-        let fault = self.control.record_request(client, operation, len);
+        let fault = self.control.record_body(client, operation, len);
         let request = Request::from_parts(parts, Body::from(body));
         match fault {
             Some(S3Fault::InternalError) => return Ok(error(500, "InternalError")),
@@ -271,4 +276,25 @@ fn error(status: u16, code: &str) -> Response<Body> {
 fn json(status: StatusCode, text: String) -> Response<Body> {
     let response = Response::builder().status(status).header("content-type", "application/json");
     response.body(Body::from(text)).expect("status and header are valid")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_that_the_client_has_cancelled_are_counted() {
+        let server = S3Server::start(S3ServerOptions::for_tests()).await.unwrap();
+        let get = (Operation::Get, "GET /records/key HTTP/1.1\r\n\r\n");
+        let put = (Operation::Put, "PUT /records/key HTTP/1.1\r\ncontent-length: 9\r\n\r\nhalf");
+        for (operation, request) in [get, put] {
+            let mut stream = TcpStream::connect(server.address).await.unwrap();
+            stream.write_all(request.as_bytes()).await.unwrap();
+            stream.shutdown().await.unwrap();
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+            assert_eq!(server.control().requests(operation), 1, "{operation:?}");
+        }
+    }
 }
