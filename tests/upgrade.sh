@@ -6,7 +6,7 @@
 #   tests/upgrade.sh
 #
 # The new binary is this checkout with the feature test-format-level. The old one is the latest release: the commit that
-# added its heading to CHANGELOG.md. Before the first release it is this checkout without the feature.
+# added its heading to CHANGELOG.md.
 #
 # Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=200
 # (records per second and writer), PAUSE_SECONDS=2 (between two restarts), PROFILE=dev.
@@ -26,8 +26,8 @@ build() { # SOURCE TARGET COPY [CARGO_ARGUMENTS…]
 
 latest_release() {
     local heading
-    heading=$(git -C "$CLUSTER_ROOT" show HEAD:CHANGELOG.md | grep -m 1 -oE '^## v[0-9.]+') || return 0
-    git -C "$CLUSTER_ROOT" log -1 --format=%H -S"$heading" -- CHANGELOG.md
+    heading=$(git -C "$CLUSTER_ROOT" show HEAD:CHANGELOG.md | grep -m 1 -xE '## v[0-9.]+') || return
+    git -C "$CLUSTER_ROOT" log -1 --format=%H -G"^$heading\$" -- CHANGELOG.md
 }
 
 # With its own target directory: cargo compares times of files, and would take one version for the other.
@@ -39,15 +39,18 @@ build_release() { # COMMIT
 
 # Reports and the names of commands may grow. All other files have formats that every later release must read.
 check_golden_files() { # COMMIT
-    git -C "$CLUSTER_ROOT" diff --no-renames --name-only --diff-filter=MD "$1" -- tests/golden |
-        grep -vE '^tests/golden/(cli|config)/|/inspection.hex$' >"$OUT"
-    [ ! -s "$OUT" ] || fail "golden files of $1 have changed: $(cat "$OUT")"
+    local changed
+    changed=$(git -C "$CLUSTER_ROOT" diff --no-renames --name-only --diff-filter=MD "$1" -- tests/golden \
+        ':!tests/golden/cli' ':!tests/golden/config' ':!*/inspection.hex') || fail "comparing the golden files with $1"
+    [ -z "$changed" ] || fail "golden files of $1 have changed: $changed"
 }
 
 prepare_binaries() {
     local release
-    release=$(latest_release)
-    [ -z "$release" ] || check_golden_files "$release"
+    [ "$(git -C "$CLUSTER_ROOT" rev-parse --is-shallow-repository)" = false ] || fail "finding the release needs all commits"
+    release=$(latest_release) || fail "CHANGELOG.md has no release"
+    echo "latest release: $release"
+    check_golden_files "$release"
     mkdir -p "$TEST_DIR/old" "$TEST_DIR/new"
     if [ -n "${NEW_BINARY:-}" ]; then
         cp "$NEW_BINARY" "$NEW"
@@ -58,10 +61,8 @@ prepare_binaries() {
     cluster_build || fail "building the cluster"
     if [ -n "${OLD_BINARY:-}" ]; then
         cp "$OLD_BINARY" "$OLD"
-    elif [ -n "$release" ]; then
-        build_release "$release"
     else
-        cp "$CLUSTER_BIN/milepost" "$OLD"
+        build_release "$release"
     fi || fail "building the old binary"
     # `audit` and brokers without CLUSTER_BINARY use the new binary.
     ln -s "$CLUSTER_BIN/examples" "$TEST_DIR/new/examples"
