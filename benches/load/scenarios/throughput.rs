@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use futures::future::try_join_all;
 use milepost_test_support::usage;
+use tokio::time::sleep;
 
 use crate::cluster::{BROKERS, BenchCluster, CACHE_BYTES, ClusterPlan};
 use crate::consumer::{self, ReadUntil};
@@ -21,16 +22,20 @@ use crate::tls::TlsPlan;
 ///
 /// Object compaction begins ten seconds after the start, and uploads every byte again. The column "uploaded" shows how
 /// much of it a run includes: about 1.0 bytes per produced byte with the default `--mb`, and up to 2.0 in a long run.
+///
+/// The column "above idle" is without the CPU time that idle brokers use in the same time, which depends on how long the
+/// machine takes for a GB.
 pub async fn throughput(options: &LoadOptions) -> Result<()> {
     println!(
         "\nfull rate, 1 KB records in 64 KB batches, default budget, full caches; CPU-s/GB; targets: 1.2 in, 1.0 out \
          of cache"
     );
     println!(
-        "| producers × batches per request | in: MB/s | uploaded | brokers | S3 server | clients | ack p50 / p99 ms \
-         | out: MB/s | brokers | clients |"
+        "| producers × batches per request | in: MB/s | uploaded | brokers | above idle | S3 server | clients \
+         | ack p50 / p99 ms | out: MB/s | brokers | clients |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|---|---|");
+    let idle_cores = measure_idle(options).await?;
     for batches in [1usize, 16] {
         let mut runs = Vec::new();
         for _ in 0..options.runs {
@@ -38,11 +43,12 @@ pub async fn throughput(options: &LoadOptions) -> Result<()> {
         }
         let median_of = |value: fn(&ThroughputRun) -> f64| median_of_runs(&runs, value);
         println!(
-            "| {} × {batches} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
+            "| {} × {batches} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
             BATCHES_IN_FLIGHT / batches * BROKERS,
             median_of(|run| run.produce.mb_per_second),
             median_of(|run| run.uploaded_per_byte),
             median_of(|run| run.produce.broker_cpu_per_gb),
+            median(runs.iter().map(|run| run.produce.broker_cpu_per_gb_above(idle_cores)).collect()),
             median_of(|run| run.produce.store_cpu_per_gb),
             median_of(|run| run.produce.client_cpu_per_gb),
             Latencies::new(runs.iter().flat_map(|run| run.ack_latencies.iter().copied()).collect()).format_p50_p99(),
@@ -51,7 +57,18 @@ pub async fn throughput(options: &LoadOptions) -> Result<()> {
             median_of(|run| run.consume.client_cpu_per_gb),
         );
     }
+    println!("idle brokers use {idle_cores:.3} cores");
     Ok(())
+}
+
+/// The cores that the brokers use together without any client.
+async fn measure_idle(options: &LoadOptions) -> Result<f64> {
+    let cluster = BenchCluster::start(ClusterPlan::new(&options.binary)).await?;
+    let cluster = create_topic(cluster, (BROKERS * BATCHES_IN_FLIGHT) as i32).await?;
+    sleep(Duration::from_secs(2)).await;
+    let (before, started) = (cluster.broker_cpu()?, Instant::now());
+    sleep(Duration::from_secs(options.seconds)).await;
+    Ok((cluster.broker_cpu()? - before).div_duration_f64(started.elapsed()))
 }
 
 /// Batches of all producers of a broker. With several requests in flight they are 10 MB, more than an object: objects
@@ -73,6 +90,12 @@ pub struct ResourceUse {
     pub broker_cpu_per_gb: f64,
     pub store_cpu_per_gb: f64,
     pub client_cpu_per_gb: f64,
+}
+
+impl ResourceUse {
+    fn broker_cpu_per_gb_above(&self, idle_cores: f64) -> f64 {
+        self.broker_cpu_per_gb - idle_cores * 1000.0 / self.mb_per_second
+    }
 }
 
 pub fn median_of_runs(runs: &[ThroughputRun], value: fn(&ThroughputRun) -> f64) -> f64 {
