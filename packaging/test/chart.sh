@@ -30,6 +30,8 @@ END
 
     timed "helm install until all are ready" deploy
     check_zones
+    # kube-proxy adds a pod to this Service up to a second after it has become ready.
+    wait_until 1 kcat -b milepost:9092 -L
     write_records milepost:9092
     under_history upgrade
     under_history lose_volume
