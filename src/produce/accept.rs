@@ -307,7 +307,7 @@ async fn partition_result(
     };
     let mut first = None;
     for receiver in receivers {
-        // Without `unconstrained`, a result that has arrived could time out when the task has used up its cooperative budget.
+        // `unconstrained`, so that a request with many partitions takes the results that have arrived without yielding.
         let result = match timeout_at(deadline, unconstrained(receiver)).await {
             Ok(Ok(Ok(result))) => result,
             Ok(Ok(Err(e))) => return PartitionProduceResult::from_failure(index, e.into()),
