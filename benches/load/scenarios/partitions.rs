@@ -56,7 +56,7 @@ pub async fn partitions(options: &LoadOptions) -> Result<()> {
 }
 
 /// CPU usage in percent of a core and wake-ups per second of each broker without clients.
-async fn idle_usage(cluster: &BenchCluster, seconds: u64) -> Result<(Vec<f64>, Vec<f64>)> {
+pub(super) async fn idle_usage(cluster: &BenchCluster, seconds: u64) -> Result<(Vec<f64>, Vec<f64>)> {
     // Wait until the work caused by topic creation is finished.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let sample =

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use futures::future::try_join_all;
 use milepost_test_support::usage;
-use tokio::time::sleep;
 
 use crate::cluster::{BROKERS, BenchCluster, CACHE_BYTES, ClusterPlan};
 use crate::consumer::{self, ReadUntil};
 use crate::producer::Pace;
+use crate::scenarios::partitions::idle_usage;
 use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans, touch_memory};
 use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
 use crate::tls::TlsPlan;
@@ -23,8 +23,7 @@ use crate::tls::TlsPlan;
 /// Object compaction begins ten seconds after the start, and uploads every byte again. The column "uploaded" shows how
 /// much of it a run includes: about 1.0 bytes per produced byte with the default `--mb`, and up to 2.0 in a long run.
 ///
-/// The column "above idle" is without the CPU time that idle brokers use in the same time, which depends on how long the
-/// machine takes for a GB.
+/// The column "above idle" subtracts the CPU time of idle brokers. The target applies to the column "brokers".
 pub async fn throughput(options: &LoadOptions) -> Result<()> {
     println!(
         "\nfull rate, 1 KB records in 64 KB batches, default budget, full caches; CPU-s/GB; targets: 1.2 in, 1.0 out \
@@ -65,10 +64,8 @@ pub async fn throughput(options: &LoadOptions) -> Result<()> {
 async fn measure_idle(options: &LoadOptions) -> Result<f64> {
     let cluster = BenchCluster::start(ClusterPlan::new(&options.binary)).await?;
     let cluster = create_topic(cluster, (BROKERS * BATCHES_IN_FLIGHT) as i32).await?;
-    sleep(Duration::from_secs(2)).await;
-    let (before, started) = (cluster.broker_cpu()?, Instant::now());
-    sleep(Duration::from_secs(options.seconds)).await;
-    Ok((cluster.broker_cpu()? - before).div_duration_f64(started.elapsed()))
+    let (cpu_percent, _) = idle_usage(&cluster, options.seconds).await?;
+    Ok(cpu_percent.iter().sum::<f64>() / 100.0)
 }
 
 /// Batches of all producers of a broker. With several requests in flight they are 10 MB, more than an object: objects

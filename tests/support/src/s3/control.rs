@@ -162,7 +162,7 @@ impl Control {
         });
     }
 
-    /// Returns the fault for a request whose body has arrived.
+    /// Counts the bytes of a request body. Returns the fault to inject, if any.
     pub(super) fn record_body(&self, client: IpAddr, operation: Operation, bytes_in: u64) -> Option<S3Fault> {
         self.with_state(|state| {
             let queued = state.faults.get_mut(&operation).and_then(VecDeque::pop_front);
