@@ -1,5 +1,8 @@
 //! Sends the heartbeats of all groups that this node leads at the same moment, so that those for one peer share a
 //! packet. The headers of a packet are three times as large as a heartbeat, and another packet acknowledges it.
+//!
+//! The same timer pauses the election timers of groups that have a leader. Otherwise each group would wake up five times
+//! per heartbeat, which is half of the CPU time of an idle node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +18,44 @@ pub(crate) async fn send_heartbeats(dispatcher: Arc<RequestDispatcher>, period: 
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         timer.tick().await;
-        let leaders = dispatcher.replicas().into_iter().filter(|replica| replica.is_leader());
+        let replicas = dispatcher.replicas();
+        for replica in &replicas {
+            // The timer runs again 2.5 periods after the last contact. An election is due after more than 4: the lease and
+            // the election timeout. A transfer of leadership ends the lease, so after a failed one it may be a period late.
+            replica.raft().runtime_config().tick(!replica.has_active_leader(period * 3 / 2));
+        }
+        let leaders = replicas.into_iter().filter(|replica| replica.is_leader());
         let heartbeats = leaders.map(|replica| async move {
             // An error means that the replica has stopped. The task that watches the replica reports it.
             let _ = replica.raft().trigger().heartbeat().await;
         });
         // A group that is too busy to accept the trigger does not delay the others. It needs no heartbeats.
         let _ = timeout(period, join_all(heartbeats)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::async_runtime::WatchReceiver;
+
+    use super::*;
+    use crate::GroupId;
+    use crate::testing::{RaftTestCluster, TestNode, eventually};
+
+    /// Whether openraft does nothing for three of its ticks. It publishes its metrics after every event.
+    fn is_asleep(node: &TestNode) -> bool {
+        let mut metrics = node.group().raft().metrics();
+        metrics.borrow_and_update();
+        node.run(async { timeout(Duration::from_millis(100), metrics.changed()).await.is_err() })
+    }
+
+    #[test]
+    fn election_timers_pause_until_the_leader_is_silent() {
+        let cluster = RaftTestCluster::start(3, 1, |_| {});
+        let first = cluster.leader();
+        cluster.nodes.iter().for_each(|node| eventually(|| is_asleep(node)));
+        // The node keeps its connections, so only a timeout can start an election.
+        first.run(first.raft.close_group(GroupId(1)));
+        assert_ne!(cluster.leader_id(), first.id());
     }
 }

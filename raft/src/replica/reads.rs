@@ -19,6 +19,13 @@ impl RaftReplica {
         *lock(&self.last_contact) = Some(Instant::now());
     }
 
+    /// Whether this replica is the leader, or has a leader and has accepted a message within this time.
+    pub(crate) fn has_active_leader(&self, window: Duration) -> bool {
+        let leader = self.leadership.borrow().leader;
+        let has_contact = || lock(&self.last_contact).is_some_and(|at| at.elapsed() < window);
+        leader.is_some_and(|leader| leader == self.parts.node || has_contact())
+    }
+
     pub(crate) fn last_contact(&self) -> Option<Instant> {
         if self.stop_reason().is_some() {
             return None;
