@@ -200,7 +200,7 @@ impl Log {
         self.sequence += 1;
         self.clock += 1;
         let object = ObjectId { epoch: BrokerEpoch(1), sequence: self.sequence, attempt: 1, ..ObjectId::default() };
-        self.store.put_if_absent(&self.paths.key(object), object_bytes.into()).await.unwrap();
+        self.store.put_if_absent(&self.paths.key(object), Bytes::from(object_bytes).into()).await.unwrap();
         let append = ObjectAppend { object, previous_sequence: self.sequence - 1, parts };
         self.apply(ShardEntry::Append { append_time: self.clock, append });
     }

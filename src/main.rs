@@ -19,13 +19,14 @@ use tracing_subscriber::{EnvFilter, Registry, fmt};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Options of jemalloc, which reads this symbol when the process starts. All buffers from 1 MiB on share one arena, so that a new
-/// object takes the memory of an old one. Otherwise each object costs thousands of page faults: a third of the CPU time of
-/// producing. Without background threads, that arena would return its memory to the system immediately.
+/// Options of jemalloc, which reads this symbol when the process starts. All buffers above 32 KiB share one arena, so that
+/// new frames and objects take the memory of evicted ones, whichever thread receives them. Otherwise they cause page faults, and
+/// the process needs a fifth more memory. Without background threads, that arena would return its memory to the system
+/// immediately. `cache_oblivious` would add 4 KiB to every large frame.
 #[cfg(feature = "jemalloc")]
 #[expect(unsafe_code, reason = "the symbol has the type that jemalloc expects: a pointer to a C string")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub static JEMALLOC_OPTIONS: &[u8; 50] = b"background_thread:true,oversize_threshold:1048576\0";
+pub static JEMALLOC_OPTIONS: &[u8; 70] = b"background_thread:true,oversize_threshold:32768,cache_oblivious:false\0";
 
 fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads");

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 
 use crate::api::{ApiResult, RequestContext};
-use crate::produce::ProduceOutcome;
+use crate::produce::{ProduceFrame, ProduceOutcome};
 use crate::server::{RequestOutcome, ResponseFuture};
 
 /// Produce (API 0). Returns when the batches are accepted. The returned future waits for their commit results.
@@ -10,9 +10,9 @@ use crate::server::{RequestOutcome, ResponseFuture};
 /// # Errors
 /// The body does not follow the protocol.
 pub async fn produce(context: &RequestContext, version: i16, body: Bytes) -> ApiResult<ResponseFuture> {
-    let memory = context.request_memory.clone();
+    let frame = ProduceFrame { bytes: context.frame_bytes, memory: context.request_memory.clone() };
     let results =
-        context.services.produce.start(version, body, memory, &context.permissions, &context.connection.meter).await?;
+        context.services.produce.start(version, body, frame, &context.permissions, &context.connection.meter).await?;
     let outcome = results.map(|outcome| match outcome {
         Ok(ProduceOutcome::Response(body)) => RequestOutcome::Response(body),
         Ok(ProduceOutcome::NoResponse) => RequestOutcome::NoResponse,

@@ -102,7 +102,7 @@ impl Service for RpcService {
                 let cache = self.cache.get().cloned();
                 async move {
                     let Some(cache) = cache else { return NOT_LEADER.encode() };
-                    cache.handle_read(caller.node, body).await.encode()
+                    cache.handle_read(caller.node, body).await
                 }
                 .boxed()
             }

@@ -31,7 +31,7 @@ async fn cache_with(objects: &[(u64, usize)], config: CacheConfig) -> (FaultySto
     let store = FaultyStore::new(Arc::new(InMemoryStore::new()), 1);
     let paths = ObjectPaths::new("cluster", 1).unwrap();
     for (sequence, len) in objects {
-        store.put_if_absent(&paths.key(id(*sequence)), bytes(*len)).await.unwrap();
+        store.put_if_absent(&paths.key(id(*sequence)), bytes(*len).into()).await.unwrap();
     }
     let cache = Cache::open(Arc::new(store.clone()), paths, Arc::new(NoZonePeers), config).await.unwrap();
     (store, cache)
@@ -53,7 +53,26 @@ async fn returned_bytes_share_the_cached_allocation() {
     let (_, cache) = cache_with(&[(1, 100)], small_parts()).await;
     let whole = cache.get(id(1), 100).await.unwrap();
     let part = cache.get_range(id(1), ByteRange::new(20, 5)).await.unwrap();
-    assert_eq!(part.as_ptr(), whole[20..].as_ptr());
+    assert_eq!(part.to_bytes().as_ptr(), whole.to_bytes()[20..].as_ptr());
+}
+
+#[tokio::test]
+async fn returned_bytes_share_the_chunks_of_an_inserted_object() {
+    let (_, cache) = cache_with(&[], small_parts()).await;
+    let chunks = [bytes(10), bytes(20), bytes(30), bytes(5)];
+    cache.insert(id(1), ChunkedBytes::from_iter(chunks.clone()));
+    let range = cache.get_range(id(1), ByteRange::new(15, 20)).await.unwrap();
+    let found: Vec<_> = range.chunks().map(|chunk| chunk.as_ptr_range()).collect();
+    assert_eq!(found, [chunks[1][5..].as_ptr_range(), chunks[2][..5].as_ptr_range()]);
+}
+
+#[tokio::test]
+async fn spare_bytes_in_shared_buffers_count_as_used() {
+    let (_, cache) = cache_with(&[], small_parts()).await;
+    cache.insert(id(1), bytes(10));
+    let without_spare_bytes = cache.memory_usage().bytes;
+    cache.insert(id(2), ChunkedBytes::from(bytes(10)).with_spare_bytes(7));
+    assert_eq!(cache.memory_usage().bytes, 2 * without_spare_bytes + 7);
 }
 
 #[tokio::test]

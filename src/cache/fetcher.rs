@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
-use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
+use crate::storage::{ChunkedBytes, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
 use crate::types::ByteRange;
 
 /// The purpose of a fetch. Each has its own budget, so that none delays another.
@@ -84,19 +84,24 @@ pub(super) struct Fetcher {
 
 impl Fetcher {
     /// Fetches the part or block with this range. A part is empty if its owner returns it in blocks.
-    pub async fn fetch(self, key: PartKey, range: ByteRange) -> Result<(Bytes, HybridCacheProperties), StorageError> {
+    pub async fn fetch(
+        self,
+        key: PartKey,
+        range: ByteRange,
+    ) -> Result<(ChunkedBytes, HybridCacheProperties), StorageError> {
         let deadline = Instant::now() + self.source.get_timeout;
         let permit = async { Ok(self.source.budget(self.purpose).acquire().await.expect("never closed")) };
         let _permit = retry::with_deadline("get", deadline, permit).await?;
         // The owner keeps the part on its disk.
-        let in_memory_only = |bytes| (bytes, HybridCacheProperties::default().with_location(Location::InMem));
+        let in_memory_only =
+            |bytes: Bytes| (bytes.into(), HybridCacheProperties::default().with_location(Location::InMem));
         if key.is_block() {
             return self.read_block(key.name, range, deadline).await.map(in_memory_only);
         }
         if let Some(bytes) = self.read_from_peers(key.name, range, deadline).await {
             return Ok(in_memory_only(bytes));
         }
-        Ok((self.read_from_store(key.name, range, deadline).await?, HybridCacheProperties::default()))
+        Ok((self.read_from_store(key.name, range, deadline).await?.into(), HybridCacheProperties::default()))
     }
 
     /// Reads a block from the owner of its object. Without hedging, because the owner has already loaded the part.

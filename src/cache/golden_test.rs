@@ -1,11 +1,12 @@
 //! The exact bytes of the disk tier's keys and of the request between brokers of a zone.
 
+use bytes::Bytes;
 use foyer::Code;
 use milepost_test_support::golden;
 
 use crate::cache::PartReadRequest;
 use crate::cache::part_key::PartKey;
-use crate::storage::ObjectName;
+use crate::storage::{ChunkedBytes, ObjectName};
 use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, ShardId, StorageClass};
 
 const ZONAL: ObjectId = ObjectId {
@@ -36,6 +37,16 @@ fn keys_of_the_disk_tier_keep_their_bytes() {
         assert_eq!(PartKey::decode(&mut rest).unwrap(), key);
     }
     assert!(rest.is_empty());
+}
+
+#[test]
+fn parts_of_the_disk_tier_keep_their_bytes() {
+    let part: ChunkedBytes = ["ab", "cde"].map(Bytes::from).into_iter().collect();
+    let mut bytes = Vec::new();
+    part.encode(&mut bytes).unwrap();
+    assert_eq!(bytes, b"\x05\0\0\0\0\0\0\0abcde");
+    assert_eq!(bytes.len(), part.estimated_size());
+    assert_eq!(ChunkedBytes::decode(&mut &bytes[..]).unwrap(), "abcde");
 }
 
 #[test]

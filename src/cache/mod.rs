@@ -13,7 +13,7 @@
 //! store if the owner is slow or unavailable.
 //!
 //! - **In**: the name of an object and a byte range, or an object that was just written.
-//! - **Out**: `Bytes` that share the cached allocation.
+//! - **Out**: slices of the cached buffers.
 //! - **Promises**: concurrent readers of a part cause one fetch, which continues if the reader that started it is
 //!   dropped. Record bytes are sent only to brokers of the same zone. Readers that catch up and other brokers have
 //!   separate budgets, so they do not delay readers at the end of a partition.
@@ -52,7 +52,7 @@ mod zone_peers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::sync::Semaphore;
 
@@ -68,7 +68,7 @@ use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
 use crate::config::Config;
 use crate::metrics::{FetchStage, MemoryUsage, RequestTrace};
-use crate::storage::{HedgeConfig, ObjectName, ObjectPaths, ObjectStore, StorageError};
+use crate::storage::{ChunkedBytes, HedgeConfig, ObjectName, ObjectPaths, ObjectStore, StorageError};
 use crate::types::ByteRange;
 
 /// The most parts of one range: 256 MiB of chunks of 4 MiB.
@@ -192,17 +192,18 @@ impl Cache {
     }
 
     /// Caches an object that this broker has just written. Must be called before others can refer to the object.
-    pub fn insert(&self, object: impl Into<ObjectName>, bytes: Bytes) {
+    pub fn insert(&self, object: impl Into<ObjectName>, bytes: impl Into<ChunkedBytes>) {
         let name = object.into();
+        let bytes = bytes.into();
         if bytes.len() as u64 <= self.layout.head_bytes {
             self.parts.cache.insert(PartKey { name, part: 0 }, bytes);
             return;
         }
         for part in self.layout.parts(ByteRange::new(0, bytes.len() as u64)) {
             let range = self.layout.range(part);
-            let part_bytes = &bytes[range.start as usize..range.end().min(bytes.len() as u64) as usize];
-            // Copy: a slice would keep the whole object in memory as long as this part is cached.
-            self.parts.cache.insert(PartKey { name, part }, Bytes::copy_from_slice(part_bytes));
+            let part_bytes: ChunkedBytes = bytes.slices(range.start as usize..range.end() as usize).collect();
+            // Copy: slices would keep buffers with bytes of other parts in memory as long as this part is cached.
+            self.parts.cache.insert(PartKey { name, part }, part_bytes.copy_to_bytes().into());
         }
     }
 
@@ -228,35 +229,29 @@ impl Cache {
     ///
     /// # Errors
     /// As for [`Cache::get_range`].
-    pub async fn get(&self, object: impl Into<ObjectName>, len: u64) -> Result<Bytes, CacheError> {
+    pub async fn get(&self, object: impl Into<ObjectName>, len: u64) -> Result<ChunkedBytes, CacheError> {
         self.get_range(object, ByteRange::new(0, len)).await
     }
 
-    /// Returns exactly the bytes of the range. Within one part or block they share its allocation, otherwise they are
-    /// copied.
+    /// Returns exactly the bytes of the range. They share the cached buffers.
     ///
     /// # Errors
     /// [`CacheError::NotFound`]: look up the location of the batches again. [`CacheError::OutOfRange`]: the range was
     /// wrong. [`CacheError::Unavailable`]: retry later. [`CacheError::Store`]: retrying will not help.
-    pub async fn get_range(&self, object: impl Into<ObjectName>, range: ByteRange) -> Result<Bytes, CacheError> {
+    pub async fn get_range(&self, object: impl Into<ObjectName>, range: ByteRange) -> Result<ChunkedBytes, CacheError> {
         let name = object.into();
         if range.len == 0 {
-            return Ok(Bytes::new());
+            return Ok(ChunkedBytes::default());
         }
         let parts = self.layout.parts(range);
         if parts.end - parts.start > RANGE_PARTS_MAX {
             return Err(self.out_of_range(name, range));
         }
-        let slices = try_join_all(parts.map(|part| self.slices_of_part(name, part, range))).await?.concat();
-        if let [slice] = &slices[..] {
-            return Ok(slice.clone());
-        }
-        let mut joined = BytesMut::with_capacity(range.len as usize);
-        slices.iter().for_each(|slice| joined.extend_from_slice(slice));
-        Ok(joined.freeze())
+        let slices = try_join_all(parts.map(|part| self.slices_of_part(name, part, range))).await?;
+        Ok(slices.into_iter().flatten().collect())
     }
 
-    /// Returns the bytes of the range that are in one part: one slice of the part, or slices of its blocks.
+    /// Returns the bytes of the range that are in one part: slices of the part, or of its blocks.
     async fn slices_of_part(&self, name: ObjectName, part: u64, range: ByteRange) -> Result<Vec<Bytes>, CacheError> {
         let key = PartKey { name, part };
         let part_range = self.layout.range(part);
@@ -265,31 +260,37 @@ impl Cache {
         loop {
             let bytes = self.load(key, part_range).await?;
             if !bytes.is_empty() {
-                return Ok(vec![self.slice(name, &bytes, part_range, in_part)?]);
+                return self.slices(name, &bytes, part_range, in_part);
             }
-            let slices = self.blocks.parts(in_part).map(|block| self.slice_of_block(name, block, in_part));
+            let slices = self.blocks.parts(in_part).map(|block| self.slices_of_block(name, block, in_part));
             match try_join_all(slices).await {
                 Err(CacheError::Unavailable(_)) if owners_left > 0 => owners_left -= 1,
-                result => return result,
+                result => return Ok(result?.concat()),
             }
             self.forget_owner(&key);
         }
     }
 
-    async fn slice_of_block(&self, name: ObjectName, block: u64, range: ByteRange) -> Result<Bytes, CacheError> {
+    async fn slices_of_block(&self, name: ObjectName, block: u64, range: ByteRange) -> Result<Vec<Bytes>, CacheError> {
         let block_range = self.blocks.range(block);
         let bytes = self.load(PartKey::of_block(name, block), block_range).await?;
-        self.slice(name, &bytes, block_range, range)
+        self.slices(name, &bytes, block_range, range)
     }
 
     /// Returns those bytes of `range` that are in the part or block with the range `of`.
-    fn slice(&self, name: ObjectName, bytes: &Bytes, of: ByteRange, range: ByteRange) -> Result<Bytes, CacheError> {
+    fn slices(
+        &self,
+        name: ObjectName,
+        bytes: &ChunkedBytes,
+        of: ByteRange,
+        range: ByteRange,
+    ) -> Result<Vec<Bytes>, CacheError> {
         let start = range.start.max(of.start) - of.start;
         let end = range.end().min(of.end()) - of.start;
         if end > bytes.len() as u64 {
             return Err(self.out_of_range(name, range));
         }
-        Ok(bytes.slice(start as usize..end as usize))
+        Ok(bytes.slices(start as usize..end as usize).collect())
     }
 
     /// Whether the cache has only a note that the owner returns this part in blocks: an empty entry.
@@ -306,7 +307,7 @@ impl Cache {
 
     /// Returns a part or block with this range, from the cache if possible. A part is empty if its owner returns it in
     /// blocks.
-    async fn load(&self, key: PartKey, range: ByteRange) -> Result<Bytes, CacheError> {
+    async fn load(&self, key: PartKey, range: ByteRange) -> Result<ChunkedBytes, CacheError> {
         if let Some(entry) = self.parts.cache.memory().get(&key) {
             RequestTrace::record_source(FetchStage::Cache);
             self.metrics().hits.inc_by((!entry.value().is_empty()).into());

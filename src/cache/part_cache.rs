@@ -1,4 +1,5 @@
 use std::fs::{self, File};
+use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use foyer::{
 use crate::cache::CacheOpenError;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
+use crate::storage::ChunkedBytes;
 
 /// Memory per entry in addition to its bytes.
 const ENTRY_BYTES: usize = 128;
@@ -30,7 +32,7 @@ pub struct DiskCacheConfig {
 /// The cached parts, in memory and in the optional disk tier. Clones share them.
 #[derive(Debug, Clone)]
 pub(super) struct PartCache {
-    pub cache: HybridCache<PartKey, Bytes>,
+    pub cache: HybridCache<PartKey, ChunkedBytes>,
     /// The lock file of the directory, locked while the disk tier is in use.
     _lock: Option<Arc<File>>,
 }
@@ -54,7 +56,7 @@ impl PartCache {
             .memory(capacity_bytes)
             .with_shards(shards)
             .with_eviction_config(S3FifoConfig::default())
-            .with_weighter(|_: &PartKey, bytes: &Bytes| ENTRY_BYTES + bytes.len())
+            .with_weighter(|_: &PartKey, bytes: &ChunkedBytes| ENTRY_BYTES + bytes.memory_bytes())
             .storage();
         let Some(disk) = disk else {
             let failed = |e: foyer::Error| CacheOpenError { dir: "none".to_owned(), reason: e.to_string() };
@@ -69,7 +71,7 @@ impl PartCache {
         lock.try_lock().map_err(|e| failed(format!("another broker uses it: {e}")))?;
         let device = FsDeviceBuilder::new(&dir).with_capacity(disk.capacity_bytes).build();
         let device = device.map_err(|e| failed(e.to_string()))?;
-        let engine = BlockEngineConfig::<PartKey, Bytes, HybridCacheProperties>::new(device)
+        let engine = BlockEngineConfig::<PartKey, ChunkedBytes, HybridCacheProperties>::new(device)
             .with_block_size(BLOCK_BYTES)
             // Room for at least two of the largest parts. Parts that arrive faster than the disk writes are not kept
             // there.
@@ -83,5 +85,21 @@ impl PartCache {
             .await
             .map_err(|e| failed(e.to_string()))?;
         Ok(PartCache { cache, _lock: Some(Arc::new(lock)) })
+    }
+}
+
+/// Format on disk: that of [`Bytes`].
+impl foyer::Code for ChunkedBytes {
+    fn encode(&self, writer: &mut impl Write) -> foyer::Result<()> {
+        self.len().encode(writer)?;
+        self.chunks().try_for_each(|chunk| writer.write_all(chunk)).map_err(foyer::Error::io_error)
+    }
+
+    fn decode(reader: &mut impl Read) -> foyer::Result<Self> {
+        Bytes::decode(reader).map(ChunkedBytes::from)
+    }
+
+    fn estimated_size(&self) -> usize {
+        size_of::<usize>() + self.len()
     }
 }

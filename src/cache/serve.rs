@@ -10,9 +10,9 @@ impl Cache {
     /// Handles a read request from another broker of the zone: returns bytes of one part from the cache or the store.
     /// The response to a request for a whole part is empty if this is longer than a block. The other broker then
     /// requests the blocks that it needs. Any failure is returned as a rejection; the other broker then reads from the
-    /// store and gets the error itself.
-    pub async fn handle_read(&self, from: NodeId, request: Bytes) -> RpcResponse {
-        let rejected = |reason: &str| RpcResponse::Rejected(reason.to_owned());
+    /// store and gets the error itself. The result is an encoded [`RpcResponse`], so that the bytes are copied only once.
+    pub async fn handle_read(&self, from: NodeId, request: Bytes) -> Bytes {
+        let rejected = |reason: &str| RpcResponse::Rejected(reason.to_owned()).encode();
         if !self.fetcher.source.zone_peers.is_in_same_zone(from) {
             return rejected("record bytes are only sent within a zone");
         }
@@ -35,9 +35,9 @@ impl Cache {
         };
         self.metrics().zone_reads_served.inc();
         if range == part_range && bytes.len() as u64 > self.blocks.part_bytes_max() {
-            return RpcResponse::Done(Bytes::new());
+            return RpcResponse::encode_done(&[]);
         }
         let index = |byte: u64| (byte - part_range.start).min(bytes.len() as u64) as usize;
-        RpcResponse::Done(bytes.slice(index(range.start)..index(range.end())))
+        RpcResponse::encode_done(&bytes.slices(index(range.start)..index(range.end())).collect::<Vec<_>>())
     }
 }

@@ -52,7 +52,7 @@ impl ZonePeers for TestZonePeers {
         }
         let cache = self.caches.get().unwrap()[owner.0 as usize - 1].clone();
         async move {
-            match cache.handle_read(self.local, request.encode()).await {
+            match RpcResponse::decode(cache.handle_read(self.local, request.encode()).await).unwrap() {
                 RpcResponse::Done(bytes) => Ok(bytes),
                 other => Err(StorageError::refused("read", format!("{other:?}"))),
             }
@@ -85,7 +85,7 @@ async fn zone(config: CacheConfig) -> TestZone {
     let store = FaultyStore::new(Arc::new(InMemoryStore::new()), 1);
     let paths = ObjectPaths::new("cluster", 1).unwrap();
     for sequence in 0..10 {
-        store.put_if_absent(&paths.key(id(sequence)), bytes()).await.unwrap();
+        store.put_if_absent(&paths.key(id(sequence)), bytes().into()).await.unwrap();
     }
     let shared = Arc::new(OnceLock::new());
     let unavailable = Arc::default();
@@ -269,9 +269,10 @@ async fn requests_from_other_zones_and_malformed_requests_are_rejected() {
         zone.caches[0].handle_read(NodeId(2), request(ByteRange::new(0, 0))).await,
         zone.caches[0].handle_read(NodeId(2), Bytes::from_static(b"\x07")).await,
     ];
+    let rejected = rejected.map(|response| RpcResponse::decode(response).unwrap());
     assert!(rejected.iter().all(|response| matches!(response, RpcResponse::Rejected(_))), "{rejected:?}");
     assert_eq!(zone.store.call_count(StoreOperation::Get), 0);
-    assert_eq!(zone.caches[0].handle_read(NodeId(2), request(part_range)).await, RpcResponse::Done(bytes()));
+    assert_eq!(zone.caches[0].handle_read(NodeId(2), request(part_range)).await, RpcResponse::Done(bytes()).encode());
 }
 
 #[tokio::test]

@@ -258,7 +258,7 @@ fn decoding_stored_objects_allocates_in_proportion_to_their_size() {
         };
         builder.push(contents).unwrap();
     }
-    let object = builder.finish().0.to_vec();
+    let object = builder.finish().0.to_bytes().to_vec();
     assert!(layout::Footer::parse(&object, object.len() as u64).is_ok());
     fuzz.run("object footer", &[object], VARINT_FORMAT, layout::fix_trailer, |bytes| {
         let _ = layout::Footer::parse(&bytes, bytes.len() as u64);

@@ -1,9 +1,13 @@
+use std::iter::once;
+use std::mem::take;
+
 use bytes::Bytes;
 
 use crate::batch::{self, BatchError, BatchHeader, BufList, TimestampType, patch};
 use crate::fetch::blocks::Block;
 use crate::fetch::read::ReadLimits;
 use crate::shard::BatchPointer;
+use crate::storage::ChunkedBytes;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 /// A stored batch with the values that were assigned when it was committed.
@@ -34,23 +38,16 @@ impl PlacedBatch {
 /// base offset. Those of an extent have the assigned values in their headers.
 pub(crate) fn split_batches(
     block: &Block,
-    bytes: Bytes,
+    bytes: ChunkedBytes,
 ) -> impl Iterator<Item = Result<PlacedBatch, batch::BatchError>> {
     let pointer = *block.pointer();
-    let mut rest = bytes;
+    let mut rest = UnreadBatches { chunk: Bytes::new(), later_chunks: bytes.into_chunks() };
     let mut next_offset = pointer.base_offset;
     std::iter::from_fn(move || {
-        if rest.is_empty() {
-            return None;
-        }
-        let header = match BatchHeader::peek(&rest) {
-            Ok(header) => header,
-            Err(e) => {
-                rest = Bytes::new();
-                return Some(Err(e));
-            }
+        let (header, bytes) = match rest.next()? {
+            Ok(batch) => batch,
+            Err(e) => return Some(Err(e)),
         };
-        let bytes = rest.split_to(header.total_len);
         let BatchPointer { leader_epoch, append_time, .. } = pointer;
         let placed = if pointer.level == 0 {
             PlacedBatch { header, bytes, base_offset: next_offset, leader_epoch, append_time }
@@ -58,7 +55,7 @@ pub(crate) fn split_batches(
             // The batch's checksum does not cover the offset.
             let last_offset = header.base_offset.0.checked_add(header.last_offset_delta.into());
             if header.base_offset < next_offset || last_offset.is_none_or(|last| last > pointer.last_offset.0) {
-                rest = Bytes::new();
+                rest.clear();
                 return Some(Err(BatchError::Corrupt("the offset is outside of its extent")));
             }
             let has_append_time = header.attributes.timestamp_type() == TimestampType::LogAppendTime;
@@ -75,11 +72,37 @@ pub(crate) fn split_batches(
     })
 }
 
+/// The batches of a block that have not been returned yet.
+struct UnreadBatches<I> {
+    chunk: Bytes,
+    later_chunks: I,
+}
+
+impl<I: Iterator<Item = Bytes>> UnreadBatches<I> {
+    /// Removes the next batch. Nothing remains after an error.
+    fn next(&mut self) -> Option<Result<(BatchHeader, Bytes), BatchError>> {
+        if self.chunk.is_empty() {
+            self.chunk = self.later_chunks.next()?;
+        }
+        // The chunks of an object that this broker has written end with a batch. Parts and blocks of other objects do not.
+        let header = BatchHeader::peek(&self.chunk).or_else(|_| {
+            self.chunk = once(take(&mut self.chunk)).chain(&mut self.later_chunks).collect::<ChunkedBytes>().to_bytes();
+            BatchHeader::peek(&self.chunk).inspect_err(|_| self.clear())
+        });
+        Some(header.map(|header| (header, self.chunk.split_to(header.total_len))))
+    }
+
+    fn clear(&mut self) {
+        self.chunk.clear();
+        self.later_chunks.by_ref().for_each(drop);
+    }
+}
+
 /// Appends the block's batches from `offset` on to `out`, as long as they fit the limits. Returns whether there is
 /// room for the next block.
 pub(super) fn append_batches(
     block: &Block,
-    bytes: Bytes,
+    bytes: ChunkedBytes,
     offset: Offset,
     limits: ReadLimits,
     out: &mut BufList,
@@ -102,28 +125,54 @@ pub(super) fn append_batches(
 mod tests {
     use super::*;
     use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::types::{ObjectId, ObjectKind};
+    use crate::types::ObjectId;
+
+    fn pointer(level: u8, len: usize) -> BatchPointer {
+        BatchPointer {
+            base_offset: Offset(10),
+            last_offset: Offset(13),
+            leader_epoch: LeaderEpoch(3),
+            object: ObjectId::default(),
+            start: 0,
+            len: len as u64,
+            max_timestamp: 7,
+            append_time: None,
+            control: None,
+            level,
+        }
+    }
+
+    /// The bytes of each batch; `None` for an error.
+    fn split(chunks: &[&Bytes]) -> Vec<Option<Bytes>> {
+        let block = Block::of_batches(pointer(0, 0));
+        let batches = split_batches(&block, chunks.iter().copied().cloned().collect());
+        batches.map(|placed| Some(placed.ok()?.bytes)).collect()
+    }
+
+    #[test]
+    fn batches_are_found_wherever_the_chunks_end() {
+        let batches =
+            ["a", "bb", "c"].map(|value| batch(&[NewRecord::value(value.as_bytes(), 5)], &BatchOptions::default()));
+        let all = Bytes::from(batches.concat());
+        for (first, second) in (0..=all.len()).flat_map(|second| (0..=second).map(move |first| (first, second))) {
+            let found = split(&[&all.slice(..first), &all.slice(first..second), &all.slice(second..)]);
+            assert_eq!(found, batches.clone().map(Some), "{first}, {second}");
+        }
+        let shared = split(&batches.each_ref()).into_iter().flatten().map(|batch| batch.as_ptr());
+        assert!(shared.eq(batches.iter().map(|batch| batch.as_ptr())));
+        let truncated = split(&[&batches[0], &batches[1].slice(..20), &batches[1].slice(20..65)]);
+        assert_eq!(truncated, [Some(batches[0].clone()), None]);
+    }
 
     #[test]
     fn a_damaged_offset_in_an_extent_is_an_error() {
         let stored = batch(&[NewRecord::value(b"a", 5), NewRecord::value(b"b", 7)], &BatchOptions::default());
-        let pointer = BatchPointer {
-            base_offset: Offset(10),
-            last_offset: Offset(13),
-            leader_epoch: LeaderEpoch(3),
-            object: ObjectId { kind: ObjectKind::Compacted, ..ObjectId::default() },
-            start: 0,
-            len: stored.len() as u64,
-            max_timestamp: 7,
-            append_time: None,
-            control: None,
-            level: 1,
-        };
+        let pointer = pointer(1, stored.len());
         let is_valid = |offset: i64| {
             let mut patched = BufList::new();
             patch::append_patched(&stored, Offset(offset), LeaderEpoch(1), None, &mut patched).unwrap();
             let bytes = Bytes::from(patched.to_vec());
-            split_batches(&Block::of_batches(pointer), bytes).all(|placed| placed.is_ok())
+            split_batches(&Block::of_batches(pointer), bytes.into()).all(|placed| placed.is_ok())
         };
         assert_eq!([9, 10, 12, 13, i64::MAX, i64::MIN].map(is_valid), [false, true, true, false, false, false]);
     }

@@ -151,10 +151,10 @@ pub(crate) async fn load_index(cache: &Cache, pointer: &BatchPointer) -> Result<
     };
     let read =
         async |len: u64| load_range(cache, pointer.object, ByteRange::new(pointer.start, len.min(pointer.len))).await;
-    let mut head = read(INDEX_READ_BYTES).await?;
+    let mut head = read(INDEX_READ_BYTES).await?.to_bytes();
     let end = 4 + index_len(&head).map_err(corrupt)?;
     if head.len() < end {
-        head = read(end as u64).await?;
+        head = read(end as u64).await?.to_bytes();
     }
     let index = head.get(4..end).ok_or(MalformedBytes).map_err(corrupt)?;
     decode_index(pointer, index).map_err(corrupt)

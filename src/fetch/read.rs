@@ -1,4 +1,3 @@
-use bytes::Bytes;
 use futures::future::join_all;
 use tracing::{error, warn};
 
@@ -10,6 +9,7 @@ use crate::fetch::locate::PartitionLocation;
 use crate::protocol::ErrorCode;
 use crate::replica::{AbortedProducer, FetchedPointers};
 use crate::shard::AbortedTxn;
+use crate::storage::ChunkedBytes;
 use crate::types::{ByteRange, ObjectId, Offset};
 
 /// The reason why the bytes of a batch pointer cannot be loaded.
@@ -49,16 +49,17 @@ pub(crate) struct FetchedRecords {
 }
 
 /// Loads the batches of a block from the cache. The end marker of a transaction is not stored, but built here.
-pub(crate) async fn load_batches(cache: &Cache, block: &Block) -> Result<Bytes, LoadError> {
+pub(crate) async fn load_batches(cache: &Cache, block: &Block) -> Result<ChunkedBytes, LoadError> {
     let pointer = block.pointer();
     if let Some(end) = pointer.control {
         let producer = end.producer();
-        return Ok(build::end_transaction_marker(producer, end.commit, end.coordinator_epoch, pointer.max_timestamp));
+        let marker = build::end_transaction_marker(producer, end.commit, end.coordinator_epoch, pointer.max_timestamp);
+        return Ok(marker.into());
     }
     load_range(cache, pointer.object, pointer.byte_range()).await
 }
 
-pub(super) async fn load_range(cache: &Cache, object: ObjectId, range: ByteRange) -> Result<Bytes, LoadError> {
+pub(super) async fn load_range(cache: &Cache, object: ObjectId, range: ByteRange) -> Result<ChunkedBytes, LoadError> {
     cache.get_range(object, range).await.map_err(|e| match e {
         CacheError::Unavailable(_) => {
             warn!(?object, error = %e, "object unavailable");
@@ -77,9 +78,9 @@ pub(super) async fn load_range(cache: &Cache, object: ObjectId, range: ByteRange
 const SHARED_BYTES_MIN: usize = 256 * 1024;
 
 /// Like [`load_batches`], but short ranges do not keep the whole cached part in memory.
-pub(crate) async fn load_unshared(cache: &Cache, block: &Block) -> Result<Bytes, LoadError> {
+pub(crate) async fn load_unshared(cache: &Cache, block: &Block) -> Result<ChunkedBytes, LoadError> {
     let bytes = load_batches(cache, block).await?;
-    Ok(if bytes.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(&bytes) } else { bytes })
+    Ok(if bytes.len() < SHARED_BYTES_MIN { bytes.copy_to_bytes().into() } else { bytes })
 }
 
 /// Limit of blocks loaded in parallel for one partition: enough to overlap GETs, few enough to limit memory.

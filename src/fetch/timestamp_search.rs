@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use crate::batch;
@@ -15,6 +14,7 @@ use crate::protocol::ErrorCode;
 use crate::replica::{QueryKind, QueryResponse};
 use crate::runtime;
 use crate::shard::BatchPointer;
+use crate::storage::ChunkedBytes;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 // Timestamps with a special meaning (Kafka: ListOffsetsRequest).
@@ -159,7 +159,7 @@ impl Search {
 
     /// # Errors
     /// The stored batches are corrupt.
-    fn run(self, block: &Block, bytes: Bytes) -> Result<Option<ListedOffset>, batch::BatchError> {
+    fn run(self, block: &Block, bytes: ChunkedBytes) -> Result<Option<ListedOffset>, batch::BatchError> {
         let mut largest: Option<ListedOffset> = None;
         for placed in split_batches(block, bytes) {
             let batch = placed?;
@@ -209,6 +209,7 @@ pub fn query_kind(timestamp: Timestamp) -> Option<QueryKind> {
 mod tests {
     use std::pin::pin;
 
+    use bytes::Bytes;
     use futures::FutureExt;
 
     use super::*;
@@ -226,7 +227,7 @@ mod tests {
         let stored = batch(&[NewRecord::value(b"a", 5), NewRecord::value(b"b", 7)], &BatchOptions::default());
         let paths = ObjectPaths::new("cluster", 1).unwrap();
         let store = Arc::new(InMemoryStore::new());
-        store.put_if_absent(&paths.key(object(1)), stored.clone()).await.unwrap();
+        store.put_if_absent(&paths.key(object(1)), stored.clone().into()).await.unwrap();
         // Without capacity, each insertion evicts the previous part.
         let config = CacheConfig { capacity_bytes: 1, ..CacheConfig::default() };
         let cache = Arc::new(Cache::open(store, paths, Arc::new(NoZonePeers), config).await.unwrap());

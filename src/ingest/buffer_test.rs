@@ -80,6 +80,7 @@ fn sent_batch(in_flight: &Arc<InFlightBarrier>) -> (PendingBatch, CommitResultRe
         transaction: None,
         result_sender,
         memory: Arc::new(()),
+        spare_bytes: None,
     };
     (pending, result)
 }

@@ -13,7 +13,7 @@ use tracing::{debug, warn};
 use crate::batch::BufList;
 use crate::cache::Cache;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs, split_list};
-use crate::fetch::{Block, LoadError, load_index, load_unshared};
+use crate::fetch::{Block, LoadError, load_batches, load_index};
 use crate::lifecycle::compacted_object::LoadedInput;
 use crate::lifecycle::compaction_planner::{CompactionInput, extents};
 use crate::lifecycle::cost_budget::CostBudget;
@@ -257,7 +257,7 @@ impl LogCleaner {
             let index = load_index(&self.catch_up_cache, extent).await?;
             let mut bytes = BytesMut::with_capacity(extent.len as usize);
             for block in index.blocks {
-                bytes.extend_from_slice(&load_unshared(&self.catch_up_cache, &block).await?);
+                bytes.extend(load_batches(&self.catch_up_cache, &block).await?.into_chunks());
             }
             self.publisher.object_access.add_read(partition.id.topic, &[*extent], extent.len);
             let of_state = partition.transactions.aborted_between(extent.base_offset, extent.last_offset + 1);

@@ -1,4 +1,3 @@
-use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use tracing::error;
 
@@ -8,6 +7,7 @@ use crate::fetch::{LoadError, load_batches, load_index};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
 use crate::shard::{AbortedTxn, BatchPointer, Extent, ShardState};
+use crate::storage::ChunkedBytes;
 use crate::storage::layout::{LayoutError, ObjectBuilder, Section};
 use crate::types::{Partition, ShardId};
 
@@ -94,14 +94,17 @@ async fn load_pointer(cache: &Cache, pointer: &BatchPointer) -> Result<(Vec<Load
     let index = load_index(cache, pointer).await?;
     for block in index.blocks {
         // Copied, because a slice would keep up to 8 MiB of the cache in memory until the job has ended.
-        let bytes = Bytes::copy_from_slice(&load_batches(cache, &block).await?);
+        let bytes = load_batches(cache, &block).await?.copy_to_bytes();
         loaded.push(LoadedBlock { bytes, block });
     }
     Ok((loaded, index.aborted))
 }
 
 /// Builds the object and the extents in it. A partition with corrupt batches is left out.
-pub(crate) fn assemble(shard: ShardId, mut loaded: Vec<LoadedInput>) -> Result<(Bytes, Vec<BuiltExtent>), LayoutError> {
+pub(crate) fn assemble(
+    shard: ShardId,
+    mut loaded: Vec<LoadedInput>,
+) -> Result<(ChunkedBytes, Vec<BuiltExtent>), LayoutError> {
     loaded.sort_unstable_by_key(|loaded| loaded.partition);
     let mut builder = ObjectBuilder::new();
     let mut inputs = Vec::new();

@@ -30,7 +30,7 @@ pub(super) fn build_extent(
     let (mut batch_count, mut record_count) = (0, 0);
     let (mut min_timestamp, mut max_timestamp) = (Timestamp::MAX, Timestamp::MIN);
     for LoadedBlock { block, bytes } in blocks {
-        for placed in split_batches(block, bytes.clone()) {
+        for placed in split_batches(block, bytes.clone().into()) {
             let placed = placed?;
             check_crc(&placed.header, &placed.bytes)?;
             let len_before = batches.len();

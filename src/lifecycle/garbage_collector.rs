@@ -412,7 +412,7 @@ mod tests {
         let stores = [InMemoryStore::new(), InMemoryStore::new(), InMemoryStore::new()];
         let keys = [paths.key(object(1, 1)), paths.key(object(2, 1))];
         for (store, key) in stores.iter().flat_map(|store| keys.iter().map(move |key| (store, key))) {
-            store.put_if_absent(key, Bytes::new()).await.unwrap();
+            store.put_if_absent(key, Bytes::new().into()).await.unwrap();
         }
         let buckets: Vec<BucketRef<'_>> = stores.iter().map(|store| BucketRef { zone: None, store }).collect();
         // A listing may return an object twice, and a DELETE may be repeated.

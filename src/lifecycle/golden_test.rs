@@ -49,7 +49,7 @@ fn a_compacted_object_keeps_its_bytes() {
     let mut builder = ObjectBuilder::new();
     builder.push(build_extent(ShardId(1), partition, Offset(300), &ABORTED, &blocks).unwrap()).unwrap();
     let (object, sections) = builder.finish();
-    golden::check("lifecycle/compacted_object", &object);
+    golden::check("lifecycle/compacted_object", &object.to_bytes());
 
     let stored = golden::read("lifecycle/compacted_object");
     assert_eq!(Footer::parse(&stored, stored.len() as u64).unwrap().sections, sections);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout_at};
 
 use crate::batch::{ValidBatch, validate};
@@ -18,7 +17,7 @@ use crate::produce::recompress::{RecompressError, RecompressionMemory};
 use crate::produce::response::{PartitionProduceResult, TopicProduceResult};
 use crate::produce::topic_config::TopicProduceConfig;
 use crate::produce::verify::{TransactionMembership, TransactionMemberships, is_transaction_denied};
-use crate::produce::{ProduceService, error_codes};
+use crate::produce::{ProduceFrame, ProduceService, error_codes};
 use crate::protocol::produce::{ProducePartition, ProduceRequest};
 use crate::protocol::{ErrorCode, TopicRef};
 use crate::runtime::now_ms;
@@ -71,7 +70,7 @@ impl ProduceService {
         &self,
         version: i16,
         request: ProduceRequest,
-        memory: MemoryPermit,
+        frame: ProduceFrame,
         permissions: &Permissions,
         client: &ClientMeter,
     ) -> Vec<AcceptedTopic> {
@@ -110,9 +109,10 @@ impl ProduceService {
         let accepted = validated.iter().flat_map(|(_, partitions)| partitions);
         let accepted = accepted.filter_map(|(_, partition)| partition.as_ref().ok());
         let memberships = self.transaction_memberships(version, request.transactional_id.as_deref(), accepted).await;
+        let is_recompressed = validation.recompressed.permit.is_some();
         let memory: MemoryPermit = match validation.recompressed.permit {
-            Some(recompressed) => Arc::new((memory, recompressed)),
-            None => memory,
+            Some(recompressed) => Arc::new((frame.memory.clone(), recompressed)),
+            None => frame.memory.clone(),
         };
         let mut submission = IngestSubmission { in_flight, memory, calls: BTreeMap::new() };
         let mut accepted = Vec::with_capacity(validated.len());
@@ -125,6 +125,9 @@ impl ProduceService {
             accepted.push(AcceptedTopic { topic, partitions });
         }
         for (storage_class, mut call) in submission.calls {
+            if !is_recompressed {
+                frame.share_with_object(&mut call.batches);
+            }
             RequestTrace::end_current_stage(ProduceStage::Admit);
             call.trace = RequestTrace::current();
             // During shutdown the batches are dropped, and their result receivers fail.
@@ -283,7 +286,8 @@ impl IngestSubmission {
             let (result_sender, receiver) = CommitResultSender::channel(&self.in_flight);
             let transaction = membership.map(|membership| membership.transaction);
             let memory = self.memory.clone();
-            let pending = PendingBatch { shard, slot, partition, batch, transaction, result_sender, memory };
+            let pending =
+                PendingBatch { shard, slot, partition, batch, transaction, result_sender, memory, spare_bytes: None };
             call.batches.push(pending);
             receivers.push(receiver);
         }
@@ -307,8 +311,7 @@ async fn partition_result(
     };
     let mut first = None;
     for receiver in receivers {
-        // `unconstrained`, so that a request with many partitions takes the results that have arrived without yielding.
-        let result = match timeout_at(deadline, unconstrained(receiver)).await {
+        let result = match timeout_at(deadline, receiver).await {
             Ok(Ok(Ok(result))) => result,
             Ok(Ok(Err(e))) => return PartitionProduceResult::from_failure(index, e.into()),
             Ok(Err(_)) | Err(_) => return outcome_unknown(),

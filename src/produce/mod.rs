@@ -13,6 +13,7 @@
 mod accept;
 pub(crate) mod error_codes;
 mod failure;
+mod frame;
 mod recompress;
 mod response;
 mod topic_config;
@@ -32,9 +33,9 @@ use crate::protocol::{ErrorCode, ProtocolError, produce};
 use crate::replica::LocalShards;
 use crate::security::Permissions;
 use crate::server::ClientMeter;
-use crate::types::MemoryPermit;
 use crate::upload::FailedSequences;
 
+pub use frame::ProduceFrame;
 pub use recompress::Recompressor;
 pub use topic_config::TopicProduceConfigs;
 pub use verify::VerifyTransaction;
@@ -78,14 +79,14 @@ impl ProduceService {
         self: &Arc<Self>,
         version: i16,
         body: Bytes,
-        memory: MemoryPermit,
+        frame: ProduceFrame,
         permissions: &Permissions,
         client: &ClientMeter,
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         let request = produce::decode(version, body, &produce::ProduceLimits::default())?;
         let acks = request.acks;
         let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
-        let accepted = self.accept_request(version, request, memory, permissions, client).await;
+        let accepted = self.accept_request(version, request, frame, permissions, client).await;
         let this = self.clone();
         Ok(Box::pin(async move {
             let topics = this.commit_results(accepted, timeout).await;

@@ -69,7 +69,8 @@ pub fn response_header(
         count: size,
         max: i32::MAX as usize,
     })?;
-    let mut head = BytesMut::with_capacity(9);
+    // With room for a short body, such as that of Produce.
+    let mut head = BytesMut::with_capacity(9 + body_bytes.min(256));
     head.put_i32(size);
     head.put_i32(correlation_id);
     if is_flexible {

@@ -151,11 +151,7 @@ impl RpcResponse {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
-            RpcResponse::Done(body) => {
-                out.reserve(1 + body.len());
-                out.put_u8(0);
-                out.put_slice(body);
-            }
+            RpcResponse::Done(body) => return RpcResponse::encode_done(std::slice::from_ref(body)),
             RpcResponse::NotLeader { leader } => {
                 out.put_u8(1);
                 varint::put(&mut out, leader.unwrap_or_default().0);
@@ -166,6 +162,14 @@ impl RpcResponse {
                 out.put_slice(reason.as_bytes());
             }
         }
+        out.freeze()
+    }
+
+    /// Encodes [`RpcResponse::Done`] with the concatenation of the slices as its body.
+    pub fn encode_done(body: &[Bytes]) -> Bytes {
+        let mut out = BytesMut::with_capacity(1 + body.iter().map(Bytes::len).sum::<usize>());
+        out.put_u8(0);
+        body.iter().for_each(|slice| out.put_slice(slice));
         out.freeze()
     }
 

@@ -103,6 +103,8 @@ pub struct KafkaRequest {
     pub client_id: Option<StrBytes>,
     /// A slice of the frame, without a copy.
     pub body: Bytes,
+    /// The length of the whole frame, which a slice of the body keeps in memory.
+    pub frame_bytes: usize,
     /// The memory charged for the frame. Held until there is a response, and longer by code that keeps bytes of the
     /// frame.
     pub memory: MemoryPermit,

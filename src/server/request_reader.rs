@@ -158,6 +158,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             correlation_id: arriving.prefix.correlation_id,
             client_id,
             body,
+            frame_bytes: arriving.bytes,
             memory: memory.clone(),
             response_memory: response_memory.clone(),
             poll_time_max,

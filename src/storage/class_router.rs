@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::storage::{
-    KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, ZonalStore, paths,
+    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, ZonalStore,
+    paths,
 };
 use crate::types::{ByteRange, StorageClass};
 
@@ -47,7 +48,7 @@ impl ObjectStore for ClassRouter {
         Some(self)
     }
 
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         self.store_for_key(key).put_if_absent(key, bytes).await
     }
 
@@ -63,7 +64,7 @@ impl ObjectStore for ClassRouter {
         self.store_for_key(key).head(key).await
     }
 
-    async fn has_content(&self, key: &ObjectKey, bytes: &Bytes) -> Result<bool, StorageError> {
+    async fn has_content(&self, key: &ObjectKey, bytes: &ChunkedBytes) -> Result<bool, StorageError> {
         self.store_for_key(key).has_content(key, bytes).await
     }
 

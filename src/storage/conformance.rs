@@ -13,8 +13,8 @@ use uuid::Uuid;
 use crate::storage::fault::FaultyStore;
 use crate::storage::s3::{Credentials, S3Config};
 use crate::storage::{
-    DirectoryStore, InMemoryStore, KeyPrefix, ListStart, ListedObject, ObjectKey, ObjectPaths, ObjectStore,
-    PAGE_KEYS_MAX, S3Store, StorageError, crc32c, list_pages, open_store, probe,
+    ChunkedBytes, DirectoryStore, InMemoryStore, KeyPrefix, ListStart, ListedObject, ObjectKey, ObjectPaths,
+    ObjectStore, PAGE_KEYS_MAX, S3Store, StorageError, crc32c, list_pages, open_store, probe,
 };
 use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId};
 
@@ -47,7 +47,7 @@ async fn s3() -> (Option<S3Server>, SharedStore) {
 }
 
 async fn put(store: &SharedStore, key: &ObjectKey, bytes: &[u8]) {
-    store.put_if_absent(key, Bytes::copy_from_slice(bytes)).await.unwrap();
+    store.put_if_absent(key, Bytes::copy_from_slice(bytes).into()).await.unwrap();
 }
 
 async fn keys_below(store: &SharedStore, prefix: &KeyPrefix, start: ListStart) -> Vec<ObjectKey> {
@@ -67,6 +67,15 @@ async fn reads_return_the_written_bytes(store: SharedStore) {
     }
 }
 
+async fn an_object_can_be_written_from_chunks(store: SharedStore) {
+    let chunks = |seed: u8| (0..200).map(move |n| Bytes::from(vec![seed + n; if n % 3 == 0 { 61 } else { 20_000 }]));
+    let object: ChunkedBytes = chunks(0).collect();
+    store.put_if_absent(&key("chunks"), object.clone()).await.unwrap();
+    assert!(object == store.get(&key("chunks")).await.unwrap());
+    assert_eq!(store.has_content(&key("chunks"), &object).await, Ok(true));
+    assert_eq!(store.has_content(&key("chunks"), &chunks(1).collect()).await, Ok(false));
+}
+
 async fn empty_objects_are_supported(store: SharedStore) {
     put(&store, &key("empty"), b"").await;
     assert_eq!(store.get(&key("empty")).await.unwrap(), "");
@@ -78,7 +87,7 @@ async fn empty_objects_are_supported(store: SharedStore) {
 
 async fn a_key_can_be_written_only_once(store: SharedStore) {
     put(&store, &key("once"), b"first").await;
-    let second = store.put_if_absent(&key("once"), Bytes::from_static(b"second")).await;
+    let second = store.put_if_absent(&key("once"), Bytes::from_static(b"second").into()).await;
     assert_eq!(second, Err(StorageError::AlreadyExists { key: key("once") }));
     assert_eq!(store.get(&key("once")).await.unwrap(), "first");
 }
@@ -90,7 +99,7 @@ async fn one_of_sixteen_concurrent_writers_succeeds(store: SharedStore) {
         let writers = (0..16).map(|writer| {
             let store = store.clone();
             let contested = contested.clone();
-            tokio::spawn(async move { store.put_if_absent(&contested, written(writer)).await })
+            tokio::spawn(async move { store.put_if_absent(&contested, written(writer).into()).await })
         });
         let results: Vec<_> = join_all(writers).await.into_iter().map(Result::unwrap).collect();
         let winners: Vec<usize> = (0..16).filter(|writer| results[*writer].is_ok()).collect();
@@ -256,6 +265,7 @@ macro_rules! zonal_conformance {
 
 conformance! {
     reads_return_the_written_bytes
+    an_object_can_be_written_from_chunks
     empty_objects_are_supported
     a_key_can_be_written_only_once
     one_of_sixteen_concurrent_writers_succeeds
@@ -270,6 +280,7 @@ conformance! {
 
 zonal_conformance! {
     reads_return_the_written_bytes
+    an_object_can_be_written_from_chunks
     empty_objects_are_supported
     a_key_can_be_written_only_once
     ranges_are_cut_at_the_end_of_the_object

@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use crate::storage::layout::Footer;
 use crate::storage::{
-    KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, PAGE_KEYS_MAX, StorageError,
-    paths,
+    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, PAGE_KEYS_MAX,
+    StorageError, paths,
 };
 use crate::types::{ByteRange, ObjectId, TopicId};
 
@@ -177,7 +177,7 @@ impl ObjectStore for CountedStore {
         Some(&self.counters)
     }
 
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let mut attempt = self.begin(StoreOperation::Put, Some(key));
         attempt.bytes = bytes.len();
         attempt.end(self.inner.put_if_absent(key, bytes).await)
@@ -202,7 +202,7 @@ impl ObjectStore for CountedStore {
     }
 
     /// Counted as one HEAD. A store without checksums also reads the object, which is not counted.
-    async fn has_content(&self, key: &ObjectKey, bytes: &Bytes) -> Result<bool, StorageError> {
+    async fn has_content(&self, key: &ObjectKey, bytes: &ChunkedBytes) -> Result<bool, StorageError> {
         let attempt = self.begin(StoreOperation::Head, Some(key));
         attempt.end(self.inner.has_content(key, bytes).await)
     }

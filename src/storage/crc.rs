@@ -2,6 +2,8 @@
 //!
 //! A checksum is a polynomial with one bit per coefficient. The highest bit is the coefficient of x⁰.
 
+use bytes::Bytes;
+
 /// From this length on, concatenating known checksums takes less time than reading the bytes again.
 pub const CONCAT_BYTES_MIN: usize = 16 * 1024;
 
@@ -26,6 +28,12 @@ static SHIFTS: [[u32; 256]; 8] = {
 pub fn crc32c(bytes: &[u8]) -> u32 {
     // `checksum` returns a 32-bit checksum in the low half.
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
+}
+
+pub(super) fn crc32c_of_slices<'a>(slices: impl IntoIterator<Item = &'a Bytes>) -> u32 {
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    slices.into_iter().for_each(|slice| digest.update(slice));
+    digest.finalize() as u32
 }
 
 /// The checksum of adjacent parts, from the checksum and the length of each. Unlike `crc_fast::checksum_combine`, this

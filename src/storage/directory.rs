@@ -14,8 +14,8 @@ use tracing::error;
 use uuid::Uuid;
 
 use crate::storage::{
-    KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, OBJECT_BYTES_MAX, ObjectKey, ObjectMetadata, ObjectStore,
-    PAGE_KEYS_MAX, StorageError,
+    ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, OBJECT_BYTES_MAX, ObjectKey,
+    ObjectMetadata, ObjectStore, PAGE_KEYS_MAX, StorageError,
 };
 use crate::types::ByteRange;
 
@@ -78,15 +78,15 @@ impl DirectoryStore {
         result.unwrap_or_else(|join_error| Err(StorageError::outcome_unknown(operation, join_error)))
     }
 
-    fn write_temporary(&self, bytes: &[u8]) -> io::Result<TemporaryFile> {
+    fn write_temporary(&self, bytes: &ChunkedBytes) -> io::Result<TemporaryFile> {
         let temporary = TemporaryFile(self.root.join(INCOMING).join(Uuid::new_v4().to_string()));
         let mut file = File::create_new(&temporary.0)?;
-        file.write_all(bytes)?;
+        bytes.chunks().try_for_each(|chunk| file.write_all(chunk))?;
         file.sync_all()?;
         Ok(temporary)
     }
 
-    fn put(&self, key: &ObjectKey, bytes: &[u8]) -> Result<(), StorageError> {
+    fn put(&self, key: &ObjectKey, bytes: &ChunkedBytes) -> Result<(), StorageError> {
         let path = self.path(key);
         let parent = path.parent().expect("the root is above every key");
         self.check_syncs()?;
@@ -195,7 +195,7 @@ impl DirectoryStore {
 
 #[async_trait]
 impl ObjectStore for DirectoryStore {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let key = key.clone();
         self.blocking("put", move |d| d.put(&key, &bytes)).await
     }
@@ -232,11 +232,11 @@ impl ObjectStore for DirectoryStore {
 
     /// Syncs before success: an earlier attempt may have failed, or may still be, between linking and syncing the
     /// object.
-    async fn has_content(&self, key: &ObjectKey, bytes: &Bytes) -> Result<bool, StorageError> {
+    async fn has_content(&self, key: &ObjectKey, bytes: &ChunkedBytes) -> Result<bool, StorageError> {
         let key = key.clone();
         let bytes = bytes.clone();
         self.blocking("put", move |d| {
-            let is_same = d.read(&key, ByteRange::new(0, u64::MAX))? == bytes;
+            let is_same = bytes == d.read(&key, ByteRange::new(0, u64::MAX))?;
             if is_same {
                 d.sync_entry(&d.path(&key))?;
             }
@@ -266,7 +266,9 @@ impl ObjectStore for DirectoryStore {
     /// The clock of the file system; for a network mount, that of the server.
     async fn now(&self) -> Result<SystemTime, StorageError> {
         self.blocking("now", |d| {
-            let modified = d.write_temporary(&[]).and_then(|temporary| fs::metadata(&temporary.0)?.modified());
+            let modified = d
+                .write_temporary(&ChunkedBytes::default())
+                .and_then(|temporary| fs::metadata(&temporary.0)?.modified());
             modified.map_err(|e| StorageError::retryable("now", e))
         })
         .await

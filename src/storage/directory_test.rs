@@ -35,7 +35,7 @@ async fn a_directory_is_removed_with_its_last_object() {
     let (root, directory) = open().await;
     let keys = ["a/b/1", "a/2"].map(|text| ObjectKey::parse(text).unwrap());
     for key in &keys {
-        directory.put_if_absent(key, Bytes::from_static(b"x")).await.unwrap();
+        directory.put_if_absent(key, Bytes::from_static(b"x").into()).await.unwrap();
     }
     ObjectStore::delete(&directory, &keys[..1]).await.unwrap();
     assert_eq!(names(&root.path().join("a")), ["2"]);
@@ -53,7 +53,7 @@ async fn writes_succeed_while_deletes_remove_their_directory() {
         let key = key(number);
         tokio::spawn(async move {
             for _ in 0..25 {
-                directory.put_if_absent(&key, Bytes::from_static(b"x")).await?;
+                directory.put_if_absent(&key, Bytes::from_static(b"x").into()).await?;
                 ObjectStore::delete(&directory, std::slice::from_ref(&key)).await?;
             }
             Ok::<_, StorageError>(())
@@ -85,7 +85,7 @@ async fn an_object_is_never_acknowledged_if_its_directory_could_not_be_synced() 
         let put = put_idempotent(&failing, key, bytes.clone(), deadline).await;
         assert!(matches!(put, Err(StorageError::Refused { .. })), "{put:?}");
     }
-    assert!(failing.has_content(&key, &bytes).await.is_err());
+    assert!(failing.has_content(&key, &bytes.clone().into()).await.is_err());
     assert_eq!(failing.get(&key).await.unwrap(), bytes);
     // A restarted broker reads the directory again.
     let restarted = DirectoryStore::open(root.path()).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_directory_that_cannot_be_opened_for_a_sync_does_not_stop_later_writes
     fs::write(root.path().join("file"), "").unwrap();
     let unopened = directory.sync_entry(&root.path().join("file/a/1"));
     assert!(matches!(unopened, Err(StorageError::OutcomeUnknown { .. })), "{unopened:?}");
-    directory.put_if_absent(&ObjectKey::parse("a/1").unwrap(), Bytes::from_static(b"x")).await.unwrap();
+    directory.put_if_absent(&ObjectKey::parse("a/1").unwrap(), Bytes::from_static(b"x").into()).await.unwrap();
 }
 
 #[tokio::test]
@@ -117,9 +117,9 @@ async fn an_existing_object_is_synced_before_it_is_acknowledged() {
     fs::create_dir(below.join("a")).unwrap();
     fs::write(below.join("a/1"), "x").unwrap();
     let key = ObjectKey::parse("a/1").unwrap();
-    assert_eq!(directory.has_content(&key, &Bytes::from_static(b"y")).await, Ok(false));
+    assert_eq!(directory.has_content(&key, &Bytes::from_static(b"y").into()).await, Ok(false));
     assert!(SYNCED.lock().unwrap().is_empty());
-    assert_eq!(directory.has_content(&key, &Bytes::from_static(b"x")).await, Ok(true));
+    assert_eq!(directory.has_content(&key, &Bytes::from_static(b"x").into()).await, Ok(true));
     assert_eq!(*SYNCED.lock().unwrap(), [below.join("a"), below]);
 }
 
@@ -140,7 +140,7 @@ async fn a_full_disk_is_reported_as_full() {
 async fn a_key_below_an_object_is_refused() {
     let (_root, directory) = open().await;
     let [above, below] = ["a", "a/b"].map(|text| ObjectKey::parse(text).unwrap());
-    directory.put_if_absent(&above, Bytes::new()).await.unwrap();
-    let refused = directory.put_if_absent(&below, Bytes::new()).await;
+    directory.put_if_absent(&above, Bytes::new().into()).await.unwrap();
+    let refused = directory.put_if_absent(&below, Bytes::new().into()).await;
     assert!(matches!(refused, Err(StorageError::Refused { .. })), "{refused:?}");
 }

@@ -1,7 +1,6 @@
-use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent};
+use crate::storage::{ChunkedBytes, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent};
 use crate::types::ObjectId;
 
 /// Proof that the store has acknowledged the object. Only [`Durable::put`] makes one, so no pointer can refer to an
@@ -19,9 +18,10 @@ impl<T: Copy + Into<ObjectName>> Durable<T> {
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
         id: T,
-        bytes: Bytes,
+        bytes: impl Into<ChunkedBytes>,
         deadline: Instant,
     ) -> Result<Durable<T>, StorageError> {
+        let bytes = bytes.into();
         let len = bytes.len() as u64;
         put_idempotent(store, &paths.key(id), bytes, deadline).await?;
         Ok(Durable { id, len })
@@ -51,7 +51,7 @@ impl Durable<ObjectId> {
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
         id: ObjectId,
-        bytes: Bytes,
+        bytes: ChunkedBytes,
         deadline: Instant,
         hedger: &Hedger,
     ) -> Result<Durable<ObjectId>, StorageError> {

@@ -13,7 +13,9 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::storage::{KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError};
+use crate::storage::{
+    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
+};
 use crate::types::ByteRange;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -280,7 +282,7 @@ async fn run_at_gate<T>(gate: FaultGate, call: impl Future<Output = Result<T, St
 
 #[async_trait]
 impl ObjectStore for FaultyStore {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let store = self.inner.clone();
         let key = key.clone();
         self.call(StoreOperation::Put, async move { store.put_if_absent(&key, bytes).await }).await

@@ -18,7 +18,7 @@ async fn the_same_seed_gives_the_same_faults() {
         store.inject_at_rate(StoreOperation::Put, 0.3, StoreFault::LostResponse);
         let mut results = Vec::new();
         for number in 0..64 {
-            results.push(store.put_if_absent(&key(number), Bytes::new()).await);
+            results.push(store.put_if_absent(&key(number), Bytes::new().into()).await);
         }
         results
     };
@@ -34,7 +34,7 @@ async fn the_same_seed_gives_the_same_faults() {
 async fn incomplete_listings_lack_keys() {
     let (_, store) = faulty(1);
     for number in 0..10 {
-        store.put_if_absent(&key(number), Bytes::new()).await.unwrap();
+        store.put_if_absent(&key(number), Bytes::new().into()).await.unwrap();
     }
     store.inject(StoreOperation::List, StoreFault::IncompleteList);
     assert_eq!(store.list(&KeyPrefix::all(), ListStart::Beginning).await.unwrap().objects.len(), 5);
@@ -48,7 +48,7 @@ async fn a_gate_blocks_a_call_until_it_is_opened() {
     store.inject_put(StoreFault::WaitAt(gate.clone()));
     let late = tokio::spawn({
         let store = store.clone();
-        async move { store.put_if_absent(&key(1), Bytes::new()).await }
+        async move { store.put_if_absent(&key(1), Bytes::new().into()).await }
     });
     gate.wait_for_call().await;
     assert!(matches!(memory.head(&key(1)).await, Err(StorageError::NotFound { .. })));
@@ -63,7 +63,7 @@ async fn clearing_removes_all_faults() {
     store.inject_at_rate(StoreOperation::Put, 1.0, StoreFault::Refused);
     store.inject_put(StoreFault::Hang);
     store.clear_faults();
-    store.put_if_absent(&key(1), Bytes::new()).await.unwrap();
+    store.put_if_absent(&key(1), Bytes::new().into()).await.unwrap();
     assert_eq!(store.call_count(StoreOperation::Put), 1);
 }
 

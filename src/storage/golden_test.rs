@@ -20,7 +20,7 @@ async fn the_marker_keeps_its_bytes() {
     golden::check("storage/marker", &store.get(&paths::marker_key()).await.unwrap());
 
     let copy = InMemoryStore::new();
-    copy.put_if_absent(&paths::marker_key(), Bytes::from(golden::read("storage/marker"))).await.unwrap();
+    copy.put_if_absent(&paths::marker_key(), Bytes::from(golden::read("storage/marker")).into()).await.unwrap();
     assert_eq!(claim, ClaimResult::Claimed(marker::read(&copy, deadline).await.unwrap()));
 }
 
@@ -61,7 +61,7 @@ fn a_write_ahead_object_keeps_its_bytes() {
         builder.push(contents).unwrap();
     }
     let (object, sections) = builder.finish();
-    golden::check("storage/write_ahead_object", &object);
+    golden::check("storage/write_ahead_object", &object.to_bytes());
 
     let stored = golden::read("storage/write_ahead_object");
     assert_eq!(Footer::parse(&stored, stored.len() as u64).unwrap().sections, sections);

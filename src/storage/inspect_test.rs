@@ -29,14 +29,14 @@ fn object(partitions: i32) -> Bytes {
         };
         builder.push(contents).unwrap();
     }
-    builder.finish().0
+    builder.finish().0.to_bytes()
 }
 
 #[tokio::test]
 async fn an_index_longer_than_the_first_read_is_complete() {
     let store = InMemoryStore::new();
     let bytes = object(10_000);
-    store.put_if_absent(&key(), bytes.clone()).await.unwrap();
+    store.put_if_absent(&key(), bytes.clone().into()).await.unwrap();
     let inspection = inspect(&store, &key()).await.unwrap();
     let index = inspection.index.as_ref().unwrap();
     assert!(index.index_bytes > TAIL_BYTES);
@@ -55,15 +55,15 @@ async fn an_index_longer_than_the_first_read_is_complete() {
 async fn other_objects_have_no_index_and_damaged_ones_are_an_error() {
     let store = InMemoryStore::new();
     let other = ObjectKey::parse("milepost.json").unwrap();
-    store.put_if_absent(&other, Bytes::from_static(b"{}")).await.unwrap();
+    store.put_if_absent(&other, Bytes::from_static(b"{}").into()).await.unwrap();
     assert_eq!(inspect(&store, &other).await.unwrap().index, None);
     let empty = ObjectKey::parse("empty").unwrap();
-    store.put_if_absent(&empty, Bytes::new()).await.unwrap();
+    store.put_if_absent(&empty, Bytes::new().into()).await.unwrap();
     assert_eq!(inspect(&store, &empty).await.unwrap().index, None);
     let mut damaged = object(3).to_vec();
     let at = damaged.len() - 20;
     damaged[at] ^= 1;
-    store.put_if_absent(&key(), damaged.into()).await.unwrap();
+    store.put_if_absent(&key(), Bytes::from(damaged).into()).await.unwrap();
     assert!(matches!(inspect(&store, &key()).await, Err(StorageError::Corrupt { .. })));
     let absent = ObjectKey::parse("absent").unwrap();
     assert!(matches!(inspect(&store, &absent).await, Err(StorageError::NotFound { .. })));

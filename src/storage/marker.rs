@@ -127,7 +127,7 @@ async fn claim_bucket(
     let key = paths::marker_key();
     let mut backoff = Backoff::new();
     loop {
-        let put = bucket.store.put_if_absent(&key, json.clone());
+        let put = bucket.store.put_if_absent(&key, json.clone().into());
         match with_deadline("claim", deadline, put).await.map_err(|e| bucket.annotate_error(e)) {
             Ok(()) => return Ok(ClaimResult::Claimed(marker.clone())),
             Err(StorageError::AlreadyExists { .. }) => {
@@ -337,7 +337,7 @@ mod tests {
         let cases = [r#"{"format":3,"new":true}"#, "{", r#"{"format":2}"#, no_id];
         for json in cases {
             let store = InMemoryStore::new();
-            store.put_if_absent(&paths::marker_key(), Bytes::from_static(json.as_bytes())).await.unwrap();
+            store.put_if_absent(&paths::marker_key(), Bytes::from_static(json.as_bytes()).into()).await.unwrap();
             assert!(read(&store, deadline()).await.is_err(), "{json}");
         }
         assert!(claim(&InMemoryStore::new(), "a/b", "x", "h:1", deadline()).await.is_err());

@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use crate::runtime;
 use crate::storage::{
-    KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata, ObjectStore, PAGE_KEYS_MAX,
-    StorageError, crc32c,
+    ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata, ObjectStore,
+    PAGE_KEYS_MAX, StorageError, crc32c,
 };
 use crate::types::ByteRange;
 
@@ -60,7 +60,8 @@ impl InMemoryStore {
 
 #[async_trait]
 impl ObjectStore for InMemoryStore {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
+        let bytes = bytes.to_bytes();
         let crc32c = crc32c(&bytes);
         self.locked(|state| {
             if state.objects.contains_key(key.as_str()) {

@@ -23,6 +23,7 @@ use bytes::Bytes;
 
 use crate::types::ByteRange;
 
+mod chunked_bytes;
 mod class_router;
 mod counted;
 mod crc;
@@ -49,6 +50,7 @@ mod conformance;
 #[cfg(test)]
 mod golden_test;
 
+pub use chunked_bytes::ChunkedBytes;
 pub use class_router::{BucketRef, ClassRouter, CopyState, buckets, copy_states};
 pub use counted::{CountedStore, FetchedContent, RequestCount, RequestCounters, RequestsByObject, StoreOperation};
 pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
@@ -91,7 +93,7 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// [`StorageError::AlreadyExists`] if the key is taken, possibly by an earlier attempt of the caller: see
     /// [`put_idempotent`]. [`StorageError::Retryable`] if the write certainly had no effect,
     /// [`StorageError::OutcomeUnknown`] if it may have taken effect or still may.
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError>;
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError>;
 
     /// Returns the whole object, checked against the store's checksum if it has one.
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError>;
@@ -107,14 +109,14 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
 
     /// Returns whether the key holds exactly these bytes, as durable as after an acknowledged write. Compares length
     /// and checksum, or reads the object if the store has no checksum.
-    async fn has_content(&self, key: &ObjectKey, bytes: &Bytes) -> Result<bool, StorageError> {
+    async fn has_content(&self, key: &ObjectKey, bytes: &ChunkedBytes) -> Result<bool, StorageError> {
         let head = self.head(key).await?;
         if head.len != bytes.len() as u64 {
             return Ok(false);
         }
         match head.crc32c {
-            Some(stored) => Ok(stored == crc32c(bytes)),
-            None => Ok(self.get(key).await? == *bytes),
+            Some(stored) => Ok(stored == bytes.crc32c()),
+            None => Ok(*bytes == self.get(key).await?),
         }
     }
 

@@ -112,7 +112,8 @@ async fn check_contract(
 async fn race(store: &dyn ObjectStore, key: &ObjectKey, deadline: Instant) -> Result<Option<Bytes>, StorageError> {
     let content = |writer| Bytes::from(format!("probe of writer {writer}"));
     let deadline = deadline.min(Instant::now() + RACE_TIMEOUT);
-    let puts = (0..WRITERS).map(|writer| with_deadline("probe", deadline, store.put_if_absent(key, content(writer))));
+    let puts =
+        (0..WRITERS).map(|writer| with_deadline("probe", deadline, store.put_if_absent(key, content(writer).into())));
     let results = join_all(puts).await;
     let winners: Vec<u32> = (0..WRITERS).filter(|writer| results[*writer as usize].is_ok()).collect();
     if winners.len() > 1 {
@@ -129,7 +130,7 @@ async fn race(store: &dyn ObjectStore, key: &ObjectKey, deadline: Instant) -> Re
 /// Creates a key that should exist, so only [`StorageError::AlreadyExists`] is correct. If every writer of the race
 /// failed, the first attempt may find the key free, hence the second one.
 async fn put_again(store: &dyn ObjectStore, key: &ObjectKey, deadline: Instant) -> Result<(), StorageError> {
-    let put = || store.put_if_absent(key, Bytes::from_static(b"probe, second"));
+    let put = || store.put_if_absent(key, Bytes::from_static(b"probe, second").into());
     match with_retries("probe", ATTEMPTS_MAX, deadline, put).await {
         Ok(()) => with_retries("probe", ATTEMPTS_MAX, deadline, put).await,
         result => result,

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::*;
 use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
 use crate::storage::zonal::testing::test_zones;
-use crate::storage::{InMemoryStore, ListPage, ObjectMetadata};
+use crate::storage::{ChunkedBytes, InMemoryStore, ListPage, ObjectMetadata};
 
 /// Ways in which a store can violate the contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ struct ViolatingStore {
 
 #[async_trait]
 impl ObjectStore for ViolatingStore {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let put = self.puts.fetch_add(1, Ordering::Relaxed);
         match self.violation {
             Violation::DeniesWrites => Err(StorageError::refused("put", "AccessDenied")),

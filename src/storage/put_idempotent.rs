@@ -1,8 +1,7 @@
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::storage::retry::{Backoff, with_deadline};
-use crate::storage::{ObjectKey, ObjectStore, StorageError};
+use crate::storage::{ChunkedBytes, ObjectKey, ObjectStore, StorageError};
 
 /// Creates an object under a key that no other caller writes; retries until the outcome is certain or the deadline has
 /// passed. If the key is taken, equal length and checksum count as success: an earlier attempt took effect, but its
@@ -16,9 +15,10 @@ use crate::storage::{ObjectKey, ObjectStore, StorageError};
 pub async fn put_idempotent(
     store: &dyn ObjectStore,
     key: &ObjectKey,
-    bytes: Bytes,
+    bytes: impl Into<ChunkedBytes>,
     deadline: Instant,
 ) -> Result<(), StorageError> {
+    let bytes = bytes.into();
     let mut backoff = Backoff::new();
     let mut may_be_written = false;
     loop {

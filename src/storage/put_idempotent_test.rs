@@ -1,6 +1,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::*;
 use crate::storage::InMemoryStore;
 use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};

@@ -1,18 +1,18 @@
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::batch::CRC_START;
 use crate::commit::CommitResultSender;
 use crate::shard::{BatchMetadata, PartitionBatches, ProducerSequence};
-use crate::storage::layout::{LayoutError, ObjectBuilder, Section, SectionContents};
-use crate::storage::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
+use crate::storage::layout::{LayoutError, ObjectBuilder, SHARED_SLICE_BYTES_MIN, Section, SectionContents};
+use crate::storage::{CONCAT_BYTES_MIN, ChunkedBytes, concat_crc32c, crc32c};
 use crate::types::{Partition, ShardId, Slot, Timestamp, TopicId};
 use crate::upload::PendingBatch;
 
 /// The bytes of an object, and its batches by shard.
-pub(super) struct AssembledObject {
-    pub bytes: Bytes,
+pub(crate) struct AssembledObject {
+    pub bytes: ChunkedBytes,
     /// The topic and the length of each section.
     pub topics: Vec<(TopicId, u64)>,
     pub shards: BTreeMap<ShardId, ShardBatches>,
@@ -20,7 +20,7 @@ pub(super) struct AssembledObject {
 
 /// The batches of one object for one shard.
 #[derive(Default)]
-pub(super) struct ShardBatches {
+pub(crate) struct ShardBatches {
     pub parts: Vec<PartitionBatches>,
     /// The partition of each element of `parts`.
     partitions: Vec<Partition>,
@@ -52,13 +52,18 @@ impl PartitionGroup {
     }
 }
 
-/// Orders the batches by shard and partition, keeps the order within a partition, and builds the object. This is the
-/// only copy of record bytes between socket and store.
+/// Orders the batches by shard and partition, keeps the order within a partition, and builds the object. It shares
+/// the buffers of batches that allow this.
 ///
 /// # Errors
 /// The batches exceed the limits of the format, because the buffer was sealed too late.
-pub(super) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (LayoutError, Vec<CommitResultSender>)> {
+pub(crate) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (LayoutError, Vec<CommitResultSender>)> {
     let mut groups: BTreeMap<(ShardId, Partition), PartitionGroup> = BTreeMap::new();
+    // The builder copies small batches itself.
+    let needs_copy = |p: &PendingBatch| p.spare_bytes.is_none() && p.batch.bytes().len() >= SHARED_SLICE_BYTES_MIN;
+    let mut copies =
+        BytesMut::with_capacity(pending.iter().filter(|p| needs_copy(p)).map(|p| p.batch.bytes().len()).sum());
+    let spare_bytes = pending.iter().filter_map(|p| p.spare_bytes).sum();
     for pending_batch in pending {
         let batch = &pending_batch.batch;
         let group = groups.entry((pending_batch.shard, pending_batch.partition)).or_default();
@@ -74,7 +79,12 @@ pub(super) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (L
             max_timestamp: batch.max_timestamp(),
             sequence: pending_batch.sequence(),
         });
-        group.slices.push(batch.bytes().clone());
+        group.slices.push(if needs_copy(&pending_batch) {
+            copies.extend_from_slice(batch.bytes());
+            copies.split().freeze()
+        } else {
+            batch.bytes().clone()
+        });
         group.crcs.push(batch.header().crc);
         group.result_senders.push(pending_batch.result_sender);
     }
@@ -95,6 +105,7 @@ pub(super) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (L
         }
     }
     let (bytes, sections) = builder.finish();
+    let bytes = bytes.with_spare_bytes(spare_bytes);
     let topics = sections.iter().map(|section| (section.partition.topic, section.range.len)).collect();
     Ok(AssembledObject { bytes, topics, shards: by_shard(groups.into_values(), &sections) })
 }

@@ -12,7 +12,7 @@
 //!   result.
 //!
 //! ```text
-//! seal ─▶ assemble (copies the bytes once) ─▶ PUT ─▶ cache ─▶ commit (per shard) ─▶ commit result per batch
+//! seal ─▶ assemble (shares or copies the bytes) ─▶ PUT ─▶ cache ─▶ commit (per shard) ─▶ commit result per batch
 //! ```
 
 mod assemble;
@@ -20,6 +20,8 @@ mod failed_sequences;
 mod failure_log;
 mod uploader;
 
+#[cfg(test)]
+pub(crate) use assemble::assemble;
 pub use failed_sequences::FailedSequences;
 pub use failure_log::UploadFailureLog;
 pub use uploader::{SealedBuffer, UploadConfig, UploadCounters, UploadGuard, Uploader};
@@ -53,6 +55,8 @@ pub struct PendingBatch {
     /// The request's share of the memory budget. Held until the bytes are in the store, even if the client has
     /// disconnected.
     pub memory: MemoryPermit,
+    /// If the object may share the buffer of the batch: its part of the bytes in that buffer that the object does not need.
+    pub spare_bytes: Option<usize>,
 }
 
 impl PendingBatch {

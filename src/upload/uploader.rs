@@ -154,7 +154,8 @@ impl Uploader {
                 return None;
             }
         };
-        let bytes = assembled.bytes;
+        // Directory buckets need one buffer. Otherwise each attempt at each bucket would make its own copy.
+        let bytes = if buffer.class == StorageClass::Zonal { assembled.bytes.into_joined() } else { assembled.bytes };
         let deadline = Instant::now() + put_timeout;
         let stored = Durable::put_hedged(&*self.store, &self.paths, id, bytes.clone(), deadline, &self.hedger).await;
         let ended = Instant::now();

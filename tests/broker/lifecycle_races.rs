@@ -13,7 +13,8 @@ use milepost::config::Config;
 use milepost::protocol::ErrorCode;
 use milepost::replica::LocalShard;
 use milepost::storage::{
-    InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, list_pages,
+    ChunkedBytes, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
+    list_pages,
 };
 use milepost::types::ByteRange;
 use tokio::time::{Instant, sleep, timeout};
@@ -66,7 +67,7 @@ impl ScriptedStore {
 
 #[async_trait]
 impl ObjectStore for ScriptedStore {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let is_compacted = key.as_str().contains("/data/");
         if is_compacted && self.refuses_compacted.load(Ordering::Relaxed) {
             return Err(StorageError::Refused { operation: "put", reason: "injected".to_owned() });

@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use milepost::storage::paths::parse_key;
 use milepost::storage::{
-    InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, StorageError,
+    ChunkedBytes, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore,
+    StorageError,
 };
 use milepost::types::{BrokerId, ByteRange, ObjectId, ObjectKind};
 use rand::rngs::StdRng;
@@ -148,7 +149,7 @@ struct SimulatedStoreState {
     rng: StdRng,
     fault_rates: BTreeMap<SimulatedStoreFault, f64>,
     counts: BTreeMap<SimulatedStoreFault, u64>,
-    delayed_puts: Vec<(Duration, ObjectKey, Bytes)>,
+    delayed_puts: Vec<(Duration, ObjectKey, ChunkedBytes)>,
     delayed_deletes: Vec<(Duration, Vec<ObjectKey>)>,
     /// Deleted objects that were not checked yet.
     deleted: Vec<ObjectKey>,
@@ -191,7 +192,7 @@ impl SimulatedStore {
         self.with_state(|state| std::mem::take(&mut state.job_steps))
     }
 
-    async fn put_with_faults(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_with_faults(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         match self.start_request(StoreRequest::Put).await? {
             Some(SimulatedStoreFault::DelayedPut) => {
                 self.put_later(key, bytes);
@@ -214,7 +215,7 @@ impl SimulatedStore {
         }
     }
 
-    fn put_later(&self, key: &ObjectKey, bytes: Bytes) {
+    fn put_later(&self, key: &ObjectKey, bytes: ChunkedBytes) {
         self.with_state(|state| {
             let due = trace::now() + Duration::from_millis(state.rng.random_range(100..40_000));
             state.delayed_puts.push((due, key.clone(), bytes));
@@ -299,7 +300,7 @@ fn response_lost() -> StorageError {
 
 #[async_trait]
 impl ObjectStore for SimulatedStore {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let Some(compacted) = object_id(key).filter(|object| object.kind == ObjectKind::Compacted) else {
             return self.put_with_faults(key, bytes).await;
         };

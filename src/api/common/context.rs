@@ -46,6 +46,8 @@ pub struct RequestContext {
     /// The reservation of memory for the request. A handler that keeps bytes of the body longer than the context clones
     /// it.
     pub request_memory: MemoryPermit,
+    /// The length of the whole frame, which a slice of the body keeps in memory.
+    pub frame_bytes: usize,
     /// Handlers with large responses reserve memory here before they load the data.
     pub response_memory: ResponseMemory,
     /// How long a fetch may wait for new records.

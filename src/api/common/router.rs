@@ -105,7 +105,8 @@ impl Router for ApiRouter {
 
 impl ApiRouter {
     async fn start_handler(&self, connection: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture {
-        let KafkaRequest { api, version, client_id, body, memory, response_memory, poll_time_max, .. } = request;
+        let KafkaRequest { api, version, client_id, body, frame_bytes, memory, response_memory, poll_time_max, .. } =
+            request;
         let client = ClientInfo {
             client_id,
             address: connection.address,
@@ -138,6 +139,7 @@ impl ApiRouter {
             permissions,
             audit,
             request_memory,
+            frame_bytes,
             response_memory,
             poll_time_max,
         };

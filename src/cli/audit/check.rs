@@ -242,7 +242,7 @@ fn check_extent(extent: &BatchPointer, bytes: &Bytes) -> Result<u64, String> {
     let mut next_offset = extent.base_offset;
     let mut records = 0;
     for (block, bytes) in split_extent(extent, bytes).map_err(|_| "the index of the extent is corrupt")? {
-        for batch in split_batches(&block, bytes) {
+        for batch in split_batches(&block, bytes.into()) {
             let batch = batch.map_err(|e| e.to_string())?;
             check_crc(&batch.header, &batch.bytes).map_err(|e| e.to_string())?;
             if batch.base_offset < next_offset || batch.last_offset() > block.pointer().last_offset {

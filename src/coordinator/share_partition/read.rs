@@ -1,6 +1,5 @@
 //! Reads the batches of acquired records through this broker's cache.
 
-use bytes::Bytes;
 use futures::future::join_all;
 use tracing::error;
 
@@ -9,6 +8,7 @@ use crate::cache::Cache;
 use crate::coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
 use crate::fetch::{Block, ExtentIndex, LoadError, PlacedBatch, load_unshared, locate_blocks, split_batches};
 use crate::shard::AbortedTxn;
+use crate::storage::ChunkedBytes;
 use crate::types::Offset;
 
 /// Objects that are loaded in parallel for one partition.
@@ -85,7 +85,7 @@ struct AcquiredReader<'a> {
 
 impl AcquiredReader<'_> {
     /// Adds the batches of a block. Returns false if one of them does not fit.
-    fn add_batches(&mut self, block: &Block, bytes: Bytes) -> Result<bool, BatchError> {
+    fn add_batches(&mut self, block: &Block, bytes: ChunkedBytes) -> Result<bool, BatchError> {
         for batch in split_batches(block, bytes) {
             if !self.add_batch(&batch?)? {
                 return Ok(false);

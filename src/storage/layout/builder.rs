@@ -1,8 +1,13 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::storage::crc::crc32c_of_slices;
 use crate::storage::layout::{FOOTER_BYTES_MAX, LayoutError, Section, TRAILER_BYTES, VARINT_BYTES_MAX, trailer};
-use crate::storage::{OBJECT_BYTES_MAX, crc32c};
+use crate::storage::{ChunkedBytes, OBJECT_BYTES_MAX};
 use crate::types::{ByteRange, Partition, ShardId, Timestamp, TopicId, varint};
+
+/// An object shares slices of at least this length. Shorter ones are copied into a common buffer, because a system call
+/// sends only 16 chunks.
+pub const SHARED_SLICE_BYTES_MIN: usize = 8 * 1024;
 
 /// The longest entry of a section in the footer: eight varints and a checksum.
 const SECTION_FOOTER_BYTES_MAX: usize = 8 * VARINT_BYTES_MAX + 4;
@@ -12,7 +17,8 @@ const SECTION_FOOTER_BYTES_MAX: usize = 8 * VARINT_BYTES_MAX + 4;
 pub struct SectionContents {
     pub shard: ShardId,
     pub partition: Partition,
-    /// The section is their concatenation. The slices are shared, not copied, until [`ObjectBuilder::finish`].
+    /// The section is their concatenation. The object keeps the buffers of long slices in memory: see
+    /// [`SHARED_SLICE_BYTES_MIN`].
     pub slices: Vec<Bytes>,
     /// The checksum of the section, if it is known.
     pub crc32c: Option<u32>,
@@ -22,10 +28,12 @@ pub struct SectionContents {
     pub max_timestamp: Timestamp,
 }
 
-/// Collects sections, then copies them once into one buffer of known size.
+/// Collects sections, then appends their index.
 #[derive(Debug, Default)]
 pub struct ObjectBuilder {
-    sections: Vec<SectionContents>,
+    sections: Vec<Section>,
+    /// Of all sections.
+    slices: Vec<Bytes>,
     bytes: u64,
 }
 
@@ -47,8 +55,8 @@ impl ObjectBuilder {
     /// [`LayoutError::InvalidInput`] if the section is empty, does not follow the previous one in the order (shard,
     /// topic, index), has a negative partition index, or would make the object too large.
     pub fn push(&mut self, contents: SectionContents) -> Result<(), LayoutError> {
-        let position = |c: &SectionContents| (c.shard, c.partition);
-        if self.sections.last().is_some_and(|last| position(last) >= position(&contents)) {
+        if self.sections.last().is_some_and(|last| (last.shard, last.partition) >= (contents.shard, contents.partition))
+        {
             return Err(LayoutError::InvalidInput("sections are out of order"));
         }
         if contents.partition.index < 0 {
@@ -63,51 +71,51 @@ impl ObjectBuilder {
         if footer_bytes > FOOTER_BYTES_MAX || total + (footer_bytes + TRAILER_BYTES) as u64 > OBJECT_BYTES_MAX {
             return Err(LayoutError::InvalidInput("the object is too large"));
         }
+        // The caller has usually just read the bytes, so they are still in the processor's cache.
+        let crc32c = contents.crc32c.unwrap_or_else(|| crc32c_of_slices(&contents.slices));
+        debug_assert_eq!(crc32c, crc32c_of_slices(&contents.slices));
+        self.slices.extend(contents.slices);
+        self.sections.push(Section {
+            shard: contents.shard,
+            partition: contents.partition,
+            range: ByteRange::new(self.bytes, len),
+            batch_count: contents.batch_count,
+            record_count: contents.record_count,
+            min_timestamp: contents.min_timestamp,
+            max_timestamp: contents.max_timestamp,
+            crc32c,
+        });
         self.bytes = total;
-        self.sections.push(contents);
         Ok(())
     }
 
-    /// Returns the object and the location of its sections.
-    pub fn finish(self) -> (Bytes, Vec<Section>) {
-        let topics = self.topics();
-        let footer_bytes = 2 * VARINT_BYTES_MAX + 16 * topics.len() + SECTION_FOOTER_BYTES_MAX * self.sections.len();
-        let mut object = BytesMut::with_capacity(self.bytes as usize + footer_bytes + TRAILER_BYTES);
-        let sections: Vec<Section> =
-            self.sections.into_iter().map(|contents| copy_section(&mut object, contents)).collect();
-        let footer_start = object.len();
-        put_footer(&mut object, &topics, &sections);
-        let trailer = trailer(&object[footer_start..]);
-        object.put_slice(&trailer);
-        (object.freeze(), sections)
+    /// Returns the object and the location of its sections. The last chunk contains the whole index.
+    pub fn finish(self) -> (ChunkedBytes, Vec<Section>) {
+        let mut index = BytesMut::new();
+        put_footer(&mut index, &self.topics(), &self.sections);
+        index.put_slice(&trailer(&index));
+        let is_short = |slice: &Bytes| slice.len() < SHARED_SLICE_BYTES_MIN;
+        let copied_bytes: usize = self.slices.iter().filter(|slice| is_short(slice)).map(Bytes::len).sum();
+        let mut copied = BytesMut::with_capacity(copied_bytes + index.len());
+        let mut chunks = Vec::new();
+        for slice in self.slices {
+            if is_short(&slice) {
+                copied.put_slice(&slice);
+            } else {
+                chunks.extend([copied.split().freeze(), slice]);
+            }
+        }
+        copied.put_slice(&index);
+        chunks.push(copied.freeze());
+        (chunks.into_iter().collect(), self.sections)
     }
 
     /// The topic ids, sorted and without duplicates: the table that sections refer to.
     fn topics(&self) -> Vec<TopicId> {
-        let mut topics: Vec<TopicId> = self.sections.iter().map(|c| c.partition.topic).collect();
+        let mut topics: Vec<TopicId> = self.sections.iter().map(|section| section.partition.topic).collect();
         topics.sort_unstable();
         topics.dedup();
         topics
-    }
-}
-
-fn copy_section(object: &mut BytesMut, contents: SectionContents) -> Section {
-    let start = object.len();
-    for slice in &contents.slices {
-        object.put_slice(slice);
-    }
-    let bytes = &object[start..];
-    debug_assert!(contents.crc32c.is_none_or(|known| known == crc32c(bytes)));
-    Section {
-        shard: contents.shard,
-        partition: contents.partition,
-        range: ByteRange::new(start as u64, bytes.len() as u64),
-        batch_count: contents.batch_count,
-        record_count: contents.record_count,
-        min_timestamp: contents.min_timestamp,
-        max_timestamp: contents.max_timestamp,
-        // Computed while the copied bytes are still in the processor's cache.
-        crc32c: contents.crc32c.unwrap_or_else(|| crc32c(bytes)),
     }
 }
 

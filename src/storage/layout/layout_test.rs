@@ -31,7 +31,8 @@ fn sample() -> (Bytes, Vec<Section>) {
     builder.push(contents(ShardId(1), 7, 0, &[b"alpha", b"beta"])).unwrap();
     builder.push(contents(ShardId(1), 7, 3, &[b"gamma"])).unwrap();
     builder.push(contents(ShardId(4), 2, 0, &[b"delta"])).unwrap();
-    builder.finish()
+    let (object, sections) = builder.finish();
+    (object.to_bytes(), sections)
 }
 
 fn parse(object: &[u8]) -> Result<Footer, LayoutError> {
@@ -43,9 +44,27 @@ fn the_checksum_of_an_object_does_not_depend_on_how_it_is_computed() {
     let mut builder = ObjectBuilder::new();
     builder.push(contents(ShardId(1), 7, 0, &[&[1; 50_000], b"beta"])).unwrap();
     builder.push(contents(ShardId(1), 7, 3, &[b"gamma"])).unwrap();
-    for object in [builder.finish().0, sample().0, Bytes::from_static(b"another format")] {
-        assert_eq!(object_crc32c(&object), crc32c(&object));
+    let large = builder.finish().0;
+    let split_in_index = [0..large.len() - 20, large.len() - 20..large.len()].map(|range| large.slices(range));
+    let split_in_index = split_in_index.into_iter().flatten().collect();
+    let others = [large.to_bytes(), sample().0, Bytes::from_static(b"another format"), Bytes::new()];
+    for object in others.map(ChunkedBytes::from).into_iter().chain([split_in_index, large.clone()]) {
+        assert_eq!(object_crc32c(&object), crc32c(&object.to_bytes()));
     }
+}
+
+#[test]
+fn an_object_shares_long_slices_and_copies_short_ones() {
+    static LONG: [u8; SHARED_SLICE_BYTES_MIN] = [1; SHARED_SLICE_BYTES_MIN];
+    let mut builder = ObjectBuilder::new();
+    builder.push(contents(ShardId(1), 7, 0, &[&LONG, b"alpha", &LONG[1..]])).unwrap();
+    builder.push(contents(ShardId(1), 7, 3, &[b"beta", &LONG, &LONG])).unwrap();
+    let (object, sections) = builder.finish();
+    let is_shared: Vec<bool> = object.chunks().map(|chunk| chunk.as_ptr() == LONG.as_ptr()).collect();
+    assert_eq!(is_shared, [true, false, true, true, false]);
+    let object = object.to_bytes();
+    assert!(object.starts_with(&[&LONG[..], b"alpha", &LONG[1..], b"beta", &LONG, &LONG].concat()));
+    assert_eq!(parse(&object).unwrap().sections, sections);
 }
 
 #[test]
@@ -105,6 +124,7 @@ fn a_newer_version_is_unsupported() {
 #[test]
 fn an_object_without_sections_can_be_parsed() {
     let (object, sections) = ObjectBuilder::new().finish();
+    let object = object.to_bytes();
     assert_eq!(parse(&object).unwrap().sections, sections);
 }
 
@@ -154,6 +174,7 @@ proptest! {
             }).unwrap();
         }
         let (object, sections) = builder.finish();
+        let object = object.to_bytes();
         let footer = parse(&object).unwrap();
         prop_assert_eq!(&footer.sections, &sections);
         for (section, bytes) in sections.iter().zip(expected) {

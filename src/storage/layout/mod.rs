@@ -15,7 +15,7 @@
 //! each is the sum of the previous lengths, so sections can neither overlap nor leave gaps.
 //!
 //! - **In**: bytes with their counts and timestamps; or the last bytes of a stored object.
-//! - **Out**: one buffer, filled by one copy; or the checked index of the object.
+//! - **Out**: an object that shares the long slices and has a copy of the others; or the checked index of the object.
 //! - **Never**: interprets the bytes of a section.
 //! - **Limits**: an object has at most [`OBJECT_BYTES_MAX`](crate::storage::OBJECT_BYTES_MAX) bytes, its footer
 //!   [`FOOTER_BYTES_MAX`].
@@ -24,10 +24,10 @@ mod builder;
 mod footer;
 mod footer_reader;
 
-pub use builder::{ObjectBuilder, SectionContents};
+pub use builder::{ObjectBuilder, SHARED_SLICE_BYTES_MIN, SectionContents};
 pub use footer::Footer;
 
-use crate::storage::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
+use crate::storage::{CONCAT_BYTES_MIN, ChunkedBytes, concat_crc32c, crc32c};
 use crate::types::{ByteRange, Partition, ShardId, Timestamp};
 
 pub const VERSION: u32 = 1;
@@ -75,12 +75,13 @@ pub enum LayoutError {
 
 /// The checksum of a whole object. If it has large sections, their checksums are taken from the footer. Then the store also
 /// rejects records that were damaged in the memory of the broker.
-pub fn object_crc32c(object: &[u8]) -> u32 {
-    let footer = Footer::parse(object, object.len() as u64).ok();
+pub fn object_crc32c(object: &ChunkedBytes) -> u32 {
+    let tail = object.chunks().next_back().map_or(&[][..], |tail| tail);
+    let footer = Footer::parse(tail, object.len() as u64).ok();
     let Some(footer) = footer.filter(|footer| footer.sections.len() * CONCAT_BYTES_MIN <= object.len()) else {
-        return crc32c(object);
+        return object.crc32c();
     };
-    let index = &object[object.len() - footer.index_bytes as usize..];
+    let index = &tail[tail.len() - footer.index_bytes as usize..];
     let sections = footer.sections.iter().map(|section| (section.crc32c, section.range.len));
     concat_crc32c(sections.chain([(crc32c(index), footer.index_bytes)]))
 }

@@ -1,6 +1,7 @@
 //! Sends GET and PUT requests of objects without the SDK's request pipeline, which takes more CPU time than all other work of a
 //! broker with small objects. Connections and credentials are those of the SDK.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -17,12 +18,16 @@ use aws_sigv4::sign::v4;
 use aws_smithy_runtime_api::client::connection::CaptureSmithyConnection;
 use aws_smithy_runtime_api::client::http::{HttpConnector, SharedHttpConnector};
 use aws_smithy_runtime_api::client::identity::Identity;
-use bytes::Bytes;
+use futures::stream;
+use http_body::Frame;
+use http_body_util::StreamBody;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 use tracing::warn;
 use url::Url;
 
+use crate::storage::ChunkedBytes;
 use crate::storage::s3::client::CREDENTIALS_TIMEOUT;
 use crate::storage::s3::errors::ErrorResponse;
 use crate::types::with_causes;
@@ -78,7 +83,7 @@ pub struct ObjectRequest<'a> {
     /// The key without the prefix of the store.
     pub key: &'a str,
     pub headers: Vec<(&'static str, String)>,
-    pub body: Bytes,
+    pub body: ChunkedBytes,
     /// Whether to sign the bytes of the body as well.
     pub signs_body: bool,
 }
@@ -155,12 +160,13 @@ impl DirectClient {
             .build()
             .expect("all parameters are set")
             .into();
-        let signed_body = if signs_body { SignableBody::Bytes(&body) } else { SignableBody::UnsignedPayload };
+        let signed_body =
+            if signs_body { SignableBody::Precomputed(sha256_hex(&body)) } else { SignableBody::UnsignedPayload };
         let signed_headers = headers.iter().map(|(name, value)| (*name, value.as_str()));
         let signable = SignableRequest::new(method, &url, signed_headers, signed_body)?;
         let (signature, _) = sign(signable, &parameters)?.into_parts();
         let content_length = body.len();
-        let mut http = HttpRequest::new(SdkBody::from(body));
+        let mut http = HttpRequest::new(sdk_body(body));
         http.set_method(method).expect("a valid method");
         http.set_uri(url).expect("parsed for the signature");
         let all = http.headers_mut();
@@ -181,6 +187,20 @@ impl DirectClient {
         warn!(offset, "the clock differs from that of the object store by this many seconds");
         self.clock_offset.store(offset, Ordering::Relaxed);
     }
+}
+
+/// A body that is sent from its chunks, without a copy.
+fn sdk_body(body: ChunkedBytes) -> SdkBody {
+    if body.chunks().len() <= 1 {
+        return SdkBody::from(body.to_bytes());
+    }
+    let frames = body.into_chunks().map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+    SdkBody::from_body_1_x(StreamBody::new(stream::iter(frames)))
+}
+
+fn sha256_hex(body: &ChunkedBytes) -> String {
+    let digest = body.chunks().fold(Sha256::new(), Sha256::chain_update).finalize();
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn unix_seconds() -> i64 {
@@ -258,6 +278,7 @@ mod tests {
 
     use aws_credential_types::credential_fn::provide_credentials_fn;
     use aws_smithy_runtime_api::client::http::HttpConnectorFuture;
+    use bytes::Bytes;
 
     use super::*;
 
@@ -284,7 +305,7 @@ mod tests {
     }
 
     async fn put(client: &DirectClient) -> Result<HttpResponse, SendError> {
-        let (headers, body) = (Vec::new(), Bytes::from_static(b"bytes"));
+        let (headers, body) = (Vec::new(), Bytes::from_static(b"bytes").into());
         client.send(ObjectRequest { method: "PUT", key: "key", headers, body, signs_body: false }).await
     }
 

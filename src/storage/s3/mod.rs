@@ -24,8 +24,8 @@ use crate::config::is_unprotected;
 use crate::storage::s3::direct::{DirectClient, ObjectRequest, SendError};
 use crate::storage::s3::errors::{RequestKind, classify};
 use crate::storage::{
-    KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, OBJECT_BYTES_MAX, ObjectKey, ObjectMetadata, ObjectStore,
-    PAGE_KEYS_MAX, StorageError, crc32c, layout, paths,
+    ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, OBJECT_BYTES_MAX, ObjectKey,
+    ObjectMetadata, ObjectStore, PAGE_KEYS_MAX, StorageError, crc32c, layout, paths,
 };
 use crate::types::{ByteRange, with_causes};
 
@@ -150,9 +150,9 @@ impl S3Store {
 
 #[async_trait]
 impl ObjectStore for S3Store {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         // A part of a snapshot may end with bytes of a client, which only look like a footer.
-        let crc32c = if key.has_batches() { layout::object_crc32c(&bytes) } else { crc32c(&bytes) };
+        let crc32c = if key.has_batches() { layout::object_crc32c(&bytes) } else { bytes.crc32c() };
         let crc32c = BASE64_STANDARD.encode(crc32c.to_be_bytes());
         let len = bytes.len() as u64;
         if let Some(direct) = &self.direct {
@@ -164,7 +164,7 @@ impl ObjectStore for S3Store {
             return with_time_limit("put", RequestKind::Create, len, response).await?.map(drop);
         }
         let request = self.client.put_object().bucket(&self.bucket).key(self.full_key(key)).if_none_match("*");
-        let request = request.checksum_crc32_c(crc32c).body(ByteStream::from(bytes)).customize();
+        let request = request.checksum_crc32_c(crc32c).body(ByteStream::from(bytes.to_bytes())).customize();
         let request = if self.sign_payload { request } else { request.disable_payload_signing() };
         let response = with_time_limit("put", RequestKind::Create, len, request.send()).await?;
         response.map(drop).map_err(|e| classify("put", Some(key), RequestKind::Create, e))
@@ -262,8 +262,13 @@ async fn get_directly(
     key: &ObjectKey,
     header: (&'static str, String),
 ) -> Result<GetResponse, StorageError> {
-    let request =
-        ObjectRequest { method: "GET", key: key.as_str(), headers: vec![header], body: Bytes::new(), signs_body: true };
+    let request = ObjectRequest {
+        method: "GET",
+        key: key.as_str(),
+        headers: vec![header],
+        body: ChunkedBytes::default(),
+        signs_body: true,
+    };
     let response = send_directly(direct, "get", key, RequestKind::Repeatable, request);
     let mut response = with_time_limit("get", RequestKind::Repeatable, 0, response).await??;
     let header = |name: &str| response.headers().get(name).map(str::to_owned);

@@ -31,7 +31,7 @@ async fn start() -> (S3Server, S3Store) {
 }
 
 async fn put(store: &S3Store, name: &str) -> Result<(), StorageError> {
-    store.put_if_absent(&key(name), Bytes::from_static(b"bytes")).await
+    store.put_if_absent(&key(name), Bytes::from_static(b"bytes").into()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,10 +144,23 @@ async fn the_server_stores_the_checksum_of_the_header() {
     let (_server, store) = start().await;
     let len = 4 << 20;
     let bytes: Bytes = (0..len).map(|i| (i % 253) as u8).collect();
-    store.put_if_absent(&key("large"), bytes.clone()).await.unwrap();
+    store.put_if_absent(&key("large"), bytes.clone().into()).await.unwrap();
     let head = store.head(&key("large")).await.unwrap();
     assert_eq!(head.crc32c, Some(crc32c(&bytes)), "the server stores the checksum of the header");
     assert_eq!(store.get(&key("large")).await.unwrap(), bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chunks_can_be_sent_with_a_signed_payload_and_by_the_sdk() {
+    let (_server, mut store) = start().await;
+    let object: ChunkedBytes = ["first", "second"].map(Bytes::from).into_iter().collect();
+    store.sign_payload = true;
+    store.put_if_absent(&key("signed"), object.clone()).await.unwrap();
+    store.direct = None;
+    store.put_if_absent(&key("sdk"), object).await.unwrap();
+    for name in ["signed", "sdk"] {
+        assert_eq!(store.get(&key(name)).await.unwrap(), "firstsecond");
+    }
 }
 
 #[test]
@@ -189,7 +202,7 @@ async fn s3_throughput() {
                 let bytes = bytes.clone();
                 async move {
                     if write {
-                        store.put_if_absent(&name, bytes).await.unwrap();
+                        store.put_if_absent(&name, bytes.into()).await.unwrap();
                     } else {
                         assert_eq!(store.get(&name).await.unwrap().len(), bytes.len());
                     }
@@ -227,8 +240,8 @@ async fn the_store_rejects_records_that_were_damaged_in_memory() {
     };
     builder.push(contents).unwrap();
     let (object, _) = builder.finish();
-    let damaged = Bytes::from([&[1], &object[1..]].concat());
+    let damaged = Bytes::from([&[1], &object.to_bytes()[1..]].concat());
     store.put_if_absent(&key("cluster/wal/1"), object).await.unwrap();
-    assert!(store.put_if_absent(&key("cluster/wal/2"), damaged.clone()).await.is_err());
-    store.put_if_absent(&key("cluster/snap/1"), damaged).await.expect("a snapshot may contain any bytes");
+    assert!(store.put_if_absent(&key("cluster/wal/2"), damaged.clone().into()).await.is_err());
+    store.put_if_absent(&key("cluster/snap/1"), damaged.into()).await.expect("a snapshot may contain any bytes");
 }

@@ -66,7 +66,9 @@ pub use repair::{CopyRepair, RepairShare};
 
 use crate::storage::zonal::health::BucketHealth;
 use crate::storage::zonal::missing_copies::MissingCopies;
-use crate::storage::{KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, paths};
+use crate::storage::{
+    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, paths,
+};
 use crate::types::ByteRange;
 
 /// The most writes that continue after a majority has responded. Each holds an object in memory.
@@ -155,7 +157,7 @@ impl ZonalStore {
 
 #[async_trait]
 impl ObjectStore for ZonalStore {
-    async fn put_if_absent(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         self.put(key, bytes).await
     }
 
@@ -174,7 +176,7 @@ impl ObjectStore for ZonalStore {
         self.read("head", key, None, head).await
     }
 
-    async fn has_content(&self, key: &ObjectKey, bytes: &Bytes) -> Result<bool, StorageError> {
+    async fn has_content(&self, key: &ObjectKey, bytes: &ChunkedBytes) -> Result<bool, StorageError> {
         let results = join_all(self.buckets().iter().map(|bucket| bucket.store.has_content(key, bytes))).await;
         let equal = results.iter().filter(|result| matches!(result, Ok(true))).count();
         let unknown = results.iter().filter(|result| result.as_ref().is_err_and(StorageError::is_transient)).count();

@@ -1,13 +1,12 @@
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
 use crate::storage::zonal::{LATE_TIME_MAX, ZonalStore};
-use crate::storage::{ObjectKey, StorageError, put_idempotent};
+use crate::storage::{ChunkedBytes, ObjectKey, StorageError, put_idempotent};
 
 /// Time limit for each bucket while there is no majority: that of the caller with the longest timeout.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,7 +26,7 @@ struct ReplicatedPut {
 impl ZonalStore {
     /// Writes to every bucket with [`put_idempotent`]. Returns when a majority has the object, or when a majority has
     /// become impossible. If dropped before that, it aborts all writes; their outcome is unknown.
-    pub(super) async fn put(&self, key: &ObjectKey, bytes: Bytes) -> Result<(), StorageError> {
+    pub(super) async fn put(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let mut put = self.start_put(key, bytes);
         let all = self.buckets().len();
         let majority = self.majority();
@@ -53,7 +52,7 @@ impl ZonalStore {
         Ok(())
     }
 
-    fn start_put(&self, key: &ObjectKey, bytes: Bytes) -> ReplicatedPut {
+    fn start_put(&self, key: &ObjectKey, bytes: ChunkedBytes) -> ReplicatedPut {
         let deadline = Instant::now() + BUCKET_TIMEOUT;
         let mut copies = JoinSet::new();
         for (index, bucket) in self.buckets().iter().enumerate() {

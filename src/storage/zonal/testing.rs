@@ -42,7 +42,7 @@ impl TestZones {
     }
 
     pub async fn put(&self, key: &ObjectKey, bytes: &'static [u8]) -> Result<(), StorageError> {
-        self.zonal.put_if_absent(key, Bytes::from_static(bytes)).await
+        self.zonal.put_if_absent(key, Bytes::from_static(bytes).into()).await
     }
 
     pub async fn has_object(&self, bucket: usize, key: &ObjectKey) -> bool {

@@ -99,7 +99,7 @@ async fn lost_responses_are_recognised_in_every_bucket() {
     for bucket in 0..3 {
         zones.wait_until_stored(bucket, &key("a")).await;
     }
-    assert!(zones.zonal.has_content(&key("a"), &Bytes::from_static(b"bytes")).await.unwrap());
+    assert!(zones.zonal.has_content(&key("a"), &Bytes::from_static(b"bytes").into()).await.unwrap());
 }
 
 #[tokio::test]
@@ -113,8 +113,8 @@ async fn a_key_with_other_bytes_is_never_a_success() {
     zones.clear_bucket(0).await;
     let other = put_idempotent(&zones.zonal, &key("a"), Bytes::from_static(b"second"), deadline()).await;
     assert_eq!(other, Err(StorageError::AlreadyExists { key: key("a") }));
-    assert!(!zones.zonal.has_content(&key("a"), &Bytes::from_static(b"second")).await.unwrap());
-    assert!(zones.zonal.has_content(&key("a"), &Bytes::from_static(b"first")).await.unwrap());
+    assert!(!zones.zonal.has_content(&key("a"), &Bytes::from_static(b"second").into()).await.unwrap());
+    assert!(zones.zonal.has_content(&key("a"), &Bytes::from_static(b"first").into()).await.unwrap());
     assert_eq!(copy_states(&zones.router(), &key("a")).await["az2"], CopyState::Different);
 }
 
@@ -126,7 +126,9 @@ async fn at_most_one_of_many_writers_succeeds() {
         let writers = (0..16u8).map(|writer| {
             let zones = zones.clone();
             let contested = contested.clone();
-            tokio::spawn(async move { zones.zonal.put_if_absent(&contested, Bytes::from(vec![writer; 10])).await })
+            tokio::spawn(
+                async move { zones.zonal.put_if_absent(&contested, Bytes::from(vec![writer; 10]).into()).await },
+            )
         });
         let results = join_all(writers).await;
         assert!(results.into_iter().filter(|result| matches!(result, Ok(Ok(())))).count() <= 1);
