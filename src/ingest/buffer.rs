@@ -235,8 +235,7 @@ impl Buffer {
         Some((self.uploads.clone().reserve_owned().await.ok()?, upload_slot))
     }
 
-    /// A full buffer is sealed without a token too, but takes one if available. So the number of requests stays within
-    /// max(budget, bytes ÷ object_bytes).
+    /// A full buffer is sealed without a token too.
     fn may_seal(&mut self) -> bool {
         if !self.is_full() && self.relaxed_wait().is_some() {
             return false;
@@ -299,7 +298,11 @@ impl Buffer {
     }
 
     fn seal(&mut self, upload_slot: Option<OwnedSemaphorePermit>) -> SealedBuffer {
-        self.has_token = false;
+        // Otherwise the token would soon be complete, and cause a small object between two full ones. So at a steady rate the
+        // number of requests stays within max(budget, bytes ÷ object_bytes).
+        if !std::mem::take(&mut self.has_token) {
+            self.budget().take_fraction(Instant::now());
+        }
         self.bytes = 0;
         self.previous_requests = std::mem::take(&mut self.requests);
         let (ended, previous_upload) = watch::channel(());

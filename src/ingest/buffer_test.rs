@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -172,6 +173,32 @@ async fn requests_stay_within_the_budget_under_load_even_if_some_are_saved() {
     let latency = load.run(50, Duration::from_secs(60)).await;
     assert!(load.objects() <= 60 * PER_SECOND + 25, "{} objects", load.objects());
     assert!(latency <= Duration::from_millis(100) + PUT + COMMIT + ROUNDING, "{latency:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_are_full_if_they_fill_faster_than_the_budget_has_tokens() {
+    let (sealed, mut uploads) = mpsc::channel(1);
+    let record = sent_batch(&Arc::default()).0.batch.bytes().len();
+    let put_budget = Some(PutBudget { per_second: PER_SECOND as f64, capacity: 36_000.0 });
+    let ingest =
+        Ingest::start(IngestConfig { put_budget, object_bytes: 70 * record }, [StorageClass::Regional], sealed);
+    let put_share = ingest.put_share().clone();
+    tokio::spawn(async move {
+        let in_flight = Arc::default();
+        loop {
+            ingest.submit(StorageClass::Regional, urgent(sent_batch(&in_flight).0)).await.unwrap();
+            sleep(Duration::from_millis(1)).await;
+        }
+    });
+    let mut batches = Vec::new();
+    while batches.len() < 200 {
+        let buffer = uploads.recv().await.unwrap();
+        batches.push(buffer.pending.len());
+        tokio::spawn(sleep(PUT).map(|()| drop(buffer)));
+    }
+    // The first objects use saved tokens.
+    assert_eq!(batches[100..], [70; 100]);
+    assert!(put_share.saved().unwrap() < 35_990.0, "full objects are paid from the budget");
 }
 
 #[tokio::test(start_paused = true)]

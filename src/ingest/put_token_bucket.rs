@@ -88,6 +88,14 @@ impl PutTokenBucket {
         true
     }
 
+    /// Takes the fraction of a token that has been refilled, for a request that cannot wait for the rest.
+    pub fn take_fraction(&mut self, now: Instant) {
+        self.refill(now);
+        let fraction = self.saved.min(self.overlapping).min(1.0);
+        self.saved -= fraction;
+        self.overlapping -= fraction;
+    }
+
     /// Returns the time until [`PutTokenBucket::try_take`] succeeds; zero only if it succeeds now. The missing fraction
     /// of a token may take less than a nanosecond.
     pub fn time_until_token(&mut self, now: Instant, is_light: bool) -> Duration {
