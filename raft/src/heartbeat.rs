@@ -2,7 +2,7 @@
 //! packet. The headers of a packet are three times as large as a heartbeat, and another packet acknowledges it.
 //!
 //! The same timer pauses the election timers of groups that have a leader. Otherwise each group would wake up five times
-//! per heartbeat, which is half of the CPU time of an idle node.
+//! per heartbeat, which is half of the wake-ups of an idle node.
 
 use std::sync::Arc;
 use std::time::Duration;
