@@ -139,7 +139,7 @@ fn bench_objects() {
     let contents = samples::section_contents(100, 40 << 10);
     bench(
         "object: build 4 MB, 100 partitions",
-        "copy 400 µs + CRC 100 µs",
+        "CRC 100 µs",
         || contents.clone(),
         |contents| {
             let mut builder = ObjectBuilder::new();

@@ -102,11 +102,6 @@ impl<S: StateMachine> RaftGroup<S> {
     }
 
     #[cfg(test)]
-    pub(crate) fn raft(&self) -> &crate::types::Raft {
-        self.replica.raft()
-    }
-
-    #[cfg(test)]
     pub(crate) fn replica(&self) -> &Arc<RaftReplica> {
         &self.replica
     }

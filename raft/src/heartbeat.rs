@@ -20,8 +20,9 @@ pub(crate) async fn send_heartbeats(dispatcher: Arc<RequestDispatcher>, period: 
         timer.tick().await;
         let replicas = dispatcher.replicas();
         for replica in &replicas {
-            // The timer runs again 2.5 periods after the last contact. An election is due after more than 4: the lease and
-            // the election timeout. A transfer of leadership ends the lease, so after a failed one it may be a period late.
+            // An election timer resumes 2.5 periods after the last contact. An election is due after more than 4:
+            // the lease and the election timeout. A failed leadership transfer has ended the lease, so the election after
+            // it may be up to a period late.
             replica.raft().runtime_config().tick(!replica.has_active_leader(period * 3 / 2));
         }
         let leaders = replicas.into_iter().filter(|replica| replica.is_leader());
@@ -43,8 +44,8 @@ mod tests {
     use crate::testing::{RaftTestCluster, TestNode, eventually};
 
     /// Whether openraft does nothing for three of its ticks. It publishes its metrics after every event.
-    fn is_asleep(node: &TestNode) -> bool {
-        let mut metrics = node.group().raft().metrics();
+    fn is_idle(node: &TestNode) -> bool {
+        let mut metrics = node.group().replica().raft().metrics();
         metrics.borrow_and_update();
         node.run(async { timeout(Duration::from_millis(100), metrics.changed()).await.is_err() })
     }
@@ -53,7 +54,7 @@ mod tests {
     fn election_timers_pause_until_the_leader_is_silent() {
         let cluster = RaftTestCluster::start(3, 1, |_| {});
         let first = cluster.leader();
-        cluster.nodes.iter().for_each(|node| eventually(|| is_asleep(node)));
+        cluster.nodes.iter().for_each(|node| eventually(|| is_idle(node)));
         // The node keeps its connections, so only a timeout can start an election.
         first.run(first.raft.close_group(GroupId(1)));
         assert_ne!(cluster.leader_id(), first.id());

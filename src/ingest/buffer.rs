@@ -298,8 +298,8 @@ impl Buffer {
     }
 
     fn seal(&mut self, upload_slot: Option<OwnedSemaphorePermit>) -> SealedBuffer {
-        // Otherwise the token would soon be complete, and cause a small object between two full ones. So at a steady rate the
-        // number of requests stays within max(budget, bytes ÷ object_bytes).
+        // A full buffer without a token takes the refilled fraction. Otherwise the next token would soon seal a small object
+        // between two full ones.
         if !std::mem::take(&mut self.has_token) {
             self.budget().take_fraction(Instant::now());
         }

@@ -90,6 +90,14 @@ fn urgent(batch: PendingBatch) -> IngestCall {
     IngestCall { batches: vec![batch], is_urgent: true, trace: None }
 }
 
+async fn submit_every_millisecond(ingest: Ingest) {
+    let in_flight = Arc::default();
+    loop {
+        ingest.submit(StorageClass::Regional, urgent(sent_batch(&in_flight).0)).await.unwrap();
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
 /// Stands for the uploader and the commit.
 async fn store_objects(mut uploads: mpsc::Receiver<SealedBuffer>, objects: Arc<AtomicUsize>) {
     while let Some(SealedBuffer { pending, upload_guard, .. }) = uploads.recv().await {
@@ -112,13 +120,7 @@ async fn with_a_slow_store_only_full_buffers_are_uploaded_beside_others() {
     let record = sent_batch(&Arc::default()).0.batch.bytes().len();
     let config = IngestConfig { put_budget: None, object_bytes: 5 * record };
     let ingest = Ingest::start(config, [StorageClass::Regional], sealed);
-    tokio::spawn(async move {
-        let in_flight = Arc::default();
-        loop {
-            ingest.submit(StorageClass::Regional, urgent(sent_batch(&in_flight).0)).await.unwrap();
-            sleep(Duration::from_millis(1)).await;
-        }
-    });
+    tokio::spawn(submit_every_millisecond(ingest));
     // These uploads never end.
     let mut in_progress = Vec::new();
     while in_progress.len() < 2 * PARTIAL_UPLOADS_MAX {
@@ -183,13 +185,7 @@ async fn objects_are_full_if_they_fill_faster_than_the_budget_has_tokens() {
     let ingest =
         Ingest::start(IngestConfig { put_budget, object_bytes: 70 * record }, [StorageClass::Regional], sealed);
     let put_share = ingest.put_share().clone();
-    tokio::spawn(async move {
-        let in_flight = Arc::default();
-        loop {
-            ingest.submit(StorageClass::Regional, urgent(sent_batch(&in_flight).0)).await.unwrap();
-            sleep(Duration::from_millis(1)).await;
-        }
-    });
+    tokio::spawn(submit_every_millisecond(ingest));
     let mut batches = Vec::new();
     while batches.len() < 200 {
         let buffer = uploads.recv().await.unwrap();

@@ -55,7 +55,8 @@ pub struct PendingBatch {
     /// The request's share of the memory budget. Held until the bytes are in the store, even if the client has
     /// disconnected.
     pub memory: MemoryPermit,
-    /// If the object may share the buffer of the batch: its part of the bytes in that buffer that the object does not need.
+    /// `None` if the object must copy the batch. Otherwise the object shares its frame, and the cache counts this many bytes
+    /// in addition. The first large batch of a frame has the count for the whole frame.
     pub spare_bytes: Option<usize>,
 }
 
