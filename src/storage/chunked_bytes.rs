@@ -42,6 +42,12 @@ impl ChunkedBytes {
         (0..self.chunks.len()).map(move |index| self.chunks[index].1.clone())
     }
 
+    /// The bytes from this position on, in chunks. None is empty.
+    pub fn chunks_from(&self, position: usize) -> impl Iterator<Item = &[u8]> {
+        let first = self.chunks.partition_point(|(end, _)| *end <= position);
+        self.chunks[first..].iter().map(move |(end, chunk)| &chunk[position.saturating_sub(end - chunk.len())..])
+    }
+
     /// The existing bytes of the range, without a copy.
     pub fn slices(&self, range: Range<usize>) -> impl Iterator<Item = Bytes> {
         let first = self.chunks.partition_point(|(end, _)| *end <= range.start);

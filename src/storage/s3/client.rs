@@ -15,15 +15,11 @@ use tokio::time::timeout;
 use crate::storage::StorageError;
 use crate::storage::s3::S3Config;
 use crate::storage::s3::direct::{DirectClient, ObjectLocation};
+use crate::storage::s3::http::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, STALL_TIMEOUT, http_client};
 use crate::types::with_causes;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limit for loading credentials: the last provider of the chain uses the network.
 pub const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Number of idle connections kept open. More may be in use.
-const IDLE_CONNECTIONS_MAX: usize = 512;
 
 /// The ends of the names of directory buckets (S3 Express One Zone) and of their access points. Their requests need credentials
 /// of a session, which only the SDK's own requests use.
@@ -59,9 +55,8 @@ pub async fn connect(config: &S3Config) -> Result<(Client, Option<DirectClient>)
     let found = timeout(CREDENTIALS_TIMEOUT, credentials.provide_credentials()).await;
     let found = found.map_err(|_| StorageError::refused("open", "no credentials found in time"))?;
     let found = found.map_err(|e| StorageError::refused("open", format!("no credentials: {}", with_causes(&e))))?;
-    let of_sdk = connector.clone();
     let mut client_config = Builder::from(&shared)
-        .http_client(http_client_fn(move |_, _| of_sdk.clone()))
+        .http_client(http_client_fn(move |_, _| connector.clone()))
         .retry_config(RetryConfig::disabled())
         // The defaults send trailers that other servers refuse, and this module has its own checksums.
         .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
@@ -74,7 +69,9 @@ pub async fn connect(config: &S3Config) -> Result<(Client, Option<DirectClient>)
         return Ok((client, None));
     }
     let location = locate_objects(&client, config).await?;
-    Ok((client, Some(DirectClient::new(connector, location, credentials, found))))
+    let http = http_client(location.uses_tls(), STALL_TIMEOUT);
+    let http = http.map_err(|e| StorageError::refused("open", with_causes(&e)))?;
+    Ok((client, Some(DirectClient::new(http, location, credentials, found))))
 }
 
 /// Finds out how requests for objects are sent. The SDK knows the rules for all regions and kinds of endpoints.

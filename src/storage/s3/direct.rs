@@ -1,26 +1,21 @@
 //! Sends GET and PUT requests of objects without the SDK's request pipeline, which takes more CPU time than all other work of a
-//! broker with small objects. Connections and credentials are those of the SDK.
+//! broker with small objects. The credentials are those of the SDK.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use aws_sdk_s3::config::http::{HttpRequest, HttpResponse};
 use aws_sdk_s3::config::{Credentials, ProvideCredentials, SharedCredentialsProvider};
-use aws_sdk_s3::error::ConnectorError;
-use aws_sdk_s3::primitives::{ByteStream, ByteStreamError, DateTime, DateTimeFormat, SdkBody};
+use aws_sdk_s3::primitives::{ByteStream, ByteStreamError, DateTime, DateTimeFormat};
 use aws_sigv4::http_request::{
     PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SigningError, SigningSettings,
     UriPathNormalizationMode, sign,
 };
 use aws_sigv4::sign::v4;
-use aws_smithy_runtime_api::client::connection::CaptureSmithyConnection;
-use aws_smithy_runtime_api::client::http::{HttpConnector, SharedHttpConnector};
 use aws_smithy_runtime_api::client::identity::Identity;
-use futures::stream;
-use http_body::Frame;
-use http_body_util::StreamBody;
+use http_body_util::Full;
+use hyper::{Request, Response};
+use hyper_util::client::legacy::connect::capture_connection;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
@@ -30,6 +25,7 @@ use url::Url;
 use crate::storage::ChunkedBytes;
 use crate::storage::s3::client::CREDENTIALS_TIMEOUT;
 use crate::storage::s3::errors::ErrorResponse;
+use crate::storage::s3::http::{HttpClient, UnsentBytes};
 use crate::types::with_causes;
 
 /// The characters of a key that are encoded in a URL.
@@ -47,7 +43,7 @@ const CREDENTIALS_RETRY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct DirectClient {
-    connector: SharedHttpConnector,
+    http: HttpClient,
     location: ObjectLocation,
     credentials: CredentialsCache,
     settings: SigningSettings,
@@ -75,6 +71,10 @@ impl ObjectLocation {
         let (service, region) = (parts.next()?, parts.next()?);
         Some(ObjectLocation { base_url, region, service })
     }
+
+    pub fn uses_tls(&self) -> bool {
+        self.base_url.to_ascii_lowercase().starts_with("https:")
+    }
 }
 
 /// A GET or PUT of an object.
@@ -93,8 +93,11 @@ pub enum SendError {
     /// Nothing was sent.
     #[error("the request cannot be signed")]
     Signing(#[from] SigningError),
+    /// Nothing was sent.
+    #[error("the request is invalid")]
+    Invalid(#[from] hyper::http::Error),
     #[error("no response")]
-    Connector(#[from] ConnectorError),
+    NoResponse(#[from] hyper_util::client::legacy::Error),
     #[error("the response ended early")]
     Body(#[from] ByteStreamError),
     #[error("the server reported an error")]
@@ -103,7 +106,7 @@ pub enum SendError {
 
 impl DirectClient {
     pub fn new(
-        connector: SharedHttpConnector,
+        http: HttpClient,
         location: ObjectLocation,
         provider: SharedCredentialsProvider,
         credentials: Credentials,
@@ -113,41 +116,40 @@ impl DirectClient {
         settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
         settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
         let credentials = CredentialsCache { provider, current: Arc::new(Mutex::new(credentials.into())) };
-        DirectClient { connector, location, credentials, settings, clock_offset: AtomicI64::default() }
+        DirectClient { http, location, credentials, settings, clock_offset: AtomicI64::default() }
     }
 
     /// # Errors
     /// There is no response, or it reports an error.
-    pub async fn send(&self, request: ObjectRequest<'_>) -> Result<HttpResponse, SendError> {
+    pub async fn send(&self, request: ObjectRequest<'_>) -> Result<Response<ByteStream>, SendError> {
         let is_put = request.method == "PUT";
         let identity = self.credentials.get().await;
-        let mut http = self.sign(request, &identity)?;
-        let connection = CaptureSmithyConnection::new();
-        http.add_extension(connection.clone());
-        let mut response = self.connector.call(http).await?;
+        let mut request = self.sign(request, &identity)?;
+        let connection = capture_connection(&mut request);
+        let mut response = self.http.request(request).await?.map(ByteStream::from_body_1_x);
         let status = response.status();
         if status.is_success() && !is_put {
             return Ok(response);
         }
         // Some servers respond to a PUT with a status of success before they know the result.
-        let document = read_document(ByteStream::new(response.take_body())).await?;
+        let document = read_document(std::mem::take(response.body_mut())).await?;
         let error = ErrorResponse::parse(status.as_u16(), &document);
         if status.is_success() && error.code.is_empty() {
             return Ok(response);
         }
         if error.code == "RequestTimeTooSkewed" {
-            self.correct_clock(response.headers().get("date"));
+            self.correct_clock(response.headers().get("date").and_then(|date| date.to_str().ok()));
         }
         // Servers close the connection if they have not read the whole body. And behind a load balancer, a new connection may
         // lead to a server that works.
         let is_unusable = is_put || status.is_server_error() && error.code != "SlowDown";
-        if let Some(connection) = connection.get().filter(|_| is_unusable) {
+        if let Some(connection) = connection.connection_metadata().as_ref().filter(|_| is_unusable) {
             connection.poison();
         }
         Err(SendError::Response(error))
     }
 
-    fn sign(&self, request: ObjectRequest<'_>, identity: &Identity) -> Result<HttpRequest, SigningError> {
+    fn sign(&self, request: ObjectRequest<'_>, identity: &Identity) -> Result<Request<Full<UnsentBytes>>, SendError> {
         let ObjectRequest { method, key, headers, body, signs_body } = request;
         let url = format!("{}{}", self.location.base_url, utf8_percent_encode(key, ENCODED));
         let offset = self.clock_offset.load(Ordering::Relaxed);
@@ -165,20 +167,14 @@ impl DirectClient {
         let signed_headers = headers.iter().map(|(name, value)| (*name, value.as_str()));
         let signable = SignableRequest::new(method, &url, signed_headers, signed_body)?;
         let (signature, _) = sign(signable, &parameters)?.into_parts();
-        let content_length = body.len();
-        let mut http = HttpRequest::new(sdk_body(body));
-        http.set_method(method).expect("a valid method");
-        http.set_uri(url).expect("parsed for the signature");
-        let all = http.headers_mut();
-        all.insert("user-agent", concat!("milepost/", env!("CARGO_PKG_VERSION")));
+        let mut request = Request::builder().method(method).uri(url);
+        request = request.header("user-agent", concat!("milepost/", env!("CARGO_PKG_VERSION")));
         if method == "PUT" {
-            all.insert("content-length", content_length.to_string());
+            request = request.header("content-length", body.len());
         }
-        headers.into_iter().for_each(|(name, value)| drop(all.insert(name, value)));
-        for header in signature.into_parts().0 {
-            all.insert(header.name(), header.value().to_owned());
-        }
-        Ok(http)
+        request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+        request = signature.headers().fold(request, |request, (name, value)| request.header(name, value));
+        Ok(request.body(Full::new(body.into()))?)
     }
 
     fn correct_clock(&self, date: Option<&str>) {
@@ -187,15 +183,6 @@ impl DirectClient {
         warn!(offset, "the clock differs from that of the object store by this many seconds");
         self.clock_offset.store(offset, Ordering::Relaxed);
     }
-}
-
-/// A body that is sent from its chunks, without a copy.
-fn sdk_body(body: ChunkedBytes) -> SdkBody {
-    if body.chunks().len() <= 1 {
-        return SdkBody::from(body.to_bytes());
-    }
-    let frames = body.into_chunks().map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
-    SdkBody::from_body_1_x(StreamBody::new(stream::iter(frames)))
 }
 
 fn sha256_hex(body: &ChunkedBytes) -> String {
@@ -274,37 +261,41 @@ async fn load(provider: SharedCredentialsProvider, current: Arc<Mutex<CachedCred
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
     use std::sync::atomic::AtomicU64;
 
     use aws_credential_types::credential_fn::provide_credentials_fn;
-    use aws_smithy_runtime_api::client::http::HttpConnectorFuture;
+    use axum::Router;
+    use axum::extract::ConnectInfo;
     use bytes::Bytes;
+    use hyper::{HeaderMap, StatusCode};
+    use tokio::net::TcpListener;
 
     use super::*;
+    use crate::storage::s3::http::{STALL_TIMEOUT, http_client};
 
-    /// A server that responds with an error first, and then with success. Records the dates of the requests.
-    #[derive(Debug, Default, Clone)]
-    struct FailsOnce {
-        status: u16,
-        code: &'static str,
-        dates: Arc<Mutex<Vec<String>>>,
-    }
+    /// The date and the client's address of each request.
+    type Requests = Arc<Mutex<Vec<(String, SocketAddr)>>>;
 
-    impl HttpConnector for FailsOnce {
-        fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
-            let mut dates = self.dates.lock().unwrap();
-            dates.push(request.headers().get("x-amz-date").unwrap().to_owned());
-            let (status, body) = match dates.len() {
-                1 => (self.status, format!("<?xml version=\"1.0\"?><Error><Code>{}</Code></Error>", self.code)),
+    /// Starts a server that responds with an error first, and then with success. Returns its URL.
+    async fn start_server_that_fails_once(status: u16, code: &'static str, requests: Requests) -> String {
+        let respond = move |ConnectInfo(client): ConnectInfo<SocketAddr>, headers: HeaderMap, _: Bytes| async move {
+            let mut requests = requests.lock().unwrap();
+            requests.push((headers["x-amz-date"].to_str().unwrap().to_owned(), client));
+            let (status, body) = match requests.len() {
+                1 => (status, format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code></Error>")),
                 _ => (200, String::new()),
             };
-            let mut response = HttpResponse::new(status.try_into().unwrap(), SdkBody::from(body));
-            response.headers_mut().insert("date", "Fri, 01 Jan 2100 00:00:00 GMT");
-            HttpConnectorFuture::ready(Ok(response))
-        }
+            (StatusCode::from_u16(status).unwrap(), [("date", "Fri, 01 Jan 2100 00:00:00 GMT")], body)
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let server = Router::new().fallback(respond).into_make_service_with_connect_info::<SocketAddr>();
+        tokio::spawn(axum::serve(listener, server).into_future());
+        url
     }
 
-    async fn put(client: &DirectClient) -> Result<HttpResponse, SendError> {
+    async fn put(client: &DirectClient) -> Result<Response<ByteStream>, SendError> {
         let (headers, body) = (Vec::new(), Bytes::from_static(b"bytes").into());
         client.send(ObjectRequest { method: "PUT", key: "key", headers, body, signs_body: false }).await
     }
@@ -312,15 +303,18 @@ mod tests {
     #[tokio::test]
     async fn errors_are_found_in_the_body_and_a_wrong_clock_is_corrected() {
         for (status, code, next_year) in [(403, "RequestTimeTooSkewed", "2100"), (200, "InternalError", "20")] {
-            let server = FailsOnce { status, code, ..FailsOnce::default() };
-            let location = ObjectLocation { base_url: "http://b/".into(), region: "r".into(), service: "s3".into() };
+            let requests = Requests::default();
+            let base_url = start_server_that_fails_once(status, code, requests.clone()).await;
+            let location = ObjectLocation { base_url, region: "r".into(), service: "s3".into() };
             let credentials = credentials(0, Duration::from_secs(3600));
             let provider = SharedCredentialsProvider::new(credentials.clone());
-            let client = DirectClient::new(SharedHttpConnector::new(server.clone()), location, provider, credentials);
+            let client = DirectClient::new(http_client(false, STALL_TIMEOUT).unwrap(), location, provider, credentials);
             let error = put(&client).await.unwrap_err();
             assert!(matches!(&error, SendError::Response(error) if error.code == code), "{error:?}");
             put(&client).await.unwrap();
-            assert!(server.dates.lock().unwrap()[1].starts_with(next_year));
+            let requests = requests.lock().unwrap();
+            assert!(requests[1].0.starts_with(next_year));
+            assert_ne!(requests[0].1, requests[1].1, "the connection of a failed PUT is not used again");
         }
     }
 

@@ -7,18 +7,19 @@
 mod client;
 mod direct;
 mod errors;
+mod http;
 
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use aws_sdk_s3::Client;
 pub use aws_sdk_s3::config::Credentials;
-use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::primitives::{ByteStream, DateTime, DateTimeFormat};
 use aws_sdk_s3::types::{ChecksumMode, Delete, ObjectIdentifier};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
+use hyper::Response;
 
 use crate::config::is_unprotected;
 use crate::storage::s3::direct::{DirectClient, ObjectRequest, SendError};
@@ -270,13 +271,13 @@ async fn get_directly(
         signs_body: true,
     };
     let response = send_directly(direct, "get", key, RequestKind::Repeatable, request);
-    let mut response = with_time_limit("get", RequestKind::Repeatable, 0, response).await??;
-    let header = |name: &str| response.headers().get(name).map(str::to_owned);
+    let response = with_time_limit("get", RequestKind::Repeatable, 0, response).await??;
+    let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
     Ok(GetResponse {
         content_length: header("content-length").and_then(|len| len.parse().ok()),
         content_range: header("content-range"),
         crc32c: header("x-amz-checksum-crc32c"),
-        body: ByteStream::new(response.take_body()),
+        body: response.into_body(),
     })
 }
 
@@ -286,10 +287,10 @@ async fn send_directly(
     key: &ObjectKey,
     kind: RequestKind,
     request: ObjectRequest<'_>,
-) -> Result<HttpResponse, StorageError> {
+) -> Result<Response<ByteStream>, StorageError> {
     direct.send(request).await.map_err(|e| match e {
-        SendError::Signing(_) => StorageError::refused(operation, with_causes(&e)),
-        SendError::Connector(_) | SendError::Body(_) => kind.no_response_error(operation, with_causes(&e)),
+        SendError::Signing(_) | SendError::Invalid(_) => StorageError::refused(operation, with_causes(&e)),
+        SendError::NoResponse(_) | SendError::Body(_) => kind.no_response_error(operation, with_causes(&e)),
         SendError::Response(response) => response.classify(operation, Some(key), kind),
     })
 }

@@ -1,0 +1,160 @@
+//! The HTTP client for GET and PUT requests of objects.
+//!
+//! The client of the SDK takes a body as a stream of buffers, and writes at most 400 KB of them with one system call. This one
+//! takes all chunks of an object at once, and writes up to 64 of them.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Buf;
+use futures::future::BoxFuture;
+use http_body_util::Full;
+use hyper::Uri;
+use hyper_rustls::{ConfigBuilderExt, HttpsConnector};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::{ClientConfig, RootCertStore};
+use tower_service::Service;
+
+use crate::storage::ChunkedBytes;
+
+/// Includes the DNS lookup and the TLS handshake.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Number of idle connections kept open. More may be in use.
+pub const IDLE_CONNECTIONS_MAX: usize = 512;
+
+/// A connection is closed if the server accepts none of its unsent bytes for this time. Otherwise it would keep the body of a
+/// request in memory long after that has timed out, because hyper writes the rest before it closes a connection.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub type HttpClient = Client<TimeoutConnector, Full<UnsentBytes>>;
+
+/// A client for HTTP/1.1. With TLS, it trusts the CAs of the system or those in `SSL_CERT_FILE`, like the SDK.
+///
+/// # Errors
+/// TLS is used, and there are no CAs.
+pub fn http_client(uses_tls: bool, stall_timeout: Duration) -> io::Result<HttpClient> {
+    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let tls = tls.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+    let tls = if uses_tls { tls.with_native_roots()? } else { tls.with_root_certificates(RootCertStore::empty()) };
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    #[cfg(target_os = "linux")]
+    tcp.set_tcp_user_timeout(Some(stall_timeout));
+    let connector = TimeoutConnector(HttpsConnector::from((tcp, tls.with_no_client_auth())));
+    let mut client = Client::builder(TokioExecutor::new());
+    Ok(client.pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX).build(connector))
+}
+
+/// Opens connections within [`CONNECT_TIMEOUT`].
+#[derive(Clone)]
+pub struct TimeoutConnector(HttpsConnector<HttpConnector>);
+
+impl Service<Uri> for TimeoutConnector {
+    type Response = <HttpsConnector<HttpConnector> as Service<Uri>>::Response;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.0.call(uri));
+        Box::pin(async { connecting.await.map_err(|_| format!("no connection within {CONNECT_TIMEOUT:?}"))? })
+    }
+}
+
+/// The rest of the body of a request.
+pub struct UnsentBytes {
+    bytes: ChunkedBytes,
+    position: usize,
+}
+
+impl From<ChunkedBytes> for UnsentBytes {
+    fn from(bytes: ChunkedBytes) -> Self {
+        UnsentBytes { bytes, position: 0 }
+    }
+}
+
+impl Buf for UnsentBytes {
+    fn remaining(&self) -> usize {
+        self.bytes.len() - self.position
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.bytes.chunks_from(self.position).next().unwrap_or_default()
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        let mut filled = 0;
+        for (slice, chunk) in slices.iter_mut().zip(self.bytes.chunks_from(self.position)) {
+            *slice = IoSlice::new(chunk);
+            filled += 1;
+        }
+        filled
+    }
+
+    fn advance(&mut self, count: usize) {
+        assert!(count <= self.remaining(), "advanced beyond the end");
+        self.position += count;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use hyper::Request;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use tokio::net::TcpListener;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn partial_writes_send_each_byte_once(chunks in vec(vec(any::<u8>(), 0..6), 0..8), step in 1usize..12) {
+            let expected = chunks.concat();
+            let mut unsent = UnsentBytes::from(chunks.into_iter().map(Bytes::from).collect::<ChunkedBytes>());
+            let mut sent = Vec::new();
+            while unsent.has_remaining() {
+                let mut slices = [IoSlice::new(&[]); 3];
+                let filled = unsent.chunks_vectored(&mut slices);
+                prop_assert!(!unsent.chunk().is_empty() && unsent.chunk() == &*slices[0]);
+                let before = sent.len();
+                sent.extend(slices[..filled].iter().flat_map(|slice| slice.iter().copied()).take(step));
+                unsent.advance(sent.len() - before);
+            }
+            prop_assert_eq!(sent, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_request_releases_its_body_if_the_server_does_not_read() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = http_client(false, Duration::from_millis(300)).unwrap();
+        let chunk = Bytes::from(vec![0; 1 << 20]);
+        let body: ChunkedBytes = std::iter::repeat_n(chunk.clone(), 256).collect();
+        let request = Request::put(format!("http://{}/", listener.local_addr().unwrap()));
+        let _socket = tokio::select! {
+            _ = client.request(request.body(Full::new(body.into())).unwrap()) => panic!("the server has not responded"),
+            socket = async {
+                let (socket, _) = listener.accept().await.unwrap();
+                socket.peek(&mut [0]).await.unwrap();
+                socket
+            } => socket,
+        };
+        let released = async {
+            while !chunk.is_unique() {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), released).await.expect("the connection is closed");
+    }
+}
