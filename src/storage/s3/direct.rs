@@ -13,7 +13,6 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4;
 use aws_smithy_runtime_api::client::identity::Identity;
-use http_body_util::Full;
 use hyper::{Request, Response};
 use hyper_util::client::legacy::connect::capture_connection;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -25,7 +24,7 @@ use url::Url;
 use crate::storage::ChunkedBytes;
 use crate::storage::s3::client::CREDENTIALS_TIMEOUT;
 use crate::storage::s3::errors::ErrorResponse;
-use crate::storage::s3::http::{HttpClient, UnsentBytes};
+use crate::storage::s3::http::{HttpClient, request_body};
 use crate::types::with_causes;
 
 /// The characters of a key that are encoded in a URL.
@@ -124,7 +123,9 @@ impl DirectClient {
     pub async fn send(&self, request: ObjectRequest<'_>) -> Result<Response<ByteStream>, SendError> {
         let is_put = request.method == "PUT";
         let identity = self.credentials.get().await;
-        let mut request = self.sign(request, &identity)?;
+        let (head, body) = self.sign(request, &identity)?.into_parts();
+        let (body, _guard) = request_body(body);
+        let mut request = Request::from_parts(head, body);
         let connection = capture_connection(&mut request);
         let mut response = self.http.request(request).await?.map(ByteStream::from_body_1_x);
         let status = response.status();
@@ -149,7 +150,7 @@ impl DirectClient {
         Err(SendError::Response(error))
     }
 
-    fn sign(&self, request: ObjectRequest<'_>, identity: &Identity) -> Result<Request<Full<UnsentBytes>>, SendError> {
+    fn sign(&self, request: ObjectRequest<'_>, identity: &Identity) -> Result<Request<ChunkedBytes>, SendError> {
         let ObjectRequest { method, key, headers, body, signs_body } = request;
         let url = format!("{}{}", self.location.base_url, utf8_percent_encode(key, ENCODED));
         let offset = self.clock_offset.load(Ordering::Relaxed);
@@ -174,7 +175,7 @@ impl DirectClient {
         }
         request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         request = signature.headers().fold(request, |request, (name, value)| request.header(name, value));
-        Ok(request.body(Full::new(body.into()))?)
+        Ok(request.body(body)?)
     }
 
     fn correct_clock(&self, date: Option<&str>) {

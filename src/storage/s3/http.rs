@@ -4,7 +4,7 @@
 //! takes all chunks of an object at once, and writes up to 64 of them.
 
 use std::io::{self, IoSlice};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub const IDLE_CONNECTIONS_MAX: usize = 512;
 
 /// A connection is closed if the server accepts none of its unsent bytes for this time. Otherwise it would keep the body of a
-/// request in memory long after that has timed out, because hyper writes the rest before it closes a connection.
+/// cancelled request in memory, because hyper waits until it can write again.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub type HttpClient = Client<TimeoutConnector, Full<UnsentBytes>>;
@@ -74,12 +74,17 @@ impl Service<Uri> for TimeoutConnector {
 pub struct UnsentBytes {
     bytes: ChunkedBytes,
     position: usize,
+    guard: Weak<()>,
 }
 
-impl From<ChunkedBytes> for UnsentBytes {
-    fn from(bytes: ChunkedBytes) -> Self {
-        UnsentBytes { bytes, position: 0 }
-    }
+/// The body of a request is sent only while this exists.
+pub struct BodyGuard {
+    _alive: Arc<()>,
+}
+
+pub fn request_body(bytes: ChunkedBytes) -> (Full<UnsentBytes>, BodyGuard) {
+    let alive = Arc::new(());
+    (Full::new(UnsentBytes { bytes, position: 0, guard: Arc::downgrade(&alive) }), BodyGuard { _alive: alive })
 }
 
 impl Buf for UnsentBytes {
@@ -92,6 +97,10 @@ impl Buf for UnsentBytes {
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        // hyper would send the whole body of a cancelled request. A write of no bytes makes it close the connection instead.
+        if self.guard.strong_count() == 0 {
+            return 0;
+        }
         let mut filled = 0;
         for (slice, chunk) in slices.iter_mut().zip(self.bytes.chunks_from(self.position)) {
             *slice = IoSlice::new(chunk);
@@ -112,7 +121,7 @@ mod tests {
     use hyper::Request;
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::time::{sleep, timeout};
 
     use super::*;
@@ -121,7 +130,8 @@ mod tests {
         #[test]
         fn partial_writes_send_each_byte_once(chunks in vec(vec(any::<u8>(), 0..6), 0..8), step in 1usize..12) {
             let expected = chunks.concat();
-            let mut unsent = UnsentBytes::from(chunks.into_iter().map(Bytes::from).collect::<ChunkedBytes>());
+            let (bytes, guard) = (chunks.into_iter().map(Bytes::from).collect(), Arc::new(()));
+            let mut unsent = UnsentBytes { bytes, position: 0, guard: Arc::downgrade(&guard) };
             let mut sent = Vec::new();
             while unsent.has_remaining() {
                 let mut slices = [IoSlice::new(&[]); 3];
@@ -135,23 +145,37 @@ mod tests {
         }
     }
 
+    const BODY_MIB: usize = 256;
+
+    /// Cancels a PUT when its first bytes have arrived. Returns the server's end of the connection.
+    async fn cancel_put(mib: &Bytes, stall_timeout: Duration) -> TcpStream {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (body, _guard) = request_body(std::iter::repeat_n(mib.clone(), BODY_MIB).collect());
+        let request = Request::put(format!("http://{}/", listener.local_addr().unwrap())).body(body).unwrap();
+        let accept = async {
+            let (socket, _) = listener.accept().await.unwrap();
+            socket.peek(&mut [0]).await.unwrap();
+            socket
+        };
+        tokio::select! {
+            _ = http_client(false, stall_timeout).unwrap().request(request) => panic!("the server has not responded"),
+            socket = accept => socket,
+        }
+    }
+
+    #[tokio::test]
+    async fn the_rest_of_a_cancelled_request_is_not_sent() {
+        let mut socket = cancel_put(&vec![0; 1 << 20].into(), STALL_TIMEOUT).await;
+        let received = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.unwrap();
+        assert!(received < (BODY_MIB as u64) << 20);
+    }
+
     #[tokio::test]
     async fn a_cancelled_request_releases_its_body_if_the_server_does_not_read() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = http_client(false, Duration::from_millis(300)).unwrap();
-        let chunk = Bytes::from(vec![0; 1 << 20]);
-        let body: ChunkedBytes = std::iter::repeat_n(chunk.clone(), 256).collect();
-        let request = Request::put(format!("http://{}/", listener.local_addr().unwrap()));
-        let _socket = tokio::select! {
-            _ = client.request(request.body(Full::new(body.into())).unwrap()) => panic!("the server has not responded"),
-            socket = async {
-                let (socket, _) = listener.accept().await.unwrap();
-                socket.peek(&mut [0]).await.unwrap();
-                socket
-            } => socket,
-        };
+        let mib = Bytes::from(vec![0; 1 << 20]);
+        let _socket = cancel_put(&mib, Duration::from_millis(300)).await;
         let released = async {
-            while !chunk.is_unique() {
+            while !mib.is_unique() {
                 sleep(Duration::from_millis(10)).await;
             }
         };
