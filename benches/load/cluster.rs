@@ -30,6 +30,8 @@ pub struct ClusterPlan<'a> {
     pub binary: &'a str,
     /// Latency that the S3 server adds to every request.
     pub latency: Duration,
+    /// Memory that the S3 server prepares for objects before it starts. It takes more if necessary.
+    pub store_bytes: u64,
     /// Limit per broker; `None` for the default.
     pub puts_per_second: Option<u32>,
     pub tls: TlsPlan,
@@ -40,7 +42,14 @@ pub struct ClusterPlan<'a> {
 impl ClusterPlan<'_> {
     /// Default settings, and a store without latency.
     pub fn new(binary: &str) -> ClusterPlan<'_> {
-        ClusterPlan { binary, latency: Duration::ZERO, puts_per_second: None, tls: TlsPlan::NONE, arguments: &[] }
+        ClusterPlan {
+            binary,
+            latency: Duration::ZERO,
+            store_bytes: 0,
+            puts_per_second: None,
+            tls: TlsPlan::NONE,
+            arguments: &[],
+        }
     }
 }
 
@@ -74,7 +83,7 @@ impl BenchCluster {
         let data = tempfile::tempdir()?;
         let tls = ClusterTls::create(plan.tls, plan.binary, BROKERS, data.path())?;
         let connector = tls.connector()?;
-        let (store, url) = start_store(plan.latency, tls.store_keystore())?;
+        let (store, url) = start_store(&plan, tls.store_keystore())?;
         let addresses = free_addresses(2 * BROKERS)?;
         let (clients, internal) = addresses.split_at(BROKERS);
         let store_url = format!("s3://{BUCKET}/load?endpoint={url}&region=us-east-1");
@@ -167,10 +176,12 @@ impl BrokerProcess {
 }
 
 /// Starts this program again as an S3 server, which prints its URL. With a keystore, it uses HTTPS.
-fn start_store(latency: Duration, keystore: Option<&Path>) -> Result<(OwnedProcess, String)> {
-    let latency_ms = latency.as_millis().to_string();
+fn start_store(plan: &ClusterPlan<'_>, keystore: Option<&Path>) -> Result<(OwnedProcess, String)> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args([STORE_COMMAND, &latency_ms]).args(keystore).stdout(Stdio::piped());
+    command.args([STORE_COMMAND, &plan.latency.as_millis().to_string(), &plan.store_bytes.to_string()]);
+    command.args(keystore).stdout(Stdio::piped());
+    // The allocator of glibc then never returns memory to the system.
+    command.env("MALLOC_MMAP_MAX_", "0").env("MALLOC_TRIM_THRESHOLD_", u64::MAX.to_string());
     let mut process = OwnedProcess(command.spawn().context("starting the S3 server")?);
     let mut url = String::new();
     BufReader::new(process.0.stdout.take().context("the S3 server has no output")?).read_line(&mut url)?;
@@ -181,7 +192,10 @@ fn start_store(latency: Duration, keystore: Option<&Path>) -> Result<(OwnedProce
 pub const STORE_COMMAND: &str = "s3-server";
 
 /// Runs in the child process.
-pub async fn serve_store(latency_ms: &str, keystore: Option<&Path>) -> Result<()> {
+pub async fn serve_store(latency_ms: &str, store_bytes: &str, keystore: Option<&Path>) -> Result<()> {
+    // In a virtual machine, the first use of a page can cost more than all other work on its bytes. The server would stall,
+    // and brokers would pay a part of that.
+    drop(std::hint::black_box(vec![1u8; store_bytes.parse()?]));
     let latency = Duration::from_millis(latency_ms.parse()?);
     let options = s3::S3ServerOptions {
         listen: ([127, 0, 0, 1], 0).into(),

@@ -48,10 +48,10 @@ const SCENARIOS: [&str; 10] = [
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [command, latency_ms, keystore @ ..] = &arguments[..]
+    if let [command, latency_ms, store_bytes, keystore @ ..] = &arguments[..]
         && command == cluster::STORE_COMMAND
     {
-        return cluster::serve_store(latency_ms, keystore.first().map(Path::new)).await;
+        return cluster::serve_store(latency_ms, store_bytes, keystore.first().map(Path::new)).await;
     }
     let (options, scenarios) = parse(arguments)?;
     let mut terminate = signal(SignalKind::terminate())?;

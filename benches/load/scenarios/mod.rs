@@ -74,12 +74,6 @@ fn producer_plans(
         .collect()
 }
 
-/// The S3 server keeps all objects in new memory. In a virtual machine, the first use of a page can cost more than all
-/// other work on its bytes, and brokers would pay a part of that.
-fn touch_memory(bytes: u64) {
-    drop(std::hint::black_box(vec![1u8; bytes as usize]));
-}
-
 fn consumer_plan(cluster: &BenchCluster, broker: usize, partitions: Vec<i32>, until: ReadUntil) -> ConsumerPlan {
     ConsumerPlan {
         address: cluster.brokers[broker].address.clone(),

@@ -7,7 +7,7 @@ use milepost_test_support::usage;
 
 use crate::cluster::{BenchCluster, ClusterPlan};
 use crate::producer::Pace;
-use crate::scenarios::{LoadOptions, create_topic, produce, producer_plans, touch_memory};
+use crate::scenarios::{LoadOptions, create_topic, produce, producer_plans};
 use crate::statistics::{mb_per_second, ms};
 
 /// With five requests of 1 MB each, they have 2 GB in flight.
@@ -21,9 +21,9 @@ pub async fn slow_store(options: &LoadOptions) -> Result<()> {
     println!("| PUT +, ms | memory_bytes_max | MB/s | busy cores: brokers, S3 server and clients |");
     println!("|---|---|---|---|");
     for (latency, memory) in [(Duration::ZERO, "4GiB"), (SLOW, "4GiB"), (SLOW, "1GiB")] {
-        touch_memory(10 * options.bytes);
         let arguments = &["--memory-bytes-max", memory];
-        let plan = ClusterPlan { latency, arguments, ..ClusterPlan::new(&options.binary) };
+        let plan =
+            ClusterPlan { latency, store_bytes: 12 * options.bytes, arguments, ..ClusterPlan::new(&options.binary) };
         let cluster = create_topic(BenchCluster::start(plan).await?, PARTITIONS).await?;
         let pace = Pace::Closed { bytes: 8 * options.bytes / PRODUCERS as u64 };
         let mut plans = producer_plans(&cluster, PRODUCERS, |_, _| (0..PARTITIONS).collect(), pace);

@@ -10,7 +10,7 @@ use crate::cluster::{BROKERS, BenchCluster, CACHE_BYTES, ClusterPlan};
 use crate::consumer::{self, ReadUntil};
 use crate::producer::Pace;
 use crate::scenarios::partitions::idle_usage;
-use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans, touch_memory};
+use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans};
 use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
 use crate::tls::TlsPlan;
 
@@ -134,8 +134,10 @@ impl ResourceMeter<'_> {
 pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsPlan) -> Result<ThroughputRun> {
     let per_broker = BATCHES_IN_FLIGHT / batches;
     let clients = BROKERS * per_broker;
-    touch_memory(4 * options.bytes.min(1000 * MB));
-    let plan = ClusterPlan { tls, ..ClusterPlan::new(&options.binary) };
+    let fill_bytes = CACHE_BYTES * BROKERS as u64 * 3 / 2;
+    // Object compaction may upload every byte again.
+    let store_bytes = 2 * (CACHED_BYTES + fill_bytes + options.bytes.min(1000 * MB));
+    let plan = ClusterPlan { tls, store_bytes, ..ClusterPlan::new(&options.binary) };
     let cluster = create_topic(BenchCluster::start(plan).await?, (clients * batches) as i32).await?;
     let partitions = |broker: usize, n: usize| {
         let first = (broker * per_broker + n) * batches;
@@ -155,7 +157,6 @@ pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsP
     let reports = try_join_all(consumers).await?;
     let consume = meter.finish(reports.iter().map(|report| report.bytes).sum())?;
 
-    let fill_bytes = CACHE_BYTES * BROKERS as u64 * 3 / 2;
     produce(producer_plans(&cluster, per_broker, partitions, pace(fill_bytes)), epoch).await?;
     let uploaded_before = cluster.uploaded_bytes()?;
     let meter = ResourceMeter::start(&cluster)?;
