@@ -84,6 +84,8 @@ impl BenchCluster {
         let tls = ClusterTls::create(plan.tls, plan.binary, BROKERS, data.path())?;
         let connector = tls.connector()?;
         let (store, url) = start_store(&plan, tls.store_keystore())?;
+        // For the caches of the brokers and the buffers of sockets.
+        touch_memory(plan.store_bytes.min(3 * BROKERS as u64 * CACHE_BYTES));
         let addresses = free_addresses(2 * BROKERS)?;
         let (clients, internal) = addresses.split_at(BROKERS);
         let store_url = format!("s3://{BUCKET}/load?endpoint={url}&region=us-east-1");
@@ -193,9 +195,7 @@ pub const STORE_COMMAND: &str = "s3-server";
 
 /// Runs in the child process.
 pub async fn serve_store(latency_ms: &str, store_bytes: &str, keystore: Option<&Path>) -> Result<()> {
-    // In a virtual machine, the first use of a page can cost more than all other work on its bytes. The server would stall,
-    // and brokers would pay a part of that.
-    drop(std::hint::black_box(vec![1u8; store_bytes.parse()?]));
+    touch_memory(store_bytes.parse()?);
     let latency = Duration::from_millis(latency_ms.parse()?);
     let options = s3::S3ServerOptions {
         listen: ([127, 0, 0, 1], 0).into(),
@@ -213,6 +213,12 @@ pub async fn serve_store(latency_ms: &str, store_bytes: &str, keystore: Option<&
     println!("{}", server.url());
     server.run().await;
     Ok(())
+}
+
+/// In a virtual machine, the first use of a page can cost more than all other work on its bytes. The host takes back pages that
+/// stay free for some seconds.
+fn touch_memory(bytes: u64) {
+    drop(std::hint::black_box(vec![1u8; bytes as usize]));
 }
 
 /// All ports are bound until all are chosen, so that none is returned twice.
