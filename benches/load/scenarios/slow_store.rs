@@ -16,6 +16,7 @@ const PARTITIONS: i32 = 16;
 const SLOW: Duration = Duration::from_millis(1500);
 
 /// Records stay in the memory for requests until their PUT ends. With enough of it, CPU time should be the limit.
+/// The S3 server needs 12 times `--mb` of memory.
 pub async fn slow_store(options: &LoadOptions) -> Result<()> {
     println!("\nfull rate into one broker, {PRODUCERS} producers");
     println!("| PUT +, ms | memory_bytes_max | MB/s | busy cores: brokers, S3 server and clients |");
