@@ -1,7 +1,7 @@
 //! The HTTP client for GET and PUT requests of objects.
 //!
 //! The client of the SDK takes a body as a stream of buffers, and writes at most 400 KB of them with one system call. This one
-//! takes all chunks of an object at once, and writes up to 64 of them.
+//! gets the whole object as one `Buf`, and writes up to 64 chunks with one system call.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Weak};
@@ -161,6 +161,13 @@ mod tests {
             _ = http_client(false, stall_timeout).unwrap().request(request) => panic!("the server has not responded"),
             socket = accept => socket,
         }
+    }
+
+    #[test]
+    fn one_write_gets_several_chunks() {
+        let (bytes, guard) = (["a", "b", "c"].into_iter().map(Bytes::from).collect(), Arc::new(()));
+        let unsent = UnsentBytes { bytes, position: 1, guard: Arc::downgrade(&guard) };
+        assert_eq!(unsent.chunks_vectored(&mut [IoSlice::new(&[]); 64]), 2);
     }
 
     #[tokio::test]
