@@ -74,7 +74,9 @@ impl BufList {
 
     /// The chunks in order. None of them is empty.
     pub fn into_chunks(mut self) -> Vec<Bytes> {
-        self.flush_buffer();
+        if !self.buffer.is_empty() {
+            self.chunks.push(self.buffer.freeze());
+        }
         self.chunks
     }
 

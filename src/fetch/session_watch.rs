@@ -56,15 +56,14 @@ impl SessionWatch {
             let is_unchanged = |topic: &Arc<Topic>| view.topic(topic.id).is_some_and(|now| Arc::ptr_eq(now, topic));
             self.topics.iter().all(is_unchanged) && self.shards.iter().all(|shard| replicas.is_watched(shard))
         };
-        self.visibility == visibility && is_current() && !self.changes_before(deadline).await && is_current()
-    }
-
-    async fn changes_before(&self, deadline: Instant) -> bool {
+        if self.visibility != visibility || !is_current() {
+            return false;
+        }
         let changed = self.changed.notified();
         // A timeout takes at least a millisecond.
         if deadline <= Instant::now() {
-            return changed.now_or_never().is_some();
+            return changed.now_or_never().is_none();
         }
-        timeout_at(deadline, changed).await.is_ok()
+        timeout_at(deadline, changed).await.is_err() && is_current()
     }
 }

@@ -1,6 +1,8 @@
 //! Fetch responses (API 1, versions 4 to 18). They have their own encoder, which shares the record bytes instead of
 //! copying them.
 
+use bytes::BytesMut;
+
 use super::writer::ProtocolWriter;
 use super::{ErrorCode, ProtocolError, StrBytes, TopicRef};
 use crate::batch::BufList;
@@ -98,7 +100,7 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// `Invalid` if a topic has an id in a version with names, or a name in a version with ids.
 pub fn encode(version: i16, response: FetchResponse) -> Result<BufList, ProtocolError> {
     let compact = version >= FLEXIBLE_SINCE;
-    let mut out = BufList::new();
+    let mut out = BufList::from(BytesMut::with_capacity(128));
     let mut writer = ProtocolWriter::new(&mut out, compact);
     writer.i32(response.throttle_time_ms);
     if version >= 7 {

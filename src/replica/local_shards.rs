@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
@@ -111,7 +111,7 @@ fn is_recent(at: Instant) -> bool {
 /// The open shards of this broker.
 #[derive(Default)]
 pub struct LocalShards {
-    open: RwLock<HashMap<ShardId, Arc<LocalShard>>>,
+    open: RwLock<BTreeMap<ShardId, Arc<LocalShard>>>,
 }
 
 impl LocalShards {

@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, RwLock};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const UNRESPONSIVE_FOR: Duration = Duration::from_secs(5);
 
 /// The highest applied index that reads on this broker have returned, by shard.
 #[derive(Default)]
-pub(super) struct Floors(RwLock<HashMap<ShardId, u64>>);
+pub(super) struct Floors(RwLock<BTreeMap<ShardId, u64>>);
 
 impl Floors {
     /// `None` before the first read.

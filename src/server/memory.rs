@@ -1,11 +1,11 @@
 use std::future::poll_fn;
-use std::mem::replace;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures::poll;
 use milepost_raft::client_address;
 use tokio::time::timeout;
 
@@ -91,16 +91,14 @@ impl RequestMemory {
     }
 
     async fn charge(&mut self, target: ChargeTarget) -> Result<(), ConnectionError> {
-        let mut has_waited = false;
-        let charged = poll_fn(|context| {
-            if self.shared.pool().charge(&mut self.claim, target, context.waker()) {
-                return Poll::Ready(());
-            }
-            if !replace(&mut has_waited, true) {
-                self.shared.waits.fetch_add(1, Relaxed);
-            }
-            Poll::Pending
+        let mut charged = poll_fn(|context| {
+            let is_charged = self.shared.pool().charge(&mut self.claim, target, context.waker());
+            if is_charged { Poll::Ready(()) } else { Poll::Pending }
         });
+        if poll!(&mut charged).is_ready() {
+            return Ok(());
+        }
+        self.shared.waits.fetch_add(1, Relaxed);
         timeout(WAIT_MAX, charged).await.map_err(|_| ConnectionError::NoMemory)
     }
 }

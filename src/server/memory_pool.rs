@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::task::Waker;
 
@@ -29,12 +29,12 @@ pub(super) struct MemoryPool {
     greedy_bytes: usize,
     used: usize,
     /// Clients that hold memory. An entry is removed with the last request of the client.
-    clients: HashMap<IpAddr, ClientUsage>,
+    clients: BTreeMap<IpAddr, ClientUsage>,
     /// Waiting requests in the order in which they get memory.
     waiting: BTreeMap<(WaitingRank, u64), WaitingClaim>,
     /// Final sizes of the favoured frames by request id. The client is charged the final size as soon as the frame is
     /// favoured.
-    favoured: HashMap<u64, usize>,
+    favoured: BTreeMap<u64, usize>,
     favoured_bytes: usize,
 }
 
@@ -105,9 +105,9 @@ impl MemoryPool {
             client_bytes_max: (capacity - quarter).max(unfinished_bytes_max + favoured_bytes_max),
             greedy_bytes: quarter.max(request_bytes_max).min(capacity),
             used: 0,
-            clients: HashMap::new(),
+            clients: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            favoured: HashMap::new(),
+            favoured: BTreeMap::new(),
             favoured_bytes: 0,
         }
     }

@@ -1,15 +1,16 @@
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::io::AsyncRead;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
 use crate::metrics::RequestTrace;
 use crate::protocol::{ApiKey, RequestHeader};
 use crate::server::frames::{IncomingFrame, RequestFrameReader};
-use crate::server::listener::shutdown_requested;
 use crate::server::memory::RequestMemory;
 use crate::server::{
     ApiSupport, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, KafkaRequest, KafkaServer, ResponseFuture,
@@ -34,6 +35,9 @@ const PENDING_FETCH_FACTOR: usize = 32;
 /// at a time.
 const UNBUDGETED_REQUESTS_MAX: usize = 8;
 
+/// A century. Longer times may overflow an [`Instant`].
+const IDLE_TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+
 /// Reads requests from a socket and starts them one after the other.
 pub(super) struct RequestReader<R> {
     pub(super) server: Arc<KafkaServer>,
@@ -43,7 +47,10 @@ pub(super) struct RequestReader<R> {
     pub(super) pipeline: Arc<Semaphore>,
     /// No request is started before this time.
     pub(super) muted_until: watch::Receiver<Option<Instant>>,
-    pub(super) shutdown: watch::Receiver<bool>,
+    /// Completes at shutdown. Nothing is read after that.
+    pub(super) shutdown: BoxFuture<'static, ()>,
+    /// The idle timeout. Postponing a timer is cheaper than a new one for each request.
+    pub(super) idle: Pin<Box<Sleep>>,
     /// A fetch may be in progress.
     pub(super) has_fetched: bool,
 }
@@ -196,15 +203,16 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
 
     async fn arriving(&mut self) -> Result<Option<IncomingFrame>, ConnectionError> {
         loop {
-            let waited = tokio::select! {
-                () = shutdown_requested(&mut self.shutdown) => return Ok(None),
-                waited = timeout(self.server.limits().idle_timeout, self.frames.next()) => waited,
-            };
-            match waited {
-                Ok(arriving) => return arriving,
-                // A request in progress may take longer than the idle timeout.
-                Err(_) if self.pipeline.available_permits() < self.server.limits().pipeline_max => {}
-                Err(_) => return Ok(None),
+            self.idle.as_mut().reset(Instant::now() + self.server.limits().idle_timeout.min(IDLE_TIMEOUT_MAX));
+            tokio::select! {
+                biased;
+                () = &mut self.shutdown => return Ok(None),
+                arriving = self.frames.next() => return arriving,
+                () = &mut self.idle => {}
+            }
+            // A request in progress may take longer than the idle timeout.
+            if self.pipeline.available_permits() == self.server.limits().pipeline_max {
+                return Ok(None);
             }
         }
     }
@@ -217,7 +225,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         tokio::select! {
             biased;
             _ = self.pipeline.acquire_many(all) => true,
-            () = shutdown_requested(&mut self.shutdown) => false,
+            () = &mut self.shutdown => false,
         }
     }
 
@@ -228,7 +236,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             let until = *self.muted_until.borrow();
             let Some(until) = until.filter(|until| *until > Instant::now()) else { return true };
             tokio::select! {
-                () = shutdown_requested(&mut self.shutdown) => return false,
+                () = &mut self.shutdown => return false,
                 () = sleep_until(until) => {}
             }
         }

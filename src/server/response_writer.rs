@@ -1,5 +1,8 @@
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -70,8 +73,9 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<W> {
     /// client.
     pub(super) fn push(&mut self, response: BufList, charge: RequestCharge) -> Result<(), ConnectionError> {
         if self.chunks.is_empty() {
-            self.stall_deadline = Instant::now() + self.stall_timeout;
-            self.start_next_response();
+            let now = Instant::now();
+            self.stall_deadline = now + self.stall_timeout;
+            self.start_next_response(now);
         }
         self.queued_bytes += response.len() as u64;
         if self.is_slow {
@@ -98,30 +102,38 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<W> {
             self.is_flushed = true;
             return Ok(0);
         }
-        let mut slices = [IoSlice::new(&[]); CHUNKS_PER_WRITE_MAX];
-        let mut used = 0;
-        for (slice, chunk) in slices.iter_mut().zip(&self.chunks) {
-            *slice = IoSlice::new(chunk);
-            used += 1;
-        }
         let until = self.stall_deadline.min(self.next_check);
-        let Ok(written) = timeout_at(until, self.io.write_vectored(&slices[..used])).await else {
+        let Ok(written) = timeout_at(until, poll_fn(|context| self.poll_write(context))).await else {
             return self.check_reading_speed().map(|()| 0);
         };
         let written = written?;
         if written == 0 {
             return Err(io::Error::from(io::ErrorKind::WriteZero).into());
         }
-        self.advance(written);
-        self.stall_deadline = Instant::now() + self.stall_timeout;
+        let now = Instant::now();
+        self.advance(written, now);
+        self.stall_deadline = now + self.stall_timeout;
         if self.chunks.is_empty() {
             // Without TLS, there is never anything to wait for.
             self.is_flushed = self.io.flush().now_or_never().transpose()?.is_some();
         }
-        if self.next_check <= Instant::now() {
+        if self.next_check <= now {
             self.check_reading_speed()?;
         }
         Ok(written)
+    }
+
+    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let io = Pin::new(&mut self.io);
+        // This system call is cheaper than a vectored write.
+        if self.chunks.len() == 1 {
+            return io.poll_write(context, &self.chunks[0]);
+        }
+        let mut slices = [IoSlice::new(&[]); CHUNKS_PER_WRITE_MAX];
+        for (slice, chunk) in slices.iter_mut().zip(&self.chunks) {
+            *slice = IoSlice::new(chunk);
+        }
+        io.poll_write_vectored(context, &slices[..self.chunks.len().min(CHUNKS_PER_WRITE_MAX)])
     }
 
     /// Sends the end of the stream, which TLS clients expect, if that is possible without waiting.
@@ -161,13 +173,13 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<W> {
         Ok(())
     }
 
-    fn start_next_response(&mut self) {
-        self.response_start = Instant::now();
+    fn start_next_response(&mut self, now: Instant) {
+        self.response_start = now;
         self.checked_bytes = self.written_bytes;
-        self.next_check = self.response_start + self.slow_timeout;
+        self.next_check = now + self.slow_timeout;
     }
 
-    fn advance(&mut self, mut written: usize) {
+    fn advance(&mut self, mut written: usize, now: Instant) {
         self.written_bytes += written as u64;
         while let Some(chunk) = self.chunks.front_mut() {
             if chunk.len() > written {
@@ -182,7 +194,7 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<W> {
             self.charges.pop_front();
         }
         if self.charges.len() < before {
-            self.start_next_response();
+            self.start_next_response(now);
         }
         if self.chunks.is_empty() {
             self.is_slow = false;

@@ -6,11 +6,12 @@ use futures::stream::{BoxStream, FuturesOrdered, try_unfold};
 use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::batch::BufList;
 use crate::protocol;
 use crate::server::frames::RequestFrameReader;
+use crate::server::listener::shutdown_requested;
 use crate::server::request_reader::{RequestCharge, RequestReader, ResponseContext, StartedRequest};
 use crate::server::response_writer::ResponseWriter;
 use crate::server::{ClientConnection, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics};
@@ -21,22 +22,23 @@ pub(super) async fn run(
     server: Arc<KafkaServer>,
     client: Arc<ClientConnection>,
     (read, write): (impl AsyncRead + Unpin + Send, impl AsyncWrite + Unpin),
-    shutdown: watch::Receiver<bool>,
+    mut shutdown: watch::Receiver<bool>,
 ) -> Result<(), ConnectionError> {
     let limits = server.limits();
     // The time until which a throttled client is not read from.
     let (mute_sender, muted_until) = watch::channel(None);
     let pipeline = Arc::new(Semaphore::new(limits.pipeline_max));
     let meter = client.meter.clone();
-    let reader = RequestReader {
+    let reader = Box::new(RequestReader {
         server: server.clone(),
         client,
         frames: RequestFrameReader::new(read),
         pipeline,
         muted_until,
-        shutdown,
+        shutdown: async move { shutdown_requested(&mut shutdown).await }.boxed(),
+        idle: Box::pin(sleep(limits.idle_timeout)),
         has_fetched: false,
-    };
+    });
     let requests =
         try_unfold(reader, |mut reader| async move { Ok(reader.next().await?.map(|started| (started, reader))) });
     // `None` once reading has ended. Polled until then, because it may already hold memory that other requests wait
@@ -63,7 +65,7 @@ pub(super) async fn run(
                 }
                 match encode_response(server.metrics(), context, outcome) {
                     Ok(Some((response, charge))) => {
-                        if charge.response_memory.is_acquired() {
+                        if charge.response_memory.is_acquired() || charge.response_memory.resize(response.len()) {
                             writer.push(response, charge)?;
                         } else {
                             waiting = Some(acquire_memory(response, charge).boxed());

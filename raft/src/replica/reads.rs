@@ -35,7 +35,9 @@ impl RaftReplica {
         if metrics.state != ServerState::Leader {
             return *lock(&self.last_contact);
         }
-        if metrics.membership_config.voter_ids().eq([self.parts.node]) {
+        // `voter_ids` would allocate for each read.
+        let mut voters = metrics.membership_config.membership().get_joint_config().iter().flatten();
+        if voters.all(|voter| *voter == self.parts.node) {
             return Some(Instant::now());
         }
         metrics.last_quorum_acked.and_then(|acked| Instant::now().checked_sub(acked.into_inner().elapsed()))

@@ -164,7 +164,7 @@ pub fn respond<R: Into<RequestOutcome> + 'static>(
     response: impl Future<Output = ApiResult<R>> + Send + 'static,
 ) -> ResponseFuture {
     let close = |e: protocol::ProtocolError| RequestOutcome::Close(e.to_string().into());
-    let mut pending = async move { response.await.map_or_else(close, Into::into) }.boxed();
+    let mut pending = response.map(move |result| result.map_or_else(close, Into::into)).boxed();
     match unconstrained(&mut pending).now_or_never() {
         Some(outcome) => std::future::ready(outcome).boxed(),
         None => pending,
