@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, split};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 
@@ -239,6 +240,26 @@ async fn an_idle_connection_is_closed_but_not_one_with_a_request_in_progress() {
     call.respond(b"");
     assert_eq!(read_response(&mut busy).await.0, 1);
     assert!(closed(&mut busy).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_idle_timeout_begins_with_the_last_request_and_may_be_endless() {
+    let minutes = Duration::from_mins;
+    for (idle_timeout, closed_after) in [(minutes(10), Some(minutes(10))), (Duration::MAX, None)] {
+        let running = TestServer::new(DecodingRouter, ServerLimits { idle_timeout, ..ServerLimits::default() }).await;
+        let connection = Arc::new(ClientConnection::new(1, ([127, 0, 0, 1], 1).into(), "test".into()));
+        let (mut client, socket) = tokio::io::duplex(1000);
+        let (_stop, shutdown) = tokio::sync::watch::channel(false);
+        let session = crate::server::session::run(running.server.clone(), connection, split(socket), shutdown);
+        let session = tokio::spawn(session);
+        for request in 0..3 {
+            sleep(minutes(9)).await;
+            client.write_all(&metadata(request)).await.unwrap();
+        }
+        let last_request = Instant::now();
+        let closed = timeout(minutes(1000), session).await.ok().map(|ended| ended.unwrap().unwrap());
+        assert_eq!(closed.map(|()| last_request.elapsed()), closed_after);
+    }
 }
 
 #[tokio::test]
