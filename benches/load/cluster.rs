@@ -78,6 +78,19 @@ impl Drop for OwnedProcess {
     }
 }
 
+impl Drop for BenchCluster {
+    /// Brokers that are built for profile-guided optimization write their profiles only when they exit by themselves.
+    fn drop(&mut self) {
+        if std::env::var_os("LLVM_PROFILE_FILE").is_none() {
+            return;
+        }
+        let pids = self.brokers.iter().map(|broker| broker.pid().to_string());
+        if Command::new("kill").args(pids).status().is_ok() {
+            self.brokers.iter_mut().for_each(|broker| drop(broker.process.0.wait()));
+        }
+    }
+}
+
 impl BenchCluster {
     pub async fn start(plan: ClusterPlan<'_>) -> Result<BenchCluster> {
         let data = tempfile::tempdir()?;

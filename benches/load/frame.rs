@@ -3,9 +3,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::{BufMut, BytesMut};
-use milepost::batch::HEADER_BYTES;
 use milepost::batch::build::{self, BatchOptions, NewRecord};
+use milepost::batch::{Codec, HEADER_BYTES};
 use milepost::types::{Producer, varint};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::producer::ProducerPlan;
 
@@ -24,25 +25,43 @@ const SEND_TIME_PLACEHOLDER: [u8; SEND_TIME_BYTES] = *b"\xf1\xf2stamp\xf3";
 pub struct BatchShape {
     pub value_bytes: usize,
     pub batch_records: usize,
+    /// Compressed batches have text, and no send time.
+    pub codec: Codec,
 }
 
 impl BatchShape {
     /// Records of 1 KB that fill a batch of 64 KB.
-    pub const FULL_64_KB: BatchShape = BatchShape { value_bytes: 1024, batch_records: 63 };
+    pub const FULL_64_KB: BatchShape = BatchShape { value_bytes: 1024, batch_records: 63, codec: Codec::None };
 
     pub fn batch(&self, producer: Producer) -> Vec<u8> {
         self.batch_of(producer, false)
     }
 
     fn batch_of(&self, producer: Producer, transactional: bool) -> Vec<u8> {
-        let mut value: Vec<u8> = (0..self.value_bytes).map(|i| ((i * 131) >> 3) as u8).collect();
-        value[..SEND_TIME_BYTES].copy_from_slice(&SEND_TIME_PLACEHOLDER);
+        let BatchShape { value_bytes, batch_records, codec } = *self;
+        let values = if codec == Codec::None {
+            let mut value: Vec<u8> = (0..value_bytes).map(|i| ((i * 131) >> 3) as u8).collect();
+            value[..SEND_TIME_BYTES].copy_from_slice(&SEND_TIME_PLACEHOLDER);
+            value.repeat(batch_records)
+        } else {
+            json_events(value_bytes * batch_records)
+        };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64);
-        let records = vec![NewRecord::value(&value, now); self.batch_records];
+        let records: Vec<_> = values.chunks(value_bytes).map(|value| NewRecord::value(value, now)).collect();
         let base_sequence = if producer.id >= 0 { 0 } else { -1 };
-        build::batch(&records, &BatchOptions { producer, base_sequence, transactional, ..BatchOptions::default() })
-            .to_vec()
+        build::batch(&records, &BatchOptions { producer, base_sequence, transactional, codec, control: false }).to_vec()
     }
+}
+
+/// Text that compresses like the events of an application.
+fn json_events(bytes: usize) -> Vec<u8> {
+    let mut random = StdRng::seed_from_u64(1);
+    let events = std::iter::repeat_with(|| {
+        let (id, user, amount) = (random.random::<u64>(), random.random::<u16>(), random.random::<u8>());
+        let status = ["created", "paid", "shipped", "cancelled"][random.random_range(0..4)];
+        format!(r#"{{"order":"{id:x}","customer":{user},"status":"{status}","amount":{amount},"currency":"EUR"}}"#)
+    });
+    events.flat_map(String::into_bytes).take(bytes).collect()
 }
 
 /// Position of the send time in every batch of this shape.
@@ -60,7 +79,7 @@ pub fn read_send_time(batch: &[u8], send_time_position: usize) -> u64 {
 pub struct ProduceFrame {
     bytes: BytesMut,
     batches: Vec<std::ops::Range<usize>>,
-    send_time_position: usize,
+    send_time_position: Option<usize>,
 }
 
 impl ProduceFrame {
@@ -100,7 +119,8 @@ impl ProduceFrame {
         bytes.put_slice(&[0, 0]);
         let length = bytes.len() as i32 - 4;
         bytes[..4].copy_from_slice(&length.to_be_bytes());
-        ProduceFrame { bytes, batches, send_time_position: send_time_position(&batch) }
+        let send_time_position = (plan.shape.codec == Codec::None).then(|| send_time_position(&batch));
+        ProduceFrame { bytes, batches, send_time_position }
     }
 
     pub fn batch_bytes(&self) -> usize {
@@ -122,8 +142,9 @@ impl ProduceFrame {
         for range in &self.batches {
             let batch = &mut self.bytes[range.clone()];
             batch[SEQUENCE_POSITION..SEQUENCE_POSITION + 4].copy_from_slice(&sequence.to_be_bytes());
-            batch[self.send_time_position..self.send_time_position + SEND_TIME_BYTES]
-                .copy_from_slice(&send_time.to_be_bytes());
+            if let Some(position) = self.send_time_position {
+                batch[position..position + SEND_TIME_BYTES].copy_from_slice(&send_time.to_be_bytes());
+            }
             build::write_crc(batch);
         }
         &self.bytes

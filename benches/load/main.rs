@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! $ cargo bench --bench load                      all scenarios, about fifteen minutes
-//! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, tls, single,
-//!                                                 sequential, transactional, partitions, polls, slow-store
+//! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, compressed, tls,
+//!                                                 single, sequential, transactional, partitions, polls, slow-store
 //!       --runs N      number of runs, of which the median is printed [default: 3]
 //!       --seconds N   duration of paced load, sequential load and idle measurements [default: 10]
 //!       --rate N      MB/s of paced load [default: 5]
@@ -32,10 +32,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::scenarios::LoadOptions;
 
-const SCENARIOS: [&str; 10] = [
+const SCENARIOS: [&str; 11] = [
     "paced",
     "objects",
     "throughput",
+    "compressed",
     "tls",
     "single",
     "sequential",
@@ -70,6 +71,7 @@ async fn run(options: &LoadOptions, scenarios: Vec<String>) -> Result<()> {
             "paced" => scenarios::paced(options).await,
             "objects" => scenarios::objects(options).await,
             "throughput" => scenarios::throughput(options).await,
+            "compressed" => scenarios::compressed(options).await,
             "tls" => scenarios::tls(options).await,
             "single" => scenarios::single(options).await,
             "sequential" => scenarios::sequential(options).await,

@@ -1,5 +1,6 @@
 //! The scenarios, with a target or an estimate for each measurement.
 
+mod compressed;
 mod paced;
 mod partitions;
 mod polls;
@@ -16,6 +17,7 @@ use anyhow::Result;
 use futures::future::try_join_all;
 use milepost::batch::NO_PRODUCER;
 
+pub use self::compressed::compressed;
 pub use self::paced::{objects, paced};
 pub use self::partitions::partitions;
 pub use self::polls::polls;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use milepost::batch::Codec;
 
 use crate::cluster::BenchCluster;
 use crate::frame::BatchShape;
@@ -38,7 +39,7 @@ async fn measure_sequential(cluster: &BenchCluster, options: &LoadOptions, store
         client_id: "load,zone=az1".into(),
         topic: TOPIC.into(),
         partitions: vec![0],
-        shape: BatchShape { value_bytes: 100, batch_records: 1 },
+        shape: BatchShape { value_bytes: 100, batch_records: 1, codec: Codec::None },
         pace: Pace::ClosedFor { time },
         in_flight_max: 1,
         transactions: None,

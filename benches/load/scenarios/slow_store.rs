@@ -16,12 +16,15 @@ const PARTITIONS: i32 = 16;
 const SLOW: Duration = Duration::from_millis(1500);
 
 /// Records stay in the memory for requests until their PUT ends. With enough of it, CPU time should be the limit.
+/// While the last PUT is delayed, the producers have nothing left to send, so the last column omits that time.
 /// The S3 server needs 12 times `--mb` of memory.
 pub async fn slow_store(options: &LoadOptions) -> Result<()> {
     println!("\nfull rate into one broker, {PRODUCERS} producers");
-    println!("| PUT +, ms | memory_bytes_max | MB/s | busy cores: brokers, S3 server and clients |");
-    println!("|---|---|---|---|");
-    for (latency, memory) in [(Duration::ZERO, "4GiB"), (SLOW, "4GiB"), (SLOW, "1GiB")] {
+    println!(
+        "| PUT +, ms | memory_bytes_max | MB/s | busy cores: brokers, S3 server and clients | without the last delay |"
+    );
+    println!("|---|---|---|---|---|");
+    for (latency, memory) in [(Duration::ZERO, "8GiB"), (SLOW, "8GiB"), (SLOW, "4GiB"), (SLOW, "1GiB")] {
         let arguments = &["--memory-bytes-max", memory];
         let plan =
             ClusterPlan { latency, store_bytes: 12 * options.bytes, arguments, ..ClusterPlan::new(&options.binary) };
@@ -34,8 +37,16 @@ pub async fn slow_store(options: &LoadOptions) -> Result<()> {
         let started = Instant::now();
         let bytes = produce(plans, started).await?.bytes;
         let elapsed = started.elapsed();
-        let cores = (cpu()? - cpu_before).as_secs_f64() / elapsed.as_secs_f64();
-        println!("| {} | {memory} | {:.0} | {cores:.2} |", ms(latency), mb_per_second(bytes, elapsed));
+        let cpu = cpu()? - cpu_before;
+        let sending = elapsed - latency;
+        println!(
+            "| {} | {memory} | {:.0} | {:.2} | {:.0} MB/s, {:.2} cores |",
+            ms(latency),
+            mb_per_second(bytes, elapsed),
+            cpu.div_duration_f64(elapsed),
+            mb_per_second(bytes, sending),
+            cpu.div_duration_f64(sending),
+        );
     }
     Ok(())
 }
