@@ -230,7 +230,7 @@ pub async fn serve_store(latency_ms: &str, store_bytes: &str, keystore: Option<&
 
 /// In a virtual machine, the first use of a page can cost more than all other work on its bytes. The host may take back pages
 /// that stay free.
-fn touch_memory(bytes: u64) {
+pub fn touch_memory(bytes: u64) {
     drop(std::hint::black_box(vec![1u8; bytes as usize]));
 }
 

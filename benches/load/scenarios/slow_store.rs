@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use milepost_test_support::usage;
 
-use crate::cluster::{BenchCluster, ClusterPlan};
+use crate::cluster::{BenchCluster, ClusterPlan, touch_memory};
 use crate::producer::Pace;
 use crate::scenarios::{LoadOptions, create_topic, produce, producer_plans};
 use crate::statistics::{mb_per_second, ms};
@@ -32,6 +32,8 @@ pub async fn slow_store(options: &LoadOptions) -> Result<()> {
         let pace = Pace::Closed { bytes: 8 * options.bytes / PRODUCERS as u64 };
         let mut plans = producer_plans(&cluster, PRODUCERS, |_, _| (0..PARTITIONS).collect(), pace);
         plans.truncate(PRODUCERS);
+        // For the requests in flight. With new memory, the clients pause so long within a frame that they are disconnected.
+        touch_memory(4 * options.bytes);
         let cpu = || anyhow::Ok(cluster.broker_cpu()? + cluster.store_cpu()? + usage::cpu(std::process::id())?);
         let cpu_before = cpu()?;
         let started = Instant::now();
