@@ -3,8 +3,8 @@
 #
 #   packaging/build.sh [--binary PATH] [--out DIR] [--revision N] [PACKAGE…]
 #
-# PACKAGE is tar, deb, rpm, image, chart or debug; by default all are built. Without --binary, cargo builds the broker,
-# which takes a long time. DIR (target/packages) gets the packages instead of earlier ones. The version is that in
+# PACKAGE is tar, deb, rpm, image, chart or debug; by default all are built. Without --binary, build_broker.sh builds the
+# broker, which takes a long time. DIR (target/packages) gets the packages instead of earlier ones. The version is that in
 # Cargo.toml. N (1) distinguishes deb and rpm packages of one version.
 set -euo pipefail
 umask 022
@@ -145,8 +145,7 @@ build_debug() {
 install_build_tools
 if [ -z "$binary" ]; then
     commit=$(git -C "$ROOT" describe --always --dirty --abbrev=12 --exclude '*')
-    (cd "$ROOT" && MILEPOST_BUILD_COMMIT=$commit cargo build --locked --profile dist --bin milepost)
-    binary=$TARGET_DIR/dist/milepost
+    binary=$(MILEPOST_BUILD_COMMIT=$commit "$HERE/build_broker.sh")
 fi
 found=$("$binary" --version)
 [[ $found == "milepost $VERSION "* ]] || { echo "$binary is $found, but Cargo.toml has $VERSION" >&2 && exit 1; }
