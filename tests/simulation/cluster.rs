@@ -18,7 +18,7 @@ use milepost::replica::{LocalShard, LocalShards};
 use milepost::types::{BrokerId, NodeId, ROOT_SHARD};
 use rand::Rng;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 
 use crate::connection::SimulatedConnection;
@@ -268,7 +268,7 @@ impl SimulatedCluster {
         self.create(&late).await;
     }
 
-    /// Retries until the topics exist.
+    /// Retries until the topics exist, at the next one of the first three brokers after each ten seconds.
     async fn create(&self, names: &[&'static str]) {
         let topic = |name: &&'static str| {
             let name = *name;
@@ -284,8 +284,11 @@ impl SimulatedCluster {
         };
         let topics = names.iter().map(topic).collect();
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000);
+        let started = Instant::now();
         loop {
-            if let Ok(connection) = SimulatedConnection::open(1, "admin").await
+            // A fault may delay the start of one broker until production has ended.
+            let broker = 1 + started.elapsed().as_secs() / 10 % 3;
+            if let Ok(connection) = SimulatedConnection::open(broker as i32, "admin").await
                 && let Ok(response) = connection
                     .send_request::<_, CreateTopicsResponse>(ApiKey::CreateTopics, 7, &request, CREATE_TIMEOUT)
                     .await
