@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the broker of the packages with profile-guided optimization, and prints its path. Takes about two hours on two cores.
+# Builds the broker of the packages with profile-guided optimization, and prints its path. Allow two hours on two cores.
 #
 # A first build counts its branches and calls while the load benchmark runs. The second build is optimized for these counts.
 set -euo pipefail

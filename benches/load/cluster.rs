@@ -79,14 +79,15 @@ impl Drop for OwnedProcess {
 }
 
 impl Drop for BenchCluster {
-    /// Brokers that are built for profile-guided optimization write their profiles only when they exit by themselves.
+    /// Stops instrumented brokers with SIGTERM. After SIGKILL, no profile would be written.
     fn drop(&mut self) {
         if std::env::var_os("LLVM_PROFILE_FILE").is_none() {
             return;
         }
         let pids = self.brokers.iter().map(|broker| broker.pid().to_string());
-        if Command::new("kill").args(pids).status().is_ok() {
-            self.brokers.iter_mut().for_each(|broker| drop(broker.process.0.wait()));
+        Command::new("kill").args(pids).status().expect("kill is installed");
+        for broker in &mut self.brokers {
+            broker.process.0.wait().expect("the broker is a child process");
         }
     }
 }

@@ -74,6 +74,7 @@ impl BufList {
 
     /// The chunks in order. None of them is empty.
     pub fn into_chunks(mut self) -> Vec<Bytes> {
+        // `flush_buffer` would allocate to split the buffer.
         if !self.buffer.is_empty() {
             self.chunks.push(self.buffer.freeze());
         }

@@ -100,6 +100,7 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// `Invalid` if a topic has an id in a version with names, or a name in a version with ids.
 pub fn encode(version: i16, response: FetchResponse) -> Result<BufList, ProtocolError> {
     let compact = version >= FLEXIBLE_SINCE;
+    // Enough for an empty response.
     let mut out = BufList::from(BytesMut::with_capacity(128));
     let mut writer = ProtocolWriter::new(&mut out, compact);
     writer.i32(response.throttle_time_ms);

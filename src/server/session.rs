@@ -29,6 +29,7 @@ pub(super) async fn run(
     let (mute_sender, muted_until) = watch::channel(None);
     let pipeline = Arc::new(Semaphore::new(limits.pipeline_max));
     let meter = client.meter.clone();
+    // Boxed, because it is moved for each request.
     let reader = Box::new(RequestReader {
         server: server.clone(),
         client,
@@ -65,6 +66,7 @@ pub(super) async fn run(
                 }
                 match encode_response(server.metrics(), context, outcome) {
                     Ok(Some((response, charge))) => {
+                        // `resize` takes the memory if it is free.
                         if charge.response_memory.is_acquired() || charge.response_memory.resize(response.len()) {
                             writer.push(response, charge)?;
                         } else {

@@ -268,7 +268,7 @@ impl SimulatedCluster {
         self.create(&late).await;
     }
 
-    /// Retries until the topics exist, at the next one of the first three brokers after each ten seconds.
+    /// Retries until the topics exist. Every ten seconds it moves to the next of brokers 1 to 3.
     async fn create(&self, names: &[&'static str]) {
         let topic = |name: &&'static str| {
             let name = *name;

@@ -32,7 +32,7 @@ pub async fn slow_store(options: &LoadOptions) -> Result<()> {
         let pace = Pace::Closed { bytes: 8 * options.bytes / PRODUCERS as u64 };
         let mut plans = producer_plans(&cluster, PRODUCERS, |_, _| (0..PARTITIONS).collect(), pace);
         plans.truncate(PRODUCERS);
-        // For the requests in flight. With new memory, the clients pause so long within a frame that they are disconnected.
+        // For the requests in flight. Otherwise page faults may stall a client within a frame until it is disconnected.
         touch_memory(4 * options.bytes);
         let cpu = || anyhow::Ok(cluster.broker_cpu()? + cluster.store_cpu()? + usage::cpu(std::process::id())?);
         let cpu_before = cpu()?;
