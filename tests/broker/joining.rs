@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::support::{
     TEST_TIMEOUT, TestClient, TestCluster, config, shut_down_all, start_broker_in, str_bytes, wait_for_metadata,
+    wait_until,
 };
 
 async fn wait_for_root_voters(broker: &BrokerServer, count: usize) {
@@ -79,7 +80,9 @@ async fn a_stopped_broker_stays_deregistered() {
     // It led the root shard, and still acknowledges heartbeats of the next leader while it shuts down.
     leaving.shut_down().await;
     wait_for_metadata(&brokers[0], |view| view.broker(BrokerId(0)).is_some_and(|b| !b.ready && !b.alive)).await;
-    assert_ne!(brokers[0].cluster().controller(), Some(BrokerId(0)));
+    // The election needs only two votes, so this broker may learn of it later.
+    let has_new_controller = async || brokers[0].cluster().controller().is_some_and(|id| id != BrokerId(0));
+    wait_until("another controller", has_new_controller).await;
     shut_down_all(brokers).await;
 }
 
