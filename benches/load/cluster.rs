@@ -119,7 +119,7 @@ impl BenchCluster {
             command.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
             command.stdout(Stdio::null());
             let process = OwnedProcess(command.spawn().context("starting a broker")?);
-            let address = BrokerAddress { socket: address.clone(), tls: connector.clone() };
+            let address = BrokerAddress { socket: address.clone(), tls: connector.clone(), send_buffer_bytes: None };
             brokers.push(BrokerProcess { address, process });
         }
         let store_address = url.strip_prefix("http://").map(str::to_owned);
@@ -136,7 +136,7 @@ impl BenchCluster {
         command.args(["serve", "--listen", &addresses[0], "--internal-listen", &addresses[1]]);
         command.args(["--log-filter", "error", "--data-dir"]).arg(data.path()).stdout(Stdio::null());
         let process = OwnedProcess(command.spawn().context("starting a broker")?);
-        let address = BrokerAddress { socket: addresses[0].clone(), tls: None };
+        let address = BrokerAddress { socket: addresses[0].clone(), tls: None, send_buffer_bytes: None };
         let brokers = vec![BrokerProcess { address, process }];
         let cluster = BenchCluster { brokers, store: None, store_address: None, _data: data };
         cluster.wait_ready().await?;

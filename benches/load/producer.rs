@@ -1,6 +1,8 @@
 //! One idempotent or transactional producer on one connection.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -31,15 +33,38 @@ pub struct ProducerPlan {
     pub transactions: Option<(String, Duration)>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub enum Pace {
     /// Sends the next request after each response, until this many bytes were sent.
     Closed { bytes: u64 },
+    /// Like `Closed`, but the bytes of all producers with this load count. So they end together.
+    ClosedTogether(Arc<SharedLoad>),
     /// Sends the next request after each response, for this time.
     ClosedFor { time: Duration },
     /// Sends a request per interval regardless of responses, for this time. Latency is measured from the scheduled
     /// time.
     Open { interval: Duration, time: Duration },
+}
+
+/// The bytes that several producers send together.
+pub struct SharedLoad {
+    bytes: u64,
+    sent: AtomicU64,
+    acknowledged: AtomicU64,
+}
+
+impl SharedLoad {
+    pub fn new(bytes: u64) -> Arc<SharedLoad> {
+        Arc::new(SharedLoad { bytes, sent: AtomicU64::new(0), acknowledged: AtomicU64::new(0) })
+    }
+
+    pub fn is_sent(&self) -> bool {
+        self.sent.load(Relaxed) >= self.bytes
+    }
+
+    pub fn acknowledged_bytes(&self) -> u64 {
+        self.acknowledged.load(Relaxed)
+    }
 }
 
 #[derive(Default)]
@@ -63,7 +88,7 @@ pub async fn run(plan: ProducerPlan, epoch: Instant) -> Result<ProducerReport> {
         None => (None, init_idempotent_producer(&mut connection).await?),
     };
     let mut frame = ProduceFrame::new(&plan, producer);
-    let mut schedule = Schedule::new(plan.pace, frame.batch_bytes() as u64);
+    let mut schedule = Schedule::new(plan.pace.clone(), frame.batch_bytes() as u64);
     let mut in_flight = VecDeque::with_capacity(IN_FLIGHT_MAX);
     let mut correlation = 0i32;
     let mut sequence = 0i32;
@@ -108,6 +133,9 @@ pub async fn run(plan: ProducerPlan, epoch: Instant) -> Result<ProducerReport> {
                 check_response(response?, expected)?;
                 report.latencies.push(since.elapsed());
                 report.bytes += frame.batch_bytes() as u64;
+                if let Pace::ClosedTogether(load) = &plan.pace {
+                    load.acknowledged.fetch_add(frame.batch_bytes() as u64, Relaxed);
+                }
             }
             () = wake => {}
         }
@@ -150,6 +178,7 @@ impl Schedule {
     fn due(&self) -> Option<Instant> {
         match self.pace {
             Pace::Closed { bytes } => (self.sent_requests * self.frame_bytes < bytes).then_some(self.started),
+            Pace::ClosedTogether(ref load) => (!load.is_sent()).then_some(self.started),
             Pace::ClosedFor { time } => (self.started.elapsed() < time).then_some(self.started),
             Pace::Open { interval, time } => {
                 let offset = interval * self.sent_requests as u32;
@@ -161,8 +190,12 @@ impl Schedule {
     /// Counts the next request as sent; returns the start of its latency measurement.
     fn start_next(&mut self, due: Instant) -> Instant {
         self.sent_requests += 1;
-        match self.pace {
+        match &self.pace {
             Pace::Closed { .. } | Pace::ClosedFor { .. } => Instant::now(),
+            Pace::ClosedTogether(load) => {
+                load.sent.fetch_add(self.frame_bytes, Relaxed);
+                Instant::now()
+            }
             Pace::Open { .. } => due,
         }
     }

@@ -111,7 +111,7 @@ impl CoordinatorConnection {
             let response = response.coordinators.first().context("no coordinator in the response")?;
             if response.error_code == 0 {
                 let socket = format!("{}:{}", response.host.as_str(), response.port);
-                let address = BrokerAddress { socket, tls: self.address.tls.clone() };
+                let address = BrokerAddress { socket, ..self.address.clone() };
                 self.connection = BenchConnection::open(&address, &self.client_id).await?;
                 return Ok(());
             }

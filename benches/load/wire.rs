@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::TcpSocket;
 use tokio_rustls::TlsConnector;
 
 /// Capacity that is reserved for a read.
@@ -22,6 +22,8 @@ pub struct BrokerAddress {
     pub socket: String,
     /// `None` for a listener without TLS.
     pub tls: Option<TlsConnector>,
+    /// Size of the client's send buffer; `None` lets the kernel choose.
+    pub send_buffer_bytes: Option<u32>,
 }
 
 impl fmt::Display for BrokerAddress {
@@ -44,7 +46,11 @@ pub struct BenchConnection {
 impl BenchConnection {
     pub async fn open(address: &BrokerAddress, client_id: &str) -> Result<BenchConnection> {
         let context = || format!("connecting to {address}");
-        let socket = TcpStream::connect(&address.socket).await.with_context(context)?;
+        let socket = TcpSocket::new_v4()?;
+        if let Some(bytes) = address.send_buffer_bytes {
+            socket.set_send_buffer_size(bytes)?;
+        }
+        let socket = socket.connect(address.socket.parse()?).await.with_context(context)?;
         socket.set_nodelay(true)?;
         let stream: Box<dyn ByteStream> = match &address.tls {
             Some(tls) => Box::new(tls.connect(Ipv4Addr::LOCALHOST.into(), socket).await.with_context(context)?),

@@ -66,7 +66,7 @@ fn producer_plans(
         topic: TOPIC.into(),
         partitions: partitions(broker, n),
         shape: BatchShape::FULL_64_KB,
-        pace,
+        pace: pace.clone(),
         in_flight_max: producer::IN_FLIGHT_MAX,
         transactions: None,
     };

@@ -8,7 +8,7 @@ use milepost_test_support::usage;
 
 use crate::cluster::{BROKERS, BenchCluster, CACHE_BYTES, ClusterPlan};
 use crate::consumer::{self, ReadUntil};
-use crate::producer::Pace;
+use crate::producer::{Pace, SharedLoad};
 use crate::scenarios::partitions::idle_usage;
 use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans};
 use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
@@ -35,15 +35,16 @@ pub async fn throughput(options: &LoadOptions) -> Result<()> {
     );
     println!("|---|---|---|---|---|---|---|---|---|---|---|");
     let idle_cores = measure_idle(options).await?;
-    for batches in [1usize, 16] {
+    for (batches, end) in [(1, ProducersEnd::Separately), (16, ProducersEnd::Separately), (1, ProducersEnd::Together)] {
         let mut runs = Vec::new();
         for _ in 0..options.runs {
-            runs.push(measure_throughput(options, batches, TlsPlan::NONE).await?);
+            runs.push(measure_throughput(options, batches, end, TlsPlan::NONE).await?);
         }
         let median_of = |value: fn(&ThroughputRun) -> f64| median_of_runs(&runs, value);
         println!(
-            "| {} × {batches} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
+            "| {} × {batches}{} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
             BATCHES_IN_FLIGHT / batches * BROKERS,
+            if end == ProducersEnd::Together { ", ending together" } else { "" },
             median_of(|run| run.produce.mb_per_second),
             median_of(|run| run.uploaded_per_byte),
             median_of(|run| run.produce.broker_cpu_per_gb),
@@ -73,6 +74,15 @@ async fn measure_idle(options: &LoadOptions) -> Result<f64> {
 const BATCHES_IN_FLIGHT: usize = 32;
 /// Fits in the cache of every broker.
 const CACHED_BYTES: u64 = 64 * MB;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ProducersEnd {
+    /// Each has the same number of bytes. The last ones fill no object and wait for the request budget, which can take more than
+    /// half of the run.
+    Separately,
+    /// All send until the run ends. Only this shows the maximum rate.
+    Together,
+}
 
 pub struct ThroughputRun {
     pub produce: ResourceUse,
@@ -131,7 +141,12 @@ impl ResourceMeter<'_> {
 }
 
 /// Produces and consumes with `batches` batches per request.
-pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsPlan) -> Result<ThroughputRun> {
+pub async fn measure_throughput(
+    options: &LoadOptions,
+    batches: usize,
+    end: ProducersEnd,
+    tls: TlsPlan,
+) -> Result<ThroughputRun> {
     let per_broker = BATCHES_IN_FLIGHT / batches;
     let clients = BROKERS * per_broker;
     let fill_bytes = CACHE_BYTES * BROKERS as u64 * 3 / 2;
@@ -159,8 +174,12 @@ pub async fn measure_throughput(options: &LoadOptions, batches: usize, tls: TlsP
 
     produce(producer_plans(&cluster, per_broker, partitions, pace(fill_bytes)), epoch).await?;
     let uploaded_before = cluster.uploaded_bytes()?;
+    let pace = match end {
+        ProducersEnd::Separately => pace(options.bytes),
+        ProducersEnd::Together => Pace::ClosedTogether(SharedLoad::new(options.bytes)),
+    };
     let meter = ResourceMeter::start(&cluster)?;
-    let report = produce(producer_plans(&cluster, per_broker, partitions, pace(options.bytes)), epoch).await?;
+    let report = produce(producer_plans(&cluster, per_broker, partitions, pace), epoch).await?;
     let produce = meter.finish(report.bytes)?;
     let uploaded_per_byte = (cluster.uploaded_bytes()? - uploaded_before) as f64 / report.bytes as f64;
     Ok(ThroughputRun { produce, consume, ack_latencies: report.latencies, uploaded_per_byte })

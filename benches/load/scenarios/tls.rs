@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::scenarios::LoadOptions;
-use crate::scenarios::throughput::{ThroughputRun, measure_throughput, median_of_runs};
+use crate::scenarios::throughput::{ProducersEnd, ThroughputRun, measure_throughput, median_of_runs};
 use crate::tls::TlsPlan;
 
 const BATCHES: usize = 16;
@@ -29,7 +29,7 @@ pub async fn tls(options: &LoadOptions) -> Result<()> {
     // Alternate between the plans, so that other load on the machine affects all of them equally.
     for _ in 0..options.runs {
         for ((_, plan), runs) in PLANS.iter().zip(&mut runs) {
-            runs.push(measure_throughput(options, BATCHES, *plan).await?);
+            runs.push(measure_throughput(options, BATCHES, ProducersEnd::Separately, *plan).await?);
         }
     }
     for ((name, _), runs) in PLANS.iter().zip(&runs) {
