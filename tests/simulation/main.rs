@@ -179,6 +179,8 @@ impl Simulation {
         self.advance(fault_time, true);
         self.faults.end_all(&mut self.sim);
         self.advance(FAULT_FREE_TIME, false);
+        // An empty history would pass every check.
+        self.advance_until(|cluster| cluster.history.acked_count() > 0, "a record is acknowledged");
         self.cluster.is_producing.set(false);
         self.advance_until(|cluster| cluster.producing_zones.get() == 0, "all records are acknowledged");
         self.advance_until(SimulatedCluster::has_recovered, "all brokers run and no shard is moving");
