@@ -37,7 +37,7 @@ pub struct ProducerPlan {
 pub enum Pace {
     /// Sends the next request after each response, until this many bytes were sent.
     Closed { bytes: u64 },
-    /// Like `Closed`, but the bytes of all producers with this load count. So they end together.
+    /// Like `Closed`, but the producers share one limit of bytes, so they end together.
     ClosedTogether(Arc<SharedLoad>),
     /// Sends the next request after each response, for this time.
     ClosedFor { time: Duration },

@@ -37,7 +37,7 @@ set -e
 unset MILEPOST_MEMORY_BYTES_MAX MILEPOST_CACHE_BYTES
 arguments=()
 while [ \$# -gt 0 ]; do
-    case \$1 in --memory-bytes-max | --cache-bytes) shift ;; *) arguments+=("\$1") ;; esac
+    case \$1 in --memory-bytes-max | --cache-bytes | --socket-buffer-bytes) shift ;; *) arguments+=("\$1") ;; esac
     shift
 done
 exec "$CLUSTER_BIN/milepost" "\${arguments[@]}"

@@ -15,16 +15,16 @@ use crate::statistics::{mb_per_second, ms};
 const PRODUCERS: usize = 500;
 const PARTITIONS: i32 = 16;
 const SLOW: Duration = Duration::from_millis(1500);
-/// For both ends of the producers' connections. The buffers that Linux chooses would exceed its `tcp_mem`. It then drops
-/// packets, and connections stall for seconds.
+/// For both ends of the producers' connections. With buffers of its own choice, Linux may exceed `tcp_mem`. It then
+/// drops packets, and connections stall for seconds.
 const SOCKET_BUFFER_BYTES: u32 = 256 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Records stay in the memory for requests until their PUT ends. With enough of it, CPU time should be the limit.
+/// Records stay in the memory for requests until their PUT ends. With enough memory, CPU time should be the limit.
 ///
-/// The steady state lasts from when a quarter of the bytes is acknowledged until the last request is sent. It omits the first
-/// PUTs, during which nothing can be acknowledged, and the last ones, during which the producers have nothing to send.
-/// The S3 server needs 13 times `--mb` of memory.
+/// The steady state lasts from when a quarter of the bytes is acknowledged until the last request is sent. It omits
+/// the first PUTs, during which nothing can be acknowledged, and the last ones, during which the producers have nothing
+/// to send. The S3 server needs 13 times `--mb` of memory.
 pub async fn slow_store(options: &LoadOptions) -> Result<()> {
     println!(
         "\nfull rate into one broker, {PRODUCERS} producers; busy cores of brokers, S3 server and clients together"
@@ -84,7 +84,12 @@ impl Progress {
 
     fn rates_since(&self, start: &Progress) -> String {
         let elapsed = self.time - start.time;
+        // A shorter time may contain only one burst of acknowledgements.
+        if elapsed < 2 * SLOW {
+            return "too short".into();
+        }
         let rate = mb_per_second(self.acknowledged_bytes - start.acknowledged_bytes, elapsed);
-        format!("{rate:.0} MB/s, {:.2} cores", (self.cpu - start.cpu).div_duration_f64(elapsed))
+        let cores = (self.cpu - start.cpu).div_duration_f64(elapsed);
+        format!("{rate:.0} MB/s and {cores:.2} cores for {elapsed:.1?}")
     }
 }

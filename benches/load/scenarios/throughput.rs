@@ -77,8 +77,8 @@ const CACHED_BYTES: u64 = 64 * MB;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ProducersEnd {
-    /// Each has the same number of bytes. The last ones fill no object and wait for the request budget, which can take more than
-    /// half of the run.
+    /// Each has the same number of bytes. The last ones fill no object and wait for the request budget, which can take
+    /// more than half of the run.
     Separately,
     /// All send until the run ends. Only this shows the maximum rate.
     Together,
