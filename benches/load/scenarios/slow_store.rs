@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use futures::future::try_join_all;
 use milepost_test_support::usage;
 use tokio::time::sleep;
 
 use crate::cluster::{BenchCluster, ClusterPlan, touch_memory};
-use crate::producer::{Pace, SharedLoad};
-use crate::scenarios::{LoadOptions, create_topic, produce, producer_plans};
+use crate::producer::{self, Pace, SharedLoad};
+use crate::scenarios::{LoadOptions, create_topic, producer_plans};
 use crate::statistics::{mb_per_second, ms};
 
 /// With five requests of 1 MB each, they have 2.6 GB in flight. That is enough for 1.7 GB/s.
@@ -66,7 +67,10 @@ async fn measure(cluster: &BenchCluster, bytes: u64) -> Result<(String, String)>
         Ok(Progress::now(cluster, &load)?.rates_since(&start))
     };
     let start = Progress::now(cluster, &load)?;
-    let (_, steady_state) = tokio::try_join!(produce(plans, start.time), steady_state)?;
+    // In one task, they would share its budget of operations per poll, and some would stall within a frame for seconds.
+    let tasks = plans.into_iter().map(|plan| tokio::spawn(producer::run(plan, start.time)));
+    let producing = try_join_all(tasks.map(async |task| task.await?));
+    let (_, steady_state) = tokio::try_join!(producing, steady_state)?;
     Ok((Progress::now(cluster, &load)?.rates_since(&start), steady_state))
 }
 
