@@ -83,6 +83,7 @@ async fn a_stopped_broker_stays_deregistered() {
     // The election needs only two votes, so this broker may learn of it later.
     let has_new_controller = async || brokers[0].cluster().controller().is_some_and(|id| id != BrokerId(0));
     wait_until("another controller", has_new_controller).await;
+    assert!(brokers[0].cluster().view().broker(BrokerId(0)).is_some_and(|b| !b.ready && !b.alive));
     shut_down_all(brokers).await;
 }
 

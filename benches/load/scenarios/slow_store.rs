@@ -67,7 +67,7 @@ async fn measure(cluster: &BenchCluster, bytes: u64) -> Result<(String, String)>
         Ok(Progress::now(cluster, &load)?.rates_since(&start))
     };
     let start = Progress::now(cluster, &load)?;
-    // In one task, they would share its budget of operations per poll, and some would stall within a frame for seconds.
+    // One task each. Otherwise the producers share Tokio's cooperative budget, and some stall within a frame.
     let tasks = plans.into_iter().map(|plan| tokio::spawn(producer::run(plan, start.time)));
     let producing = try_join_all(tasks.map(async |task| task.await?));
     let (_, steady_state) = tokio::try_join!(producing, steady_state)?;
