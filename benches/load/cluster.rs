@@ -26,8 +26,8 @@ const BUCKET: &str = "milepost";
 /// Options that differ between the clusters of a run.
 #[derive(Clone, Copy)]
 pub struct ClusterPlan<'a> {
-    /// Path of the broker binary.
-    pub binary: &'a str,
+    /// Path of each broker's binary.
+    pub binaries: [&'a str; BROKERS],
     /// Latency that the S3 server adds to every request.
     pub latency: Duration,
     /// Memory that the S3 server prepares for objects before it starts. It takes more if necessary.
@@ -43,7 +43,7 @@ impl ClusterPlan<'_> {
     /// Default settings, and a store without latency.
     pub fn new(binary: &str) -> ClusterPlan<'_> {
         ClusterPlan {
-            binary,
+            binaries: [binary; BROKERS],
             latency: Duration::ZERO,
             store_bytes: 0,
             puts_per_second: None,
@@ -95,7 +95,7 @@ impl Drop for BenchCluster {
 impl BenchCluster {
     pub async fn start(plan: ClusterPlan<'_>) -> Result<BenchCluster> {
         let data = tempfile::tempdir()?;
-        let tls = ClusterTls::create(plan.tls, plan.binary, BROKERS, data.path())?;
+        let tls = ClusterTls::create(plan.tls, plan.binaries[0], BROKERS, data.path())?;
         let connector = tls.connector()?;
         let (store, url) = start_store(&plan, tls.store_keystore())?;
         // For the caches of the brokers and the buffers of sockets.
@@ -105,7 +105,7 @@ impl BenchCluster {
         let store_url = format!("s3://{BUCKET}/load?endpoint={url}&region=us-east-1");
         let mut brokers = Vec::with_capacity(BROKERS);
         for (n, address) in clients.iter().enumerate() {
-            let mut command = Command::new(plan.binary);
+            let mut command = Command::new(plan.binaries[n]);
             command.args(["serve", "--broker-id", &(n + 1).to_string(), "--zone", &format!("az{}", n + 1)]);
             command.args(["--internal-listen", &internal[n], "--seeds", &internal.join(",")]);
             command.args(["--cache-bytes", &CACHE_BYTES.to_string()]);

@@ -3,11 +3,13 @@
 //! ```text
 //! $ cargo bench --bench load                      all scenarios, about fifteen minutes
 //! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, compressed, tls,
-//!                                                 single, sequential, transactional, partitions, polls, slow-store
+//!                                                 single, sequential, transactional, partitions, polls, slow-store,
+//!                                                 compare
 //!       --runs N      number of runs, of which the median is printed [default: 3]
 //!       --seconds N   duration of paced load, sequential load and idle measurements [default: 10]
 //!       --rate N      MB/s of paced load [default: 5]
-//!       --binary PATH broker binary of another build, for comparison
+//!       --binary PATH broker binary of another build
+//!       --baseline PATH  broker binary that `compare` compares with
 //!       --mb N        bytes written and read at full rate, in MB [default: 1000]
 //! ```
 //! CPU time is measured per process by the operating system, so that clients and the S3 server are separate from the
@@ -32,7 +34,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::scenarios::LoadOptions;
 
-const SCENARIOS: [&str; 11] = [
+const SCENARIOS: [&str; 12] = [
     "paced",
     "objects",
     "throughput",
@@ -44,6 +46,7 @@ const SCENARIOS: [&str; 11] = [
     "partitions",
     "polls",
     "slow-store",
+    "compare",
 ];
 
 #[tokio::main(flavor = "current_thread")]
@@ -79,6 +82,7 @@ async fn run(options: &LoadOptions, scenarios: Vec<String>) -> Result<()> {
             "partitions" => scenarios::partitions(options).await,
             "polls" => scenarios::polls(options).await,
             "slow-store" => scenarios::slow_store(options).await,
+            "compare" => scenarios::compare(options).await,
             other => bail!("unknown scenario {other}, expected one of {SCENARIOS:?}"),
         }
         .with_context(|| format!("scenario {scenario}"))?;
@@ -88,7 +92,8 @@ async fn run(options: &LoadOptions, scenarios: Vec<String>) -> Result<()> {
 
 fn parse(arguments: Vec<String>) -> Result<(LoadOptions, Vec<String>)> {
     let binary = env!("CARGO_BIN_EXE_milepost").to_owned();
-    let mut options = LoadOptions { binary, runs: 3, seconds: 10, rate: 5_000_000, bytes: 1_000_000_000 };
+    let mut options =
+        LoadOptions { binary, baseline: None, runs: 3, seconds: 10, rate: 5_000_000, bytes: 1_000_000_000 };
     let mut names = Vec::new();
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
@@ -99,6 +104,7 @@ fn parse(arguments: Vec<String>) -> Result<(LoadOptions, Vec<String>)> {
             "--mb" => options.bytes = next()?.parse::<u64>()? * 1_000_000,
             "--rate" => options.rate = next()?.parse::<u64>()?.max(1) * 1_000_000,
             "--binary" => options.binary = next()?,
+            "--baseline" => options.baseline = Some(next()?),
             // cargo passes this argument to every benchmark.
             "--bench" => {}
             other => names.push(other.to_owned()),

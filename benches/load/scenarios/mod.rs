@@ -1,5 +1,6 @@
 //! The scenarios, with a target or an estimate for each measurement.
 
+mod compare;
 mod compressed;
 mod paced;
 mod partitions;
@@ -17,6 +18,7 @@ use anyhow::Result;
 use futures::future::try_join_all;
 use milepost::batch::NO_PRODUCER;
 
+pub use self::compare::compare;
 pub use self::compressed::compressed;
 pub use self::paced::{objects, paced};
 pub use self::partitions::partitions;
@@ -45,6 +47,8 @@ const MB: u64 = 1_000_000;
 pub struct LoadOptions {
     /// Path of the broker binary.
     pub binary: String,
+    /// Path of the broker binary that `compare` compares with.
+    pub baseline: Option<String>,
     pub runs: usize,
     pub seconds: u64,
     /// Rate of paced load, in bytes per second.

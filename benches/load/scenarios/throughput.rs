@@ -6,13 +6,12 @@ use anyhow::Result;
 use futures::future::try_join_all;
 use milepost_test_support::usage;
 
-use crate::cluster::{BROKERS, BenchCluster, CACHE_BYTES, ClusterPlan};
+use crate::cluster::{BROKERS, BenchCluster, BrokerProcess, CACHE_BYTES, ClusterPlan};
 use crate::consumer::{self, ReadUntil};
 use crate::producer::{Pace, SharedLoad};
 use crate::scenarios::partitions::idle_usage;
 use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans};
 use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
-use crate::tls::TlsPlan;
 
 /// Maximum throughput: produce through all three brokers, then consume from their caches.
 ///
@@ -38,7 +37,7 @@ pub async fn throughput(options: &LoadOptions) -> Result<()> {
     for (batches, end) in [(1, ProducersEnd::Separately), (16, ProducersEnd::Separately), (1, ProducersEnd::Together)] {
         let mut runs = Vec::new();
         for _ in 0..options.runs {
-            runs.push(measure_throughput(options, batches, end, TlsPlan::NONE).await?);
+            runs.push(measure_throughput(options, ClusterPlan::new(&options.binary), batches, end).await?);
         }
         let median_of = |value: fn(&ThroughputRun) -> f64| median_of_runs(&runs, value);
         println!(
@@ -95,6 +94,8 @@ pub struct ThroughputRun {
 pub struct ResourceUse {
     mb_per_second: f64,
     pub broker_cpu_per_gb: f64,
+    /// The parts of `broker_cpu_per_gb`.
+    pub cpu_per_gb_by_broker: Vec<f64>,
     pub store_cpu_per_gb: f64,
     pub client_cpu_per_gb: f64,
 }
@@ -112,7 +113,7 @@ pub fn median_of_runs(runs: &[ThroughputRun], value: fn(&ThroughputRun) -> f64) 
 /// CPU time of the cluster and of this process at the start of a measurement.
 struct ResourceMeter<'a> {
     cluster: &'a BenchCluster,
-    broker_cpu: Duration,
+    broker_cpu: Vec<Duration>,
     store_cpu: Duration,
     client_cpu: Duration,
     started: Instant,
@@ -122,7 +123,7 @@ impl ResourceMeter<'_> {
     fn start(cluster: &BenchCluster) -> Result<ResourceMeter<'_>> {
         Ok(ResourceMeter {
             cluster,
-            broker_cpu: cluster.broker_cpu()?,
+            broker_cpu: cluster.brokers.iter().map(BrokerProcess::cpu).collect::<Result<_>>()?,
             store_cpu: cluster.store_cpu()?,
             client_cpu: usage::cpu(std::process::id())?,
             started: Instant::now(),
@@ -131,9 +132,14 @@ impl ResourceMeter<'_> {
 
     fn finish(self, bytes: u64) -> Result<ResourceUse> {
         let elapsed = self.started.elapsed();
+        let mut cpu_per_gb_by_broker = Vec::new();
+        for (broker, before) in self.cluster.brokers.iter().zip(self.broker_cpu) {
+            cpu_per_gb_by_broker.push(cpu_per_gb(broker.cpu()? - before, bytes));
+        }
         Ok(ResourceUse {
             mb_per_second: mb_per_second(bytes, elapsed),
-            broker_cpu_per_gb: cpu_per_gb(self.cluster.broker_cpu()? - self.broker_cpu, bytes),
+            broker_cpu_per_gb: cpu_per_gb_by_broker.iter().sum(),
+            cpu_per_gb_by_broker,
             store_cpu_per_gb: cpu_per_gb(self.cluster.store_cpu()? - self.store_cpu, bytes),
             client_cpu_per_gb: cpu_per_gb(usage::cpu(std::process::id())? - self.client_cpu, bytes),
         })
@@ -143,16 +149,16 @@ impl ResourceMeter<'_> {
 /// Produces and consumes with `batches` batches per request.
 pub async fn measure_throughput(
     options: &LoadOptions,
+    plan: ClusterPlan<'_>,
     batches: usize,
     end: ProducersEnd,
-    tls: TlsPlan,
 ) -> Result<ThroughputRun> {
     let per_broker = BATCHES_IN_FLIGHT / batches;
     let clients = BROKERS * per_broker;
     let fill_bytes = CACHE_BYTES * BROKERS as u64 * 3 / 2;
     // Object compaction may upload every byte again.
     let store_bytes = 2 * (CACHED_BYTES + fill_bytes + options.bytes.min(1000 * MB));
-    let plan = ClusterPlan { tls, store_bytes, ..ClusterPlan::new(&options.binary) };
+    let plan = ClusterPlan { store_bytes, ..plan };
     let cluster = create_topic(BenchCluster::start(plan).await?, (clients * batches) as i32).await?;
     let partitions = |broker: usize, n: usize| {
         let first = (broker * per_broker + n) * batches;

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 
+use crate::cluster::ClusterPlan;
 use crate::scenarios::LoadOptions;
 use crate::scenarios::throughput::{ProducersEnd, ThroughputRun, measure_throughput, median_of_runs};
 use crate::tls::TlsPlan;
@@ -29,7 +30,8 @@ pub async fn tls(options: &LoadOptions) -> Result<()> {
     // Alternate between the plans, so that other load on the machine affects all of them equally.
     for _ in 0..options.runs {
         for ((_, plan), runs) in PLANS.iter().zip(&mut runs) {
-            runs.push(measure_throughput(options, BATCHES, ProducersEnd::Separately, *plan).await?);
+            let plan = ClusterPlan { tls: *plan, ..ClusterPlan::new(&options.binary) };
+            runs.push(measure_throughput(options, plan, BATCHES, ProducersEnd::Separately).await?);
         }
     }
     for ((name, _), runs) in PLANS.iter().zip(&runs) {

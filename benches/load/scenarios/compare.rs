@@ -1,0 +1,41 @@
+//! The difference in CPU time between two builds.
+
+use anyhow::Result;
+
+use crate::cluster::{BROKERS, ClusterPlan};
+use crate::scenarios::LoadOptions;
+use crate::scenarios::throughput::{ProducersEnd, ResourceUse, measure_throughput};
+use crate::statistics::mean_and_standard_error;
+
+/// Runs the first row of `throughput` with both builds in one cluster, so that both see the same noise. All brokers get
+/// the same bytes, but the leaders of shards work more. So a sample consists of two runs, in which the builds swap brokers.
+///
+/// Without `--baseline`, a build is compared with itself, which shows the noise.
+pub async fn compare(options: &LoadOptions) -> Result<()> {
+    let (binary, baseline) = (&options.binary, options.baseline.as_ref().unwrap_or(&options.binary));
+    let (mut produced, mut consumed) = (Vec::new(), Vec::new());
+    for sample in 0..options.runs {
+        let single = sample % BROKERS;
+        let run = |at_single, at_others| {
+            let mut plan = ClusterPlan::new(at_others);
+            plan.binaries[single] = at_single;
+            measure_throughput(options, plan, 1, ProducersEnd::Separately)
+        };
+        let (first, swapped) = (run(binary, baseline).await?, run(baseline, binary).await?);
+        let change = |first, swapped| (relative_cpu(first, single) / relative_cpu(swapped, single)).sqrt() - 1.0;
+        produced.push(change(&first.produce, &swapped.produce));
+        consumed.push(change(&first.consume, &swapped.consume));
+    }
+    println!("\nCPU time of {binary} compared with {baseline}; mean and standard error of {} samples", options.runs);
+    for (name, changes) in [("produced", produced), ("consumed", consumed)] {
+        let (mean, error) = mean_and_standard_error(&changes);
+        println!("per GB {name}: {:+.1} % ± {:.1}", 100.0 * mean, 100.0 * error);
+    }
+    Ok(())
+}
+
+/// The CPU time of one broker, divided by that of the others.
+fn relative_cpu(used: &ResourceUse, broker: usize) -> f64 {
+    let own = used.cpu_per_gb_by_broker[broker];
+    own / (used.broker_cpu_per_gb - own)
+}
