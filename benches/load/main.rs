@@ -20,6 +20,7 @@ mod cluster;
 mod consumer;
 mod frame;
 mod producer;
+mod relay;
 mod scenarios;
 mod statistics;
 mod tls;

@@ -10,7 +10,8 @@ use crate::statistics::mean_and_standard_error;
 /// Runs the first row of `throughput` with both builds in one cluster, so that both see the same noise. All brokers get
 /// the same bytes, but the leaders of shards work more. So a sample consists of two runs, in which the builds swap brokers.
 ///
-/// Without `--baseline`, a build is compared with itself, which shows the noise.
+/// Without `--baseline`, a build is compared with itself, which shows the noise. With a large `--mb` the result is useless,
+/// because one broker does all object compaction, and it is not the same one in each run.
 pub async fn compare(options: &LoadOptions) -> Result<()> {
     let (binary, baseline) = (&options.binary, options.baseline.as_ref().unwrap_or(&options.binary));
     let (mut produced, mut consumed) = (Vec::new(), Vec::new());

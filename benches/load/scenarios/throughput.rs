@@ -9,6 +9,7 @@ use milepost_test_support::usage;
 use crate::cluster::{BROKERS, BenchCluster, BrokerProcess, CACHE_BYTES, ClusterPlan};
 use crate::consumer::{self, ReadUntil};
 use crate::producer::{Pace, SharedLoad};
+use crate::relay::relay_cpu_per_gb;
 use crate::scenarios::partitions::idle_usage;
 use crate::scenarios::{LoadOptions, MB, consumer_plan, create_topic, produce, producer_plans};
 use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
@@ -22,32 +23,35 @@ use crate::statistics::{Latencies, cpu_per_gb, mb_per_second, median};
 /// Object compaction begins ten seconds after the start, and uploads every byte again. The column "uploaded" shows how
 /// much of it a run includes: about 1.0 bytes per produced byte with the default `--mb`, and up to 2.0 in a long run.
 ///
-/// The column "above idle" subtracts the CPU time of idle brokers. The target applies to the column "brokers".
+/// The column "above idle" subtracts the CPU time of idle brokers. The target applies to the column "brokers". The
+/// column "relay" is measured after each run, and is about the least that a broker could take: see [`crate::relay`].
 pub async fn throughput(options: &LoadOptions) -> Result<()> {
     println!(
         "\nfull rate, 1 KB records in 64 KB batches, default budget, full caches; CPU-s/GB; targets: 1.2 in, 1.0 out \
          of cache"
     );
     println!(
-        "| producers × batches per request | in: MB/s | uploaded | brokers | above idle | S3 server | clients \
+        "| producers × batches per request | in: MB/s | uploaded | brokers | above idle | relay | S3 server | clients \
          | ack p50 / p99 ms | out: MB/s | brokers | clients |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|---|---|---|");
     let idle_cores = measure_idle(options).await?;
     for (batches, end) in [(1, ProducersEnd::Separately), (16, ProducersEnd::Separately), (1, ProducersEnd::Together)] {
-        let mut runs = Vec::new();
+        let (mut runs, mut relay_runs) = (Vec::new(), Vec::new());
         for _ in 0..options.runs {
             runs.push(measure_throughput(options, ClusterPlan::new(&options.binary), batches, end).await?);
+            relay_runs.push(relay_cpu_per_gb(options.bytes)?);
         }
         let median_of = |value: fn(&ThroughputRun) -> f64| median_of_runs(&runs, value);
         println!(
-            "| {} × {batches}{} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
+            "| {} × {batches}{} | {:.0} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {:.2} | {:.2} |",
             BATCHES_IN_FLIGHT / batches * BROKERS,
             if end == ProducersEnd::Together { ", ending together" } else { "" },
             median_of(|run| run.produce.mb_per_second),
             median_of(|run| run.uploaded_per_byte),
             median_of(|run| run.produce.broker_cpu_per_gb),
             median(runs.iter().map(|run| run.produce.broker_cpu_per_gb_above(idle_cores)).collect()),
+            median(relay_runs),
             median_of(|run| run.produce.store_cpu_per_gb),
             median_of(|run| run.produce.client_cpu_per_gb),
             Latencies::new(runs.iter().flat_map(|run| run.ack_latencies.iter().copied()).collect()).format_p50_p99(),
