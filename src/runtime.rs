@@ -3,9 +3,43 @@
 use std::time::UNIX_EPOCH;
 
 pub use milepost_raft::runtime::*;
+use tokio::task::JoinSet;
 
 /// Milliseconds since the Unix epoch, for timestamps of records and in responses. Not for timeouts, because the system
 /// clock may jump.
 pub fn now_ms() -> i64 {
     now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64)
+}
+
+/// Runs a future in its own task, which is aborted if the caller is cancelled.
+///
+/// For request handlers that wait for one of a few permits. On an overloaded broker, connections wait long between their
+/// polls (`server/time_slice.rs`), and the permit would be unused until the next one.
+pub async fn in_own_task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    JoinSet::from_iter([work]).join_all().await.pop().expect("there is one task")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures::poll;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn work_in_its_own_task_runs_without_polls_of_the_caller_and_ends_with_it() {
+        let (started, has_started) = oneshot::channel();
+        let (held, released) = oneshot::channel::<()>();
+        let mut caller = Box::pin(in_own_task(async move {
+            let _held = held;
+            started.send(()).unwrap();
+            pending::<()>().await;
+        }));
+        assert!(poll!(&mut caller).is_pending());
+        has_started.await.unwrap();
+        drop(caller);
+        assert!(released.await.is_err());
+    }
 }

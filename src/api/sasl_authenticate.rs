@@ -7,7 +7,7 @@ use crate::api::common::error::error_message;
 use crate::api::common::sasl;
 use crate::api::{ApiResult, RequestContext};
 use crate::protocol::{decode, encode};
-use crate::runtime::{now, spawn_blocking};
+use crate::runtime::{in_own_task, now, spawn_blocking};
 use crate::security::{Credentials, SaslError, SaslResponse, SaslSession};
 use crate::server::Jwks;
 
@@ -67,12 +67,18 @@ async fn authenticate(
     if !expects_password {
         return authenticate();
     }
-    let place = admin.password_queues.enter(context.connection.address.ip()).await;
-    let permit = admin.password_checks.clone().acquire_owned().await.expect("the semaphore is never closed");
-    let checked = spawn_blocking(move || {
-        // The check continues if the client disconnects.
-        let _permits = (place, permit);
-        authenticate()
+    let queues = admin.password_queues.clone();
+    let checks = admin.password_checks.clone();
+    let address = context.connection.address.ip();
+    let checked = in_own_task(async move {
+        let place = queues.enter(address).await;
+        let permit = checks.acquire_owned().await.expect("the semaphore is never closed");
+        let check = move || {
+            // The check continues if the client disconnects.
+            let _permits = (place, permit);
+            authenticate()
+        };
+        spawn_blocking(check).await
     });
     checked.await.expect("the check of a password does not panic")
 }

@@ -123,15 +123,20 @@ impl TimestampSearcher {
         // Any number of searches can wait for a permit, so they hold no bytes. The batches are fetched into the cache
         // before that, because a search must not keep its permit while it waits for a slow store.
         drop(load_batches(&self.cache, block).await.map_err(lookup_error)?);
-        let permit = self.permits.clone().acquire_owned().await.expect("never closed");
-        let bytes = load_batches(&self.cache, block).await.map_err(lookup_error)?;
+        let permits = self.permits.clone();
+        let cache = self.cache.clone();
         let block = *block;
-        let found = runtime::spawn_blocking(move || {
-            // The search continues if the client disconnects.
-            let _permit = permit;
-            search.run(&block, bytes)
-        });
-        found.await.expect("a search does not panic").map_err(|_| ErrorCode::KafkaStorageError)
+        let work = async move {
+            let permit = permits.acquire_owned().await.expect("never closed");
+            let bytes = load_batches(&cache, &block).await.map_err(lookup_error)?;
+            let found = runtime::spawn_blocking(move || {
+                // The search continues if the client disconnects.
+                let _permit = permit;
+                search.run(&block, bytes)
+            });
+            found.await.expect("a search does not panic").map_err(|_| ErrorCode::KafkaStorageError)
+        };
+        runtime::in_own_task(work).await
     }
 }
 

@@ -80,13 +80,10 @@ impl Recompressor {
         rules: &BatchRules,
         request_memory: &mut RecompressionMemory,
     ) -> Result<Vec<ValidBatch>, RecompressError> {
-        let permit = self.concurrency.clone().acquire_owned().await.expect("the semaphore is never closed");
         let inflated_bytes_max = rules.inflated_bytes_max;
         let message_bytes_max = rules.message_bytes_max;
         let bytes_max = self.request_bytes_max - request_memory.bytes;
-        let work = runtime::spawn_blocking(move || {
-            // The work continues if the client disconnects.
-            let _permit = permit;
+        let recompress = move |_permit: OwnedSemaphorePermit| {
             let mut recompressed = Vec::with_capacity(batches.len());
             let mut total = 0;
             for batch in batches {
@@ -103,6 +100,12 @@ impl Recompressor {
                 recompressed.push(batch);
             }
             Ok((recompressed, total))
+        };
+        let permit = self.concurrency.clone().acquire_owned();
+        let work = runtime::in_own_task(async move {
+            let permit = permit.await.expect("the semaphore is never closed");
+            // The work continues with its permit if the client disconnects.
+            runtime::spawn_blocking(move || recompress(permit)).await
         });
         let (batches, bytes) = work.await.expect("compression does not panic")?;
         // Never waits for memory. Otherwise requests that have some of it and wait for more could block each other.

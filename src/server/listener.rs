@@ -1,5 +1,6 @@
 use std::io;
 use std::num::NonZero;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::available_parallelism;
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use milepost_raft::{AddressShares, LogLimit, SocketHandle};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -18,6 +20,7 @@ use crate::server::address_counter::{AddressCounter, CountedConnection};
 use crate::server::handshake::Handshakes;
 use crate::server::memory::SharedRequestMemory;
 use crate::server::request_reader::{DECODING_EXPANSION, PENDING_REQUEST_FACTOR};
+use crate::server::time_slice::TimeSlice;
 use crate::server::{
     ActiveClients, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, Router,
     SMALL_FRAME_BYTES_MAX, SaslPolicy, ServerLimits, ServerMetrics, sasl_gate, session,
@@ -97,6 +100,7 @@ pub struct KafkaServer {
     metrics: ServerMetrics,
     active_clients: Arc<ActiveClients>,
     handshakes: Handshakes,
+    time_slice: TimeSlice,
     connections: Arc<AddressCounter>,
     unauthenticated_connections: Arc<AddressShares>,
     rejection_log: LogLimit,
@@ -130,6 +134,7 @@ impl KafkaServer {
             metrics,
             active_clients: Arc::default(),
             handshakes: Handshakes::new(),
+            time_slice: TimeSlice::new(Handle::current().metrics().num_workers()),
             connections: Arc::default(),
             unauthenticated_connections: AddressShares::new(unauthenticated_max),
             rejection_log: LogLimit::default(),
@@ -266,12 +271,14 @@ impl KafkaServer {
         let tls = security.tls.clone();
         sessions.spawn(async move {
             let _open = open;
-            let ended = match tls {
-                // Boxed, so that connections without TLS do not reserve memory for a handshake.
-                Some(tls) => self.clone().run_encrypted(client.clone(), socket, tls, shutdown).boxed().await,
-                None => self.clone().run_plain(client.clone(), socket, shutdown).await,
-            };
-            match ended {
+            let connection = pin!(async {
+                match tls {
+                    // Boxed, so that connections without TLS do not reserve memory for a handshake.
+                    Some(tls) => self.clone().run_encrypted(client.clone(), socket, tls, shutdown).boxed().await,
+                    None => self.clone().run_plain(client.clone(), socket, shutdown).await,
+                }
+            });
+            match self.time_slice.run(connection).await {
                 Ok(()) => debug!(%client, "connection closed"),
                 Err(ConnectionError::Io(error)) if is_disconnect(&error) => {
                     debug!(%client, %error, "client disconnected")

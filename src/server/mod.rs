@@ -18,6 +18,8 @@
 //! * Clients that have not authenticated yet share a small part of the memory, and a limited number of connections. One
 //!   address cannot keep others from connecting ([`milepost_raft::AddressShares`]).
 //! * Invalid data from a client closes its own connection and affects no other.
+//! * However many connections are busy, they yield to the other tasks of the broker every few milliseconds
+//!   ([`time_slice`]). A single request is not interrupted.
 //!
 //! **Never:** interprets requests. It only rejects those of clients that have to authenticate first ([`SaslGate`]).
 //!
@@ -52,6 +54,7 @@ mod response_writer;
 mod sasl_gate;
 mod sasl_policy;
 mod session;
+mod time_slice;
 
 #[cfg(test)]
 mod listener_test;

@@ -14,6 +14,7 @@ use crate::server::frames::RequestFrameReader;
 use crate::server::listener::shutdown_requested;
 use crate::server::request_reader::{RequestCharge, RequestReader, ResponseContext, StartedRequest};
 use crate::server::response_writer::ResponseWriter;
+use crate::server::time_slice::yield_after_long_poll;
 use crate::server::{ClientConnection, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics};
 
 /// Runs a connection until it is closed. A single task polls reading, the requests in progress and writing
@@ -87,7 +88,10 @@ pub(super) async fn run(
                 server.active_clients().add(&meter);
             }
             request = next(&mut requests), if requests.is_some() => match request {
-                Some(Ok(started)) => pending.push_back(finish(started)),
+                Some(Ok(started)) => {
+                    pending.push_back(finish(started));
+                    yield_after_long_poll().await;
+                }
                 end => {
                     requests = None;
                     let end = end.map_or(Ok(()), |failed| failed.map(drop));

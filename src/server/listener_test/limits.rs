@@ -1,6 +1,7 @@
 //! Budgets, limits, and closing of connections.
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::io::{AsyncWriteExt, split};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
+use crate::server::time_slice::TimeSlice;
 
 #[tokio::test]
 async fn no_frame_is_read_beyond_the_memory_budget() {
@@ -251,7 +253,7 @@ async fn the_idle_timeout_begins_with_the_last_request_and_may_be_endless() {
         let (mut client, socket) = tokio::io::duplex(1000);
         let (_stop, shutdown) = tokio::sync::watch::channel(false);
         let session = crate::server::session::run(running.server.clone(), connection, split(socket), shutdown);
-        let session = tokio::spawn(session);
+        let session = tokio::spawn(async { TimeSlice::new(1).run(pin!(session)).await });
         for request in 0..3 {
             sleep(minutes(9)).await;
             client.write_all(&metadata(request)).await.unwrap();
