@@ -83,6 +83,7 @@ impl Recompressor {
         let inflated_bytes_max = rules.inflated_bytes_max;
         let message_bytes_max = rules.message_bytes_max;
         let bytes_max = self.request_bytes_max - request_memory.bytes;
+        let memory = self.memory.clone();
         let recompress = move |_permit: OwnedSemaphorePermit| {
             let mut recompressed = Vec::with_capacity(batches.len());
             let mut total = 0;
@@ -99,7 +100,11 @@ impl Recompressor {
                 }
                 recompressed.push(batch);
             }
-            Ok((recompressed, total))
+            // Charged here, because the connection may take the result much later. Never waits for memory: requests
+            // that have some of it and wait for more could block each other.
+            let permits = u32::try_from(total).map_err(|_| RecompressError::RequestTooLarge)?;
+            let acquired = memory.try_acquire_many_owned(permits).map_err(|_| RecompressError::NoMemory)?;
+            Ok((recompressed, acquired))
         };
         let permit = self.concurrency.clone().acquire_owned();
         let work = runtime::in_own_task(async move {
@@ -107,11 +112,8 @@ impl Recompressor {
             // The work continues with its permit if the client disconnects.
             runtime::spawn_blocking(move || recompress(permit)).await
         });
-        let (batches, bytes) = work.await.expect("compression does not panic")?;
-        // Never waits for memory. Otherwise requests that have some of it and wait for more could block each other.
-        let permits = u32::try_from(bytes).map_err(|_| RecompressError::RequestTooLarge)?;
-        let acquired = self.memory.clone().try_acquire_many_owned(permits).map_err(|_| RecompressError::NoMemory)?;
-        request_memory.bytes += bytes;
+        let (batches, acquired) = work.await.expect("compression does not panic")?;
+        request_memory.bytes += acquired.num_permits();
         match &mut request_memory.permit {
             Some(permit) => permit.merge(acquired),
             None => request_memory.permit = Some(acquired),
