@@ -2,9 +2,10 @@
 
 use anyhow::Result;
 
-use crate::cluster::{BROKERS, ClusterPlan};
-use crate::scenarios::LoadOptions;
+use crate::cluster::{BROKERS, BenchCluster, ClusterPlan};
+use crate::scenarios::polls::{PARTITIONS, micros_per_poll};
 use crate::scenarios::throughput::{ProducersEnd, ResourceUse, measure_throughput};
+use crate::scenarios::{LoadOptions, create_topic};
 use crate::statistics::mean_and_standard_error;
 
 /// Runs the first row of `throughput` with both builds in one cluster, so that both see the same noise. All brokers get
@@ -27,12 +28,25 @@ pub async fn compare(options: &LoadOptions) -> Result<()> {
         produced.push(change(&first.produce, &swapped.produce));
         consumed.push(change(&first.consume, &swapped.consume));
     }
+    let polled = compare_polls(binary, baseline, options.runs).await?;
     println!("\nCPU time of {binary} compared with {baseline}; mean and standard error of {} samples", options.runs);
-    for (name, changes) in [("produced", produced), ("consumed", consumed)] {
+    for (name, changes) in [("GB produced", produced), ("GB consumed", consumed), ("empty poll", polled)] {
         let (mean, error) = mean_and_standard_error(&changes);
-        println!("per GB {name}: {:+.1} % ± {:.1}", 100.0 * mean, 100.0 * error);
+        println!("per {name}: {:+.1} % ± {:.1}", 100.0 * mean, 100.0 * error);
     }
     Ok(())
+}
+
+/// Polls a broker of each build in turn.
+async fn compare_polls(binary: &str, baseline: &str, samples: usize) -> Result<Vec<f64>> {
+    let mut plan = ClusterPlan::new(baseline);
+    plan.binaries[1] = binary;
+    let cluster = create_topic(BenchCluster::start(plan).await?, PARTITIONS).await?;
+    let mut changes = Vec::new();
+    for _ in 0..samples {
+        changes.push(micros_per_poll(&cluster, 1, true).await? / micros_per_poll(&cluster, 2, true).await? - 1.0);
+    }
+    Ok(changes)
 }
 
 /// The CPU time of one broker, divided by that of the others.
