@@ -1,4 +1,4 @@
-//! CPU time for compressed batches, which a broker decompresses to validate them.
+//! CPU time for compressed batches. The broker does not decompress them: see `batch/validate.rs`.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ const PARTITIONS: i32 = 16;
 /// Per broker.
 const PRODUCERS: usize = 4;
 
-/// Estimate per GB received, which are about 3 GB of records: 1 s as without compression, and 2 to 6 s to decompress.
+/// A GB received is about 3 GB of records. It has more batches than in `throughput`, and the caches are not filled first.
 pub async fn compressed(options: &LoadOptions) -> Result<()> {
     println!("\nfull rate, records of 200 bytes of JSON, {PARTITIONS} batches of 300 records per request");
     println!("| codec | broker CPU-s per GB received |");
