@@ -37,7 +37,8 @@ pub async fn compare(options: &LoadOptions) -> Result<()> {
     Ok(())
 }
 
-/// Polls a broker of each build in turn.
+/// Polls a broker of each build in turn. The builds do not swap brokers, so the result includes any difference
+/// between the two brokers, such as the leadership of the shard.
 async fn compare_polls(binary: &str, baseline: &str, samples: usize) -> Result<Vec<f64>> {
     let mut plan = ClusterPlan::new(baseline);
     plan.binaries[1] = binary;
