@@ -6,7 +6,7 @@ use crate::storage::{ChunkedBytes, OBJECT_BYTES_MAX};
 use crate::types::{ByteRange, Partition, ShardId, Timestamp, TopicId, varint};
 
 /// An object shares slices of at least this length. Shorter ones are copied into a common buffer, because a system call
-/// sends only 16 chunks.
+/// sends only a limited number of chunks.
 pub const SHARED_SLICE_BYTES_MIN: usize = 8 * 1024;
 
 /// The longest entry of a section in the footer: eight varints and a checksum.
