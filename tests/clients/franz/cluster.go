@@ -14,7 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-const firstTime = int64(1_600_000_000_000)
+// firstTime is recent, because retention deletes records by their timestamps.
+var firstTime = time.Now().Add(-time.Hour).UnixMilli()
 
 // cluster is the context of every case.
 type cluster struct {

@@ -10,7 +10,8 @@ import (
 	"github.com/segmentio/kafka-go"
 )
 
-const firstTime = int64(1_600_000_000_000)
+// firstTime is recent, because retention deletes records by their timestamps.
+var firstTime = time.Now().Add(-time.Hour).UnixMilli()
 
 type namedCase struct {
 	name string

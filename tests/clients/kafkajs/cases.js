@@ -9,7 +9,8 @@ const assert = require("node:assert/strict");
 const { Kafka, CompressionTypes, logLevel } = require("kafkajs");
 
 const RUN = Date.now();
-const FIRST_TIME = 1_600_000_000_000;
+// Recent, because retention deletes records by their timestamps.
+const FIRST_TIME = Date.now() - 3_600_000;
 const SECONDS_MAX = 30;
 const brokers = process.argv[2].split(",");
 

@@ -1,5 +1,6 @@
 """Records with checksums, identical for every client."""
 
+import time
 import zlib
 from typing import NamedTuple
 
@@ -12,7 +13,8 @@ class Record(NamedTuple):
     offset: int | None = None
 
 
-FIRST_TIME = 1_600_000_000_000
+# Recent, because retention deletes records by their timestamps.
+FIRST_TIME = int(time.time() - 3600) * 1000
 
 
 def value(writer, sequence, size=1024):

@@ -66,6 +66,11 @@ pub async fn create_topic(admin: &Admin, topic: &str, partitions: i32) -> Result
     create_topic_with(admin, NewTopic::new(topic, partitions, TopicReplication::Fixed(-1))).await
 }
 
+/// Creates a topic of one partition that keeps records with old timestamps.
+pub async fn create_topic_without_retention(admin: &Admin, topic: &str) -> Result<()> {
+    create_topic_with(admin, NewTopic::new(topic, 1, TopicReplication::Fixed(-1)).set("retention.ms", "-1")).await
+}
+
 pub async fn create_topic_with(admin: &Admin, topic: NewTopic<'_>) -> Result<()> {
     let (name, partitions) = (topic.name, topic.num_partitions);
     let results = admin.create_topics([&topic], &admin_options()).await?;

@@ -42,7 +42,7 @@ async fn watermarks(context: &Context) -> Result<()> {
 /// Creates a topic with 100 records, with timestamps 10 ms apart, in compressed batches of 20.
 async fn timed_topic(context: &Context, name: &str, codec: &str) -> Result<String> {
     let topic = context.topic(name);
-    client::create_topic(&context.admin()?, &topic, 1).await?;
+    client::create_topic_without_retention(&context.admin()?, &topic).await?;
     let settings = [("compression.type", codec), ("batch.num.messages", "20"), ("linger.ms", "100")];
     let producer = context.producer(&settings)?;
     let mut deliveries = Vec::new();

@@ -87,7 +87,7 @@ async fn one_by_one(context: &Context) -> Result<()> {
 
 async fn every_field(context: &Context) -> Result<()> {
     let topic = context.topic("fields");
-    client::create_topic(&context.admin()?, &topic, 1).await?;
+    client::create_topic_without_retention(&context.admin()?, &topic).await?;
     let producer = context.producer(&[("compression.type", "lz4"), ("linger.ms", "50")])?;
     type Fields<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, i64, Vec<(&'a str, Option<&'a [u8]>)>);
     let rows: [Fields<'_>; 5] = [
