@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -404,4 +404,33 @@ async fn connections_above_the_rate_of_the_broker_wait() {
         assert_eq!(read_response(&mut client).await.0, round);
     }
     assert!(began.elapsed() >= Duration::from_millis(150));
+}
+
+/// Takes longer than a time slice for each request, and spawns a task. Responds with the number of these tasks that have run.
+#[derive(Default)]
+struct BusyRouter(Arc<AtomicU8>);
+
+#[async_trait]
+impl Router for BusyRouter {
+    fn support(&self, api_key: i16, version: i16) -> ApiSupport {
+        codec_support(api_key, version)
+    }
+
+    async fn start(&self, _: &Arc<ClientConnection>, _: KafkaRequest) -> ResponseFuture {
+        let tasks_run = self.0.clone();
+        let body = Bytes::from(vec![tasks_run.load(Relaxed)]);
+        tokio::spawn(async move { tasks_run.fetch_add(1, Relaxed) });
+        std::thread::sleep(Duration::from_millis(6));
+        Box::pin(std::future::ready(RequestOutcome::Response(body.into())))
+    }
+}
+
+#[tokio::test]
+async fn other_tasks_run_between_the_expensive_requests_of_a_connection() {
+    let running = TestServer::new(BusyRouter::default(), ServerLimits::default()).await;
+    let mut client = running.client().await;
+    client.write_all(&[0, 1, 2].map(metadata).concat()).await.unwrap();
+    for tasks_run in 0..3 {
+        assert_eq!(read_response(&mut client).await.1.last(), Some(&tasks_run));
+    }
 }
