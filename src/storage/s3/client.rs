@@ -7,15 +7,14 @@ use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::config::{Builder, ProvideCredentials, Region, RequestChecksumCalculation, ResponseChecksumValidation};
 use aws_sdk_s3::presigning::PresigningConfig;
-use aws_smithy_http_client::Connector;
 use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
-use aws_smithy_runtime_api::client::http::{HttpConnectorSettings, SharedHttpConnector, http_client_fn};
+use aws_smithy_runtime_api::client::http::{SharedHttpConnector, http_client_fn};
 use tokio::time::timeout;
 
 use crate::storage::StorageError;
 use crate::storage::s3::S3Config;
 use crate::storage::s3::direct::{DirectClient, ObjectLocation};
-use crate::storage::s3::http::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, STALL_TIMEOUT, http_client};
+use crate::storage::s3::http::{STALL_TIMEOUT, SdkHttpClient, http_client};
 use crate::types::with_causes;
 
 /// Limit for loading credentials: the last provider of the chain uses the network.
@@ -30,9 +29,6 @@ const DIRECTORY_BUCKET_SUFFIXES: [&str; 2] = ["--x-s3", "--xa-s3"];
 /// # Errors
 /// [`StorageError::Refused`] if no region or no credentials are configured.
 pub async fn connect(config: &S3Config) -> Result<(Client, Option<DirectClient>), StorageError> {
-    let settings = HttpConnectorSettings::builder().connect_timeout(CONNECT_TIMEOUT).build();
-    let connector = Connector::builder().connector_settings(settings).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-    let connector = SharedHttpConnector::new(connector.tls_provider(Provider::Rustls(CryptoMode::Ring)).build());
     // Providers of credentials have timeouts of their own.
     let credentials_client = aws_smithy_http_client::Builder::new().tls_provider(Provider::Rustls(CryptoMode::Ring));
     let mut defaults = aws_config::defaults(BehaviorVersion::latest()).http_client(credentials_client.build_https());
@@ -56,7 +52,6 @@ pub async fn connect(config: &S3Config) -> Result<(Client, Option<DirectClient>)
     let found = found.map_err(|_| StorageError::refused("open", "no credentials found in time"))?;
     let found = found.map_err(|e| StorageError::refused("open", format!("no credentials: {}", with_causes(&e))))?;
     let mut client_config = Builder::from(&shared)
-        .http_client(http_client_fn(move |_, _| connector.clone()))
         .retry_config(RetryConfig::disabled())
         // The defaults send trailers that other servers refuse, and this module has its own checksums.
         .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
@@ -64,14 +59,18 @@ pub async fn connect(config: &S3Config) -> Result<(Client, Option<DirectClient>)
     if let Some(endpoint) = &config.endpoint {
         client_config = client_config.endpoint_url(endpoint).force_path_style(true);
     }
-    let client = Client::from_conf(client_config.build());
-    if DIRECTORY_BUCKET_SUFFIXES.iter().any(|suffix| config.bucket.ends_with(suffix)) {
-        return Ok((client, None));
-    }
-    let location = locate_objects(&client, config).await?;
-    let http = http_client(location.uses_tls(), STALL_TIMEOUT);
-    let http = http.map_err(|e| StorageError::refused("open", with_causes(&e)))?;
-    Ok((client, Some(DirectClient::new(http, location, credentials, found))))
+    // The SDK would create a session to sign a request for a directory bucket.
+    let location = if DIRECTORY_BUCKET_SUFFIXES.iter().any(|suffix| config.bucket.ends_with(suffix)) {
+        None
+    } else {
+        Some(locate_objects(&Client::from_conf(client_config.clone().build()), config).await?)
+    };
+    let url = location.as_ref().map(ObjectLocation::base_url).or(config.endpoint.as_deref()).or(shared.endpoint_url());
+    let uses_tls = url.is_none_or(|url| url.to_ascii_lowercase().starts_with("https:"));
+    let http = http_client(uses_tls, STALL_TIMEOUT).map_err(|e| StorageError::refused("open", with_causes(&e)))?;
+    let connector = SharedHttpConnector::new(SdkHttpClient(http.clone()));
+    let client = Client::from_conf(client_config.http_client(http_client_fn(move |_, _| connector.clone())).build());
+    Ok((client, location.map(|location| DirectClient::new(http, location, credentials, found))))
 }
 
 /// Finds out how requests for objects are sent. The SDK knows the rules for all regions and kinds of endpoints.

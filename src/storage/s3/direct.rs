@@ -71,8 +71,8 @@ impl ObjectLocation {
         Some(ObjectLocation { base_url, region, service })
     }
 
-    pub fn uses_tls(&self) -> bool {
-        self.base_url.to_ascii_lowercase().starts_with("https:")
+    pub fn base_url(&self) -> &str {
+        &self.base_url
     }
 }
 

@@ -1,20 +1,25 @@
-//! The HTTP client for GET and PUT requests of objects.
+//! The HTTP client for all requests to a bucket, including those of the SDK.
 //!
-//! The client of the SDK takes a body as a stream of buffers, and writes at most 400 KB of them with one system call. This one
-//! gets the whole object as one `Buf`, and writes up to 64 chunks with one system call.
+//! The SDK's own HTTP client writes at most 400 KB with one system call, and keeps the body of a cancelled request in memory.
+//! This one gets the whole object as one `Buf`, and writes up to 64 chunks with one system call.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use aws_sdk_s3::primitives::{ByteStream, SdkBody};
+use aws_smithy_runtime_api::client::connection::{CaptureSmithyConnection, ConnectionMetadata};
+use aws_smithy_runtime_api::client::http::{HttpConnector as SdkConnector, HttpConnectorFuture};
+use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
+use aws_smithy_runtime_api::client::result::ConnectorError;
 use bytes::Buf;
 use futures::future::BoxFuture;
 use http_body_util::Full;
-use hyper::Uri;
+use hyper::{Request, Uri};
 use hyper_rustls::{ConfigBuilderExt, HttpsConnector};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::{CaptureConnection, HttpConnector, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::{ClientConfig, RootCertStore};
 use tower_service::Service;
@@ -22,10 +27,10 @@ use tower_service::Service;
 use crate::storage::ChunkedBytes;
 
 /// Includes the DNS lookup and the TLS handshake.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of idle connections kept open. More may be in use.
-pub const IDLE_CONNECTIONS_MAX: usize = 512;
+const IDLE_CONNECTIONS_MAX: usize = 512;
 
 /// A connection is closed if the server accepts none of its unsent bytes for this time. Otherwise it would keep the body of a
 /// cancelled request in memory, because hyper waits until it can write again.
@@ -49,6 +54,35 @@ pub fn http_client(uses_tls: bool, stall_timeout: Duration) -> io::Result<HttpCl
     let connector = TimeoutConnector(HttpsConnector::from((tcp, tls.with_no_client_auth())));
     let mut client = Client::builder(TokioExecutor::new());
     Ok(client.pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX).build(connector))
+}
+
+/// Sends the requests of the SDK.
+#[derive(Debug)]
+pub struct SdkHttpClient(pub HttpClient);
+
+impl SdkConnector for SdkHttpClient {
+    fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
+        let http = self.0.clone();
+        HttpConnectorFuture::new(async move {
+            let (head, body) = request.try_into_http1x().map_err(|e| ConnectorError::user(e.into()))?.into_parts();
+            // All bodies are in memory, so this neither waits nor copies.
+            let body = ByteStream::new(body).collect().await.map_err(|e| ConnectorError::user(e.into()))?;
+            let (body, _guard) = request_body(body.into_segments().collect());
+            let mut request = Request::from_parts(head, body);
+            let connection = capture_connection(&mut request);
+            if let Some(capture) = request.extensions().get::<CaptureSmithyConnection>() {
+                capture.set_connection_retriever(move || Some(sdk_connection(connection.clone())));
+            }
+            let response = http.request(request).await.map_err(|e| ConnectorError::io(e.into()))?;
+            HttpResponse::try_from(response.map(SdkBody::from_body_1_x)).map_err(|e| ConnectorError::io(e.into()))
+        })
+    }
+}
+
+/// Lets the SDK close a connection after a transient error. Behind a load balancer, a new one may lead to a server that works.
+fn sdk_connection(connection: CaptureConnection) -> ConnectionMetadata {
+    let poison = move || connection.connection_metadata().iter().for_each(|connected| connected.poison());
+    ConnectionMetadata::builder().proxied(false).poison_fn(poison).build()
 }
 
 /// Opens connections within [`CONNECT_TIMEOUT`].

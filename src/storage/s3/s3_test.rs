@@ -2,6 +2,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use milepost_test_support::s3::{Operation, S3Fault, S3Server, S3ServerOptions};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
 
 use super::*;
 use crate::storage::put_idempotent;
@@ -12,11 +14,15 @@ fn key(text: &str) -> ObjectKey {
 }
 
 async fn connect(server: &S3Server, secret_key: &str, bucket: &str) -> S3Store {
+    connect_to(server.url(), secret_key, bucket).await
+}
+
+async fn connect_to(endpoint: String, secret_key: &str, bucket: &str) -> S3Store {
     let access_key = S3ServerOptions::for_tests().access_key;
     let config = S3Config {
         bucket: bucket.to_owned(),
         prefix: String::new(),
-        endpoint: Some(server.url()),
+        endpoint: Some(endpoint),
         region: None,
         credentials: Some(Credentials::new(access_key, secret_key, None, None, "test")),
     };
@@ -28,6 +34,14 @@ async fn start() -> (S3Server, S3Store) {
     let server = S3Server::start(options.clone()).await.unwrap();
     let store = connect(&server, &options.secret_key, &options.bucket).await;
     (server, store)
+}
+
+/// The test is the server. With `uses_sdk`, the SDK sends GET and PUT requests, as for a directory bucket.
+async fn store_of_listener(uses_sdk: bool) -> (TcpListener, S3Store) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut store = connect_to(format!("http://{}", listener.local_addr().unwrap()), "secret", "bucket").await;
+    store.direct.take_if(|_| uses_sdk);
+    (listener, store)
 }
 
 async fn put(store: &S3Store, name: &str) -> Result<(), StorageError> {
@@ -160,6 +174,46 @@ async fn chunks_can_be_sent_with_a_signed_payload_and_by_the_sdk() {
     store.put_if_absent(&key("sdk"), object).await.unwrap();
     for name in ["signed", "sdk"] {
         assert_eq!(store.get(&key(name)).await.unwrap(), "firstsecond");
+    }
+}
+
+#[tokio::test]
+async fn the_rest_of_a_cancelled_put_is_not_sent_directly_or_by_the_sdk() {
+    let object = Bytes::from(vec![0; 64 << 20]);
+    for uses_sdk in [false, true] {
+        let (listener, store) = store_of_listener(uses_sdk).await;
+        let accept = async {
+            let (socket, _) = listener.accept().await.unwrap();
+            socket.peek(&mut [0]).await.unwrap();
+            socket
+        };
+        let key = key("cancelled");
+        let mut socket = tokio::select! {
+            result = store.put_if_absent(&key, object.clone().into()) => panic!("ended without a response: {result:?}"),
+            socket = accept => socket,
+        };
+        let received = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.unwrap();
+        assert!(received < object.len() as u64, "uses_sdk: {uses_sdk}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_is_closed_after_a_server_error_also_by_the_sdk() {
+    for uses_sdk in [false, true] {
+        let (listener, store) = store_of_listener(uses_sdk).await;
+        let serve = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.peek(&mut [0]).await.unwrap();
+            socket.write_all(b"HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+            socket
+        };
+        let key = key("failed");
+        let (result, _open) = tokio::join!(store.get(&key), serve);
+        assert!(matches!(result, Err(StorageError::Retryable { .. })), "{result:?}");
+        tokio::select! {
+            result = store.get(&key) => panic!("no new connection; uses_sdk: {uses_sdk}: {result:?}"),
+            _ = listener.accept() => {}
+        }
     }
 }
 
