@@ -24,6 +24,28 @@ pub(super) const RECORD_COUNT: Range<usize> = 57..61;
 /// The first byte that the CRC covers.
 pub const CRC_START: usize = CRC.end;
 
+/// The bytes of a batch that its CRC does not cover. They include that CRC and the length of the batch.
+#[derive(Debug, Clone, Copy)]
+pub struct BatchPrefix(pub [u8; CRC_START]);
+
+impl BatchPrefix {
+    /// # Panics
+    /// `batch` is shorter than a prefix. [`BatchHeader::peek`] rejects such bytes.
+    pub fn of(batch: &[u8]) -> BatchPrefix {
+        BatchPrefix(*batch.first_chunk().expect("a batch has a header"))
+    }
+
+    /// The CRC-32C of the rest of the batch.
+    pub fn crc(&self) -> u32 {
+        (&self.0[CRC]).get_u32()
+    }
+
+    /// The length of the whole batch.
+    pub fn total_len(&self) -> usize {
+        LENGTH_OVERHEAD_BYTES + (&self.0[BATCH_LENGTH]).get_u32() as usize
+    }
+}
+
 /// The producer of batches that are neither idempotent nor transactional.
 pub const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };
 

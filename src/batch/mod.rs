@@ -38,7 +38,9 @@ mod untrusted_bytes_test;
 mod validate_test;
 
 pub use buf_list::BufList;
-pub use header::{Attributes, BatchHeader, CRC_START, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, TimestampType};
+pub use header::{
+    Attributes, BatchHeader, BatchPrefix, CRC_START, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, TimestampType,
+};
 pub use recompress::Compression;
 pub use stored::{FilteredRecords, StoredBatch, StoredRecord, StoredRecords};
 pub use validate::{BatchRules, RECORDS_REJECTED_MAX, ValidBatch, check_crc, validate};

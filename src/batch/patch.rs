@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Attributes, BatchError, BatchHeader, BufList, HEADER_BYTES, TimestampType, crc, header};
+use super::{Attributes, BatchError, BatchHeader, BatchPrefix, BufList, HEADER_BYTES, TimestampType, crc, header};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 /// For batches of at least this size, sharing the records and copying only the header is cheaper than copying
@@ -11,7 +11,7 @@ use crate::types::{LeaderEpoch, Offset, Timestamp};
 const SHARED_BATCH_BYTES_MIN: usize = 2048;
 
 /// Appends `batch` to `out` with the assigned values. The CRC does not cover base offset and leader epoch. It covers
-/// the append time of topics with `LogAppendTime`, and is computed again for these.
+/// the append time of topics with `LogAppendTime`, and is computed again for these. Returns the new prefix.
 ///
 /// # Errors
 /// See [`BatchHeader::peek`]. Nothing is appended then.
@@ -21,7 +21,7 @@ pub fn append_patched(
     leader_epoch: LeaderEpoch,
     append_time: Option<Timestamp>,
     out: &mut BufList,
-) -> Result<(), BatchError> {
+) -> Result<BatchPrefix, BatchError> {
     let header = BatchHeader::peek(batch)?;
     let mut head: [u8; HEADER_BYTES] = batch[..HEADER_BYTES].try_into().expect("peek has checked the length");
     let records = batch.slice(HEADER_BYTES..header.total_len);
@@ -45,7 +45,7 @@ pub fn append_patched(
     } else {
         out.put(&records);
     }
-    Ok(())
+    Ok(BatchPrefix::of(&head))
 }
 
 #[cfg(test)]

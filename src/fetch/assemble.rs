@@ -3,7 +3,7 @@ use std::mem::take;
 
 use bytes::Bytes;
 
-use crate::batch::{self, BatchError, BatchHeader, BufList, TimestampType, patch};
+use crate::batch::{self, BatchError, BatchHeader, BatchPrefix, BufList, TimestampType, patch};
 use crate::fetch::blocks::Block;
 use crate::fetch::read::ReadLimits;
 use crate::shard::BatchPointer;
@@ -25,11 +25,11 @@ impl PlacedBatch {
         self.base_offset + i64::from(self.header.last_offset_delta)
     }
 
-    /// Appends the batch to `out` with the assigned values in its header.
+    /// Appends the batch to `out` with the assigned values in its header. Returns the new prefix.
     ///
     /// # Errors
     /// The batch is corrupt.
-    pub fn append_to(&self, out: &mut BufList) -> Result<(), batch::BatchError> {
+    pub fn append_to(&self, out: &mut BufList) -> Result<BatchPrefix, batch::BatchError> {
         patch::append_patched(&self.bytes, self.base_offset, self.leader_epoch, self.append_time, out)
     }
 }

@@ -41,7 +41,7 @@ pub(crate) use partition_lookup::{PartitionLookup, look_up_partitions};
 pub use prefetch::prefetch;
 #[cfg(test)]
 pub(crate) use read::{FetchedRecords, ReadLimits, read_records};
-pub(crate) use read::{LoadError, load_batches, load_unshared};
+pub(crate) use read::{LoadError, load_batches, load_range, load_unshared};
 
 /// The most record bytes in one response, whatever the client allows (Kafka: the broker's `fetch.max.bytes`).
 pub const RESPONSE_BYTES_MAX: usize = 55 * 1024 * 1024;

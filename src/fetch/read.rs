@@ -59,7 +59,7 @@ pub(crate) async fn load_batches(cache: &Cache, block: &Block) -> Result<Chunked
     load_range(cache, pointer.object, pointer.byte_range()).await
 }
 
-pub(super) async fn load_range(cache: &Cache, object: ObjectId, range: ByteRange) -> Result<ChunkedBytes, LoadError> {
+pub(crate) async fn load_range(cache: &Cache, object: ObjectId, range: ByteRange) -> Result<ChunkedBytes, LoadError> {
     cache.get_range(object, range).await.map_err(|e| match e {
         CacheError::Unavailable(_) => {
             warn!(?object, error = %e, "object unavailable");

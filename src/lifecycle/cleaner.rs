@@ -303,7 +303,7 @@ impl CleanedExtents {
         self.bytes += remaining.len() as u64;
         self.level = self.level.max(extent.level);
         self.extents.push(*extent);
-        self.blocks.push(LoadedBlock { block: Block::of_batches(*extent), bytes: remaining });
+        self.blocks.push(LoadedBlock { block: Block::of_batches(*extent), bytes: remaining.into() });
     }
 }
 

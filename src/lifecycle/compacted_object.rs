@@ -1,15 +1,15 @@
 use futures::stream::{self, StreamExt};
 use tracing::error;
 
-use crate::cache::Cache;
+use crate::cache::{Cache, DEFAULT_LAYOUT};
 use crate::cost::ObjectAccess;
-use crate::fetch::{LoadError, load_batches, load_index};
+use crate::fetch::{Block, LoadError, load_batches, load_index, load_range};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
 use crate::shard::{AbortedTxn, BatchPointer, Extent, ShardState};
 use crate::storage::ChunkedBytes;
 use crate::storage::layout::{LayoutError, ObjectBuilder, Section};
-use crate::types::{Partition, ShardId};
+use crate::types::{ByteRange, Partition, ShardId};
 
 /// Objects that a job reads at the same time. Several ranges of one object would only wait for the same GET.
 const OBJECT_READS_MAX: usize = 8;
@@ -29,6 +29,9 @@ pub(crate) struct LoadedInput {
 
 /// Loads the batches of all inputs, which were planned from `state`. Reads them in the order of the source objects, because
 /// a write-ahead object has batches of many partitions. Inputs with missing or corrupt batches are left out.
+///
+/// A shared part of the cache stays in memory until the job has ended. So the job shares write-ahead objects only while the
+/// unused bytes in their parts are at most as many as its own bytes. It copies the batches of all other objects.
 pub(crate) async fn load_inputs(
     cache: &Cache,
     access: &ObjectAccess,
@@ -40,24 +43,14 @@ pub(crate) async fn load_inputs(
         reads.extend(input.pointers.iter().map(|pointer| (index, *pointer)));
     }
     reads.sort_unstable_by_key(|(_, pointer)| (pointer.object, pointer.start));
-    let by_object: Vec<Vec<_>> = reads.chunk_by(|(_, a), (_, b)| a.object == b.object).map(<[_]>::to_vec).collect();
-    let load = async |of_object: Vec<(usize, BatchPointer)>| {
-        let mut results = Vec::with_capacity(of_object.len());
-        // The cache does not store failures, so each further read of the object would wait for its own timeout.
-        let mut object_error = None;
-        for (index, pointer) in of_object {
-            let result = match object_error {
-                Some(error) => Err(error),
-                None => load_pointer(cache, &pointer).await,
-            };
-            if let Err(error @ (LoadError::Unavailable | LoadError::NotFound)) = result {
-                object_error = Some(error);
-            }
-            results.push((index, pointer, result));
-        }
-        stream::iter(results)
-    };
-    let mut results = stream::iter(by_object.into_iter().map(load)).buffer_unordered(OBJECT_READS_MAX).flatten();
+    let mut unused_bytes_left: u64 = inputs.iter().map(CompactionInput::bytes).sum();
+    let mut loads = Vec::new();
+    for of_object in reads.chunk_by(|(_, a), (_, b)| a.object == b.object) {
+        let shared = SharedRange::of(of_object).filter(|shared| shared.unused_bytes <= unused_bytes_left);
+        unused_bytes_left -= shared.as_ref().map_or(0, |shared| shared.unused_bytes);
+        loads.push(load_object(cache, of_object, shared));
+    }
+    let mut results = stream::iter(loads).buffer_unordered(OBJECT_READS_MAX).flat_map(stream::iter);
     let with_partition = |input: CompactionInput| {
         let partition = state.partition_in_slot(input.slot)?;
         let aborted = partition.transactions.aborted_between(input.base_offset(), input.last_offset() + 1);
@@ -89,12 +82,74 @@ pub(crate) async fn load_inputs(
     loaded.into_iter().flatten().map(in_order).collect()
 }
 
-async fn load_pointer(cache: &Cache, pointer: &BatchPointer) -> Result<(Vec<LoadedBlock>, Vec<AbortedTxn>), LoadError> {
+/// The blocks of a pointer, and the aborted transactions in its index.
+type LoadedPointer = (Vec<LoadedBlock>, Vec<AbortedTxn>);
+
+/// The range of a write-ahead object with all batches that a job reads from it.
+struct SharedRange {
+    range: ByteRange,
+    /// Upper bound of the other bytes in the part of the cache that contains the range.
+    unused_bytes: u64,
+}
+
+impl SharedRange {
+    /// `None` if the pointers need an index, or more than one part.
+    fn of(reads: &[(usize, BatchPointer)]) -> Option<SharedRange> {
+        let pointers = || reads.iter().map(|(_, pointer)| pointer);
+        if pointers().any(|pointer| pointer.level > 0 || pointer.control.is_some()) {
+            return None;
+        }
+        let start = pointers().map(|pointer| pointer.start).min()?;
+        let end = pointers().map(|pointer| pointer.byte_range().end()).max()?;
+        let range = ByteRange::from(start..end);
+        let part = DEFAULT_LAYOUT.range(DEFAULT_LAYOUT.part_containing(range)?);
+        Some(SharedRange { range, unused_bytes: part.len.saturating_sub(pointers().map(|pointer| pointer.len).sum()) })
+    }
+}
+
+/// Loads the pointers into one object. Returns each read with its result.
+async fn load_object(
+    cache: &Cache,
+    reads: &[(usize, BatchPointer)],
+    shared: Option<SharedRange>,
+) -> Vec<(usize, BatchPointer, Result<LoadedPointer, LoadError>)> {
+    // The cache does not store failures, so each further read of the object would wait for its own timeout.
+    let mut object_error = None;
+    // One read for all pointers. After an eviction, further reads would keep a second copy of the part in memory.
+    if let Some(SharedRange { range, .. }) = shared {
+        match load_range(cache, reads[0].1.object, range).await {
+            Ok(bytes) => {
+                let share = |&(index, pointer): &(usize, BatchPointer)| {
+                    let start = (pointer.start - range.start) as usize;
+                    let bytes = bytes.slices(start..start + pointer.len as usize).collect();
+                    (index, pointer, Ok((vec![LoadedBlock { block: Block::of_batches(pointer), bytes }], Vec::new())))
+                };
+                return reads.iter().map(share).collect();
+            }
+            // The ranges of some pointers may be intact.
+            Err(LoadError::Corrupt) => {}
+            Err(error) => object_error = Some(error),
+        }
+    }
+    let mut results = Vec::with_capacity(reads.len());
+    for &(index, pointer) in reads {
+        let result = match object_error {
+            Some(error) => Err(error),
+            None => copy_pointer(cache, &pointer).await,
+        };
+        if let Err(error @ (LoadError::Unavailable | LoadError::NotFound)) = result {
+            object_error = Some(error);
+        }
+        results.push((index, pointer, result));
+    }
+    results
+}
+
+async fn copy_pointer(cache: &Cache, pointer: &BatchPointer) -> Result<LoadedPointer, LoadError> {
     let mut loaded = Vec::new();
     let index = load_index(cache, pointer).await?;
     for block in index.blocks {
-        // Copied, because a slice would keep up to 8 MiB of the cache in memory until the job has ended.
-        let bytes = load_batches(cache, &block).await?.copy_to_bytes();
+        let bytes = load_batches(cache, &block).await?.copy_to_bytes().into();
         loaded.push(LoadedBlock { bytes, block });
     }
     Ok((loaded, index.aborted))
@@ -129,10 +184,12 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use bytes::Bytes;
     use tokio::time::{Instant, timeout};
 
     use super::*;
     use crate::cache::{CacheConfig, NoZonePeers};
+    use crate::shard::{CreatePartitions, ShardEntry};
     use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
     use crate::storage::{HedgeConfig, InMemoryStore, ObjectPaths};
     use crate::types::{LeaderEpoch, ObjectId, Offset, Slot};
@@ -163,6 +220,51 @@ mod tests {
             CompactionInput { slot: Slot(slot), pointers: (0..objects).map(pointer).collect() }
         };
         (0..partitions).map(input).collect()
+    }
+
+    const MIB: u64 = 1 << 20;
+
+    /// Loads the inputs from cached objects with these bytes.
+    async fn load_cached(object: &Bytes, inputs: Vec<CompactionInput>) -> Vec<LoadedInput> {
+        let (cache, _) = cache_of_hanging_store().await;
+        inputs[0].pointers.iter().for_each(|pointer| cache.insert(pointer.object, object.clone()));
+        let mut state = ShardState::default();
+        let create = CreatePartitions { partitions: (0..inputs.len() as i32).collect(), ..CreatePartitions::default() };
+        state.apply(1, &ShardEntry::CreatePartitions(create).encode()).unwrap();
+        load_inputs(&cache, &ObjectAccess::default(), &state, inputs).await
+    }
+
+    /// A job reads the first `len` bytes of three objects. Returns for each whether the job shares its buffer.
+    async fn shared_objects(len: u64) -> Vec<bool> {
+        let object = Bytes::from(vec![0; 7 * MIB as usize]);
+        let mut inputs = inputs(1, 3);
+        inputs[0].pointers.iter_mut().for_each(|pointer| pointer.len = len);
+        let loaded = load_cached(&object, inputs).await;
+        loaded[0].blocks.iter().map(|block| block.bytes.to_bytes().as_ptr() == object.as_ptr()).collect()
+    }
+
+    #[tokio::test]
+    async fn a_job_shares_parts_while_their_unused_bytes_are_at_most_as_many_as_its_own() {
+        assert_eq!(shared_objects(4 * MIB).await, [true; 3]);
+        // The job has 6 MiB, and each part of 8 MiB has as many unused bytes.
+        assert_eq!(shared_objects(2 * MIB).await, [true, false, false]);
+        assert_eq!(shared_objects(MIB).await, [false; 3]);
+    }
+
+    #[tokio::test]
+    async fn each_partition_gets_its_range_of_a_shared_object_unless_the_object_ends_before_it() {
+        let object: Bytes = (0..7 * MIB).map(|position| (position / MIB) as u8).collect();
+        for (object_mib, partitions) in [(7, 3), (6, 2)] {
+            let mut inputs = inputs(3, 1);
+            for (input, start) in inputs.iter_mut().zip([MIB, 3 * MIB, 5 * MIB]) {
+                input.pointers[0] = BatchPointer { start, len: 2 * MIB, ..input.pointers[0] };
+            }
+            let loaded = load_cached(&object.slice(..object_mib * MIB as usize), inputs).await;
+            assert_eq!(loaded.len(), partitions);
+            for LoadedInput { input, blocks, .. } in loaded {
+                assert!(blocks[0].bytes == object[input.pointers[0].start as usize..][..2 * MIB as usize]);
+            }
+        }
     }
 
     /// Otherwise GETs of 30 ms would limit a shard to 33 objects per second.

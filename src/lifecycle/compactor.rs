@@ -196,8 +196,8 @@ impl Compactor {
     }
 }
 
-/// The number of jobs for a broker with this memory for requests. Each needs the memory of its object, and twice as much while
-/// it builds it.
+/// The number of jobs for a broker with this memory for requests. Each needs up to about three times the size of its
+/// object: for its batches, for the unused bytes of shared parts ([`load_inputs`]), and for a copy of small batches.
 pub fn concurrent_jobs(memory_bytes_max: usize, object_bytes: usize) -> usize {
     (memory_bytes_max / (4 * object_bytes)).clamp(1, JOBS_MAX)
 }

@@ -1,15 +1,15 @@
-use bytes::Bytes;
-
 use crate::batch::{BatchError, BufList, check_crc};
 use crate::fetch::{BLOCK_BYTES, Block, BlockEntry, encode_index, split_batches};
 use crate::shard::AbortedTxn;
 use crate::storage::layout::SectionContents;
+use crate::storage::{ChunkedBytes, concat_crc32c, crc32c};
 use crate::types::{Offset, Partition, ShardId, Timestamp};
+use crate::upload::crc32c_of_batches;
 
 /// A block of a source object with its bytes.
 pub(crate) struct LoadedBlock {
     pub block: Block,
-    pub bytes: Bytes,
+    pub bytes: ChunkedBytes,
 }
 
 /// Joins the batches of adjacent blocks to an extent that begins at `base_offset`: writes the assigned values into their
@@ -27,23 +27,22 @@ pub(super) fn build_extent(
     let mut batches = BufList::new();
     let mut entries: Vec<BlockEntry> = Vec::new();
     let mut open = BlockEntry { last_offset: base_offset, len: 0, max_timestamp: Timestamp::MIN };
-    let (mut batch_count, mut record_count) = (0, 0);
+    let mut prefixes = Vec::new();
+    let mut record_count = 0;
     let (mut min_timestamp, mut max_timestamp) = (Timestamp::MAX, Timestamp::MIN);
     for LoadedBlock { block, bytes } in blocks {
-        for placed in split_batches(block, bytes.clone().into()) {
+        for placed in split_batches(block, bytes.clone()) {
             let placed = placed?;
             check_crc(&placed.header, &placed.bytes)?;
-            let len_before = batches.len();
-            placed.append_to(&mut batches)?;
+            prefixes.push(placed.append_to(&mut batches)?);
             let header = &placed.header;
             // Some producers do not set the largest timestamp in the header.
             let has_timestamp = header.max_timestamp >= 0 && header.max_timestamp >= header.base_timestamp;
             let in_header = if has_timestamp { header.max_timestamp } else { block.pointer().max_timestamp };
             let newest = placed.append_time.unwrap_or(in_header);
-            open.len += (batches.len() - len_before) as u64;
+            open.len += placed.bytes.len() as u64;
             open.max_timestamp = open.max_timestamp.max(newest);
             open.last_offset = placed.last_offset();
-            batch_count += 1;
             record_count += header.count.max(0) as u32;
             min_timestamp = min_timestamp.min(placed.append_time.unwrap_or(header.base_timestamp));
             max_timestamp = max_timestamp.max(newest);
@@ -60,16 +59,56 @@ pub(super) fn build_extent(
     } else if let Some(last) = entries.last_mut() {
         last.last_offset = open.last_offset;
     }
-    let mut slices = vec![encode_index(base_offset, aborted, &entries)];
+    let index = encode_index(base_offset, aborted, &entries);
+    let with_index = |crc| concat_crc32c([(crc32c(&index), index.len() as u64), (crc, batches.len() as u64)]);
+    let crc32c = crc32c_of_batches(&prefixes).map(with_index);
+    let mut slices = vec![index];
     slices.extend(batches.into_chunks());
     Ok(SectionContents {
         shard,
         partition,
         slices,
-        crc32c: None,
-        batch_count,
+        crc32c,
+        batch_count: prefixes.len() as u32,
         record_count,
         min_timestamp,
         max_timestamp,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::build::{BatchOptions, NewRecord, batch};
+    use crate::shard::BatchPointer;
+    use crate::types::{LeaderEpoch, ObjectId, TopicId};
+
+    /// An extent of two such batches. The second one gets an append time, which changes its CRC.
+    fn extent_of(batch: &[u8]) -> Result<SectionContents, BatchError> {
+        let blocks = [(7, None), (8, Some(2_000))].map(|(offset, append_time)| LoadedBlock {
+            block: Block::of_batches(BatchPointer {
+                base_offset: Offset(offset),
+                last_offset: Offset(offset),
+                leader_epoch: LeaderEpoch(3),
+                object: ObjectId::default(),
+                start: 0,
+                len: batch.len() as u64,
+                max_timestamp: 1_000,
+                append_time,
+                control: None,
+                level: 0,
+            }),
+            bytes: bytes::Bytes::copy_from_slice(batch).into(),
+        });
+        build_extent(ShardId(1), Partition { topic: TopicId::from_bytes([7; 16]), index: 0 }, Offset(7), &[], &blocks)
+    }
+
+    #[test]
+    fn the_checksum_of_an_extent_is_derived_from_the_verified_crcs_of_large_batches() {
+        let mut large = batch(&[NewRecord::new(b"key", &[1; 20_000], 1_000)], &BatchOptions::default()).to_vec();
+        let extent = extent_of(&large).unwrap();
+        assert_eq!(extent.crc32c, Some(crc32c(&extent.slices.concat())));
+        large[10_000] ^= 1;
+        assert!(matches!(extent_of(&large), Err(BatchError::Corrupt(_))));
+    }
 }

@@ -43,7 +43,7 @@ fn a_compacted_object_keeps_its_bytes() {
     let len = bytes.len() as u64;
     let blocks = [(300, None), (301, Some(TIME + 5))].map(|(offset, append_time)| LoadedBlock {
         block: Block::of_batches(BatchPointer { append_time, ..pointer(offset, offset, len) }),
-        bytes: bytes.clone(),
+        bytes: bytes.clone().into(),
     });
     let partition = Partition { topic: TopicId::from_bytes([7; 16]), index: 2 };
     let mut builder = ObjectBuilder::new();

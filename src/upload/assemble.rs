@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::batch::CRC_START;
+use crate::batch::{BatchPrefix, CRC_START};
 use crate::commit::CommitResultSender;
 use crate::shard::{BatchMetadata, PartitionBatches, ProducerSequence};
 use crate::storage::layout::{LayoutError, ObjectBuilder, SHARED_SLICE_BYTES_MIN, Section, SectionContents};
@@ -33,23 +33,21 @@ pub(crate) struct ShardBatches {
 struct PartitionGroup {
     slot: Slot,
     slices: Vec<Bytes>,
-    /// The verified checksum in the header of each batch.
-    crcs: Vec<u32>,
+    prefixes: Vec<BatchPrefix>,
     batches: Vec<BatchMetadata>,
     result_senders: Vec<CommitResultSender>,
     record_count: u32,
     min_timestamp: Timestamp,
 }
 
-impl PartitionGroup {
-    /// The checksum of all batches, without reading their records again. `None` if that would be faster.
-    fn crc32c(&self) -> Option<u32> {
-        let bytes: usize = self.slices.iter().map(Bytes::len).sum();
-        let parts = self.slices.iter().zip(&self.crcs).flat_map(|(batch, crc)| {
-            [(crc32c(&batch[..CRC_START]), CRC_START as u64), (*crc, (batch.len() - CRC_START) as u64)]
-        });
-        (bytes >= self.slices.len() * CONCAT_BYTES_MIN).then(|| concat_crc32c(parts))
-    }
+/// The checksum of adjacent batches whose CRCs were verified, without reading their records again. `None` if they are so small
+/// that reading them is faster.
+pub(crate) fn crc32c_of_batches(batches: &[BatchPrefix]) -> Option<u32> {
+    let bytes: usize = batches.iter().map(BatchPrefix::total_len).sum();
+    let parts = batches.iter().flat_map(|prefix| {
+        [(crc32c(&prefix.0), CRC_START as u64), (prefix.crc(), (prefix.total_len() - CRC_START) as u64)]
+    });
+    (bytes >= batches.len() * CONCAT_BYTES_MIN).then(|| concat_crc32c(parts))
 }
 
 /// Orders the batches by shard and partition, keeps the order within a partition, and builds the object. It shares
@@ -85,7 +83,7 @@ pub(crate) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (L
         } else {
             batch.bytes().clone()
         });
-        group.crcs.push(batch.header().crc);
+        group.prefixes.push(BatchPrefix::of(batch.bytes()));
         group.result_senders.push(pending_batch.result_sender);
     }
     let mut builder = ObjectBuilder::new();
@@ -93,7 +91,7 @@ pub(crate) fn assemble(pending: Vec<PendingBatch>) -> Result<AssembledObject, (L
         let contents = SectionContents {
             shard: *shard,
             partition: *partition,
-            crc32c: group.crc32c(),
+            crc32c: crc32c_of_batches(&group.prefixes),
             slices: std::mem::take(&mut group.slices),
             batch_count: group.batches.len() as u32,
             record_count: group.record_count,

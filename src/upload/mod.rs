@@ -22,6 +22,7 @@ mod uploader;
 
 #[cfg(test)]
 pub(crate) use assemble::assemble;
+pub(crate) use assemble::crc32c_of_batches;
 pub use failed_sequences::FailedSequences;
 pub use failure_log::UploadFailureLog;
 pub use uploader::{SealedBuffer, UploadConfig, UploadCounters, UploadGuard, Uploader};
