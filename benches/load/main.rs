@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! $ cargo bench --bench load                      all scenarios, about fifteen minutes
-//! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, compressed, tls,
-//!                                                 single, sequential, transactional, partitions, polls, slow-store,
-//!                                                 compare
+//! $ cargo bench --bench load -- paced single      some scenarios: paced, objects, throughput, compaction, compressed,
+//!                                                 tls, single, sequential, transactional, partitions, polls,
+//!                                                 slow-store, compare
 //!       --runs N      number of runs, of which the median is printed [default: 3]
 //!       --seconds N   duration of paced load, sequential load and idle measurements [default: 10]
 //!       --rate N      MB/s of paced load [default: 5]
@@ -35,10 +35,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::scenarios::LoadOptions;
 
-const SCENARIOS: [&str; 12] = [
+const SCENARIOS: [&str; 13] = [
     "paced",
     "objects",
     "throughput",
+    "compaction",
     "compressed",
     "tls",
     "single",
@@ -75,6 +76,7 @@ async fn run(options: &LoadOptions, scenarios: Vec<String>) -> Result<()> {
             "paced" => scenarios::paced(options).await,
             "objects" => scenarios::objects(options).await,
             "throughput" => scenarios::throughput(options).await,
+            "compaction" => scenarios::compaction(options).await,
             "compressed" => scenarios::compressed(options).await,
             "tls" => scenarios::tls(options).await,
             "single" => scenarios::single(options).await,

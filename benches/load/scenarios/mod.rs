@@ -1,5 +1,6 @@
 //! The scenarios, with a target or an estimate for each measurement.
 
+mod compaction;
 mod compare;
 mod compressed;
 mod paced;
@@ -18,6 +19,7 @@ use anyhow::Result;
 use futures::future::try_join_all;
 use milepost::batch::NO_PRODUCER;
 
+pub use self::compaction::compaction;
 pub use self::compare::compare;
 pub use self::compressed::compressed;
 pub use self::paced::{objects, paced};
