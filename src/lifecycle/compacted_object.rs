@@ -88,7 +88,7 @@ type LoadedPointer = (Vec<LoadedBlock>, Vec<AbortedTxn>);
 /// The range of a write-ahead object with all batches that a job reads from it.
 struct SharedRange {
     range: ByteRange,
-    /// Upper bound of the other bytes in the part of the cache that contains the range.
+    /// The other bytes in the cache part that contains the range. Does not count spare bytes of request frames.
     unused_bytes: u64,
 }
 
@@ -107,7 +107,7 @@ impl SharedRange {
     }
 }
 
-/// Loads the pointers into one object. Returns each read with its result.
+/// Loads the batches that a job needs from one source object. Returns each read with its result.
 async fn load_object(
     cache: &Cache,
     reads: &[(usize, BatchPointer)],

@@ -40,8 +40,8 @@ struct PartitionGroup {
     min_timestamp: Timestamp,
 }
 
-/// The checksum of adjacent batches whose CRCs were verified, without reading their records again. `None` if they are so small
-/// that reading them is faster.
+/// Combines the verified CRCs of adjacent batches into one checksum. Returns `None` for small batches, because reading their
+/// bytes again is faster.
 pub(crate) fn crc32c_of_batches(batches: &[BatchPrefix]) -> Option<u32> {
     let bytes: usize = batches.iter().map(BatchPrefix::total_len).sum();
     let parts = batches.iter().flat_map(|prefix| {
