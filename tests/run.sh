@@ -4,89 +4,63 @@
 #
 #   tests/run.sh [SUITE…]      suites as in tests/clients/run.sh; all by default
 #
+# Tests of clusters mostly wait. So they start first, one at a time, while steps that do not depend on the clock run in
+# the background.
+#
 # Needs Rust, a C toolchain, Python 3, a JDK with Maven, Go, Node, curl, openssl and pgrep. Other dependencies are
 # installed by the tests.
 set -u
-. "$(dirname "${BASH_SOURCE[0]}")/lib/test_cluster.sh"
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
+. tests/lib/steps.sh
+. tests/clients/build.sh
 
-# Prints a headline with the elapsed time and the free disk space: a compiler without space fails in odd ways.
-step() {
-    printf '\n=== %s (after %d s, %s free)\n' "$*" "$SECONDS" "$(df -h --output=avail "$CLUSTER_ROOT" | tail -n 1 | tr -d ' ')"
+# The complete test suites of other projects take more than an hour.
+if [ -n "${WHOLE:-}" ]; then STEP_TIMEOUT=${STEP_TIMEOUT:-8h}; else export QUICK=1; fi
+
+build_clients() {
+    step "unit tests of the librdkafka programs" CARGO_TARGET_DIR="$RDKAFKA_CASES_TARGET" \
+        cargo test --quiet --locked --manifest-path "$RDKAFKA_CASES_DIR/Cargo.toml"
+    for suite in librdkafka franz-go rskafka rust-rdkafka; do
+        step "building the tests of $suite" BUILD_ONLY=1 "tests/conformance/$suite.sh"
+    done
 }
 
-step "cargo test"
-(cd "$CLUSTER_ROOT" && cargo test --workspace) || fail "cargo test"
-step "clippy"
-if cargo clippy --version; then
-    (cd "$CLUSTER_ROOT" && cargo clippy --workspace --all-targets -- --deny warnings) || fail "clippy"
-else
-    echo "skipped: clippy is not installed (rustup component add clippy)"
-fi
-step "dependencies"
-"$CLUSTER_ROOT/tests/dependencies.sh" || fail "a dependency"
-step "alert rules"
-TEST_DIR=$(mktemp -d) "$CLUSTER_ROOT/tests/monitoring/rules.sh" || fail "the alert rules"
-step "simulated clusters"
-SECONDS_OF_FAULTS=20 "$CLUSTER_ROOT/tests/simulation/run.sh" 2 10 || fail "a simulated cluster"
-step "unit tests of the librdkafka programs"
-(cd "$RDKAFKA_CASES_DIR" && CARGO_TARGET_DIR=$RDKAFKA_CASES_TARGET cargo test --quiet --locked) ||
-    fail "unit tests of the librdkafka programs"
+check_workspace() {
+    step "building the Rust tests" cargo test --workspace --no-run
+    if cargo clippy --version; then
+        step "clippy" cargo clippy --workspace --all-targets -- --deny warnings
+    else
+        echo "skipped: clippy is not installed (rustup component add clippy)"
+    fi
+    step "simulated clusters" SECONDS_OF_FAULTS=20 tests/simulation/run.sh 2 10
+}
 
-step "three brokers"
-cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
-zones=
-for n in 1 2 3; do zones+=${zones:+,}az$n=${CLUSTER_KAFKA[n]}; done
+step "the test runner" tests/lib/steps_test.sh
+start_background build_clients
+step "dependencies" tests/dependencies.sh
+step "alert rules" tests/monitoring/rules.sh
+step "building the broker" cargo build --bin milepost --example s3_server
 
-step "client suites"
-BROKERS=3 ZONES=$zones "$CLUSTER_ROOT/tests/clients/run.sh" "$CLUSTER_BOOTSTRAP" "$@" ||
-    fail "a client suite"
-
-step "history of writers, readers and transactions in every zone"
-"$RDKAFKA_HISTORY" self-test >/dev/null || fail "a rule of the history checker does not detect its violation"
-"$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" --zones "$CLUSTER_ZONES" --history "$TEST_DIR/history.jsonl" \
-    --seconds 30 || fail "recording the history"
-"$RDKAFKA_HISTORY" check --history "$TEST_DIR/history.jsonl" || fail "checking the history"
-
-step "invalid batches"
-python3 "$CLUSTER_ROOT/tests/scenarios/invalid_batches.py" "${CLUSTER_KAFKA[1]}" || fail "unexpected error codes"
-
-step "audit"
-audit || fail "auditing the store"
-for n in 1 2 3; do
-    kill -0 "${CLUSTER_PIDS[n]}" 2>/dev/null || fail "broker $n exited unexpectedly"
+# Clusters use a copy, because builds in the background lock the target directory and may replace its files.
+export CLUSTER_PREBUILT=$TEST_DIR/bin
+for program in milepost examples/s3_server; do
+    install -D "${CARGO_TARGET_DIR:-target}/debug/$program" "$CLUSTER_PREBUILT/$program" || exit
 done
-cluster_stop
+start_background check_workspace
 
-step "starting clusters"
-TEST_DIR=$TEST_DIR/formation "$CLUSTER_ROOT/tests/scenarios/cluster_formation.sh" 1 6 || fail "starting a cluster"
+step "the example" tests/scenarios/example.sh
+step "the broker process" tests/scenarios/process.sh
+step "starting clusters" tests/scenarios/cluster_formation.sh 1 6
+step "clients with TLS and SASL" tests/scenarios/secured_clients.sh
+step "five clients while brokers are restarted" PERIOD_SECONDS=30 tests/scenarios/rolling_bounce.sh 1
+step "client suites" tests/scenarios/client_suites.sh "$@"
+step "the load of six brokers" BROKERS=6 RATE=500000 tests/scenarios/balanced_brokers.sh 10
+step "failures of the object store" PARTLY=2 WHOLLY=5 tests/scenarios/store_failures.sh 500 lost-response
+wait_for_background build_clients
+step "test suites of other projects" tests/conformance/run.sh
+step "Rust tests" cargo test --workspace
+wait_for_background check_workspace
 
-step "the load of six brokers"
-TEST_DIR=$TEST_DIR/balance BROKERS=6 RATE=500000 PROFILE=dev "$CLUSTER_ROOT/tests/scenarios/balanced_brokers.sh" 10 ||
-    fail "brokers with equal load"
-
-step "the broker process"
-TEST_DIR=$TEST_DIR/process "$CLUSTER_ROOT/tests/scenarios/process.sh" || fail "the broker process"
-
-step "the example"
-TEST_DIR=$TEST_DIR/example "$CLUSTER_ROOT/tests/scenarios/example.sh" || fail "the example"
-
-step "failures of the object store"
-TEST_DIR=$TEST_DIR/trouble PARTLY=2 WHOLLY=5 "$CLUSTER_ROOT/tests/scenarios/store_failures.sh" 500 lost-response ||
-    fail "failures of the object store"
-
-step "clients with TLS and SASL"
-TEST_DIR=$TEST_DIR/secured "$CLUSTER_ROOT/tests/scenarios/secured_clients.sh" || fail "a client with TLS or SASL"
-
-step "five clients while brokers are restarted"
-TEST_DIR=$TEST_DIR/bounce PERIOD_SECONDS=30 "$CLUSTER_ROOT/tests/scenarios/rolling_bounce.sh" 1 ||
-    fail "a client did not continue"
-
-step "test suites of other projects"
-# All of them take more than an hour: set WHOLE=1.
-if [ -z "${WHOLE:-}" ]; then export QUICK=1; fi
-TEST_DIR=$TEST_DIR/conformance "$CLUSTER_ROOT/tests/conformance/run.sh" || fail "a test suite of another project"
 if [ -n "${WHOLE:-}" ]; then
-    step "an hour of retention and compaction"
-    TEST_DIR=$TEST_DIR/soak "$CLUSTER_ROOT/tests/scenarios/soak.sh" || fail "the soak"
+    step "an hour of retention and compaction" CLUSTER_PREBUILT= tests/scenarios/soak.sh
 fi
-step "everything passed"

@@ -29,7 +29,10 @@ install_go() { # NAME is a directory next to this file
     (cd "$STOCK_DIR/$1" && go build -o "$STOCK_BUILD/$1" .)
 }
 
-install_kcat() {
-    command -v kcat >/dev/null && return
-    apt-get update -q >/dev/null && DEBIAN_FRONTEND=noninteractive apt-get install -y -q kcat >/dev/null
+install_kcat() { command -v kcat >/dev/null || install_debian kcat; }
+
+# Waits for other tests that install packages: apt-get fails if it is already running.
+install_debian() { # PACKAGE…
+    DEBIAN_FRONTEND=noninteractive flock --close /var/lib/apt \
+        sh -c 'apt-get update -q && apt-get install -y -q --no-install-recommends "$@"' - "$@" >/dev/null
 }

@@ -18,6 +18,7 @@
 # Settings:
 #   EXCEPTED=1            runs the exceptions, too, and shows which ones pass now
 #   ONLY=PATTERN          runs the tests that match a shell pattern
+#   BUILD_ONLY=1          the script of a client in C, Go or Rust exits when its tests are built
 #   CLUSTER_PREBUILT=DIR  uses the broker binary in DIR
 #   TARGET=kafka          uses Apache Kafka, to distinguish bugs of Milepost from bugs of the suite
 
@@ -130,13 +131,15 @@ print(next(p["manifest_path"] for p in json.load(sys.stdin)["packages"] if p["na
 }
 
 # Builds the integration tests of a crate and prints the paths of the binaries. Both Rust suites share a target
-# directory and use the installed toolchain instead of their own.
+# directory and use the installed toolchain instead of their own. Each builds librdkafka, which is faster without
+# optimization.
 crate_tests() { # NAME TEST…
     local name=$1 test args=()
     shift
     for test in "$@"; do args+=(--test "$test"); done
     (cd "$CONFORMANCE_BUILD/$name" && RUSTUP_TOOLCHAIN=${RUSTUP_TOOLCHAIN:-stable} CARGO_TARGET_DIR=$CONFORMANCE_BUILD/cargo \
-        cargo test --no-run "${args[@]}" 2>&1) | tee "$CONFORMANCE_BUILD/$name.build.log" | sed -n 's/^ *Executable .*(\(.*\))$/\1/p'
+        CFLAGS='-O0 -g0' CXXFLAGS='-O0 -g0' cargo test --no-run "${args[@]}" 2>&1) |
+        tee "$CONFORMANCE_BUILD/$name.build.log" | sed -n 's/^ *Executable .*(\(.*\))$/\1/p'
     return "${PIPESTATUS[0]}"
 }
 

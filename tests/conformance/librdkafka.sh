@@ -21,10 +21,10 @@ prepare() {
     crate_source rdkafka-sys 4.10.0+2.12.1 || return
     [ -x "$SOURCE/tests/test-runner" ] && return
     # Three tests need rapidjson to read statistics and skip themselves without it.
-    [ -e /usr/include/rapidjson/document.h ] || { apt-get update -q && apt-get install -y -q rapidjson-dev; } >/dev/null
+    [ -e /usr/include/rapidjson/document.h ] || install_debian rapidjson-dev || return
     # Not optimised: the tests are built once and run for seconds.
-    (cd "$SOURCE" && ./configure --disable-curl && make -j"${JOBS:-1}" libs &&
-        make -j"${JOBS:-1}" -C tests CPPFLAGS='-fPIC -I../src -I../../src' build) \
+    (cd "$SOURCE" && ./configure --disable-curl && make -j"${JOBS:-2}" libs &&
+        make -j"${JOBS:-2}" -C tests CPPFLAGS='-fPIC -I../src -I../../src' build) \
         >"$CONFORMANCE_BUILD/librdkafka.build.log" 2>&1 || { tail -n 20 "$CONFORMANCE_BUILD/librdkafka.build.log" && return 1; }
 }
 
@@ -120,6 +120,7 @@ suite() { # PASS SCENARIO
 }
 
 prepare || fail "building librdkafka's tests"
+[ -z "${BUILD_ONLY:-}" ] || exit 0
 quick 0001_multiobj 0005_order 0012_produce_consume 0015_offsets_seek 0017_compression 0022_consume_batch 0030_offset_commit \
     0031_get_offsets 0039_event_dr 0054_offset_time 0059_bsearch 0073_headers 0103_transactions 0107_topic_recreate
 clean_often

@@ -9,6 +9,7 @@ newer_rsasl() { (cd "$CONFORMANCE_BUILD/rskafka" && RUSTUP_TOOLCHAIN=${RUSTUP_TO
 
 { crate_source rskafka 0.6.0 && newer_rsasl && programs=$(crate_tests rskafka client consumer produce_consume producer); } ||
     fail "building rskafka's tests"
+[ -z "${BUILD_ONLY:-}" ] || exit 0
 quick client.test_plain client.test_topic_crud client.test_produce_empty client.test_consume_empty client.test_get_offset \
     client.test_produce_consume_size_cutoff client.test_delete_records consumer.test_stream_consumer_start_at_0 \
     consumer.test_stream_consumer_offset_out_of_range produce_consume.test_produce_rskafka_consume_rskafka_zstd \

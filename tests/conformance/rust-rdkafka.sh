@@ -7,6 +7,7 @@ export TEST_SECONDS_MAX=${TEST_SECONDS_MAX:-180}
 { crate_source rdkafka 0.39.0 && programs=$(crate_tests rdkafka test_high_consumers test_low_consumers test_high_producers \
     test_low_producers test_transactions test_metadata test_admin); } ||
     fail "building rust-rdkafka's tests"
+[ -z "${BUILD_ONLY:-}" ] || exit 0
 quick test_high_consumers.test_produce_consume_base test_high_consumers.test_produce_consume_with_timestamp \
     test_high_consumers.test_consumer_commit_message test_low_consumers.test_produce_consume_seek \
     test_low_producers.test_base_producer_headers test_transactions.test_transaction_commit test_admin.test_topics

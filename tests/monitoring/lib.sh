@@ -10,8 +10,7 @@ LOAD_PIDS=()
 
 install_prometheus() {
     command -v prometheus >/dev/null && command -v promtool >/dev/null && return
-    apt-get update -q >/dev/null &&
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends prometheus >/dev/null
+    install_debian prometheus
 }
 
 prepare_monitoring() {

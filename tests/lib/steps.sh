@@ -1,0 +1,80 @@
+# shellcheck shell=bash
+# Runs the steps of tests/run.sh, and prints their results and times at the end, also after a signal. To be sourced by
+# bash.
+#
+#   step NAME [VARIABLE=VALUE…] COMMAND…    runs the command with its own TEST_DIR, and exits if it fails
+#   start_background FUNCTION               runs the steps of the function with the CPU time that other steps leave
+#   wait_for_background FUNCTION            waits for them and prints their output, and exits if one has failed
+#
+# Settings: STEP_TIMEOUT=1h, TEST_DIR (a new directory), KEEP=1 (keeps the files even if all steps pass).
+
+TEST_DIR=${TEST_DIR:-$(mktemp -d)}
+STEP_RESULTS=$TEST_DIR/steps
+RUNNING_STEP=
+declare -A BACKGROUND_PIDS=()
+mkdir -p "$TEST_DIR" && : >"$STEP_RESULTS"
+
+step() {
+    check_background
+    RUNNING_STEP=$1 STEP_START=$SECONDS
+    # A compiler without disk space fails in odd ways.
+    printf '\n=== %s (after %d s, %s free)\n' "$1" "$SECONDS" "$(df -h --output=avail . | tail -n 1 | tr -d ' ')"
+    # `timeout` forwards signals to all processes of the step. Bash handles signals during `wait`, but not during a command.
+    TEST_DIR=$TEST_DIR/${1// /-} timeout -k 60 "${STEP_TIMEOUT:-1h}" env "${@:2}" &
+    wait $!
+    case $? in
+    0) record_step passed ;;
+    124) record_step TIMEOUT; exit 1 ;;
+    *) record_step FAILED; exit 1 ;;
+    esac
+}
+
+record_step() { # RESULT
+    printf '%-8s %5d s %6d s  %s\n' "$1" "$STEP_START" $((SECONDS - STEP_START)) "$RUNNING_STEP" >>"$STEP_RESULTS"
+    RUNNING_STEP=
+}
+
+start_background() {
+    (
+        BACKGROUND_PIDS=()
+        trap stop_steps EXIT
+        chrt --idle --pid 0 "$BASHPID"
+        "$1"
+    ) >"$TEST_DIR/$1.log" 2>&1 &
+    BACKGROUND_PIDS[$1]=$!
+}
+
+wait_for_background() {
+    [ -n "${BACKGROUND_PIDS[$1]:-}" ] || return 0
+    wait "${BACKGROUND_PIDS[$1]}"
+    local code=$?
+    unset "BACKGROUND_PIDS[$1]"
+    cat "$TEST_DIR/$1.log"
+    [ "$code" -eq 0 ] || exit 1
+}
+
+# Reports a failure in the background before the next step instead of at the end.
+check_background() {
+    local name
+    for name in "${!BACKGROUND_PIDS[@]}"; do
+        kill -0 "${BACKGROUND_PIDS[$name]}" 2>/dev/null || wait_for_background "$name"
+    done
+}
+
+stop_steps() {
+    trap '' TERM # a signal to the process group is followed by one from the parent
+    [ -z "$RUNNING_STEP" ] || record_step stopped
+    jobs -p | xargs -r kill 2>/dev/null
+    wait
+}
+
+finish_steps() {
+    local code=$?
+    stop_steps
+    printf '\nresult     start duration  step\n'
+    sort -s -n -k 2,2 "$STEP_RESULTS"
+    if [ "$code" -eq 0 ] && [ -z "${KEEP:-}" ]; then rm -rf "$TEST_DIR"; else echo "logs and data are in $TEST_DIR"; fi
+    if [ "$code" -eq 0 ]; then echo "everything passed after $SECONDS s"; else echo "FAILED after $SECONDS s"; fi
+}
+trap finish_steps EXIT
+trap 'exit 130' HUP INT TERM

@@ -1,0 +1,31 @@
+#!/usr/bin/env bash
+# Checks that steps.sh reports every failure, and leaves no process running.
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")" || exit
+WORK=$(mktemp -d)
+trap 'rm -rf "$WORK"' EXIT
+mkfifo "$WORK/started"
+
+passes() { step background true; }
+fails() { step background false; step unreachable true; }
+# All of its processes hold a lock.
+hangs() { step hanging flock "$TEST_DIR/lock" sh -c "echo >'$TEST_DIR/started'; sleep 600"; }
+wait_until_hanging() { read -r <"$TEST_DIR/started"; }
+export -f passes fails hangs wait_until_hanging
+
+expect() { # EXIT_CODE RESULTS SCRIPT
+    local actual
+    TEST_DIR=$WORK KEEP=1 bash -uc ". ./steps.sh; $3" >"$WORK/output" 2>&1
+    actual="$? $(awk '$3 == "s" { print $6 ":" $1 }' "$WORK/output" | sort | xargs)"
+    flock --timeout 60 "$WORK/lock" true || actual+=", and a running process"
+    [ "$actual" = "$1 $2" ] || { printf 'FAILED: %s\nexpected %s, got %s\n' "$3" "$1 $2" "$actual" && exit 1; }
+}
+
+expect 0 'background:passed first:passed' 'start_background passes; step first true; wait_for_background passes'
+expect 1 'first:FAILED' 'step first false; step unreachable true'
+expect 1 'first:TIMEOUT' 'STEP_TIMEOUT=0.1; step first sleep 600; step unreachable true'
+expect 1 'background:FAILED' 'start_background fails; wait_for_background fails'
+expect 1 'background:FAILED' 'start_background fails; tail --pid $! -f /dev/null; step unreachable true'
+expect 1 'first:FAILED hanging:stopped' 'start_background hangs; wait_until_hanging; step first false'
+expect 130 'hanging:stopped' '{ wait_until_hanging; kill $$; } & hangs'
+echo "steps: passed"
