@@ -104,10 +104,10 @@ fn encode_member(member: ConsumerMemberDescription, view: &RootState, version: i
     if version >= MEMBER_TYPE_SINCE { encoded.with_member_type(member_type) } else { encoded }
 }
 
-/// Leaves out deleted topics, because their names are no longer stored.
+/// Leaves out deleted topics.
 fn encode_assignment(assignment: Assignment, view: &RootState) -> ResponseAssignment {
     let topics = assignment.into_iter().filter_map(|(id, partitions)| {
-        let name = StrBytes::from_string(view.topic(id)?.name.clone());
+        let name = StrBytes::from_string(view.active_topic(id)?.name.clone());
         let topic = TopicPartitions::default().with_topic_id(id.into()).with_topic_name(name.into());
         Some(topic.with_partitions(partitions.into_iter().collect()))
     });
@@ -130,6 +130,13 @@ mod tests {
         };
         let classic = ClassicMemberMetadata { session_timeout_ms: 1, protocols: Vec::new() };
         assert_eq!((type_of(Some(classic)), type_of(None)), (CLASSIC_MEMBER, CONSUMER_MEMBER));
+    }
+
+    #[test]
+    fn a_topic_that_is_being_deleted_is_in_no_assignment() {
+        let (view, deleted, new) = sample::cluster_with_a_recreated_topic();
+        let topics = encode_assignment([(deleted, [0].into()), (new, [0].into())].into(), &view).topic_partitions;
+        assert_eq!((topics.len(), topics[0].topic_id), (1, new.into()));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::api::{ApiResult, RequestContext};
 use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::share_partition::offsets::no_offset;
 use crate::coordinator::share_partition::wire::SharePartitionOffset;
+use crate::metadata::RootState;
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::security::{Operation, Permissions, Resource};
 use crate::types::{Partition, TopicId};
@@ -117,9 +118,17 @@ async fn describe_all_topics(
         let partitions = (0..topic.live_partitions).map(|index| Partition { topic: topic.id, index });
         offsets.extend(partitions.filter(|partition| !known.contains(partition)).map(no_offset));
     }
+    Ok(describe_by_topic(&view, permissions, offsets))
+}
+
+fn describe_by_topic(
+    view: &RootState,
+    permissions: &Permissions,
+    offsets: Vec<SharePartitionOffset>,
+) -> Vec<DescribeShareGroupOffsetsResponseTopic> {
     let mut topics: BTreeMap<StrBytes, DescribeShareGroupOffsetsResponseTopic> = BTreeMap::new();
     for offset in offsets {
-        let Some(topic) = view.topic(offset.partition.topic) else { continue };
+        let Some(topic) = view.active_topic(offset.partition.topic) else { continue };
         let name = StrBytes::from_string(topic.name.clone());
         let response = topics.entry(name.clone()).or_default();
         response.topic_name = name.into();
@@ -128,7 +137,7 @@ async fn describe_all_topics(
     }
     topics.retain(|name, _| permissions.includes(Operation::Describe, Resource::Topic(name)));
     topics.values_mut().for_each(|topic| topic.partitions.sort_by_key(|partition| partition.partition_index));
-    Ok(topics.into_values().collect())
+    topics.into_values().collect()
 }
 
 fn describe_partition(offset: SharePartitionOffset) -> DescribeShareGroupOffsetsResponsePartition {
@@ -137,4 +146,19 @@ fn describe_partition(offset: SharePartitionOffset) -> DescribeShareGroupOffsets
         .with_start_offset(offset.start_offset.0)
         .with_leader_epoch(offset.leader_epoch.0)
         .with_error_code(offset.error_code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::common::sample;
+
+    #[test]
+    fn offsets_of_a_deleted_topic_are_not_added_to_a_new_one_with_its_name() {
+        let (view, deleted, new) = sample::cluster_with_a_recreated_topic();
+        let offsets = [new, deleted].map(|topic| no_offset(Partition { topic, index: 0 }));
+        let permissions = sample::permissions(&[(Operation::Describe, Resource::Topic("t"))]);
+        let topics = describe_by_topic(&view, &permissions, offsets.into());
+        assert_eq!((topics.len(), topics[0].topic_id, topics[0].partitions.len()), (1, new.into(), 1));
+    }
 }

@@ -49,7 +49,7 @@ impl TransactionService {
     }
 }
 
-/// Leaves out topics that the client may not describe.
+/// Leaves out deleted topics, and those that the client may not describe.
 fn encode_transaction(
     view: &RootState,
     permissions: &Permissions,
@@ -59,9 +59,8 @@ fn encode_transaction(
     for partition in transaction.partitions.keys() {
         topics.entry(partition.topic).or_default().push(partition.index);
     }
-    // Leaves out deleted topics, because their names are no longer stored.
     let topics = topics.into_iter().filter_map(|(topic, partitions)| {
-        let name = &view.topic(topic)?.name;
+        let name = &view.active_topic(topic)?.name;
         if !permissions.includes(Operation::Describe, Resource::Topic(name)) {
             return None;
         }

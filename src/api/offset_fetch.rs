@@ -132,7 +132,7 @@ impl GroupService {
         let Some(requested) = requested else {
             let mut topics: BTreeMap<String, Vec<(i32, OffsetResult)>> = BTreeMap::new();
             for partition in offsets.into_iter().flat_map(|offsets| offsets.keys()) {
-                let Some(topic) = view.topic(partition.topic).filter(|topic| !topic.deleting) else { continue };
+                let Some(topic) = view.active_topic(partition.topic) else { continue };
                 topics.entry(topic.name.clone()).or_default().push((partition.index, offset_of(partition)));
             }
             topics.retain(|name, _| permissions.includes(Operation::Describe, Resource::Topic(name)));

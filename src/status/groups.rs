@@ -174,7 +174,8 @@ fn share_group_id(group: &GroupStatus) -> Option<String> {
 
 fn member_report(root: &RootState, member: MemberStatus) -> MemberReport {
     let by_id = member.assigned.into_iter();
-    let by_id = by_id.filter_map(|(id, partitions)| Some((root.topic(id)?.name.clone(), Vec::from_iter(partitions))));
+    let by_id =
+        by_id.filter_map(|(id, partitions)| Some((root.active_topic(id)?.name.clone(), Vec::from_iter(partitions))));
     MemberReport {
         member: member.id,
         instance_id: member.instance_id,
@@ -211,7 +212,7 @@ fn build_report(
     let is_unavailable = |shard: &ShardId| lags.unavailable_shards.contains(shard);
     let may_miss_offsets = group.group_type == SHARE_GROUP_TYPE && !lags.unavailable_shards.is_empty();
     let topics = rows.chunk_by(|a, b| a.0.topic == b.0.topic).filter_map(|rows| {
-        let topic = root.topic(rows[0].0.topic).filter(|topic| !topic.deleting)?;
+        let topic = root.active_topic(rows[0].0.topic)?;
         let partitions = rows.iter().map(|(partition, (offset, lag))| partition_lag(partition.index, *offset, *lag));
         let partitions: Vec<PartitionLag> = partitions.collect();
         let with_offset = partitions.iter().filter(|partition| partition.committed_offset.is_some());

@@ -7,12 +7,12 @@ pub use crate::metadata::sample::*;
 
 use crate::api::AdminConfig;
 use crate::dynamic_config::StaticBrokerConfigs;
-use crate::metadata::RootState;
+use crate::metadata::{RootEntry, RootState};
 use crate::security::{
     AclBinding, AclStore, Authorizer, AuthorizerMode, Caller, Operation, PatternType, PermissionType, Permissions,
     Principal, Resource, WILDCARD,
 };
-use crate::types::StorageClass;
+use crate::types::{LeaderEpoch, StorageClass, TopicId};
 use crate::zone::ZoneMapping;
 
 pub fn admin_config() -> AdminConfig {
@@ -56,4 +56,13 @@ pub fn cluster_with_a_spare_broker() -> RootState {
     topic(&mut view, "t", 1, 2, 2);
     topic(&mut view, "u", 2, 1, 1);
     view
+}
+
+/// Also returns the ids of two topics with the name t: one that is being deleted, and a new one.
+pub fn cluster_with_a_recreated_topic() -> (RootState, TopicId, TopicId) {
+    let mut view = cluster(&["a"]);
+    let deleted = topic(&mut view, "t", 1, 1, 1);
+    view.apply(RootEntry::DeleteTopic { topic: deleted, epoch: LeaderEpoch(0) });
+    let new = topic(&mut view, "t", 2, 1, 1);
+    (view, deleted, new)
 }

@@ -71,7 +71,7 @@ impl SharePartitionManager {
     /// UNKNOWN_TOPIC_ID or UNKNOWN_TOPIC_OR_PARTITION
     pub(crate) fn shard_of(&self, partition: &Partition) -> Result<ShardId, ErrorCode> {
         let view = self.cluster.view();
-        let topic = view.topic(partition.topic).filter(|topic| !topic.deleting).ok_or(ErrorCode::UnknownTopicId)?;
+        let topic = view.active_topic(partition.topic).ok_or(ErrorCode::UnknownTopicId)?;
         let index = usize::try_from(partition.index).ok().filter(|_| partition.index < topic.live_partitions);
         index.and_then(|index| topic.placement.get(index)).copied().ok_or(ErrorCode::UnknownTopicOrPartition)
     }

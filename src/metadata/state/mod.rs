@@ -290,8 +290,14 @@ impl RootState {
         self.topics.values()
     }
 
+    /// Also finds a topic that is being deleted, whose name may already belong to another one.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.get(&id)
+    }
+
+    /// The topic with this id, unless it is being deleted. For clients, only these topics exist.
+    pub fn active_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.topic(id).filter(|topic| !topic.deleting)
     }
 
     pub fn topic_by_name(&self, name: &str) -> Option<&Arc<Topic>> {
@@ -307,7 +313,7 @@ impl RootState {
     pub fn resolve_topic(&self, topic: &TopicRef) -> Option<&Arc<Topic>> {
         match topic {
             TopicRef::Name(name) => self.topic_by_name(name),
-            TopicRef::Id(id) => self.topic(*id).filter(|topic| !topic.deleting),
+            TopicRef::Id(id) => self.active_topic(*id),
         }
     }
 
