@@ -183,8 +183,9 @@ async fn the_shard_of_manually_assigned_replicas_is_deleted_with_its_last_topic(
     wait_for_metadata(&brokers[1], |view| view.shard(shard).is_some()).await;
     assert!(is_on_disk(&brokers[0]) && is_on_disk(&brokers[1]));
 
-    // One broker is stopped while the other deletes the topic.
+    // The shard needs both replicas to delete the topic. Then one broker is stopped before it has removed its data.
     client.delete_topic(TOPIC).await;
+    wait_for_metadata(&brokers[0], |view| view.was_dropped(shard)).await;
     brokers.remove(1).shut_down().await;
     wait_until_removed(&brokers[0]).await;
     brokers.push(cluster.start(1, &[0]).await);

@@ -36,7 +36,10 @@ impl TestClient {
     }
 
     pub async fn connect_to(address: SocketAddr, client_id: &'static str) -> TestClient {
-        Self::with_connection(TcpStream::connect(address).await.unwrap(), client_id)
+        let stream = TcpStream::connect(address).await.unwrap();
+        // Otherwise each request waits 40 ms for the delayed ACK of its length.
+        stream.set_nodelay(true).unwrap();
+        Self::with_connection(stream, client_id)
     }
 
     pub fn with_connection(connection: impl Connection + 'static, client_id: &'static str) -> TestClient {

@@ -63,6 +63,8 @@ impl Connection {
     pub async fn open(host: IpAddr, broker: SocketAddr) -> Result<Connection> {
         let socket = TcpSocket::new_v4()?;
         socket.bind(SocketAddr::new(host, 0))?;
+        // Otherwise each request waits 40 ms for the delayed ACK of its length.
+        socket.set_nodelay(true)?;
         Ok(Connection { stream: socket.connect(broker).await? })
     }
 
