@@ -140,11 +140,9 @@ if [ -z "${PASSES:-}" ]; then
 fi
 kafka_path || fail "Kafka's tools"
 for pass in $PASSES; do suite "$pass" default; done
-if [ -z "${QUICK:-}" ]; then
-    cluster_stop
-    export MILEPOST_AUTO_CREATE_TOPICS=false KAFKA_PROPERTIES="$KAFKA_PROPERTIES"$'\n'auto.create.topics.enable=false
-    cluster_start "$TEST_DIR/librdkafka-noautocreate" 3 || fail "starting the cluster without automatic topic creation"
-    BROKERS=$CLUSTER_BOOTSTRAP
-    for pass in $PASSES; do suite "$pass" noautocreate; done
-fi
+cluster_stop
+export MILEPOST_AUTO_CREATE_TOPICS=false KAFKA_PROPERTIES="$KAFKA_PROPERTIES"$'\n'auto.create.topics.enable=false
+cluster_start "$TEST_DIR/librdkafka-noautocreate" 3 || fail "starting the cluster without automatic topic creation"
+BROKERS=$CLUSTER_BOOTSTRAP
+for pass in $PASSES; do suite "$pass" noautocreate; done
 end
