@@ -46,13 +46,14 @@ export CLUSTER_PREBUILT=$TEST_DIR/bin
 for program in milepost examples/s3_server; do
     install -D "${CARGO_TARGET_DIR:-target}/debug/$program" "$CLUSTER_PREBUILT/$program" || exit
 done
-start_background check_workspace
 
 step "the example" tests/scenarios/example.sh
 step "the broker process" tests/scenarios/process.sh
 step "starting clusters" tests/scenarios/cluster_formation.sh 1 6
 step "clients with TLS and SASL" tests/scenarios/secured_clients.sh
 step "five clients while brokers are restarted" PERIOD_SECONDS=30 tests/scenarios/rolling_bounce.sh 1
+# Not earlier: it competes with build_clients, whose results are needed first.
+start_background check_workspace
 step "client suites" tests/scenarios/client_suites.sh "$@"
 step "the load of six brokers" BROKERS=6 RATE=500000 tests/scenarios/balanced_brokers.sh 10
 step "failures of the object store" PARTLY=2 WHOLLY=5 tests/scenarios/store_failures.sh 500 lost-response
