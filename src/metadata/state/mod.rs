@@ -290,7 +290,7 @@ impl RootState {
         self.topics.values()
     }
 
-    /// Also finds a topic that is being deleted, whose name may already belong to another one.
+    /// Also finds a topic that is being deleted. Its name may already belong to another one.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.topics.get(&id)
     }
