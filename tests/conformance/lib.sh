@@ -8,6 +8,7 @@
 #                               without a count get PARTITIONS; a new group waits SECONDS for more members
 #   try NAME COMMAND…           runs one test: exit code 0 is passed, 77 is skipped, anything else is failed
 #   quick NAME…                 selects the tests that run with QUICK=1
+#   check_brokers               before `cluster_stop`: counts each broker that has exited as a failure
 #   end                         prints `SUITE: N passed, M failed, K excepted`; fails unless M is 0
 #
 # Two files list tests, one per line, with a reason:
@@ -103,7 +104,7 @@ try() {
     fi
 }
 
-end() {
+check_brokers() {
     local n
     if [ "${TARGET:-milepost}" = milepost ]; then
         for n in $(seq "$CLUSTER_BROKERS"); do
@@ -112,6 +113,10 @@ end() {
             echo "FAILED   broker $n exited unexpectedly"
         done
     fi
+}
+
+end() {
+    check_brokers
     echo "$SUITE: $PASSED passed, $FAILED failed, $EXCEPTIONS excepted"
     [ "$FAILED" -eq 0 ]
 }

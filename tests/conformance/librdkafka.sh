@@ -140,6 +140,7 @@ if [ -z "${PASSES:-}" ]; then
 fi
 kafka_path || fail "Kafka's tools"
 for pass in $PASSES; do suite "$pass" default; done
+check_brokers
 cluster_stop
 export MILEPOST_AUTO_CREATE_TOPICS=false KAFKA_PROPERTIES="$KAFKA_PROPERTIES"$'\n'auto.create.topics.enable=false
 cluster_start "$TEST_DIR/librdkafka-noautocreate" 3 || fail "starting the cluster without automatic topic creation"

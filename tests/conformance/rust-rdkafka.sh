@@ -18,6 +18,7 @@ export KAFKA_HOST=$CLUSTER_BOOTSTRAP
 # shellcheck disable=SC2046 # the paths of programs have no blanks
 rust_tests $(grep -v test_metadata <<<"$programs")
 if [ -z "${QUICK:-}" ]; then
+    check_brokers
     cluster_stop
     cluster_start "$TEST_DIR/rust-rdkafka-alone" 1 || fail "starting one broker"
     export KAFKA_HOST=$CLUSTER_BOOTSTRAP
