@@ -13,8 +13,10 @@ pub struct FormatLevel(pub i16);
 impl FormatLevel {
     /// The formats of release 0.1.0.
     pub const FIRST: FormatLevel = FormatLevel(1);
+    /// The formats of release 0.2.0.
+    pub const SECOND: FormatLevel = FormatLevel(2);
     /// The highest level of this release.
-    pub const LATEST: FormatLevel = FormatLevel::FIRST;
+    pub const LATEST: FormatLevel = FormatLevel::SECOND;
     /// Only supported with the cargo feature `test-format-level`, in which it stands for the next release.
     pub const TEST: FormatLevel = FormatLevel(FormatLevel::LATEST.0 + 1);
 
