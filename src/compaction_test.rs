@@ -1,5 +1,7 @@
 //! Object compaction changes no read: any log, any jobs in any order.
 
+mod empty_batches;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -290,7 +292,7 @@ impl Log {
         };
         let location = PartitionLocation { partition: self.partition(slot).id, shard: SHARD };
         let limits = ReadLimits { bytes_max, allow_large_first_batch: true };
-        let FetchedRecords { batches, aborted } =
+        let FetchedRecords { batches, aborted, .. } =
             read_records(cache, &location, &fetched, offset, limits).await.unwrap();
         // With one batch, the response may contain aborted transactions that begin after it.
         let is_needed = |first_offset: Offset| read_committed && (bytes_max > 1 || first_offset <= offset);

@@ -21,6 +21,7 @@ pub mod build;
 mod crc;
 mod header;
 mod inflate;
+mod lost_range;
 pub mod patch;
 mod recompress;
 pub mod records;
@@ -41,6 +42,7 @@ pub use buf_list::BufList;
 pub use header::{
     Attributes, BatchHeader, BatchPrefix, CRC_START, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, TimestampType,
 };
+pub(crate) use lost_range::lost_range;
 pub use recompress::Compression;
 pub use stored::{FilteredRecords, StoredBatch, StoredRecord, StoredRecords};
 pub use validate::{BatchRules, RECORDS_REJECTED_MAX, ValidBatch, check_crc, validate};

@@ -40,6 +40,7 @@
 //! for other brokers. So no backfill, local or remote, delays readers at the end of a partition. PUTs have no common
 //! budget with them, only the network. Memory is not split, because S3-FIFO keeps a scan within its small queue.
 
+mod damaged_objects;
 mod error;
 mod fetcher;
 mod metrics;
@@ -56,6 +57,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::sync::Semaphore;
 
+pub(crate) use damaged_objects::DamagedObjects;
 pub use error::{CacheError, CacheOpenError};
 pub use metrics::CacheMetrics;
 pub use part_cache::DiskCacheConfig;
@@ -146,6 +148,7 @@ pub struct Cache {
     blocks: PartLayout,
     fetcher: Fetcher,
     serve_permits: Arc<Semaphore>,
+    damaged: Arc<DamagedObjects>,
 }
 
 impl Cache {
@@ -167,9 +170,10 @@ impl Cache {
         assert!(config.gets_max > 0 && config.catch_up_gets_max > 0, "the limits for GETs must not be zero");
         let disk = config.disk.as_ref();
         let parts = PartCache::open(config.capacity_bytes, &layout, paths.cluster_prefix(), disk).await?;
+        let damaged = Arc::new(DamagedObjects::new(paths.clone()));
         let source = Arc::new(FetchSource::new(store, paths, zone_peers, &config));
         let fetcher = Fetcher { source, purpose: FetchPurpose::Tail };
-        Ok(Cache { parts, layout, blocks, fetcher, serve_permits: Arc::new(Semaphore::new(SERVED_PARTS_MAX)) })
+        Ok(Cache { parts, layout, blocks, fetcher, damaged, serve_permits: Arc::new(Semaphore::new(SERVED_PARTS_MAX)) })
     }
 
     /// Returns a handle on the same cache with a separate budget for fetches, so that reading old data does not delay
@@ -184,6 +188,10 @@ impl Cache {
 
     pub fn metrics(&self) -> &CacheMetrics {
         &self.fetcher.source.metrics
+    }
+
+    pub(crate) fn damaged(&self) -> &Arc<DamagedObjects> {
+        &self.damaged
     }
 
     pub fn memory_usage(&self) -> MemoryUsage {

@@ -98,27 +98,54 @@ impl<I: Iterator<Item = Bytes>> UnreadBatches<I> {
     }
 }
 
-/// Appends the block's batches from `offset` on to `out`, as long as they fit the limits. Returns whether there is
-/// room for the next block.
-pub(super) fn append_batches(
-    block: &Block,
-    bytes: ChunkedBytes,
-    offset: Offset,
+/// Collects the batches of one partition for a response.
+///
+/// Batches without records are left out, because kafka-go cannot pass a response that has no others. A consumer needs
+/// only the one at the end of the log, to reach the high watermark.
+pub(super) struct ResponseBatches {
     limits: ReadLimits,
-    out: &mut BufList,
-) -> Result<bool, batch::BatchError> {
-    for placed in split_batches(block, bytes) {
-        let placed = placed?;
-        if placed.last_offset() < offset {
-            continue;
-        }
-        let may_exceed_limit = out.is_empty() && limits.allow_large_first_batch;
-        if out.len() + placed.bytes.len() > limits.bytes_max && !may_exceed_limit {
-            return Ok(false);
-        }
-        placed.append_to(out)?;
+    pub out: BufList,
+    /// The latest batch, if it has no records.
+    skipped: Option<PlacedBatch>,
+}
+
+impl ResponseBatches {
+    pub fn new(limits: ReadLimits) -> ResponseBatches {
+        ResponseBatches { limits, out: BufList::new(), skipped: None }
     }
-    Ok(out.len() < limits.bytes_max)
+
+    /// Appends the block's batches from `offset` on, as long as they fit. Returns whether there is room for the next
+    /// block.
+    pub fn append_block(&mut self, block: &Block, bytes: ChunkedBytes, offset: Offset) -> Result<bool, BatchError> {
+        for placed in split_batches(block, bytes) {
+            let placed = placed?;
+            if placed.last_offset() < offset {
+                continue;
+            }
+            self.skipped = None;
+            if placed.header.count == 0 {
+                self.skipped = Some(placed);
+            } else if !self.append(&placed)? {
+                return Ok(false);
+            }
+        }
+        Ok(self.out.is_empty() || self.out.len() < self.limits.bytes_max)
+    }
+
+    /// Appends the latest batch if it was left out.
+    pub fn append_skipped(&mut self) -> Result<(), BatchError> {
+        self.skipped.take().map_or(Ok(()), |skipped| self.append(&skipped).map(drop))
+    }
+
+    /// Returns whether the batch fits.
+    fn append(&mut self, batch: &PlacedBatch) -> Result<bool, BatchError> {
+        let may_exceed_limit = self.out.is_empty() && self.limits.allow_large_first_batch;
+        let fits = may_exceed_limit || self.out.len() + batch.bytes.len() <= self.limits.bytes_max;
+        if fits {
+            batch.append_to(&mut self.out)?;
+        }
+        Ok(fits)
+    }
 }
 
 #[cfg(test)]

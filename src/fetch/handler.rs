@@ -24,11 +24,17 @@ use crate::metadata::{Cluster, Topic};
 use crate::metrics::RequestTrace;
 use crate::protocol::fetch::{AbortedTransaction, FetchPartition, FetchResponse, FetchTopic};
 use crate::protocol::{self, ErrorCode, fetch};
-use crate::replica::{AbortedProducer, FetchedPointers, QueryResponse, ReplicaReader};
+use crate::replica::{AbortedProducer, FetchedPointers, QueryKind, QueryResponse, ReplicaReader};
 use crate::security::Permissions;
 use crate::server::ClientMeter;
 use crate::types::{BrokerId, ResponseMemory};
 use crate::zone::{self, ZoneMapping};
+
+/// Queries for one partition of a request after the first. If all of them find only empty batches, the last of these is
+/// returned, and the client continues after it.
+const FURTHER_QUERIES_MAX: usize = 16;
+/// Each of them covers thousands of empty extents, however few bytes the client has requested.
+const FURTHER_QUERY_BYTES_MIN: usize = 1 << 20;
 
 /// Serves the APIs that read partitions.
 pub struct FetchService {
@@ -264,22 +270,10 @@ impl FetchService {
         if limits.bytes_max == 0 && !limits.allow_large_first_batch {
             return without_records(params, requested, &fetched);
         }
-        // Readers that are far behind have a separate budget for GETs, so that a backfill does not delay the others.
-        let cache = if fetched.is_catching_up() { &self.catch_up_cache } else { &self.cache };
-        let mut records = read_records(cache, location, &fetched, requested.offset, limits).await;
-        if records.as_ref().is_err_and(|error| *error == LoadError::NotFound) {
-            match self.refetch_pointers(params, requested, location, &fetched, limits.bytes_max).await {
-                // Aborted transactions and records must come from the same state, so both are replaced.
-                Ok(current) => {
-                    fetched = current;
-                    records = read_records(&self.cache, location, &fetched, requested.offset, limits).await;
-                }
-                Err(error) => records = Err(error),
-            }
-        }
+        let records = self.read_from_pointers(params, requested, location, &mut fetched, limits).await;
         let partition = without_records(params, requested, &fetched);
         match records {
-            Ok(FetchedRecords { batches, aborted }) => {
+            Ok(FetchedRecords { batches, aborted, .. }) => {
                 self.object_access.add_read(location.partition.topic, &fetched.pointers, batches.len() as u64);
                 let aborted_transactions = params.read_committed.then(|| aborted_transactions(&aborted));
                 FetchPartition { records: batches, aborted_transactions, ..partition }
@@ -288,28 +282,42 @@ impl FetchService {
         }
     }
 
-    /// Queries the pointers again after an object was not found: its batches may have been moved to another object. If
-    /// the pointers are unchanged, data is missing in the store.
-    async fn refetch_pointers(
+    /// Reads the records of `fetched`. Queries other pointers if these have only empty batches, or if an object was not
+    /// found: its batches may have been moved. Aborted transactions and records must come from the same state, so all of
+    /// `fetched` is replaced then.
+    async fn read_from_pointers(
         &self,
         params: &FetchParams,
         requested: &RequestedPartition,
         location: &PartitionLocation,
-        previous: &FetchedPointers,
-        bytes_max: usize,
-    ) -> Result<FetchedPointers, LoadError> {
-        let queries = [build_query(params, requested, location.partition, bytes_max)];
-        let current = match self.replicas.query(location.shard, &queries).await.pop() {
-            Some(Ok(QueryResponse::Fetched(current))) => current,
-            Some(_) | None => return Err(LoadError::Unavailable),
-        };
-        if current.pointers != previous.pointers {
-            tracing::debug!(partition = ?location.partition, "object not found; its records are in another one now");
-            return Ok(current);
+        fetched: &mut FetchedPointers,
+        limits: ReadLimits,
+    ) -> Result<FetchedRecords, LoadError> {
+        let mut offset = requested.offset;
+        let mut queries_left = FURTHER_QUERIES_MAX;
+        loop {
+            // Readers that are far behind have a separate budget for GETs, so that a backfill does not delay the others.
+            let cache = if fetched.is_catching_up() { &self.catch_up_cache } else { &self.cache };
+            let records = read_records(cache, location, fetched, offset, limits).await;
+            match &records {
+                _ if queries_left == 0 => return records,
+                Ok(FetchedRecords { continue_at: Some(next), .. }) => offset = *next,
+                Err(LoadError::NotFound) => {}
+                _ => return records,
+            }
+            queries_left -= 1;
+            let mut query = build_query(params, requested, location.partition, limits.bytes_max);
+            query.kind = QueryKind::Fetch { offset, bytes_max: limits.bytes_max.max(FURTHER_QUERY_BYTES_MIN) };
+            let Some(Ok(QueryResponse::Fetched(current))) = self.replicas.query(location.shard, &[query]).await.pop()
+            else {
+                return Err(LoadError::Unavailable);
+            };
+            if records.is_err() && current.pointers.iter().zip(&fetched.pointers).all(|(now, before)| now == before) {
+                tracing::error!(partition = ?location.partition, offset = offset.0, "referenced object missing in the store");
+                return records;
+            }
+            *fetched = current;
         }
-        let partition = location.partition;
-        tracing::error!(?partition, offset = requested.offset.0, "referenced object missing in the store");
-        Err(LoadError::NotFound)
     }
 
     /// The zone of a reader with this rack, if it is not that of this broker.

@@ -1,14 +1,15 @@
 use futures::future::join_all;
 use tracing::{error, warn};
 
-use crate::batch::{BufList, build};
+use crate::batch::{BatchError, BufList, build};
 use crate::cache::{Cache, CacheError};
-use crate::fetch::assemble::append_batches;
+use crate::fetch::assemble::ResponseBatches;
 use crate::fetch::blocks::{Block, ExtentIndex, locate_blocks};
 use crate::fetch::locate::PartitionLocation;
 use crate::protocol::ErrorCode;
 use crate::replica::{AbortedProducer, FetchedPointers};
 use crate::shard::AbortedTxn;
+use crate::simulated;
 use crate::storage::ChunkedBytes;
 use crate::types::{ByteRange, ObjectId, Offset};
 
@@ -46,6 +47,8 @@ pub(crate) struct FetchedRecords {
     pub batches: BufList,
     /// The aborted transactions with records in these batches. Others may be included that begin after them.
     pub aborted: Vec<AbortedProducer>,
+    /// Set if the pointers had only empty batches, and the log continues at this offset.
+    pub continue_at: Option<Offset>,
 }
 
 /// Loads the batches of a block from the cache. The end marker of a transaction is not stored, but built here.
@@ -105,34 +108,52 @@ pub(crate) async fn read_records(
     cache: &Cache,
     location: &PartitionLocation,
     fetched: &FetchedPointers,
-    offset: Offset,
+    mut offset: Offset,
     limits: ReadLimits,
 ) -> Result<FetchedRecords, LoadError> {
-    let ExtentIndex { blocks, aborted } = locate_blocks(cache, &fetched.pointers, offset, limits.bytes_max).await?;
-    let last_offset = blocks.last().map_or(offset, |block| block.pointer().last_offset);
-    let aborted = merge_aborted(&fetched.aborted, aborted, last_offset);
-    let mut records = FetchedRecords { batches: BufList::new(), aborted };
-    let out = &mut records.batches;
-    for blocks in blocks.chunks(PARALLEL_LOADS_MAX) {
-        let loads = blocks.iter().map(async |block| {
-            if fetched.is_catching_up() { load_unshared(cache, block).await } else { load_batches(cache, block).await }
-        });
-        for (block, bytes) in blocks.iter().zip(join_all(loads).await) {
-            let bytes = match bytes {
-                Ok(bytes) => bytes,
-                // Return the batches before the failed one.
-                Err(_) if !out.is_empty() => return Ok(records),
-                Err(error) => return Err(error),
-            };
-            match append_batches(block, bytes, offset, limits, out) {
-                Ok(true) => {}
-                Ok(false) => return Ok(records),
-                Err(e) => {
-                    error!(partition = ?location.partition, ?block, error = %e, "stored batches are corrupt");
-                    return Err(LoadError::Corrupt);
+    let corrupt = |e: BatchError| {
+        error!(partition = ?location.partition, error = %e, "stored batches are corrupt");
+        LoadError::Corrupt
+    };
+    let mut batches = ResponseBatches::new(limits);
+    let mut pointers = &fetched.pointers[..];
+    // Repeats only after blocks that have no records.
+    loop {
+        let ExtentIndex { blocks, aborted } = locate_blocks(cache, pointers, offset, limits.bytes_max).await?;
+        let last_offset = blocks.last().map_or(offset, |block| block.pointer().last_offset);
+        let mut has_room = true;
+        'blocks: for blocks in blocks.chunks(simulated::limit("parallel_loads", PARALLEL_LOADS_MAX, 1..=2)) {
+            let loads = blocks.iter().map(async |block| {
+                if fetched.is_catching_up() {
+                    load_unshared(cache, block).await
+                } else {
+                    load_batches(cache, block).await
+                }
+            });
+            for (block, bytes) in blocks.iter().zip(join_all(loads).await) {
+                has_room = match bytes {
+                    Ok(bytes) => batches.append_block(block, bytes, offset).map_err(corrupt)?,
+                    // Return the batches before the failed one.
+                    Err(_) if !batches.out.is_empty() => false,
+                    Err(error) => return Err(error),
+                };
+                if !has_room {
+                    break 'blocks;
                 }
             }
         }
+        offset = last_offset + 1;
+        pointers = &pointers[pointers.partition_point(|pointer| pointer.last_offset < offset)..];
+        let found_nothing = has_room && batches.out.is_empty() && !blocks.is_empty();
+        if found_nothing && !pointers.is_empty() {
+            continue;
+        }
+        let is_at_end = has_room && pointers.is_empty() && !fetched.has_more;
+        if found_nothing || is_at_end {
+            batches.append_skipped().map_err(corrupt)?;
+        }
+        let aborted = merge_aborted(&fetched.aborted, aborted, last_offset);
+        let continue_at = (found_nothing && fetched.has_more).then_some(offset);
+        return Ok(FetchedRecords { batches: batches.out, aborted, continue_at });
     }
-    Ok(records)
 }

@@ -1,0 +1,24 @@
+//! The empty batch that takes the offsets of lost records after `milepost repair`.
+
+use bytes::Bytes;
+
+use super::build::{BatchOptions, batch, write_crc};
+use super::{BatchHeader, NO_PRODUCER, header};
+
+/// Distinguishes it from the empty batches of log cleaning. Consumers ignore the sequence.
+const LOST_SEQUENCE: i32 = -2;
+
+/// A batch without records that covers `last_offset_delta + 1` offsets.
+pub(crate) fn lost_range(last_offset_delta: i32) -> Bytes {
+    let mut bytes = batch(&[], &BatchOptions { base_sequence: LOST_SEQUENCE, ..BatchOptions::default() }).to_vec();
+    bytes[header::ATTRIBUTES.end..header::BASE_TIMESTAMP.start].copy_from_slice(&last_offset_delta.to_be_bytes());
+    write_crc(&mut bytes);
+    bytes.into()
+}
+
+impl BatchHeader {
+    /// Whether the batch stands for lost batches. Commit markers of any producer may have been among them.
+    pub(crate) fn is_lost_range(&self) -> bool {
+        self.count == 0 && self.producer == NO_PRODUCER && self.base_sequence == LOST_SEQUENCE
+    }
+}

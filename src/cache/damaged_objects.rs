@@ -1,0 +1,124 @@
+//! The damaged and missing objects that this broker has found. They are only in memory: whatever found one finds it again
+//! after a restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::error;
+
+use crate::simulated;
+use crate::storage::ObjectPaths;
+use crate::types::ObjectId;
+
+/// Further places are ignored until there is room.
+const PLACES_MAX: usize = 10_000;
+
+/// How long a reader's report counts if no replica of this broker references the bytes. A reader that still needs them
+/// repeats it.
+const REPORT_VALID: Duration = Duration::from_secs(60);
+
+/// An object, and the first byte of a damaged range. `None` stands for the whole object.
+type Place = (ObjectId, Option<u64>);
+
+#[derive(Debug)]
+struct Report {
+    time: Instant,
+    valid_for: Duration,
+}
+
+#[derive(Debug)]
+pub(crate) struct DamagedObjects {
+    paths: ObjectPaths,
+    places: Mutex<BTreeMap<Place, Report>>,
+}
+
+impl DamagedObjects {
+    pub(super) fn new(paths: ObjectPaths) -> DamagedObjects {
+        DamagedObjects { paths, places: Mutex::default() }
+    }
+
+    /// Reports that the bytes from `start` on are damaged or missing in the store.
+    pub fn report(&self, object: ObjectId, start: u64, reason: &str) {
+        self.insert((object, Some(start)), REPORT_VALID, reason);
+    }
+
+    /// Reports a referenced object that a listing lacks. The report ends after `valid_for`, unless it is repeated.
+    pub fn report_missing(&self, object: ObjectId, valid_for: Duration) {
+        self.insert((object, None), valid_for, "the object is missing");
+    }
+
+    fn insert(&self, place: Place, valid_for: Duration, reason: &str) {
+        let mut places = self.places();
+        let has_room = places.len() < simulated::limit("damaged_places", PLACES_MAX, 1..=4);
+        let report = Report { time: Instant::now(), valid_for };
+        if (has_room || places.contains_key(&place)) && places.insert(place, report).is_none() {
+            error!(key = %self.paths.key(place.0), start = place.1, reason, "damaged object: see `milepost repair`");
+        }
+    }
+
+    /// The time since the last report of these bytes.
+    pub fn report_age(&self, object: ObjectId, start: u64) -> Option<Duration> {
+        self.places().get(&(object, Some(start))).map(|report| report.time.elapsed())
+    }
+
+    /// Ends the report of bytes that are intact again.
+    pub fn withdraw(&self, object: ObjectId, start: u64) {
+        self.places().remove(&(object, Some(start)));
+    }
+
+    /// Ends all reports of these objects.
+    pub fn forget(&self, objects: &BTreeSet<ObjectId>) {
+        self.places().retain(|(object, _), _| !objects.contains(object));
+    }
+
+    /// Ends old reports, except those of bytes that are known to be referenced.
+    pub fn expire(&self, is_referenced: impl Fn(ObjectId, u64) -> bool) {
+        self.places().retain(|(object, start), report| {
+            report.time.elapsed() < report.valid_for || start.is_some_and(|start| is_referenced(*object, start))
+        });
+    }
+
+    pub fn objects(&self) -> BTreeSet<ObjectId> {
+        self.places().keys().map(|(object, _)| *object).collect()
+    }
+
+    fn places(&self) -> MutexGuard<'_, BTreeMap<Place, Report>> {
+        self.places.lock().expect("no holder panics")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn object(sequence: u64) -> ObjectId {
+        ObjectId { sequence, ..ObjectId::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_report_stays_while_it_is_recent_or_its_bytes_are_referenced() {
+        let damaged = DamagedObjects::new(ObjectPaths::new("cluster", 1).unwrap());
+        (1..=3).for_each(|sequence| damaged.report(object(sequence), 100, "test"));
+        damaged.report_missing(object(4), 2 * REPORT_VALID);
+        tokio::time::advance(REPORT_VALID).await;
+        damaged.report(object(2), 100, "test");
+        damaged.expire(|id, start| (id, start) == (object(1), 100));
+        assert_eq!(damaged.objects(), [1, 2, 4].map(object).into());
+        tokio::time::advance(REPORT_VALID).await;
+        damaged.expire(|_, _| false);
+        assert!(damaged.objects().is_empty());
+    }
+
+    #[test]
+    fn reports_above_the_limit_are_ignored_until_there_is_room() {
+        let damaged = DamagedObjects::new(ObjectPaths::new("cluster", 1).unwrap());
+        let last = PLACES_MAX as u64;
+        (0..=last).for_each(|sequence| damaged.report(object(sequence), 0, "test"));
+        assert_eq!(damaged.objects().len(), PLACES_MAX);
+        damaged.withdraw(object(0), 0);
+        damaged.report(object(last), 0, "test");
+        assert!(damaged.objects().contains(&object(last)));
+    }
+}
