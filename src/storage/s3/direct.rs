@@ -135,7 +135,9 @@ impl DirectClient {
         // Some servers respond to a PUT with a status of success before they know the result.
         let document = read_document(std::mem::take(response.body_mut())).await?;
         let error = ErrorResponse::parse(status.as_u16(), &document);
-        if status.is_success() && error.code.is_empty() {
+        // A web server sends an ETag too, but with a page.
+        let is_page = document.windows(5).any(|tag| tag.eq_ignore_ascii_case(b"<html"));
+        if status.is_success() && error.code.is_empty() && !is_page {
             return Ok(response);
         }
         if error.code == "RequestTimeTooSkewed" {

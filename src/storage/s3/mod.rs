@@ -157,18 +157,21 @@ impl ObjectStore for S3Store {
         let crc32c = BASE64_STANDARD.encode(crc32c.to_be_bytes());
         let len = bytes.len() as u64;
         if let Some(direct) = &self.direct {
-            let headers = vec![("if-none-match", "*".to_owned()), ("x-amz-checksum-crc32c", crc32c)];
+            let headers = vec![("if-none-match", "*".to_owned()), ("x-amz-checksum-crc32c", crc32c.clone())];
             let key_text = key.as_str();
             let request =
                 ObjectRequest { method: "PUT", key: key_text, headers, body: bytes, signs_body: self.sign_payload };
             let response = send_directly(direct, "put", key, RequestKind::Create, request);
-            return with_time_limit("put", RequestKind::Create, len, response).await?.map(drop);
+            let response = with_time_limit("put", RequestKind::Create, len, response).await??;
+            let header = |name: &str| response.headers().get(name)?.to_str().ok();
+            return check_stored(header("etag"), header("x-amz-checksum-crc32c"), &crc32c);
         }
         let request = self.client.put_object().bucket(&self.bucket).key(self.full_key(key)).if_none_match("*");
-        let request = request.checksum_crc32_c(crc32c).body(ByteStream::from(bytes.to_bytes())).customize();
+        let request = request.checksum_crc32_c(&crc32c).body(ByteStream::from(bytes.to_bytes())).customize();
         let request = if self.sign_payload { request } else { request.disable_payload_signing() };
         let response = with_time_limit("put", RequestKind::Create, len, request.send()).await?;
-        response.map(drop).map_err(|e| classify("put", Some(key), RequestKind::Create, e))
+        let output = response.map_err(|e| classify("put", Some(key), RequestKind::Create, e))?;
+        check_stored(output.e_tag(), output.checksum_crc32_c(), &crc32c)
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {
@@ -248,6 +251,20 @@ impl ObjectStore for S3Store {
             None => Err(classify("now", Some(&key), RequestKind::Repeatable, not_found)),
         }
     }
+}
+
+/// Checks that a successful response to a PUT is that of a store. A misrouted proxy may respond with 200 too.
+fn check_stored(e_tag: Option<&str>, crc32c: Option<&str>, crc32c_sent: &str) -> Result<(), StorageError> {
+    if e_tag.is_none_or(str::is_empty) {
+        return Err(StorageError::outcome_unknown(
+            "put",
+            "the response has no ETag, so it is not from an object store",
+        ));
+    }
+    if crc32c.is_some_and(|crc32c| crc32c != crc32c_sent) {
+        return Err(StorageError::outcome_unknown("put", "the response has the checksum of other bytes"));
+    }
+    Ok(())
 }
 
 /// The parts of a response to a GET that are used.

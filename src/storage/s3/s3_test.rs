@@ -66,6 +66,24 @@ async fn the_error_of_a_put_distinguishes_no_effect_from_unknown_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_put_succeeds_only_with_an_etag_and_without_another_checksum() {
+    let sent = BASE64_STANDARD.encode(crc32c(b"bytes").to_be_bytes());
+    let put_with_response = async |uses_sdk, first: &'static str, checksum: &str, body: &'static str| {
+        let (listener, store) = store_of_listener(uses_sdk).await;
+        let response = ([(first, "\"1\"".to_owned()), ("x-amz-checksum-crc32c", checksum.to_owned())], body);
+        let server = axum::Router::new().fallback(move |_: Bytes| std::future::ready(response.clone()));
+        tokio::spawn(axum::serve(listener, server).into_future());
+        put(&store, "key").await.map_err(|error| matches!(error, StorageError::OutcomeUnknown { .. }))
+    };
+    for uses_sdk in [false, true] {
+        assert_eq!(put_with_response(uses_sdk, "etag", &sent, "").await, Ok(()));
+        assert_eq!(put_with_response(uses_sdk, "server", &sent, "").await, Err(true));
+        assert_eq!(put_with_response(uses_sdk, "etag", "AAAAAA==", "").await, Err(true));
+    }
+    assert_eq!(put_with_response(false, "etag", &sent, "<html>Welcome</html>").await, Err(true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failed_reads_are_retryable() {
     let (server, store) = start().await;
     put(&store, "read").await.unwrap();
