@@ -1,5 +1,6 @@
 //! Object compaction changes no read: any log, any jobs in any order.
 
+mod damage;
 mod empty_batches;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use crate::coordinator::share_partition::read::read_acquired;
 use crate::coordinator::share_partition::wire::{AcquiredPartition, AcquiredRange};
 use crate::fetch::timestamp_search::{ListedOffset, MAX_TIMESTAMP, TimestampSearcher, query_kind};
 use crate::fetch::{FetchedRecords, PartitionLocation, ReadLimits, read_records};
-use crate::lifecycle::{CompactionInput, assemble, load_inputs};
+use crate::lifecycle::{CompactionInput, LoadedInput, assemble, load_inputs};
 use crate::protocol::ErrorCode;
 use crate::replica::{PartitionQuery, QueryKind, QueryResponse, evaluate};
 use crate::shard::{
@@ -27,7 +28,7 @@ use crate::shard::{
 };
 use crate::storage::{InMemoryStore, ObjectPaths, ObjectStore};
 use crate::types::{
-    BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, ObjectKind, Offset, Producer, ShardId, Slot, TopicId,
+    BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, ObjectId, ObjectKind, Offset, Producer, ShardId, Slot, TopicId,
 };
 
 const PARTITIONS: u32 = 2;
@@ -82,7 +83,9 @@ fn step() -> impl Strategy<Value = Step> {
 /// The place of the first pointer among those of the partition, and the number of pointers.
 type RandomRange = (f64, f64);
 
+#[derive(Clone)]
 struct Log {
+    format: FormatLevel,
     state: ShardState,
     term: u64,
     clock: i64,
@@ -101,6 +104,7 @@ struct Log {
 impl Log {
     fn new() -> Log {
         let mut log = Log {
+            format: FormatLevel::LATEST,
             state: ShardState::default(),
             term: 1,
             clock: 5_000,
@@ -231,7 +235,11 @@ impl Log {
             return;
         }
         let loaded = load_inputs(&*self.cache().await, &Default::default(), &self.state, inputs).await;
-        let (bytes, extents) = assemble(SHARD, loaded).unwrap();
+        self.publish(level + 1, loaded).await;
+    }
+
+    async fn publish(&mut self, level: u8, loaded: Vec<LoadedInput>) {
+        let (bytes, extents) = assemble(SHARD, loaded, self.format).unwrap();
         self.compacted += 1;
         let kind = ObjectKind::Compacted;
         let object =
@@ -239,7 +247,7 @@ impl Log {
         self.store.put_if_absent(&self.paths.key(object), bytes).await.unwrap();
         let replaced = EntryOutcome::PointersReplaced(vec![true; extents.len()]);
         let extents = extents.into_iter().map(|(extent, _)| extent).collect();
-        let entry = ReplacePointers { term: self.term, object, level: level + 1, extents };
+        let entry = ReplacePointers { term: self.term, object, level, extents };
         assert_eq!(self.apply(ShardEntry::ReplacePointers(entry)), Some(replaced));
         assert!(invariants::hold(&self.state));
         let restored = ShardState::from_snapshot(&self.state.to_snapshot()).unwrap();
@@ -343,7 +351,8 @@ proptest! {
             let fence = BrokerFence { broker: BrokerId(0), epoch: BrokerEpoch(2), sequence: 0 };
             log.apply(ShardEntry::FenceBrokers(vec![fence]));
             let before = log.read_all().await;
-            for ranges in jobs {
+            for (ranges, level) in jobs.into_iter().zip([1, 2].into_iter().cycle()) {
+                log.format = FormatLevel(level);
                 log.compact(&ranges).await;
             }
             let after = log.read_all().await;

@@ -59,6 +59,7 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::FinalizeUpgrade(args) => milepost::cli::finalize_upgrade::run(args).await,
         CliCommand::Cost(args) => milepost::cli::cost::run(*args).await,
         CliCommand::Audit { cluster, store, copies } => milepost::cli::audit::run(cluster, store, copies).await,
+        CliCommand::Repair { topic, accept_loss, args } => milepost::cli::repair::run(topic, accept_loss, args).await,
         CliCommand::Certificate(command) => milepost::cli::certificate::run(command),
         CliCommand::Config(command) => milepost::cli::config::run(command).await,
         CliCommand::Completions { shell } => milepost::cli::config::completions(shell),

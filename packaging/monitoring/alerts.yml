@@ -71,6 +71,24 @@ groups:
           summary: The replica of shard {{ $labels.shard }} on broker {{ $labels.broker }} differs from the others.
           runbook: docs/runbooks.md#milepostreplicadiverged
 
+      - alert: MilepostObjectsDamaged
+        expr: max by (namespace, job) (milepost_damaged_objects) > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: Objects of {{ $labels.job }} are damaged or missing in the store.
+          runbook: docs/runbooks.md#milepostobjectsdamaged
+
+      - alert: MilepostCompactionStalled
+        expr: |
+          max by (namespace, job) (milepost_write_ahead_pointer_age_seconds)
+          > 3 * max by (namespace, job) (milepost_compaction_delay_max_seconds)
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: Records have waited for object compaction for {{ $value | humanizeDuration }}.
+          runbook: docs/runbooks.md#milepostcompactionstalled
+
   - name: milepost-ticket
     rules:
       # Reported by the other brokers.

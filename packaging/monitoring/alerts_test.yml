@@ -41,6 +41,36 @@ tests:
               summary: Shard 3 has no leader with a majority of its voters.
               runbook: docs/runbooks.md#milepostshardwithoutleader
 
+  - name: damage that one broker keeps reporting pages
+    interval: 1m
+    input_series:
+      - {series: 'milepost_damaged_objects{job="m",instance="a"}', values: 0 1 0 0 2x10}
+      - {series: 'milepost_damaged_objects{job="m",instance="b"}', values: 0x14}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: MilepostObjectsDamaged, exp_alerts: []}
+      - eval_time: 7m
+        alertname: MilepostObjectsDamaged
+        exp_alerts:
+          - exp_labels: {severity: page, job: m}
+            exp_annotations:
+              summary: Objects of m are damaged or missing in the store.
+              runbook: docs/runbooks.md#milepostobjectsdamaged
+
+  - name: compaction is stalled an hour after three times its delay
+    interval: 1m
+    input_series:
+      - {series: 'milepost_write_ahead_pointer_age_seconds{job="m",instance="a"}', values: 0+60x100}
+      - {series: 'milepost_compaction_delay_max_seconds{job="m",instance="a"}', values: 600x100}
+    alert_rule_test:
+      - {eval_time: 90m, alertname: MilepostCompactionStalled, exp_alerts: []}
+      - eval_time: 91m
+        alertname: MilepostCompactionStalled
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: Records have waited for object compaction for 1h 31m 0s.
+              runbook: docs/runbooks.md#milepostcompactionstalled
+
   - name: a leader without a majority does not count
     interval: 1m
     input_series:

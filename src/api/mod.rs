@@ -82,6 +82,7 @@ mod produce;
 mod push_telemetry;
 mod remove_raft_voter;
 mod renew_delegation_token;
+mod repair;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
@@ -107,6 +108,7 @@ pub use common::table_entry::{Api, find_api};
 pub use common::telemetry::TelemetryCounters;
 pub use common::topic_description::TopicDescriber;
 pub use common::transactions::TransactionService;
+pub(crate) use repair::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
 
 use crate::api::common::permission_rules as rules;
 use crate::api::common::table_entry::{handler, ordered_handler};
@@ -148,7 +150,7 @@ pub static APIS: &[Api] = &[
     Api::new(ApiKey::SaslAuthenticate, 0..=2, rules::NONE, Missing, handler!(sasl_authenticate)),
     Api::new(ApiKey::CreateTopics, 2..=7, rules::CREATE_TOPICS, First { since: 2 }, handler!(create_topics)),
     Api::new(ApiKey::DeleteTopics, 1..=6, rules::DELETE_TOPICS, First { since: 1 }, handler!(delete_topics)),
-    Api::new(ApiKey::DeleteRecords, 0..=2, rules::DELETE_TOPIC, First { since: 0 }, handler!(delete_records)),
+    Api::new(ApiKey::DeleteRecords, 0..=2, rules::DELETE_TOPIC, First { since: 0 }, handler!(repair)),
     Api::new(ApiKey::InitProducerId, 0..=5, rules::INIT_PRODUCER_ID, First { since: 0 }, handler!(init_producer_id)),
     Api::new(
         ApiKey::OffsetForLeaderEpoch,

@@ -12,6 +12,7 @@ const SHARED_BATCH_BYTES_MIN: usize = 2048;
 
 /// Appends `batch` to `out` with the assigned values. The CRC does not cover base offset and leader epoch. It covers
 /// the append time of topics with `LogAppendTime`, and is computed again for these. Returns the new prefix.
+/// A new CRC would hide damage, so the caller must have checked the old one.
 ///
 /// # Errors
 /// See [`BatchHeader::peek`]. Nothing is appended then.

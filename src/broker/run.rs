@@ -28,8 +28,8 @@ use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{FetchService, prefetch};
 use crate::lifecycle::{
-    Compactor, CostBudget, GarbageCollector, LogCleaner, ObjectPublisher, advance_settled_watermarks, apply_retention,
-    concurrent_jobs,
+    Compactor, CostBudget, GarbageCollector, LogCleaner, ObjectPublisher, Repairer, advance_settled_watermarks,
+    apply_retention, concurrent_jobs, expire_damage_reports,
 };
 use crate::metadata::Cluster;
 use crate::produce::ProduceService;
@@ -119,7 +119,7 @@ impl BrokerServer {
             Some(store) => store,
             None => storage::open_cluster_store(&config.store, config.zone.as_deref()).await?,
         };
-        storage::probe(&*store, Instant::now() + PROBE_TIMEOUT).await?;
+        storage::probe_at_start(&*store, Instant::now() + PROBE_TIMEOUT).await?;
         // Before joining, so that a start changes nothing in the cluster if another process listens at an address.
         let clients = ClientListeners::bind(&config).await?;
         let JoinedCluster { cluster, rpc, paths, repair } =
@@ -170,8 +170,9 @@ impl BrokerServer {
 
         let write_path = WritePath::start(&context, cache.clone(), in_flight, settled);
         rpc.set_put_share(write_path.produce.ingest.put_share().clone());
-        background.extend(start_compaction(&context, &shard_services, &cache, write_path.upload_counters.clone()));
-        let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache);
+        let uploads = write_path.upload_counters.clone();
+        let repairer = start_compaction(&context, &shard_services, &cache, uploads, &mut background);
+        let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache, repairer);
         let admin = services.admin.clone();
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
@@ -388,7 +389,8 @@ fn start_compaction(
     services: &ShardServices,
     cache: &Cache,
     uploads: Arc<UploadCounters>,
-) -> [JoinHandle<()>; 2] {
+    background: &mut Vec<JoinHandle<()>>,
+) -> Repairer {
     let BrokerContext { config, cluster, shards, store, paths, .. } = context;
     let publisher = Arc::new(ObjectPublisher {
         cluster: cluster.clone(),
@@ -425,7 +427,7 @@ fn start_compaction(
     let cleaner = LogCleaner {
         cluster: cluster.clone(),
         shards: shards.clone(),
-        publisher,
+        publisher: publisher.clone(),
         catch_up_cache: cache.for_catch_up(),
         static_configs: StaticBrokerConfigs::from(config),
         object_bytes: config.compacted_object_bytes as u64,
@@ -433,7 +435,9 @@ fn start_compaction(
         budget,
         metrics: services.lifecycle_metrics.cleaning.clone(),
     };
-    [tokio::spawn(compactor.run()), tokio::spawn(cleaner.run())]
+    background.extend([tokio::spawn(compactor.run()), tokio::spawn(cleaner.run())]);
+    background.push(tokio::spawn(expire_damage_reports(cache.damaged().clone(), shards.clone())));
+    Repairer { shards: shards.clone(), publisher, catch_up_cache: cache.for_catch_up(), turn: Default::default() }
 }
 
 /// The handlers of Kafka requests.
@@ -442,6 +446,7 @@ fn api_services(
     shard_services: &ShardServices,
     produce: Arc<ProduceService>,
     cache: &Arc<Cache>,
+    repairer: Repairer,
 ) -> ApiServices {
     let BrokerContext { config, cluster, shards, served_bytes, .. } = context;
     let replicas = Arc::new(ReplicaReader::new(cluster.clone(), shards.clone()));
@@ -457,7 +462,8 @@ fn api_services(
     );
     let quotas = Arc::new(Quotas::new(cluster.clone()));
     let admin_config = AdminConfig::from(config);
-    let admin = AdminService::new(cluster.clone(), shards.clone(), replicas, quotas, admin_config);
+    let mut admin = AdminService::new(cluster.clone(), shards.clone(), replicas, quotas, admin_config);
+    admin.repairer = Some(Arc::new(repairer));
     let admin = Arc::new(admin);
     let groups = GroupService::new(
         cluster.clone(),

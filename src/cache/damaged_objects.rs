@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 use tracing::error;
 
+use crate::shard::BatchPointer;
 use crate::simulated;
 use crate::storage::ObjectPaths;
 use crate::types::ObjectId;
@@ -32,16 +34,23 @@ struct Report {
 pub(crate) struct DamagedObjects {
     paths: ObjectPaths,
     places: Mutex<BTreeMap<Place, Report>>,
+    /// Reads of damaged bytes for which a bucket had an intact copy.
+    pub recovered_reads: Counter,
 }
 
 impl DamagedObjects {
     pub(super) fn new(paths: ObjectPaths) -> DamagedObjects {
-        DamagedObjects { paths, places: Mutex::default() }
+        DamagedObjects { paths, places: Mutex::default(), recovered_reads: Counter::default() }
     }
 
     /// Reports that the bytes from `start` on are damaged or missing in the store.
     pub fn report(&self, object: ObjectId, start: u64, reason: &str) {
         self.insert((object, Some(start)), REPORT_VALID, reason);
+    }
+
+    /// Reports damage anywhere in the range of a pointer. No read begins at its last byte, so none withdraws this.
+    pub fn report_pointer(&self, pointer: &BatchPointer, reason: &str) {
+        self.report(pointer.object, pointer.byte_range().end() - 1, reason);
     }
 
     /// Reports a referenced object that a listing lacks. The report ends after `valid_for`, unless it is repeated.

@@ -7,9 +7,10 @@ use milepost_raft::NodeId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
-use crate::storage::{ChunkedBytes, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
+use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
 use crate::types::ByteRange;
 
 /// The purpose of a fetch. Each has its own budget, so that none delays another.
@@ -27,10 +28,10 @@ pub(super) enum FetchPurpose {
 /// Fetches bytes that are not in the cache.
 #[derive(Debug)]
 pub(super) struct FetchSource {
-    store: Arc<dyn ObjectStore>,
+    pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub zone_peers: Arc<dyn ZonePeers>,
-    get_timeout: Duration,
+    pub get_timeout: Duration,
     store_hedger: Hedger,
     peer_hedger: Hedger,
     pub metrics: CacheMetrics,
@@ -65,7 +66,7 @@ impl FetchSource {
         }
     }
 
-    fn budget(&self, purpose: FetchPurpose) -> &Semaphore {
+    pub fn budget(&self, purpose: FetchPurpose) -> &Semaphore {
         match purpose {
             FetchPurpose::Tail => &self.tail,
             FetchPurpose::CatchUp => &self.catch_up,
@@ -88,7 +89,7 @@ impl Fetcher {
         self,
         key: PartKey,
         range: ByteRange,
-    ) -> Result<(ChunkedBytes, HybridCacheProperties), StorageError> {
+    ) -> Result<(CachedBytes, HybridCacheProperties), StorageError> {
         let deadline = Instant::now() + self.source.get_timeout;
         let permit = async { Ok(self.source.budget(self.purpose).acquire().await.expect("never closed")) };
         let _permit = retry::with_deadline("get", deadline, permit).await?;

@@ -40,6 +40,7 @@
 //! for other brokers. So no backfill, local or remote, delays readers at the end of a partition. PUTs have no common
 //! budget with them, only the network. Memory is not split, because S3-FIFO keeps a scan within its small queue.
 
+mod checked;
 mod damaged_objects;
 mod error;
 mod fetcher;
@@ -57,6 +58,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::sync::Semaphore;
 
+pub(crate) use checked::StoredCopies;
 pub(crate) use damaged_objects::DamagedObjects;
 pub use error::{CacheError, CacheOpenError};
 pub use metrics::CacheMetrics;
@@ -64,6 +66,7 @@ pub use part_cache::DiskCacheConfig;
 pub use part_layout::DEFAULT_LAYOUT;
 pub use zone_peers::{ClusterZonePeers, PartReadRequest, ZonePeers};
 
+use crate::cache::checked::{CachedBytes, CheckedRanges};
 use crate::cache::fetcher::{FetchPurpose, FetchSource, Fetcher};
 use crate::cache::part_cache::PartCache;
 use crate::cache::part_key::PartKey;
@@ -139,6 +142,9 @@ impl From<&Config> for CacheConfig {
     }
 }
 
+/// Bytes of a part or block, with the ranges of it that were checked.
+type Slice = (Bytes, CheckedRanges);
+
 /// Cheap to clone; clones share the cache.
 #[derive(Debug, Clone)]
 pub struct Cache {
@@ -204,14 +210,15 @@ impl Cache {
         let name = object.into();
         let bytes = bytes.into();
         if bytes.len() as u64 <= self.layout.head_bytes {
-            self.parts.cache.insert(PartKey { name, part: 0 }, bytes);
+            self.parts.cache.insert(PartKey { name, part: 0 }, CachedBytes { bytes, checked: CheckedRanges::All });
             return;
         }
         for part in self.layout.parts(ByteRange::new(0, bytes.len() as u64)) {
             let range = self.layout.range(part);
             let part_bytes: ChunkedBytes = bytes.slices(range.start as usize..range.end() as usize).collect();
             // Copy: slices would keep buffers with bytes of other parts in memory as long as this part is cached.
-            self.parts.cache.insert(PartKey { name, part }, part_bytes.copy_to_bytes().into());
+            let bytes = part_bytes.copy_to_bytes().into();
+            self.parts.cache.insert(PartKey { name, part }, CachedBytes { bytes, checked: CheckedRanges::All });
         }
     }
 
@@ -247,9 +254,12 @@ impl Cache {
     /// [`CacheError::NotFound`]: look up the location of the batches again. [`CacheError::OutOfRange`]: the range was
     /// wrong. [`CacheError::Unavailable`]: retry later. [`CacheError::Store`]: retrying will not help.
     pub async fn get_range(&self, object: impl Into<ObjectName>, range: ByteRange) -> Result<ChunkedBytes, CacheError> {
-        let name = object.into();
+        Ok(self.slices_of_range(object.into(), range).await?.into_iter().map(|(slice, _)| slice).collect())
+    }
+
+    async fn slices_of_range(&self, name: ObjectName, range: ByteRange) -> Result<Vec<Slice>, CacheError> {
         if range.len == 0 {
-            return Ok(ChunkedBytes::default());
+            return Ok(Vec::new());
         }
         let parts = self.layout.parts(range);
         if parts.end - parts.start > RANGE_PARTS_MAX {
@@ -260,15 +270,15 @@ impl Cache {
     }
 
     /// Returns the bytes of the range that are in one part: slices of the part, or of its blocks.
-    async fn slices_of_part(&self, name: ObjectName, part: u64, range: ByteRange) -> Result<Vec<Bytes>, CacheError> {
+    async fn slices_of_part(&self, name: ObjectName, part: u64, range: ByteRange) -> Result<Vec<Slice>, CacheError> {
         let key = PartKey { name, part };
         let part_range = self.layout.range(part);
         let in_part: ByteRange = (range.start.max(part_range.start)..range.end().min(part_range.end())).into();
         let mut owners_left = OWNERS_TRIED_MAX;
         loop {
-            let bytes = self.load(key, part_range).await?;
-            if !bytes.is_empty() {
-                return self.slices(name, &bytes, part_range, in_part);
+            let cached = self.load(key, part_range).await?;
+            if !cached.bytes.is_empty() {
+                return self.slices(name, &cached, part_range, in_part);
             }
             let slices = self.blocks.parts(in_part).map(|block| self.slices_of_block(name, block, in_part));
             match try_join_all(slices).await {
@@ -279,7 +289,7 @@ impl Cache {
         }
     }
 
-    async fn slices_of_block(&self, name: ObjectName, block: u64, range: ByteRange) -> Result<Vec<Bytes>, CacheError> {
+    async fn slices_of_block(&self, name: ObjectName, block: u64, range: ByteRange) -> Result<Vec<Slice>, CacheError> {
         let block_range = self.blocks.range(block);
         let bytes = self.load(PartKey::of_block(name, block), block_range).await?;
         self.slices(name, &bytes, block_range, range)
@@ -289,21 +299,21 @@ impl Cache {
     fn slices(
         &self,
         name: ObjectName,
-        bytes: &ChunkedBytes,
+        CachedBytes { bytes, checked }: &CachedBytes,
         of: ByteRange,
         range: ByteRange,
-    ) -> Result<Vec<Bytes>, CacheError> {
+    ) -> Result<Vec<Slice>, CacheError> {
         let start = range.start.max(of.start) - of.start;
         let end = range.end().min(of.end()) - of.start;
         if end > bytes.len() as u64 {
             return Err(self.out_of_range(name, range));
         }
-        Ok(bytes.slices(start as usize..end as usize).collect())
+        Ok(bytes.slices(start as usize..end as usize).map(|slice| (slice, checked.clone())).collect())
     }
 
     /// Whether the cache has only a note that the owner returns this part in blocks: an empty entry.
     fn is_at_owner(&self, key: &PartKey) -> bool {
-        self.parts.cache.memory().get(key).is_some_and(|entry| entry.value().is_empty())
+        self.parts.cache.memory().get(key).is_some_and(|entry| entry.value().bytes.is_empty())
     }
 
     /// Removes this note, so that the part is fetched from a new owner or the store.
@@ -315,10 +325,10 @@ impl Cache {
 
     /// Returns a part or block with this range, from the cache if possible. A part is empty if its owner returns it in
     /// blocks.
-    async fn load(&self, key: PartKey, range: ByteRange) -> Result<ChunkedBytes, CacheError> {
+    async fn load(&self, key: PartKey, range: ByteRange) -> Result<CachedBytes, CacheError> {
         if let Some(entry) = self.parts.cache.memory().get(&key) {
             RequestTrace::record_source(FetchStage::Cache);
-            self.metrics().hits.inc_by((!entry.value().is_empty()).into());
+            self.metrics().hits.inc_by((!entry.value().bytes.is_empty()).into());
             return Ok(entry.value().clone());
         }
         let fetched = self.parts.cache.get_or_fetch(&key, || self.fetcher.clone().fetch(key, range)).await;

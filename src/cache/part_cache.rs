@@ -10,6 +10,7 @@ use foyer::{
 };
 
 use crate::cache::CacheOpenError;
+use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
 use crate::storage::ChunkedBytes;
@@ -32,7 +33,7 @@ pub struct DiskCacheConfig {
 /// The cached parts, in memory and in the optional disk tier. Clones share them.
 #[derive(Debug, Clone)]
 pub(super) struct PartCache {
-    pub cache: HybridCache<PartKey, ChunkedBytes>,
+    pub cache: HybridCache<PartKey, CachedBytes>,
     /// The lock file of the directory, locked while the disk tier is in use.
     _lock: Option<Arc<File>>,
 }
@@ -56,7 +57,7 @@ impl PartCache {
             .memory(capacity_bytes)
             .with_shards(shards)
             .with_eviction_config(S3FifoConfig::default())
-            .with_weighter(|_: &PartKey, bytes: &ChunkedBytes| ENTRY_BYTES + bytes.memory_bytes())
+            .with_weighter(|_: &PartKey, cached: &CachedBytes| ENTRY_BYTES + cached.bytes.memory_bytes())
             .storage();
         let Some(disk) = disk else {
             let failed = |e: foyer::Error| CacheOpenError { dir: "none".to_owned(), reason: e.to_string() };
@@ -71,7 +72,7 @@ impl PartCache {
         lock.try_lock().map_err(|e| failed(format!("another broker uses it: {e}")))?;
         let device = FsDeviceBuilder::new(&dir).with_capacity(disk.capacity_bytes).build();
         let device = device.map_err(|e| failed(e.to_string()))?;
-        let engine = BlockEngineConfig::<PartKey, ChunkedBytes, HybridCacheProperties>::new(device)
+        let engine = BlockEngineConfig::<PartKey, CachedBytes, HybridCacheProperties>::new(device)
             .with_block_size(BLOCK_BYTES)
             // Room for at least two of the largest parts. Parts that arrive faster than the disk writes are not kept
             // there.

@@ -29,8 +29,8 @@ impl Cache {
         let is_in_memory = self.parts.cache.memory().contains(&key);
         let _permit = if is_in_memory { None } else { Some(self.serve_permits.acquire().await.expect("never closed")) };
         let bytes = match self.for_purpose(FetchPurpose::ZonePeer { catch_up }).load(key, part_range).await {
-            Ok(bytes) if bytes.is_empty() => return rejected("another broker owns the object"),
-            Ok(bytes) => bytes,
+            Ok(cached) if cached.bytes.is_empty() => return rejected("another broker owns the object"),
+            Ok(cached) => cached.bytes,
             Err(e) => return rejected(&e.to_string()),
         };
         self.metrics().zone_reads_served.inc();

@@ -12,6 +12,7 @@ pub mod finalize_upgrade;
 pub mod groups;
 pub mod inspect;
 pub(crate) mod kafka_client;
+pub mod repair;
 mod reset_offsets;
 pub(crate) mod snapshot;
 pub(crate) mod table;

@@ -3,8 +3,8 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::{
-    ClientSecurityArgs, ConfigError, CostArgs, GroupsCommand, HostPort, InternalTls, InternalTlsMode, ReportArgs,
-    ServeArgs, StoreUrl, TopicsCommand,
+    ChangeArgs, ClientSecurityArgs, ConfigError, CostArgs, GroupsCommand, HostPort, InternalTls, InternalTlsMode,
+    ReportArgs, ServeArgs, StoreUrl, TopicsCommand,
 };
 use crate::types::BrokerId;
 
@@ -66,6 +66,17 @@ pub enum CliCommand {
         /// Print the copies of every object that is missing in a zone
         #[arg(long)]
         copies: bool,
+    },
+    /// List the records in damaged or missing objects, and give them up so that consumers can continue
+    Repair {
+        /// Also check all records of this topic, not only objects that brokers have reported. May be repeated
+        #[arg(long)]
+        topic: Vec<String>,
+        /// Replace the lost records by a gap in the offsets. This cannot be undone
+        #[arg(long)]
+        accept_loss: bool,
+        #[command(flatten)]
+        args: ChangeArgs,
     },
     /// Create certificates for TLS between brokers
     #[command(subcommand)]

@@ -335,6 +335,7 @@ components:
                   unavailable_buckets: *strings
                   diverged_shards: *integers
                   throttled_shards: *integer
+                  damaged_objects: *integer
                   certificate_seconds_left: *optional_integer
         shards:
           type: array

@@ -2,6 +2,7 @@
 //! For a longer run: `DECODER_ROUNDS=100000 cargo test --lib decoders_test -- --nocapture`.
 
 mod client_bytes;
+mod extents;
 mod internal_bytes;
 
 use milepost_test_support::fuzz::CountingAllocator;

@@ -21,6 +21,11 @@ pub(crate) struct PlacedBatch {
 }
 
 impl PlacedBatch {
+    /// The append time of a batch in an extent.
+    pub fn stored_append_time(header: &BatchHeader) -> Option<Timestamp> {
+        (header.attributes.timestamp_type() == TimestampType::LogAppendTime).then_some(header.max_timestamp)
+    }
+
     pub fn last_offset(&self) -> Offset {
         self.base_offset + i64::from(self.header.last_offset_delta)
     }
@@ -58,13 +63,12 @@ pub(crate) fn split_batches(
                 rest.clear();
                 return Some(Err(BatchError::Corrupt("the offset is outside of its extent")));
             }
-            let has_append_time = header.attributes.timestamp_type() == TimestampType::LogAppendTime;
             PlacedBatch {
                 header,
                 bytes,
                 base_offset: header.base_offset,
                 leader_epoch: header.leader_epoch,
-                append_time: has_append_time.then_some(header.max_timestamp),
+                append_time: PlacedBatch::stored_append_time(&header),
             }
         };
         next_offset = placed.last_offset() + 1;

@@ -316,6 +316,9 @@ impl FetchService {
                 tracing::error!(partition = ?location.partition, offset = offset.0, "referenced object missing in the store");
                 return records;
             }
+            if records.is_err() {
+                self.cache.damaged().forget(&fetched.pointers.iter().take(1).map(|moved| moved.object).collect());
+            }
             *fetched = current;
         }
     }

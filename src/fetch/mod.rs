@@ -7,7 +7,7 @@
 //! - **Promises**: only applied entries are visible. If an offset is committed but not applied here yet, the fetch
 //!   waits for it instead of failing as out of range. For `read_committed`, the records and the list of aborted
 //!   transactions come from the same applied state. ListOffsets is linearizable at every broker. The batch that
-//!   contains the requested offset is returned whole.
+//!   contains the requested offset is returned whole. Stored bytes are checked before they are used (`verify.rs`).
 //! - **Never**: decodes records, except to find a timestamp.
 //! - **Limits**: the byte limits of the request, [`RESPONSE_BYTES_MAX`], and the memory that
 //!   [`ResponseMemory`](crate::types::ResponseMemory) grants before records are read.
@@ -29,11 +29,12 @@ mod request;
 mod session;
 mod session_watch;
 pub mod timestamp_search;
+mod verify;
 mod wait_for_data;
 
 pub(crate) use assemble::{PlacedBatch, split_batches};
 pub(crate) use blocks::{
-    BLOCK_BYTES, Block, BlockEntry, ExtentIndex, encode_index, load_index, locate_blocks, split_extent,
+    BLOCK_BYTES, Block, BlockEntry, ExtentIndex, encode_index, load_index, locate_blocks, read_index, split_extent,
 };
 pub use handler::FetchService;
 pub(crate) use locate::{PartitionLocation, find_topic, locate_partition};
@@ -41,7 +42,8 @@ pub(crate) use partition_lookup::{PartitionLookup, look_up_partitions};
 pub use prefetch::prefetch;
 #[cfg(test)]
 pub(crate) use read::{FetchedRecords, ReadLimits, read_records};
-pub(crate) use read::{LoadError, load_batches, load_range, load_unshared};
+pub(crate) use read::{LoadError, load_batches, load_error, load_unshared};
+pub(crate) use verify::{check_block, prefixes_crc32c};
 
 /// The most record bytes in one response, whatever the client allows (Kafka: the broker's `fetch.max.bytes`).
 pub const RESPONSE_BYTES_MAX: usize = 55 * 1024 * 1024;

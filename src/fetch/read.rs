@@ -1,3 +1,4 @@
+use bytes::Bytes;
 use futures::future::join_all;
 use tracing::{error, warn};
 
@@ -6,6 +7,7 @@ use crate::cache::{Cache, CacheError};
 use crate::fetch::assemble::ResponseBatches;
 use crate::fetch::blocks::{Block, ExtentIndex, locate_blocks};
 use crate::fetch::locate::PartitionLocation;
+use crate::fetch::verify::{check_block, read_again};
 use crate::protocol::ErrorCode;
 use crate::replica::{AbortedProducer, FetchedPointers};
 use crate::shard::AbortedTxn;
@@ -22,13 +24,15 @@ pub(crate) enum LoadError {
     NotFound,
     /// The stored bytes differ from those that were written.
     Corrupt,
+    /// The store has refused the request. The object may be intact.
+    Refused,
 }
 
 impl From<LoadError> for ErrorCode {
     fn from(error: LoadError) -> ErrorCode {
         match error {
             LoadError::Unavailable => ErrorCode::None,
-            LoadError::NotFound | LoadError::Corrupt => ErrorCode::KafkaStorageError,
+            LoadError::NotFound | LoadError::Corrupt | LoadError::Refused => ErrorCode::KafkaStorageError,
         }
     }
 }
@@ -51,7 +55,8 @@ pub(crate) struct FetchedRecords {
     pub continue_at: Option<Offset>,
 }
 
-/// Loads the batches of a block from the cache. The end marker of a transaction is not stored, but built here.
+/// Loads the batches of a block from the cache, checks them, and reports damage. The end marker of a transaction is
+/// not stored, but built here.
 pub(crate) async fn load_batches(cache: &Cache, block: &Block) -> Result<ChunkedBytes, LoadError> {
     let pointer = block.pointer();
     if let Some(end) = pointer.control {
@@ -59,21 +64,32 @@ pub(crate) async fn load_batches(cache: &Cache, block: &Block) -> Result<Chunked
         let marker = build::end_transaction_marker(producer, end.commit, end.coordinator_epoch, pointer.max_timestamp);
         return Ok(marker.into());
     }
-    load_range(cache, pointer.object, pointer.byte_range()).await
+    let (object, range) = (pointer.object, pointer.byte_range());
+    let is_intact = |bytes: &Bytes| check_block(block, bytes).is_ok();
+    match cache.get_checked(object, range, is_intact).await.map_err(|e| load_error(cache, object, range, e))? {
+        Some(bytes) => Ok(bytes),
+        // Boxed, because it is rare and would enlarge the future of every read.
+        None => Ok(Box::pin(read_again(cache, object, range, is_intact)).await?.into()),
+    }
 }
 
-pub(crate) async fn load_range(cache: &Cache, object: ObjectId, range: ByteRange) -> Result<ChunkedBytes, LoadError> {
-    cache.get_range(object, range).await.map_err(|e| match e {
+/// Logs or reports a failed read of referenced bytes.
+pub(crate) fn load_error(cache: &Cache, object: ObjectId, range: ByteRange, error: CacheError) -> LoadError {
+    match error {
         CacheError::Unavailable(_) => {
-            warn!(?object, error = %e, "object unavailable");
+            warn!(?object, %error, "object unavailable");
             LoadError::Unavailable
         }
-        CacheError::NotFound { .. } => LoadError::NotFound,
-        CacheError::OutOfRange { .. } | CacheError::Store(_) => {
-            error!(?object, error = %e, "object cannot be read");
-            LoadError::Corrupt
+        CacheError::NotFound { .. } => {
+            cache.damaged().report(object, range.start, "the object is missing");
+            LoadError::NotFound
         }
-    })
+        CacheError::OutOfRange { .. } => LoadError::Corrupt,
+        CacheError::Store(_) => {
+            error!(?object, %error, "object cannot be read");
+            LoadError::Refused
+        }
+    }
 }
 
 /// Shorter ranges are copied for readers that are far behind. No other reader uses the same part of the cache, so

@@ -1,15 +1,18 @@
+use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use tracing::error;
 
-use crate::cache::{Cache, DEFAULT_LAYOUT};
+use crate::cache::{Cache, DEFAULT_LAYOUT, StoredCopies};
 use crate::cost::ObjectAccess;
-use crate::fetch::{Block, LoadError, load_batches, load_index, load_range};
+use crate::fetch::{Block, LoadError, check_block, load_batches, load_error, load_index};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
+use crate::lifecycle::salvage::{into_blocks, salvage};
 use crate::shard::{AbortedTxn, BatchPointer, Extent, ShardState};
+use crate::simulated;
 use crate::storage::ChunkedBytes;
 use crate::storage::layout::{LayoutError, ObjectBuilder, Section};
-use crate::types::{ByteRange, Partition, ShardId};
+use crate::types::{ByteRange, FormatLevel, Partition, ShardId};
 
 /// Objects that a job reads at the same time. Several ranges of one object would only wait for the same GET.
 const OBJECT_READS_MAX: usize = 8;
@@ -28,7 +31,8 @@ pub(crate) struct LoadedInput {
 }
 
 /// Loads the batches of all inputs, which were planned from `state`. Reads them in the order of the source objects, because
-/// a write-ahead object has batches of many partitions. Inputs with missing or corrupt batches are left out.
+/// a write-ahead object has batches of many partitions. Damaged batches are copied, so that they do not hold up their
+/// partition. An input is left out if bytes are missing, which may return, or if an index is damaged.
 ///
 /// A shared part of the cache stays in memory until the job has ended. So the job shares write-ahead objects only while the
 /// unused bytes in their parts are at most as many as its own bytes. It copies the batches of all other objects.
@@ -50,7 +54,8 @@ pub(crate) async fn load_inputs(
         unused_bytes_left -= shared.as_ref().map_or(0, |shared| shared.unused_bytes);
         loads.push(load_object(cache, of_object, shared));
     }
-    let mut results = stream::iter(loads).buffer_unordered(OBJECT_READS_MAX).flat_map(stream::iter);
+    let reads_max = simulated::limit("compaction_object_reads", OBJECT_READS_MAX, 1..=2);
+    let mut results = stream::iter(loads).buffer_unordered(reads_max).flat_map(stream::iter);
     let with_partition = |input: CompactionInput| {
         let partition = state.partition_in_slot(input.slot)?;
         let aborted = partition.transactions.aborted_between(input.base_offset(), input.last_offset() + 1);
@@ -117,8 +122,15 @@ async fn load_object(
     let mut object_error = None;
     // One read for all pointers. After an eviction, further reads would keep a second copy of the part in memory.
     if let Some(SharedRange { range, .. }) = shared {
-        match load_range(cache, reads[0].1.object, range).await {
-            Ok(bytes) => {
+        let is_intact = |bytes: &Bytes| {
+            reads.iter().all(|(_, pointer)| {
+                let start = (pointer.start - range.start) as usize;
+                check_block(&Block::of_batches(*pointer), &bytes.slice(start..start + pointer.len as usize)).is_ok()
+            })
+        };
+        let object = reads[0].1.object;
+        match cache.get_checked(object, range, is_intact).await {
+            Ok(Some(bytes)) => {
                 let share = |&(index, pointer): &(usize, BatchPointer)| {
                     let start = (pointer.start - range.start) as usize;
                     let bytes = bytes.slices(start..start + pointer.len as usize).collect();
@@ -127,8 +139,8 @@ async fn load_object(
                 return reads.iter().map(share).collect();
             }
             // The ranges of some pointers may be intact.
-            Err(LoadError::Corrupt) => {}
-            Err(error) => object_error = Some(error),
+            Ok(None) => {}
+            Err(error) => object_error = Some(load_error(cache, object, range, error)),
         }
     }
     let mut results = Vec::with_capacity(reads.len());
@@ -137,7 +149,7 @@ async fn load_object(
             Some(error) => Err(error),
             None => copy_pointer(cache, &pointer).await,
         };
-        if let Err(error @ (LoadError::Unavailable | LoadError::NotFound)) = result {
+        if let Err(error @ (LoadError::Unavailable | LoadError::NotFound | LoadError::Refused)) = result {
             object_error = Some(error);
         }
         results.push((index, pointer, result));
@@ -149,22 +161,36 @@ async fn copy_pointer(cache: &Cache, pointer: &BatchPointer) -> Result<LoadedPoi
     let mut loaded = Vec::new();
     let index = load_index(cache, pointer).await?;
     for block in index.blocks {
-        let bytes = load_batches(cache, &block).await?.copy_to_bytes().into();
-        loaded.push(LoadedBlock { bytes, block });
+        match load_batches(cache, &block).await {
+            Err(LoadError::Corrupt) => loaded.extend(copy_damaged(cache, block).await?),
+            bytes => loaded.push(LoadedBlock { bytes: bytes?.copy_to_bytes().into(), block }),
+        }
     }
     Ok((loaded, index.aborted))
+}
+
+/// Takes the bytes from the store, because their source will be deleted.
+async fn copy_damaged(cache: &Cache, block: Block) -> Result<Vec<LoadedBlock>, LoadError> {
+    let (object, range) = (block.pointer().object, block.pointer().byte_range());
+    let copies = cache.read_copies(object, range, |bytes: &Bytes| check_block(&block, bytes).is_ok()).await;
+    let bytes = match copies.map_err(|e| load_error(cache, object, range, e))? {
+        StoredCopies::Intact(bytes) => Some(bytes),
+        StoredCopies::Damaged(copies) => copies.into_iter().find(|copy| copy.len() as u64 == range.len),
+    };
+    Ok(into_blocks(block.pointer(), salvage(&block, &bytes.ok_or(LoadError::Corrupt)?)))
 }
 
 /// Builds the object and the extents in it. A partition with corrupt batches is left out.
 pub(crate) fn assemble(
     shard: ShardId,
     mut loaded: Vec<LoadedInput>,
+    format: FormatLevel,
 ) -> Result<(ChunkedBytes, Vec<BuiltExtent>), LayoutError> {
     loaded.sort_unstable_by_key(|loaded| loaded.partition);
     let mut builder = ObjectBuilder::new();
     let mut inputs = Vec::new();
     for LoadedInput { partition, input, blocks, aborted } in loaded {
-        match build_extent(shard, partition, input.base_offset(), &aborted, &blocks) {
+        match build_extent(shard, partition, input.base_offset(), &aborted, &blocks, format) {
             Ok(contents) => {
                 builder.push(contents)?;
                 inputs.push(input);
@@ -184,7 +210,6 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use bytes::Bytes;
     use tokio::time::{Instant, timeout};
 
     use super::*;
@@ -251,7 +276,7 @@ mod tests {
         assert_eq!(shared_objects(MIB).await, [false; 3]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn each_partition_gets_its_range_of_a_shared_object_unless_the_object_ends_before_it() {
         let object: Bytes = (0..7 * MIB).map(|position| (position / MIB) as u8).collect();
         for (object_mib, partitions) in [(7, 3), (6, 2)] {

@@ -12,18 +12,19 @@ use tracing::{debug, info, warn};
 
 use crate::cache::Cache;
 use crate::dynamic_config::StaticBrokerConfigs;
-use crate::lifecycle::compacted_object::load_inputs;
+use crate::lifecycle::compacted_object::{LoadedInput, load_inputs};
 use crate::lifecycle::compaction_planner::{CompactionJob, PlannerInput, has_waiting_pointers, next_jobs};
 use crate::lifecycle::cost_budget::{CostBudget, POINTERS_REGARDLESS_OF_COST};
 use crate::lifecycle::metrics::CompactionMetrics;
 use crate::lifecycle::publisher::{ObjectPublisher, PublishError, Published};
 use crate::lifecycle::retention::{RetentionPolicies, RetentionPolicy};
+use crate::lifecycle::salvage::is_marked_damaged;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::metadata::Cluster;
 use crate::replica::{LocalShard, LocalShards};
 use crate::runtime::spawn_blocking;
 use crate::shard::{ShardState, Slot};
-use crate::types::{ShardId, with_causes};
+use crate::types::{Offset, ShardId, with_causes};
 
 /// Time between two looks at the shards.
 const TICK: Duration = Duration::from_secs(1);
@@ -57,6 +58,8 @@ pub struct Compactor {
     pub unreadable: Mutex<HashMap<(ShardId, Slot), Instant>>,
 }
 
+type Unreadable = Mutex<HashMap<(ShardId, Slot), Instant>>;
+
 /// What the compactor remembers about a shard between two looks.
 #[derive(Default)]
 struct ShardProgress {
@@ -64,6 +67,8 @@ struct ShardProgress {
     waiting_since: Option<Instant>,
     /// When jobs for extents are planned next. `None` if they are due.
     extents_due: Option<Instant>,
+    /// Like [`Compactor::unreadable`], for extents. The new records of these partitions are still compacted.
+    unreadable_extents: Unreadable,
     ignores_budget: bool,
     is_throttled: bool,
 }
@@ -92,7 +97,9 @@ impl Compactor {
             let has_jobs = !jobs.is_empty();
             stream::iter(jobs)
                 .for_each_concurrent(self.jobs_max, async |(shard, job, state)| {
-                    self.run_and_report(&shard, job, &state).await;
+                    let unreadable =
+                        if job.level == 1 { &self.unreadable } else { &progress[&shard.id].unreadable_extents };
+                    self.run_and_report(&shard, job, &state, unreadable).await;
                 })
                 .await;
             if !has_jobs {
@@ -111,14 +118,20 @@ impl Compactor {
         let state = shard.replica().read(ShardState::clone);
         let waited = progress.waiting_since.map(|since| since.elapsed()).unwrap_or_default();
         let (object_bytes, delay_max, policies) = (self.object_bytes, self.delay_max, policies.clone());
-        let unreadable = self.unreadable_partitions(shard.id);
+        let unreadable = self.unreadable_partitions(&self.unreadable, shard.id);
+        let unreadable_extents = self.unreadable_partitions(&progress.unreadable_extents, shard.id);
         let in_cleaning = self.publisher.partition_in_cleaning(shard.id);
         let includes_extents = progress.extents_due.is_none_or(|due| due <= Instant::now());
         let plan = move || {
             let (policies, unreadable) = (&policies, &unreadable);
             let input =
                 PlannerInput { policies, object_bytes, waited, delay_max, unreadable, includes_extents, in_cleaning };
-            let jobs = next_jobs(&state, &input);
+            let mut jobs = next_jobs(&state, &input);
+            if includes_extents && !unreadable_extents.is_empty() {
+                jobs.retain(|job| job.level == 1);
+                let of_extents = next_jobs(&state, &PlannerInput { unreadable: &unreadable_extents, ..input });
+                jobs.extend(of_extents.into_iter().filter(|job| job.level > 1));
+            }
             (jobs, has_waiting_pointers(&state, &input), state)
         };
         let (mut jobs, is_waiting, state) = spawn_blocking(plan).await.ok()?;
@@ -157,15 +170,16 @@ impl Compactor {
         }
     }
 
-    fn unreadable_partitions(&self, shard: ShardId) -> HashSet<Slot> {
-        let mut unreadable = self.unreadable.lock().expect("no holder panics");
+    fn unreadable_partitions(&self, unreadable: &Unreadable, shard: ShardId) -> HashSet<Slot> {
+        let mut unreadable = unreadable.lock().expect("no holder panics");
         unreadable.retain(|_, failed_at| failed_at.elapsed() < self.delay_max);
         unreadable.keys().filter(|(id, _)| *id == shard).map(|(_, slot)| *slot).collect()
     }
 
-    async fn run_and_report(&self, shard: &LocalShard, job: CompactionJob, state: &ShardState) {
-        match self.run_job(shard, job, state).await {
-            Ok(()) => drop(self.metrics.jobs.fetch_add(1, Ordering::Relaxed)),
+    async fn run_and_report(&self, shard: &LocalShard, job: CompactionJob, state: &ShardState, left_out: &Unreadable) {
+        match self.run_job(shard, job, state, left_out).await {
+            Ok(true) => drop(self.metrics.jobs.fetch_add(1, Ordering::Relaxed)),
+            Ok(false) => drop(self.metrics.failed_jobs.fetch_add(1, Ordering::Relaxed)),
             Err(e) => {
                 self.metrics.failed_jobs.fetch_add(1, Ordering::Relaxed);
                 warn!(shard = shard.id.0, error = with_causes(&e), "compaction job failed, retrying");
@@ -174,17 +188,33 @@ impl Compactor {
         }
     }
 
-    async fn run_job(&self, shard: &LocalShard, job: CompactionJob, state: &ShardState) -> Result<(), PublishError> {
+    /// Returns false if a partition was left out.
+    async fn run_job(
+        &self,
+        shard: &LocalShard,
+        job: CompactionJob,
+        state: &ShardState,
+        left_out: &Unreadable,
+    ) -> Result<bool, PublishError> {
         let term = shard.group.leadership().borrow().term;
         let level = job.level;
         let mut unreadable: HashSet<Slot> = job.inputs.iter().map(|input| input.slot).collect();
         self.budget.spend(&job);
         let loaded = load_inputs(&self.catch_up_cache, &self.publisher.object_access, state, job.inputs).await;
+        let damaged = damaged_offsets(&loaded);
         let published = self.publisher.publish(shard.id, term, level, loaded).await?;
+        for (slot, offset) in damaged {
+            let moved =
+                shard.replica().read(|state| state.partition_in_slot(slot)?.pointers.from_offset(offset).next());
+            if let Some(extent) = moved {
+                self.catch_up_cache.damaged().report_pointer(&extent, "object compaction has copied damaged batches");
+            }
+        }
         unreadable.retain(|slot| !published.slots.contains(slot));
+        let is_complete = unreadable.is_empty();
         let now = Instant::now();
         let unreadable = unreadable.into_iter().map(|slot| ((shard.id, slot), now));
-        self.unreadable.lock().expect("no holder panics").extend(unreadable);
+        left_out.lock().expect("no holder panics").extend(unreadable);
         let Published { bytes, pointers, replaced, slots } = published;
         let extents = slots.len() as u64;
         self.metrics.bytes_written.fetch_add(bytes, Ordering::Relaxed);
@@ -192,8 +222,14 @@ impl Compactor {
         self.metrics.extents_unused.fetch_add(extents - replaced, Ordering::Relaxed);
         self.metrics.pointers_replaced.fetch_add(pointers, Ordering::Relaxed);
         debug!(shard = shard.id.0, level, pointers, extents, bytes, "pointers compacted");
-        Ok(())
+        Ok(is_complete)
     }
+}
+
+/// An offset of each input with damaged batches.
+fn damaged_offsets(loaded: &[LoadedInput]) -> Vec<(Slot, Offset)> {
+    let damaged = loaded.iter().filter(|loaded| loaded.blocks.iter().any(|block| is_marked_damaged(&block.bytes)));
+    damaged.map(|loaded| (loaded.input.slot, loaded.input.base_offset())).collect()
 }
 
 /// The number of jobs for a broker with this memory for requests. Each needs up to about three times the size of its

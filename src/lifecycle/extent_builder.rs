@@ -1,9 +1,11 @@
-use crate::batch::{BatchError, BufList, check_crc};
-use crate::fetch::{BLOCK_BYTES, Block, BlockEntry, encode_index, split_batches};
-use crate::shard::AbortedTxn;
+use crate::batch::{BatchError, BatchPrefix, BufList, check_crc};
+use crate::fetch::{BLOCK_BYTES, Block, BlockEntry, encode_index, prefixes_crc32c, split_batches};
+use crate::lifecycle::salvage::is_marked_damaged;
+use crate::shard::{AbortedTxn, BatchPointer};
+use crate::simulated;
 use crate::storage::layout::SectionContents;
 use crate::storage::{ChunkedBytes, concat_crc32c, crc32c};
-use crate::types::{Offset, Partition, ShardId, Timestamp};
+use crate::types::{FormatLevel, Offset, Partition, ShardId, Timestamp};
 use crate::upload::crc32c_of_batches;
 
 /// A block of a source object with its bytes.
@@ -13,7 +15,7 @@ pub(crate) struct LoadedBlock {
 }
 
 /// Joins the batches of adjacent blocks to an extent that begins at `base_offset`: writes the assigned values into their
-/// headers, and an index in front of them.
+/// headers, and an index in front of them. Bytes that are marked as damaged become a block of their own.
 ///
 /// # Errors
 /// A batch is corrupt.
@@ -23,14 +25,36 @@ pub(super) fn build_extent(
     base_offset: Offset,
     aborted: &[AbortedTxn],
     blocks: &[LoadedBlock],
+    format: FormatLevel,
 ) -> Result<SectionContents, BatchError> {
     let mut batches = BufList::new();
     let mut entries: Vec<BlockEntry> = Vec::new();
-    let mut open = BlockEntry { last_offset: base_offset, len: 0, max_timestamp: Timestamp::MIN };
+    let mut open = BlockEntry { last_offset: base_offset, len: 0, max_timestamp: Timestamp::MIN, prefixes_crc32c: 0 };
     let mut prefixes = Vec::new();
+    let mut closed_batches = 0;
+    let mut close = |open: &mut BlockEntry, prefixes: &[BatchPrefix]| {
+        if open.len > 0 {
+            entries.push(BlockEntry { prefixes_crc32c: prefixes_crc32c(&prefixes[closed_batches..]), ..*open });
+        } else if let Some(last) = entries.last_mut() {
+            last.last_offset = open.last_offset;
+        }
+        closed_batches = prefixes.len();
+        *open = BlockEntry { len: 0, max_timestamp: Timestamp::MIN, ..*open };
+    };
+    let block_bytes = simulated::limit("block_bytes", BLOCK_BYTES, 1..=1000) as u64;
+    let mut has_damage = false;
     let mut record_count = 0;
     let (mut min_timestamp, mut max_timestamp) = (Timestamp::MAX, Timestamp::MIN);
     for LoadedBlock { block, bytes } in blocks {
+        if is_marked_damaged(bytes) {
+            close(&mut open, &prefixes);
+            let BatchPointer { last_offset, max_timestamp, .. } = *block.pointer();
+            open = BlockEntry { last_offset, len: bytes.len() as u64, max_timestamp, ..open };
+            close(&mut open, &prefixes);
+            batches.push(bytes.to_bytes());
+            has_damage = true;
+            continue;
+        }
         for placed in split_batches(block, bytes.clone()) {
             let placed = placed?;
             check_crc(&placed.header, &placed.bytes)?;
@@ -46,22 +70,17 @@ pub(super) fn build_extent(
             record_count += header.count.max(0) as u32;
             min_timestamp = min_timestamp.min(placed.append_time.unwrap_or(header.base_timestamp));
             max_timestamp = max_timestamp.max(newest);
-            if open.len >= BLOCK_BYTES as u64 {
-                entries.push(open);
-                open = BlockEntry { len: 0, max_timestamp: Timestamp::MIN, ..open };
+            if open.len >= block_bytes {
+                close(&mut open, &prefixes);
             }
         }
         // Log cleaning may have removed the last batches of the block.
         open.last_offset = open.last_offset.max(block.pointer().last_offset);
     }
-    if open.len > 0 {
-        entries.push(open);
-    } else if let Some(last) = entries.last_mut() {
-        last.last_offset = open.last_offset;
-    }
-    let index = encode_index(base_offset, aborted, &entries);
+    close(&mut open, &prefixes);
+    let index = encode_index(base_offset, aborted, &entries, format);
     let with_index = |crc| concat_crc32c([(crc32c(&index), index.len() as u64), (crc, batches.len() as u64)]);
-    let crc32c = crc32c_of_batches(&prefixes).map(with_index);
+    let crc32c = crc32c_of_batches(&prefixes).filter(|_| !has_damage).map(with_index);
     let mut slices = vec![index];
     slices.extend(batches.into_chunks());
     Ok(SectionContents {
@@ -80,7 +99,6 @@ pub(super) fn build_extent(
 mod tests {
     use super::*;
     use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::shard::BatchPointer;
     use crate::types::{LeaderEpoch, ObjectId, TopicId};
 
     /// An extent of two such batches. The second one gets an append time, which changes its CRC.
@@ -100,7 +118,14 @@ mod tests {
             }),
             bytes: bytes::Bytes::copy_from_slice(batch).into(),
         });
-        build_extent(ShardId(1), Partition { topic: TopicId::from_bytes([7; 16]), index: 0 }, Offset(7), &[], &blocks)
+        build_extent(
+            ShardId(1),
+            Partition { topic: TopicId::from_bytes([7; 16]), index: 0 },
+            Offset(7),
+            &[],
+            &blocks,
+            FormatLevel::LATEST,
+        )
     }
 
     #[test]

@@ -4,14 +4,16 @@ use bytes::BytesMut;
 use milepost_test_support::golden;
 
 use crate::batch::build::{BatchOptions, NewRecord, batch};
-use crate::fetch::{Block, BlockEntry, encode_index, split_extent};
+use crate::fetch::{Block, BlockEntry, check_block, encode_index, split_extent};
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
 use crate::lifecycle::referenced_objects::ReferencedObjects;
 use crate::lifecycle::settled_watermarks::{decode_watermark, encode_watermark};
 use crate::shard::{AbortedTxn, BatchPointer};
 use crate::storage::layout::{Footer, ObjectBuilder};
 use crate::types::varint::VarintReader;
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, ObjectKind, Offset, Partition, ShardId, TopicId};
+use crate::types::{
+    BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, ObjectId, ObjectKind, Offset, Partition, ShardId, TopicId,
+};
 
 const TIME: i64 = 1_700_000_000_000;
 const ABORTED: [AbortedTxn; 1] =
@@ -39,6 +41,11 @@ fn extent(last_offset: i64, len: u64) -> BatchPointer {
 
 #[test]
 fn a_compacted_object_keeps_its_bytes() {
+    check_compacted_object("lifecycle/compacted_object", FormatLevel::FIRST);
+    check_compacted_object("lifecycle/compacted_object_level_2", FormatLevel::SECOND);
+}
+
+fn check_compacted_object(name: &str, format: FormatLevel) {
     let bytes = batch(&[NewRecord::new(b"key", b"value", TIME)], &BatchOptions::default());
     let len = bytes.len() as u64;
     let blocks = [(300, None), (301, Some(TIME + 5))].map(|(offset, append_time)| LoadedBlock {
@@ -47,14 +54,15 @@ fn a_compacted_object_keeps_its_bytes() {
     });
     let partition = Partition { topic: TopicId::from_bytes([7; 16]), index: 2 };
     let mut builder = ObjectBuilder::new();
-    builder.push(build_extent(ShardId(1), partition, Offset(300), &ABORTED, &blocks).unwrap()).unwrap();
+    builder.push(build_extent(ShardId(1), partition, Offset(300), &ABORTED, &blocks, format).unwrap()).unwrap();
     let (object, sections) = builder.finish();
-    golden::check("lifecycle/compacted_object", &object.to_bytes());
+    golden::check(name, &object.to_bytes());
 
-    let stored = golden::read("lifecycle/compacted_object");
+    let stored = golden::read(name);
     assert_eq!(Footer::parse(&stored, stored.len() as u64).unwrap().sections, sections);
     let blocks = split_extent(&extent(301, sections[0].range.end()), &stored.into()).unwrap();
     let [(block, batches)] = &blocks[..] else { panic!("{} blocks", blocks.len()) };
+    assert_eq!(check_block(block, batches), Ok(()));
     assert_eq!((block.pointer().max_timestamp, batches.len() as u64), (TIME + 5, 2 * len));
     assert_eq!(batches[len as usize..][..8], 301i64.to_be_bytes(), "the batches have their final offsets");
 }
@@ -65,8 +73,9 @@ fn the_index_of_an_extent_with_several_blocks_keeps_its_bytes() {
         last_offset: Offset(last),
         len: 200,
         max_timestamp,
+        prefixes_crc32c: 0,
     });
-    golden::check("lifecycle/extent_index", &encode_index(Offset(300), &ABORTED, &entries));
+    golden::check("lifecycle/extent_index", &encode_index(Offset(300), &ABORTED, &entries, FormatLevel::FIRST));
 
     let stored = [golden::read("lifecycle/extent_index"), vec![0; 400]].concat();
     let blocks = split_extent(&extent(900, stored.len() as u64), &stored.into()).unwrap();
@@ -74,6 +83,7 @@ fn the_index_of_an_extent_with_several_blocks_keeps_its_bytes() {
         last_offset: block.last_offset,
         len: block.len,
         max_timestamp: block.max_timestamp,
+        prefixes_crc32c: 0,
     });
     assert!(read.eq(entries));
 }

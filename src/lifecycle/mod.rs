@@ -28,8 +28,11 @@ mod golden_test;
 pub mod log_cleaner;
 mod metrics;
 mod publisher;
+mod rebuild;
 mod referenced_objects;
+mod repair;
 mod retention;
+mod salvage;
 mod settled_watermarks;
 #[cfg(feature = "simulation")]
 pub mod simulation;
@@ -45,5 +48,12 @@ pub use cost_budget::CostBudget;
 pub use garbage_collector::{GarbageCollector, handle_referenced_objects};
 pub use metrics::LifecycleMetrics;
 pub use publisher::{ObjectPublisher, UnpublishedObjects, by_entry};
+pub(crate) use repair::{Damage, Repairer, expire_damage_reports};
 pub use retention::{RetentionPolicy, apply_retention};
 pub use settled_watermarks::{advance_settled_watermarks, handle_settled_watermark};
+#[cfg(test)]
+pub(crate) use {
+    compacted_object::LoadedInput,
+    rebuild::{KnownAborts, rebuild},
+    repair::{RepairError, plan_repair},
+};

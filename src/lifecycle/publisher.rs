@@ -15,6 +15,7 @@ use crate::metadata::Cluster;
 use crate::rpc::RpcResponse;
 use crate::runtime::spawn_blocking;
 use crate::shard::{EntryOutcome, Extent, ReplacePointers, ShardEntry, Slot};
+use crate::simulated;
 use crate::storage::layout::LayoutError;
 use crate::storage::{Durable, ObjectPaths, ObjectStore, StorageError};
 use crate::types::{ObjectId, ObjectKind, ShardId};
@@ -118,7 +119,8 @@ impl ObjectPublisher {
             (input.partition.topic, input.blocks.iter().map(|block| block.bytes.len() as u64).sum::<u64>())
         });
         let topics: Vec<_> = topics.collect();
-        let assembled = spawn_blocking(move || assemble(shard, loaded)).await;
+        let format = self.cluster.format_level();
+        let assembled = spawn_blocking(move || assemble(shard, loaded, format)).await;
         let (bytes, extents) = assembled.map_err(|_| PublishError::Assembly)??;
         if extents.is_empty() {
             return Ok(Published::default());
@@ -196,9 +198,10 @@ impl ObjectPublisher {
 pub fn by_entry(extents: Vec<BuiltExtent>) -> Vec<Vec<Extent>> {
     let mut entries: Vec<Vec<Extent>> = Vec::new();
     let mut pointers = 0;
+    let extents_max = simulated::limit("extents_per_entry", EXTENTS_PER_ENTRY, 1..=3);
     for (extent, replaced) in extents {
         match entries.last_mut() {
-            Some(last) if last.len() < EXTENTS_PER_ENTRY && pointers + replaced <= REPLACED_POINTERS_MAX => {
+            Some(last) if last.len() < extents_max && pointers + replaced <= REPLACED_POINTERS_MAX => {
                 last.push(extent);
                 pointers += replaced;
             }

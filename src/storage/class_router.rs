@@ -37,6 +37,10 @@ impl ClassRouter {
         }
     }
 
+    fn is_zonal(&self, key: &ObjectKey) -> bool {
+        self.regional.is_none() || paths::storage_class_of_key(key) == StorageClass::Zonal
+    }
+
     fn store_for_key(&self, key: &ObjectKey) -> &dyn ObjectStore {
         self.store_for_class(paths::storage_class_of_key(key))
     }
@@ -95,6 +99,13 @@ pub struct BucketRef<'a> {
 }
 
 impl BucketRef<'_> {
+    /// Whether this is the bucket of a zone, and has refused a request: it was deleted, or access was revoked. The
+    /// findings of the operations "probe" and "marker" are not responses of the bucket.
+    pub(super) fn is_refusing_zone(&self, error: &StorageError) -> bool {
+        let StorageError::Refused { operation, .. } = error else { return false };
+        self.zone.is_some() && !["probe", "marker"].contains(operation)
+    }
+
     /// Adds the bucket's zone to an error.
     pub fn annotate_error(&self, mut error: StorageError) -> StorageError {
         let Some(zone) = self.zone else { return error };
@@ -117,6 +128,14 @@ pub fn buckets(store: &dyn ObjectStore) -> Vec<BucketRef<'_>> {
     regional.chain(zonal).collect()
 }
 
+/// The buckets that have a copy of the object with this key.
+pub(crate) fn buckets_of_key<'a>(store: &'a dyn ObjectStore, key: &ObjectKey) -> Vec<BucketRef<'a>> {
+    let mut all = buckets(store);
+    let is_zonal = |router: &ClassRouter| router.is_zonal(key);
+    all.retain(|bucket| bucket.zone.is_some() == store.class_router().is_some_and(is_zonal));
+    all
+}
+
 /// State of one zone's copy of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -132,9 +151,7 @@ pub enum CopyState {
 
 /// Returns the state of each zone's copy of an object; empty if the object is in the regional store.
 pub async fn copy_states(store: &dyn ObjectStore, key: &ObjectKey) -> BTreeMap<String, CopyState> {
-    let is_zonal =
-        |router: &&ClassRouter| router.regional.is_none() || paths::storage_class_of_key(key) == StorageClass::Zonal;
-    let Some(router) = store.class_router().filter(is_zonal) else { return BTreeMap::new() };
+    let Some(router) = store.class_router().filter(|router| router.is_zonal(key)) else { return BTreeMap::new() };
     let heads = router.zonal.head_all(key).await;
     let first = heads.iter().find_map(|head| head.as_ref().ok().copied());
     let state = |head: Result<ObjectMetadata, StorageError>| match (head, first) {

@@ -104,7 +104,7 @@ pub async fn replicate(store: &dyn ObjectStore, marker: &ClusterMarker, deadline
         match result {
             Ok(ClaimResult::Claimed(_)) => copies += 1,
             Ok(ClaimResult::AlreadyClaimed(other)) => return Err(mismatch(bucket, &other, marker)),
-            Err(error) if error.is_transient() => last_error = Some(error),
+            Err(error) if error.is_transient() || bucket.is_refusing_zone(&error) => last_error = Some(error),
             Err(error) => return Err(error),
         }
         if copies > buckets.len() / 2 {
@@ -170,7 +170,9 @@ pub async fn read(store: &dyn ObjectStore, deadline: Instant) -> Result<ClusterM
                 }
             },
             Ok(Some((_, Err(StorageError::NotFound { .. })))) => {}
-            Ok(Some((_, Err(error)))) if error.is_transient() => last_error = Some(error),
+            Ok(Some((bucket, Err(error)))) if error.is_transient() || bucket.is_refusing_zone(&error) => {
+                last_error = Some(error);
+            }
             Ok(Some((_, Err(error)))) => return Err(error),
             Ok(None) => break,
             Err(_) => {

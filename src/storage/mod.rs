@@ -51,6 +51,7 @@ mod conformance;
 mod golden_test;
 
 pub use chunked_bytes::ChunkedBytes;
+pub(crate) use class_router::buckets_of_key;
 pub use class_router::{BucketRef, ClassRouter, CopyState, buckets, copy_states};
 pub use counted::{CountedStore, FetchedContent, RequestCount, RequestCounters, RequestsByObject, StoreOperation};
 pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
@@ -64,6 +65,7 @@ pub use memory::InMemoryStore;
 pub use open::{check_store_url, open_cluster_store, open_store};
 pub use paths::{KeyPrefix, ObjectKey, ObjectName, ObjectPaths};
 pub use probe::probe;
+pub(crate) use probe::probe_at_start;
 pub use put_idempotent::put_idempotent;
 pub use s3::S3Store;
 pub use zonal::ZonalStore;

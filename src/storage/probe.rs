@@ -20,30 +20,45 @@ const ATTEMPTS_MAX: u32 = 8;
 /// A writer without a response after this time counts as one with a lost response.
 const RACE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Checks at start-up that the store fulfils the contract of [`ObjectStore`], and deletes its test objects. The buckets
+/// Checks that the store fulfils the contract of [`ObjectStore`], and deletes its test objects. The buckets
 /// of the zones are checked individually; a minority of them may be unavailable.
 ///
 /// # Errors
 /// [`StorageError::Refused`] names the violated part of the contract, for the operator. After a transient error the
 /// result is unknown.
 pub async fn probe(store: &dyn ObjectStore, deadline: Instant) -> Result<(), StorageError> {
+    probe_buckets(store, false, deadline).await
+}
+
+/// Like [`probe`], but a minority of the zones' buckets may also refuse requests: brokers must start while a bucket is
+/// lost. A new cluster still needs all of them, for its marker.
+pub(crate) async fn probe_at_start(store: &dyn ObjectStore, deadline: Instant) -> Result<(), StorageError> {
+    probe_buckets(store, true, deadline).await
+}
+
+async fn probe_buckets(store: &dyn ObjectStore, allows_refusals: bool, deadline: Instant) -> Result<(), StorageError> {
     let buckets = buckets(store);
     let mut probes: FuturesUnordered<_> = buckets
         .iter()
         .map(|bucket| async move {
             let result = probe_bucket(bucket.store, deadline).await;
-            (bucket.zone, result.map_err(|e| bucket.annotate_error(e)))
+            (bucket, result.map_err(|e| bucket.annotate_error(e)))
         })
         .collect();
     let zones = buckets.iter().filter(|bucket| bucket.zone.is_some()).count();
     let mut passed_zones = 0;
+    let mut refusal = None;
     let mut is_regional_pending = zones < buckets.len();
     let mut wait_until = deadline;
     let has_majority = |passed: usize| passed > zones / 2 || zones == 0;
-    while let Ok(Some((zone, result))) = timeout_at(wait_until, probes.next()).await {
-        match (zone, result) {
+    while let Ok(Some((bucket, result))) = timeout_at(wait_until, probes.next()).await {
+        match (bucket.zone, result) {
             (Some(_), Ok(())) => passed_zones += 1,
             (Some(zone), Err(error)) if error.is_transient() => warn!(zone, %error, "bucket unavailable"),
+            (Some(zone), Err(error)) if allows_refusals && bucket.is_refusing_zone(&error) => {
+                warn!(zone, %error, "bucket refuses requests");
+                refusal = Some(error);
+            }
             (None, Ok(())) => is_regional_pending = false,
             (_, Err(error)) => return Err(error),
         }
@@ -54,7 +69,7 @@ pub async fn probe(store: &dyn ObjectStore, deadline: Instant) -> Result<(), Sto
     if has_majority(passed_zones) && !is_regional_pending {
         Ok(())
     } else {
-        Err(StorageError::outcome_unknown("probe", "too many buckets are unavailable"))
+        Err(refusal.unwrap_or_else(|| StorageError::outcome_unknown("probe", "too many buckets are unavailable")))
     }
 }
 
@@ -139,8 +154,14 @@ async fn put_again(store: &dyn ObjectStore, key: &ObjectKey, deadline: Instant) 
 
 /// Turns a permanent error into one for the operator that names the failed operation. Transient errors stay as they
 /// are.
-fn violation(operation: &str, error: StorageError) -> StorageError {
-    if error.is_transient() { error } else { StorageError::refused("probe", format!("{operation} fails: {error}")) }
+fn violation(step: &str, error: StorageError) -> StorageError {
+    match error {
+        error if error.is_transient() => error,
+        StorageError::Refused { operation, reason } => {
+            StorageError::refused(operation, format!("{step} fails: {reason}"))
+        }
+        error => StorageError::refused("probe", format!("{step} fails: {error}")),
+    }
 }
 
 #[cfg(test)]

@@ -151,3 +151,26 @@ async fn a_minority_of_buckets_may_be_unavailable_but_none_may_violate_the_contr
     let error = probe(&zones.router(), soon()).await.unwrap_err();
     assert!(matches!(&error, StorageError::Refused { .. }) && error.to_string().contains("az3"), "{error}");
 }
+
+#[tokio::test]
+async fn a_broker_starts_while_a_minority_of_buckets_refuses_but_creates_no_cluster() {
+    use crate::storage::marker;
+    let zones = test_zones();
+    let router = zones.router();
+    zones.inject_fault(0, &StoreFault::Refused);
+    assert!(matches!(marker::read(&router, deadline()).await, Err(StorageError::Refused { .. })));
+    zones.buckets[0].clear_faults();
+    marker::claim(&router, "cluster", "directory", "h:1", deadline()).await.unwrap();
+
+    zones.inject_fault(0, &StoreFault::Refused);
+    assert!(probe(&router, deadline()).await.is_err());
+    probe_at_start(&router, deadline()).await.unwrap();
+    let found = marker::read(&router, deadline()).await.unwrap();
+    marker::replicate(&router, &found, deadline()).await.unwrap();
+    for _ in 0..3 {
+        router.get(&paths::marker_key()).await.unwrap();
+    }
+    assert_eq!(zones.zonal.availability()[0], ("az1", false));
+    zones.inject_fault(1, &StoreFault::Refused);
+    assert!(matches!(probe_at_start(&router, deadline()).await, Err(StorageError::Refused { .. })));
+}

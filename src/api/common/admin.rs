@@ -11,6 +11,7 @@ use crate::api::common::audit_log::AuditLog;
 use crate::api::common::telemetry::TelemetryCounters;
 use crate::config::Config;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
+use crate::lifecycle::Repairer;
 use crate::metadata::{CONSUMER_OFFSETS, Cluster, RootState, TRANSACTION_STATE};
 use crate::quota::{QuotaClient, Quotas};
 use crate::replica::{LocalShards, ReplicaReader};
@@ -80,6 +81,7 @@ pub struct AdminService {
     pub(in crate::api) quotas: Arc<Quotas>,
     pub(in crate::api) telemetry: Arc<TelemetryCounters>,
     pub(crate) advertised_brokers: Arc<AdvertisedBrokers>,
+    pub(crate) repairer: Option<Arc<Repairer>>,
     pub(in crate::api) audit_log: Arc<AuditLog>,
     /// Limits the passwords that are checked at the same time to half of the cores.
     pub(in crate::api) password_checks: Arc<Semaphore>,
@@ -105,6 +107,7 @@ impl AdminService {
             quotas,
             telemetry: Arc::default(),
             advertised_brokers: Arc::default(),
+            repairer: None,
             audit_log: Arc::default(),
             password_checks: Arc::new(Semaphore::new(password_checks)),
             password_queues: Arc::new(AddressQueues::new(password_checks)),

@@ -18,7 +18,7 @@ use events::{EventLog, controller_change, metadata_changes};
 use ring::HistoryRing;
 pub use ring::{Amounts, Interval, Window};
 
-use crate::cache::CacheMetrics;
+use crate::cache::{CacheMetrics, DamagedObjects};
 use crate::config::version_and_commit;
 use crate::console::MetricSources;
 use crate::cost::{CostLedger, MisalignedClient, Usage};
@@ -90,6 +90,7 @@ pub struct BrokerHealth {
     pub unavailable_buckets: Vec<String>,
     pub diverged_shards: Vec<ShardId>,
     pub throttled_shards: u64,
+    pub damaged_objects: u64,
     /// Until the first certificate expires, if that is soon. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
 }
@@ -102,6 +103,7 @@ pub struct HistoryRecorder {
     stages: Arc<StageHistograms>,
     uploads: Arc<UploadCounters>,
     cache: CacheMetrics,
+    damaged: Arc<DamagedObjects>,
     lifecycle: LifecycleMetrics,
     zonal: Option<ZonalStore>,
     certificates: CertificateExpiry,
@@ -135,6 +137,7 @@ impl HistoryRecorder {
             stages: sources.server.metrics().stages.clone(),
             uploads: sources.uploads.clone(),
             cache: sources.cache.metrics().clone(),
+            damaged: sources.cache.damaged().clone(),
             lifecycle: sources.lifecycle.clone(),
             zonal: sources.zonal.clone(),
             certificates: sources.certificates.clone(),
@@ -241,6 +244,7 @@ impl HistoryRecorder {
             unavailable_buckets: buckets.filter(|(_, is_up)| !is_up).map(|(zone, _)| zone.to_string()).collect(),
             diverged_shards: divergences.filter(|(_, found)| !found.is_empty()).map(|(shard, _)| shard).collect(),
             throttled_shards: self.lifecycle.compaction.throttled_shards.load(Relaxed),
+            damaged_objects: self.damaged.objects().len() as u64,
             certificate_seconds_left: self.certificates.seconds_left_if_soon(now_ms() / 1000),
         }
     }

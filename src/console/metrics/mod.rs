@@ -5,6 +5,7 @@ mod requests;
 mod resources;
 mod response;
 mod shards;
+mod stored_records;
 
 use std::fmt;
 use std::sync::Arc;
@@ -95,6 +96,7 @@ fn registry(sources: MetricSources) -> Registry {
     sources.producers.register(registry);
     sources.cost.register(registry);
     sources.zonal.iter().for_each(|zonal| zonal.metrics().register(registry));
+    registry.register_collector(Box::new(stored_records::StoredRecordMetrics::new(&sources)));
     registry.register_collector(Box::new(sources));
     all
 }

@@ -136,6 +136,11 @@ impl Problems {
                           failed”. This command tests the access to the bucket.";
             self.add(Critical, format!("Uploads to the object store fail on {brokers}."), advice, Some("audit"));
         }
+        if let Some(brokers) = on(&|health| health.damaged_objects > 0) {
+            let advice = "Consumers stop at these records. This command lists them and changes no data. Restore the \
+                          objects, or repeat it with --accept-loss.";
+            self.add(Critical, format!("Damaged or missing objects were found by {brokers}."), advice, Some("repair"));
+        }
         let diverged = Vec::from_iter(all().flat_map(|health| &health.diverged_shards).collect::<BTreeSet<_>>());
         if !diverged.is_empty() {
             let advice = "The metric milepost_replica_diverged names the replica. Keep a copy of its data directory, \

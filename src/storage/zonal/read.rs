@@ -63,7 +63,8 @@ impl ZonalStore {
                     return Err(StorageError::OutOfRange { key, start });
                 }
                 Some((bucket, Err(error))) => {
-                    self.record_result(bucket, !error.is_transient());
+                    let is_about_object = matches!(error, StorageError::NotFound { .. } | StorageError::Corrupt { .. });
+                    self.record_result(bucket, is_about_object);
                     failed.push((bucket, error));
                     requests.extend(others.take().into_iter().flatten().map(|bucket| send(*bucket)));
                 }

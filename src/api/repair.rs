@@ -1,0 +1,158 @@
+//! The requests of `milepost repair`. Each is a tagged field of a DeleteRecords request without topics. So ACLs and the
+//! audit log apply, no format level is needed, and a broker of an earlier release does nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use serde::{Deserialize, Serialize};
+
+use crate::api::delete_records::delete_records;
+use crate::api::{ApiResult, RequestContext};
+use crate::fetch::locate_partition;
+use crate::lifecycle::{Damage, Repairer};
+use crate::metadata::RootState;
+use crate::protocol::{decode, encode};
+use crate::replica::LocalShards;
+use crate::runtime;
+use crate::security::{Operation, Resource};
+use crate::shard::ShardState;
+use crate::types::{BrokerEpoch, BrokerId, ObjectId, Offset, ShardId, with_causes};
+
+/// Far above the tags that Kafka assigns. The field has JSON: a [`RepairRequest`], or a `Result` of a [`RepairResponse`].
+pub(crate) const REPAIR_TAG: i32 = 19_792;
+
+/// Limit of the pointers in one response.
+const PAGE_POINTERS_MAX: usize = 10_000;
+/// Limits the memory of a decoded request. Enough for 100,000 objects.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
+
+/// See [`ObjectId::to_packed`].
+pub(crate) type PackedObjects = BTreeSet<(BrokerId, BrokerEpoch, u64, u16)>;
+
+/// The pointer that contains an offset.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct PointerName {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: Offset,
+}
+
+/// Selects the pointers into `objects`, and all pointers of `topics`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PointerSearch {
+    pub objects: PackedObjects,
+    pub topics: Vec<String>,
+    /// The end of the previous page.
+    pub after: Option<PointerName>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum RepairRequest {
+    /// The objects in which this broker has found damage.
+    Reported,
+    /// A page of pointers in the shards that this broker leads.
+    Find(PointerSearch),
+    Check {
+        pointer: PointerName,
+        accept_loss: bool,
+    },
+    /// Ends the reports of objects that are intact or repaired.
+    Forget(PackedObjects),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum RepairResponse {
+    Reported(PackedObjects),
+    Found { pointers: BTreeSet<PointerName>, unsearched: BTreeSet<ShardId> },
+    Checked(Option<Damage>),
+    Forgotten,
+}
+
+/// DeleteRecords (API 21) with or without [`REPAIR_TAG`].
+///
+/// # Errors
+/// The body does not follow the protocol.
+pub(in crate::api) async fn repair(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
+    let field = decode::<DeleteRecordsRequest>(version, body.clone())?.unknown_tagged_fields.remove(&REPAIR_TAG);
+    let Some(field) = field else { return delete_records(context, version, body).await };
+    let response = serde_json::to_vec(&handle(context, &field).await).expect("the response has no maps");
+    encode(version, &DeleteRecordsResponse::default().with_unknown_tagged_field(REPAIR_TAG, response.into()))
+}
+
+async fn handle(context: &RequestContext, request: &[u8]) -> Result<RepairResponse, String> {
+    authorize(context, Operation::Describe, Resource::Cluster)?;
+    if request.len() > REQUEST_BYTES_MAX {
+        return Err("the request is too large".into());
+    }
+    let admin = &context.services.admin;
+    let repairer = admin.repairer.clone().ok_or("this broker does not compact objects")?;
+    let damaged = repairer.catch_up_cache.damaged();
+    match serde_json::from_slice(request).map_err(|e| e.to_string())? {
+        RepairRequest::Reported => {
+            Ok(RepairResponse::Reported(damaged.objects().iter().map(|id| id.to_packed()).collect()))
+        }
+        RepairRequest::Find(search) => {
+            let (view, shards) = (admin.cluster.view(), admin.shards.clone());
+            if let Some(name) = search.topics.iter().find(|name| view.topic_by_name(name).is_none()) {
+                return Err(format!("there is no topic {name:?}"));
+            }
+            let _turn = repairer.turn.lock().await;
+            runtime::spawn_blocking(move || find(&view, &shards, &search)).await.map_err(|e| e.to_string())
+        }
+        RepairRequest::Check { pointer, accept_loss } => check(context, repairer, pointer, accept_loss).await,
+        RepairRequest::Forget(objects) => {
+            authorize(context, Operation::Alter, Resource::Cluster)?;
+            damaged.forget(&objects.into_iter().map(ObjectId::from_packed).collect());
+            Ok(RepairResponse::Forgotten)
+        }
+    }
+}
+
+fn authorize(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> Result<(), String> {
+    let is_allowed = context.permissions.allows(operation, resource);
+    if is_allowed { Ok(()) } else { Err(format!("the permission {operation:?} on {resource:?} is required")) }
+}
+
+async fn check(
+    context: &RequestContext,
+    repairer: Arc<Repairer>,
+    pointer: PointerName,
+    accept_loss: bool,
+) -> Result<RepairResponse, String> {
+    let operation = if accept_loss { Operation::Delete } else { Operation::Describe };
+    authorize(context, operation, Resource::Topic(&pointer.topic))?;
+    let view = context.services.admin.cluster.view();
+    let location = view.topic_by_name(&pointer.topic).and_then(|topic| locate_partition(topic, pointer.partition).ok());
+    let (location, offset) = (location.ok_or("there is no such partition")?, pointer.offset);
+    // The job must also end if the client disconnects.
+    let job = tokio::spawn(async move { repairer.repair(location, offset, accept_loss).await });
+    job.await.map_err(|e| e.to_string())?.map(RepairResponse::Checked).map_err(|e| with_causes(&e))
+}
+
+/// Blocks.
+fn find(view: &RootState, shards: &LocalShards, search: &PointerSearch) -> RepairResponse {
+    // Garbage collection does not know which attempt a shard references.
+    let any_attempt = |id: ObjectId| (id.broker, id.epoch, id.sequence, id.kind);
+    let objects: BTreeSet<_> = search.objects.iter().map(|id| any_attempt(ObjectId::from_packed(*id))).collect();
+    let mut unsearched: BTreeSet<ShardId> = view.topics().flat_map(|topic| topic.placement.iter().copied()).collect();
+    let mut pointers = BTreeSet::new();
+    for shard in shards.all().into_iter().filter(|shard| shard.group.leadership().borrow().is_ready) {
+        unsearched.remove(&shard.id);
+        let state = shard.replica().read(ShardState::clone);
+        for partition in state.partitions() {
+            let Some(topic) = view.topic(partition.id.topic).map(|topic| topic.name.to_string()) else { continue };
+            let is_selected = search.topics.contains(&topic);
+            let stored = partition.pointers.from_offset(partition.log_start_offset).filter(|p| p.control.is_none());
+            for pointer in stored.filter(|pointer| is_selected || objects.contains(&any_attempt(pointer.object))) {
+                let name =
+                    PointerName { topic: topic.clone(), partition: partition.id.index, offset: pointer.base_offset };
+                if search.after.as_ref() < Some(&name) && pointers.insert(name) && pointers.len() > PAGE_POINTERS_MAX {
+                    pointers.pop_last();
+                }
+            }
+        }
+    }
+    RepairResponse::Found { pointers, unsearched }
+}

@@ -1,0 +1,147 @@
+//! Separates the intact batches of a damaged block from the rest. Pure.
+
+use bytes::{BufMut, Bytes};
+
+use crate::batch::{BatchHeader, BatchPrefix, HEADER_BYTES, check_crc};
+use crate::fetch::{Block, PlacedBatch, check_block, split_batches};
+use crate::lifecycle::extent_builder::LoadedBlock;
+use crate::shard::BatchPointer;
+use crate::storage::ChunkedBytes;
+use crate::types::Offset;
+
+/// Object compaction stores damaged bytes behind a batch header with this from its leader epoch on. The magic is
+/// invalid, so no release returns them to a consumer.
+const DAMAGED_TAG: &[u8] = b"\xff\xff\xff\xff\xffdamaged";
+/// After base offset and length.
+const TAG_START: usize = 12;
+
+pub(super) enum Piece {
+    Intact(PlacedBatch),
+    /// Offsets without an intact batch, and the bytes that were found in their place.
+    Damaged {
+        first: Offset,
+        last: Offset,
+        bytes: Bytes,
+    },
+}
+
+/// The pieces of a block in the order of their offsets. `bytes` may be truncated.
+pub(super) fn salvage(block: &Block, bytes: &Bytes) -> Vec<Piece> {
+    if check_block(block, bytes).is_ok() {
+        return split_batches(block, bytes.clone().into()).flatten().map(Piece::Intact).collect();
+    }
+    let pointer = block.pointer();
+    let mut frames = frames(bytes);
+    if (bytes.len() as u64) < pointer.len {
+        frames.push(Bytes::new());
+    }
+    let headers: Vec<Option<BatchHeader>> = frames.iter().map(|frame| intact_header(frame)).collect();
+    let has_invalid_crc = headers.contains(&None);
+    let mut pieces = Vec::new();
+    let mut next = pointer.base_offset;
+    let mut damaged: Vec<Bytes> = Vec::new();
+    for ((bytes, header), base_offset) in frames.into_iter().zip(&headers).zip(base_offsets(pointer, &headers)) {
+        let is_in_order = |(header, base): &(BatchHeader, Offset)| {
+            (next..=pointer.last_offset - i64::from(header.last_offset_delta)).contains(base)
+        };
+        let Some((header, base_offset)) = header.zip(base_offset).filter(is_in_order) else {
+            damaged.push(bytes);
+            continue;
+        };
+        if !damaged.is_empty() && next < base_offset {
+            pieces.push(Piece::Damaged { first: next, last: base_offset - 1, bytes: damaged.concat().into() });
+        }
+        damaged.clear();
+        let append_time =
+            if pointer.level == 0 { pointer.append_time } else { PlacedBatch::stored_append_time(&header) };
+        // If all CRCs are valid, the damage may be in an epoch. A later one is safe: nothing committed is truncated.
+        let has_epoch = pointer.level > 0 && has_invalid_crc && header.leader_epoch < pointer.leader_epoch;
+        let leader_epoch = if has_epoch { header.leader_epoch } else { pointer.leader_epoch };
+        let batch = PlacedBatch { header, bytes, base_offset, leader_epoch, append_time };
+        next = batch.last_offset() + 1;
+        pieces.push(Piece::Intact(batch));
+    }
+    if !damaged.is_empty() && next <= pointer.last_offset {
+        pieces.push(Piece::Damaged { first: next, last: pointer.last_offset, bytes: damaged.concat().into() });
+    }
+    pieces
+}
+
+/// Splits at the lengths in the headers. After an impossible length, the rest is one frame: a search for the next batch
+/// could find one inside of a record.
+fn frames(bytes: &Bytes) -> Vec<Bytes> {
+    let mut rest = bytes.clone();
+    let mut frames = Vec::new();
+    while !rest.is_empty() {
+        let len = rest.first_chunk().map_or(0, |prefix| BatchPrefix(*prefix).total_len());
+        frames.push(rest.split_to(if (HEADER_BYTES..rest.len()).contains(&len) { len } else { rest.len() }));
+    }
+    frames
+}
+
+/// The header of the batch at the beginning of `bytes`, if its CRC is valid.
+pub(super) fn intact_header(bytes: &[u8]) -> Option<BatchHeader> {
+    let header = BatchHeader::peek(bytes).ok()?;
+    (header.last_offset_delta >= 0 && check_crc(&header, &bytes[..header.total_len]).is_ok()).then_some(header)
+}
+
+/// The base offset of each frame of a damaged block, where it is known.
+fn base_offsets(pointer: &BatchPointer, headers: &[Option<BatchHeader>]) -> Vec<Option<Offset>> {
+    let count = |header: &Option<BatchHeader>| header.map(|header| i64::from(header.last_offset_delta) + 1);
+    let mut offsets = vec![None; headers.len()];
+    match headers.iter().map(count).sum::<Option<i64>>() {
+        // All CRCs are valid, so the damage may be in an offset. Counting finds the right ones only without gaps.
+        Some(total) if total != pointer.last_offset - pointer.base_offset + 1 => return offsets,
+        None if pointer.level > 0 => return headers.iter().map(|header| header.map(|h| h.base_offset)).collect(),
+        _ => {}
+    }
+    let mut next = pointer.base_offset;
+    for (offset, count) in offsets.iter_mut().zip(headers.iter().map_while(count)) {
+        *offset = Some(next);
+        next += count;
+    }
+    let mut end = pointer.last_offset + 1;
+    for (offset, count) in offsets.iter_mut().rev().zip(headers.iter().rev().map_while(count)) {
+        end = end - count;
+        *offset = Some(end);
+    }
+    offsets
+}
+
+/// The input of a new extent, from the pieces of `source`. Damaged bytes are kept, and stay unreadable.
+pub(super) fn into_blocks(source: &BatchPointer, pieces: Vec<Piece>) -> Vec<LoadedBlock> {
+    let count = pieces.len();
+    let block = |(number, piece)| {
+        let (pointer, bytes) = match piece {
+            Piece::Intact(batch) => {
+                let PlacedBatch { base_offset, leader_epoch, append_time, .. } = batch;
+                let last_offset = batch.last_offset();
+                (BatchPointer { base_offset, last_offset, leader_epoch, append_time, ..*source }, batch.bytes)
+            }
+            Piece::Damaged { first, last, bytes } => {
+                (BatchPointer { base_offset: first, last_offset: last, ..*source }, mark_damaged(bytes))
+            }
+        };
+        let last_offset = if number == count { source.last_offset } else { pointer.last_offset };
+        // At level 0 the values of the pointer are written into the header.
+        LoadedBlock { block: Block::of_batches(BatchPointer { last_offset, level: 0, ..pointer }), bytes: bytes.into() }
+    };
+    (1..).zip(pieces).map(block).collect()
+}
+
+fn mark_damaged(bytes: Bytes) -> Bytes {
+    if is_marked_damaged(&bytes.clone().into()) {
+        return bytes;
+    }
+    let mut marked = Vec::with_capacity(HEADER_BYTES + bytes.len());
+    marked.put_i64(0);
+    marked.put_u32((HEADER_BYTES - TAG_START + bytes.len()) as u32);
+    marked.put_slice(DAMAGED_TAG);
+    marked.resize(HEADER_BYTES, 0);
+    marked.put_slice(&bytes);
+    marked.into()
+}
+
+pub(super) fn is_marked_damaged(block: &ChunkedBytes) -> bool {
+    block.chunks_from(TAG_START).next().is_some_and(|chunk| chunk.starts_with(DAMAGED_TAG))
+}
