@@ -66,4 +66,3 @@ nav:
       - tests/README.md
       - tests/clients/README.md
       - tests/conformance/README.md
-      - docs/renames.md
