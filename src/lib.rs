@@ -14,11 +14,11 @@ pub mod metrics;
 pub mod protocol;
 pub mod rpc;
 pub mod runtime;
+pub mod server;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 #[cfg(not(feature = "simulation"))]
 mod simulated;
-pub mod server;
 pub mod storage;
 pub mod tls;
 

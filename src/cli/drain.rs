@@ -14,7 +14,7 @@ use crate::cli::kafka_client::{
 use crate::cli::snapshot::read_cluster;
 use crate::cli::table::print_report;
 use crate::config::{ClusterArgs, HostPort};
-use crate::controller::next_move;
+use crate::controller::{can_drain_further, placement};
 use crate::metadata::{ANY_ZONE, DRAIN_CONFIG};
 use crate::status::ClusterSnapshot;
 use crate::types::{BrokerId, NodeId, ROOT_SHARD};
@@ -149,7 +149,11 @@ fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> anyhow::Result<Rem
     // The metadata does not contain the voters of the root shard.
     let (root_leader, quorum) = snapshot.leader(ROOT_SHARD).context("the root shard has no leader")?;
     let root_voters: Vec<NodeId> = quorum.members.iter().filter(|m| m.voter).map(|m| m.node).collect();
-    let can_replace_root_voter = root.brokers().any(|b| root.is_available(b) && !root_voters.contains(&b.node));
+    let desired_root_voters =
+        |leader| placement::root_voters(root, &root_voters.iter().copied().collect(), leader, |_| true);
+    // A draining controller first transfers its leadership.
+    let next_leader = [&quorum.leader].into_iter().chain(&root_voters).find(|voter| is_alive(**voter));
+    let can_replace_root_voter = next_leader.is_some_and(|leader| !desired_root_voters(*leader).contains(&node));
     let is_root_voter = root_voters.contains(&node);
     Ok(Remaining {
         replicas: replicated().count() + usize::from(is_root_voter),
@@ -157,9 +161,8 @@ fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> anyhow::Result<Rem
             + usize::from(root_leader == broker),
         serves: serves.count(),
         is_final: root.is_draining(broker)
-            && next_move(root, false).is_none()
-            && !(is_root_voter && can_replace_root_voter)
-            && !root.shards().any(|shard| shard.has_pending_voter_change()),
+            && !can_drain_further(root, node)
+            && !(is_root_voter && can_replace_root_voter),
         needed_by: needed_by + usize::from(is_root_voter && needs_it(&root_voters)),
     })
 }

@@ -19,14 +19,17 @@ mod former_replicas;
 mod leadership_timer;
 pub(crate) mod placement;
 mod reconcile;
+mod replica_mover;
 mod serving_planner;
 mod shard_load;
 mod tasks;
 mod voter_balancer;
+#[cfg(test)]
+mod zones_test;
 
 pub use election::{ElectionResult, elect_preferred_leader, handle_elect_leader, has_leader};
 pub use former_replicas::remove_former_replicas;
 pub use reconcile::{announce_ready, reconcile_shards, unreplaced_node, wait_for_replicas};
 pub use shard_load::{PUT_SHARE_VALID, ServedBytes, assigned_put_share, measure_shard_loads};
 pub use tasks::{create_missing_shards, run_controller};
-pub(crate) use voter_balancer::next_move;
+pub(crate) use voter_balancer::can_drain_further;

@@ -5,37 +5,35 @@ use std::collections::BTreeSet;
 use milepost_raft::NodeId;
 
 use crate::metadata::{BrokerRegistration, RootEntry, RootState, Shard};
+use crate::simulated::has_mutant;
 
 const ROOT_VOTERS_MAX: usize = 3;
 
-/// The voters that the root shard should have: three, or one while there are fewer than three brokers. Existing voters
-/// are kept while their nodes exist, unless another broker can replace a draining one. When three become one, the leader is
-/// kept. `is_ready` returns whether a node has caught up and can become a voter.
-pub(super) fn root_voters(
+/// The voters that the root shard should have: three, or one while there are fewer than three brokers. They are in as many
+/// zones as possible. Apart from that, existing voters are kept, unless another broker can replace a draining one. The
+/// leader is always kept. `is_ready` returns whether a learner has caught up and can become a voter.
+pub(crate) fn root_voters(
     view: &RootState,
     voters: &BTreeSet<NodeId>,
     leader: NodeId,
     is_ready: impl Fn(NodeId) -> bool,
 ) -> BTreeSet<NodeId> {
-    let is_leaving =
-        |node: &NodeId| *node != leader && view.broker_by_node(*node).is_some_and(|broker| view.is_draining(broker.id));
-    let existing = voters.iter().copied().filter(|node| view.broker_by_node(*node).is_some());
-    let (draining, mut desired): (Vec<NodeId>, Vec<NodeId>) = existing.partition(is_leaving);
-    desired.sort_by_key(|node| *node != leader);
-    let is_candidate = |broker: &&BrokerRegistration| {
-        let is_available = broker.alive || broker.replaced_node.is_some();
-        is_available && !view.is_draining(broker.id) && is_ready(broker.node)
+    let is_staying = |b: &BrokerRegistration| b.node == leader || !view.is_draining(b.id);
+    let is_candidate = |b: &&BrokerRegistration| {
+        voters.contains(&b.node) || ((b.alive || b.replaced_node.is_some()) && is_staying(b) && is_ready(b.node))
     };
-    let candidates: Vec<&BrokerRegistration> = view.brokers().map(|b| b.as_ref()).filter(is_candidate).collect();
+    let mut candidates: Vec<&BrokerRegistration> = view.brokers().map(|b| b.as_ref()).filter(is_candidate).collect();
+    candidates.sort_by_key(|b| (b.node != leader, !is_staying(b), !voters.contains(&b.node), !b.alive));
     let count = if view.brokers().count() >= ROOT_VOTERS_MAX { ROOT_VOTERS_MAX } else { 1 };
-    let new_candidates = candidates.iter().filter(|broker| !desired.contains(&broker.node)).count();
-    desired.extend(draining.into_iter().take(count.saturating_sub(desired.len() + new_candidates)));
-    if desired.len() + new_candidates < count {
+    if candidates.len() < count {
         // Keep the current voters, including replaced nodes, so that the majority stays the same.
         return voters.clone();
     }
+    if has_mutant("zones") {
+        candidates.truncate(count);
+    }
+    let mut desired = Vec::new();
     add_in_distinct_zones(view, &mut desired, &candidates, count);
-    desired.truncate(count);
     desired.into_iter().collect()
 }
 
@@ -103,18 +101,12 @@ fn replaced_voters(view: &RootState, shard: &Shard) -> Option<Vec<NodeId>> {
     shard.voters.iter().map(position).collect()
 }
 
-/// Adds candidates until there are `count` nodes: first those in zones without a chosen node, then any.
+/// Adds candidates until there are `count` nodes: each time the first one of the zones with the fewest chosen nodes.
 fn add_in_distinct_zones(view: &RootState, chosen: &mut Vec<NodeId>, candidates: &[&BrokerRegistration], count: usize) {
-    for only_new_zones in [true, false] {
-        for broker in candidates {
-            let zones = || chosen.iter().filter_map(|node| view.broker_by_node(*node)).map(|b| &b.zone);
-            if chosen.len() < count
-                && !chosen.contains(&broker.node)
-                && !(only_new_zones && zones().any(|zone| *zone == broker.zone))
-            {
-                chosen.push(broker.node);
-            }
-        }
+    while chosen.len() < count {
+        let others = candidates.iter().filter(|broker| !chosen.contains(&broker.node));
+        let Some(next) = others.min_by_key(|broker| view.nodes_in_zone(chosen, &broker.zone)) else { return };
+        chosen.push(next.node);
     }
 }
 

@@ -14,9 +14,11 @@ use tracing::{debug, info, warn};
 
 use crate::controller::leadership_timer::{LeadershipTimer, run_while_leading};
 use crate::controller::placement;
+use crate::controller::replica_mover::move_replicas;
 use crate::controller::serving_planner::serving_changes;
-use crate::controller::voter_balancer;
-use crate::metadata::{BrokerRegistration, CONSUMER_OFFSETS, Cluster, RootEntry, RootState, Topic};
+use crate::metadata::{
+    BrokerRegistration, CONSUMER_OFFSETS, Cluster, ConfigResourceId, DRAIN_CONFIG, RootEntry, RootState, Topic,
+};
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::shard::{CreatePartitions, ShardEntry};
@@ -28,21 +30,25 @@ const TICK: Duration = Duration::from_millis(250);
 /// A broker that returns within this time serves the same partitions as before. Until then, the others of its zone replace
 /// it.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
-/// Replicas move to balance the brokers only after none has come or gone for this long.
-const SETTLING_TIME: Duration = Duration::from_secs(60);
-const BALANCE_INTERVAL: Duration = Duration::from_secs(2);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const TOPIC_RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const TOPIC_RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs on every broker; works only while this broker leads the root shard.
 pub async fn run_controller(cluster: Cluster, shards: Arc<LocalShards>) {
+    tokio::select! {
+        biased;
+        () = run_rounds(cluster.clone(), shards.clone()) => {}
+        () = move_replicas(cluster, shards) => {}
+    }
+}
+
+async fn run_rounds(cluster: Cluster, shards: Arc<LocalShards>) {
     let mut leadership = cluster.root().leadership();
     let mut applied = cluster.root().applied();
     let in_progress = Arc::new(Mutex::new(HashSet::new()));
     let mut timer = LeadershipTimer::default();
     let mut serving = ServingInput::default();
-    let mut balance_timer = BalanceTimer::default();
     loop {
         let now = *leadership.borrow_and_update();
         if let Some(since) = timer.since(now, Instant::now()) {
@@ -53,12 +59,10 @@ pub async fn run_controller(cluster: Cluster, shards: Arc<LocalShards>) {
                 serving.is_assigned = !controller.assign_serving_brokers(&view, &serving).await;
             }
             controller.resume_topics(&view, &in_progress);
+            controller.end_drains(&view).await;
             controller.update_broker_liveness(&view, since.elapsed() > SILENCE_MAX).await;
             controller.update_root_voters().await;
             controller.update_shards(&view).await;
-            if let Some(is_settled) = balance_timer.check(&view) {
-                controller.move_replica(&view, is_settled).await;
-            }
             // Several entries may be applied during a round. The next round handles all of them.
             let _ = timeout(TICK, applied.changed()).await;
         } else {
@@ -68,31 +72,6 @@ pub async fn run_controller(cluster: Cluster, shards: Arc<LocalShards>) {
                 return;
             }
         }
-    }
-}
-
-/// When replicas may move.
-#[derive(Default)]
-struct BalanceTimer {
-    /// Brokers, and whether they are alive.
-    brokers: Vec<(BrokerId, bool)>,
-    unchanged_since: Option<Instant>,
-    checked_at: Option<Instant>,
-}
-
-impl BalanceTimer {
-    /// `None` if the last check was too recent, otherwise whether the brokers have been the same for long enough.
-    fn check(&mut self, view: &RootState) -> Option<bool> {
-        let now = Instant::now();
-        if self.checked_at.is_some_and(|checked_at| now - checked_at < BALANCE_INTERVAL) {
-            return None;
-        }
-        self.checked_at = Some(now);
-        let brokers = view.brokers().map(|broker| (broker.id, broker.alive)).collect();
-        if brokers != self.brokers {
-            (self.brokers, self.unchanged_since) = (brokers, Some(now));
-        }
-        Some(self.unchanged_since.is_some_and(|since| now - since >= SETTLING_TIME))
     }
 }
 
@@ -146,16 +125,16 @@ impl ServingInput {
 
 /// The controller during one Raft term.
 #[derive(Clone)]
-struct ControllerTerm {
-    cluster: Cluster,
-    shards: Arc<LocalShards>,
-    term: u64,
+pub(super) struct ControllerTerm {
+    pub cluster: Cluster,
+    pub shards: Arc<LocalShards>,
+    pub term: u64,
 }
 
 impl ControllerTerm {
     /// Proposes an entry in this term only, because the decision may be outdated in a later one.
     /// Returns whether the entry was committed.
-    async fn propose(&self, entry: RootEntry) -> bool {
+    pub async fn propose(&self, entry: RootEntry) -> bool {
         let response = Cluster::propose_in_term(self.cluster.root(), self.term, &entry);
         let result = timeout(STEP_TIMEOUT, response).await;
         let is_committed = matches!(result, Ok(RpcResponse::Done(_)));
@@ -198,8 +177,8 @@ impl ControllerTerm {
                 debug!(node = node.0, error = %e, "learner not added yet");
             }
         }
-        let is_ready =
-            |node: NodeId| node == self.cluster.node_id() || voters.contains(&node) || root.is_caught_up(node);
+        let acknowledged = root.acknowledged_within(SILENCE_MAX);
+        let is_ready = |node: NodeId| root.is_caught_up(node) && acknowledged.get(&node) == Some(&true);
         let desired = placement::root_voters(&view, &voters, self.cluster.node_id(), is_ready);
         // An interrupted change leaves a joint configuration, which must be completed even if it has the desired
         // voters.
@@ -236,10 +215,18 @@ impl ControllerTerm {
         }
     }
 
-    async fn move_replica(&self, view: &RootState, is_settled: bool) {
-        if let Some(entry) = voter_balancer::next_move(view, is_settled) {
-            info!(?entry, "moving a replica");
-            self.propose(entry).await;
+    /// A new broker with the id of a removed one must not start as a draining one.
+    async fn end_drains(&self, view: &RootState) {
+        for (broker, before) in view.broker_configs() {
+            if view.broker(broker).is_some() || !before.contains_key(DRAIN_CONFIG) {
+                continue;
+            }
+            let mut after = before.clone();
+            after.remove(DRAIN_CONFIG);
+            let resource = ConfigResourceId::Broker(broker);
+            if self.propose(RootEntry::AlterConfigs { resource, before: before.clone(), after }).await {
+                info!(peer = broker.0, "drain of a removed broker ended");
+            }
         }
     }
 

@@ -1,24 +1,54 @@
-//! Moves the replicas of shards, so that all brokers replicate and lead similar numbers of partitions, and so that a
-//! draining broker can be stopped. A pure function of the metadata. One shard moves at a time, and no records are copied.
+//! Moves the replicas of shards, in this order: away from draining brokers, to zones with fewer voters of the shard, and so
+//! that all brokers replicate and lead similar numbers of partitions. Pure functions of the metadata. One shard moves at a
+//! time, and no records are copied.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use milepost_raft::NodeId;
 
 use crate::metadata::{BrokerRegistration, RootEntry, RootState, Shard};
+use crate::simulated::has_mutant;
+use crate::types::ShardId;
 
 /// A shard costs as much as this many partitions in addition to its own.
 const SHARD_LOAD: u64 = 16;
 
-/// The next move; `None` if there is nothing to do, or while a shard is moving. If `is_settled` is false, because brokers
-/// have come or gone recently, only draining brokers are emptied.
-pub(crate) fn next_move(view: &RootState, is_settled: bool) -> Option<RootEntry> {
-    if view.shards().any(|shard| shard.has_pending_voter_change()) {
+/// The next move; `None` if there is nothing to do, or while a shard is moving. `stalled` shards are neither moved nor
+/// awaited. Load is balanced only if `is_settled`: no broker has come or gone recently.
+pub(super) fn next_move(view: &RootState, is_settled: bool, stalled: &BTreeSet<ShardId>) -> Option<RootEntry> {
+    let shards = || view.shards().filter(|shard| !stalled.contains(&shard.id));
+    if shards().any(|shard| shard.has_pending_voter_change()) {
         return None;
     }
     let balancer = Balancer::new(view);
-    let may_balance = is_settled && view.is_rebalancing_enabled() && view.brokers().all(|broker| broker.alive);
-    balancer.drain().or_else(|| if may_balance { balancer.balance() } else { None })
+    let drain = shards().find_map(|shard| balancer.drain(shard));
+    if drain.is_some() || !view.is_rebalancing_enabled() {
+        return drain.map(|change| change.entry());
+    }
+    let spread = shards().filter_map(|shard| balancer.spread(shard)).max_by_key(|change| change.shard.partition_count);
+    let may_balance = is_settled && stalled.is_empty() && view.brokers().all(|broker| broker.alive);
+    spread.map(|change| change.entry()).or_else(|| if may_balance { balancer.balance() } else { None })
+}
+
+/// A stalled move of the controller to a broker that is down. After it is cancelled, another broker can be chosen.
+pub(super) fn move_to_cancel(view: &RootState, stalled: &BTreeSet<ShardId>) -> Option<ShardId> {
+    let mut shards = stalled.iter().filter_map(|id| view.shard(*id)).filter(|s| s.is_moving() && !s.moved_by_operator);
+    let has_dead_target = |s: &Shard| s.voters.iter().any(|n| !s.moving_from.contains(n) && !is_alive(view, *n));
+    // The group may have the new voters already. It then needs the old ones to go back.
+    let can_go_back = |s: &Shard| s.moving_from.iter().all(|n| s.voters.contains(n) || is_alive(view, *n));
+    shards.find(|shard| has_dead_target(shard) && can_go_back(shard)).map(|shard| shard.id)
+}
+
+/// Whether a shard of this draining node is moving, or is going to move.
+pub(crate) fn can_drain_further(view: &RootState, node: NodeId) -> bool {
+    let balancer = Balancer::new(view);
+    let mut shards = view.shards().filter(|shard| shard.members().any(|member| member == node));
+    shards.any(|shard| shard.has_pending_voter_change() || balancer.drain(shard).is_some())
+}
+
+fn is_alive(view: &RootState, node: NodeId) -> bool {
+    view.broker_by_node(node).is_some_and(|broker| broker.alive)
 }
 
 fn load_of(shard: &Shard) -> u64 {
@@ -72,11 +102,13 @@ impl<'a> Balancer<'a> {
         Balancer { view, nodes: view.brokers().map(|broker| (broker.node, node(broker))).collect() }
     }
 
-    /// Number of zones with a voter after a change.
-    fn zones_after(&self, shard: &Shard, position: usize, to: NodeId) -> usize {
-        let others = shard.voters.iter().enumerate().filter(|(index, _)| *index != position).map(|(_, node)| *node);
-        let zones = others.chain([to]).filter_map(|node| self.nodes.get(&node)).map(|node| node.broker.zone.as_str());
-        zones.collect::<BTreeSet<&str>>().len()
+    /// How many pairs of voters no longer share a zone after a voter is replaced. Negative if more do. The number of zones
+    /// would not tell five voters as 3 + 1 + 1 from 2 + 2 + 1.
+    fn zone_gain(&self, &Change { shard, position, to }: &Change<'_>) -> isize {
+        let zone = |node: &NodeId| self.nodes.get(node).map(|node| &node.broker.zone);
+        let from = shard.voters[position];
+        let neighbours = |of: NodeId| shard.voters.iter().filter(|n| **n != from && zone(n) == zone(&of)).count();
+        neighbours(from) as isize - neighbours(to) as isize
     }
 
     /// Available brokers without a replica of the shard.
@@ -85,26 +117,48 @@ impl<'a> Balancer<'a> {
         nodes.filter(|(id, node)| node.is_available && !shard.voters.contains(id))
     }
 
-    /// Moves a replica away from a draining broker, or only the leadership if there is no other broker for it.
-    fn drain(&self) -> Option<RootEntry> {
+    /// The best replacement for one of the voters that `may_leave`: for the zones, then keeping the leader, then for the
+    /// load. `None` without a majority, because such a move would not end.
+    fn replacement(&self, shard: &'a Shard, may_leave: impl Fn(&NodeId) -> bool) -> Option<Change<'a>> {
+        if shard.voters.iter().filter(|node| is_alive(self.view, **node)).count() * 2 <= shard.voters.len()
+            || shard.voters.iter().any(|node| !self.nodes.contains_key(node))
+        {
+            return None;
+        }
+        let positions = (0..shard.voters.len()).filter(|position| may_leave(&shard.voters[*position]));
+        let changes =
+            positions.flat_map(|position| self.targets(shard).map(move |(to, _)| Change { shard, position, to }));
+        changes.max_by_key(|change| {
+            let keeps_leader = shard.voters[change.position] != shard.preferred_leader;
+            (self.zone_gain(change), keeps_leader, Reverse(self.nodes[&change.to].replicated))
+        })
+    }
+
+    /// Moves a replica away from a draining broker. Moves only the leadership if there is no other broker for it, or if the
+    /// shard would lose a zone.
+    fn drain(&self, shard: &'a Shard) -> Option<Change<'a>> {
         let is_draining = |node: &NodeId| self.nodes.get(node).is_some_and(|n| self.view.is_draining(n.broker.id));
         let is_available = |node: &NodeId| self.nodes.get(node).is_some_and(|n| n.is_available);
-        self.view.shards().find_map(|shard| {
-            let position = shard.voters.iter().position(is_draining)?;
-            let others_are_available = shard.voters.iter().all(|node| is_draining(node) || is_available(node));
-            let targets = self.targets(shard).filter(|_| others_are_available);
-            let spread = |(id, node): &(NodeId, &Node<'_>)| {
-                (self.zones_after(shard, position, *id), std::cmp::Reverse(node.replicated))
-            };
-            let replacement = targets.max_by_key(spread).map(|(id, _)| id);
-            let new_leader = || {
-                let voters =
-                    shard.voters.iter().filter(|node| is_draining(&shard.preferred_leader) && is_available(node));
-                voters.min_by_key(|node| self.nodes[*node].led).copied()
-            };
-            let position = if replacement.is_some() { position } else { 0 };
-            Some(Change { shard, position, to: replacement.or_else(new_leader)? }.entry())
+        let others_are_available = shard.voters.iter().all(|node| is_draining(node) || is_available(node));
+        // With fewer than three voters, the broker cannot be stopped while it is one of them.
+        let may_lose_zone = shard.voters.len() < 3 || has_mutant("zones");
+        let replacement = self.replacement(shard, |node| others_are_available && is_draining(node));
+        replacement.filter(|change| may_lose_zone || self.zone_gain(change) >= 0).or_else(|| {
+            let voters = shard.voters.iter().filter(|node| is_draining(&shard.preferred_leader) && is_available(node));
+            Some(Change { shard, position: 0, to: *voters.min_by_key(|node| self.nodes[*node].led)? })
         })
+    }
+
+    /// Moves a replica to a zone with fewer voters, if all voters that stay are alive.
+    fn spread(&self, shard: &'a Shard) -> Option<Change<'a>> {
+        if shard.manually_placed || shard.moved_by_operator || has_mutant("zones") {
+            return None;
+        }
+        let may_leave = |node: &NodeId| {
+            self.view.nodes_in_zone(&shard.voters, &self.nodes[node].broker.zone) > 1
+                && shard.voters.iter().all(|other| other == node || is_alive(self.view, *other))
+        };
+        self.replacement(shard, may_leave).filter(|change| self.zone_gain(change) > 0)
     }
 
     /// Whether the preferred leader leads another shard with this replication factor. Otherwise it would get a new one.
@@ -128,8 +182,8 @@ impl<'a> Balancer<'a> {
         });
         let best = replicas.filter_map(|(shard, position, from, to)| {
             let gain = gain(self.nodes.get(&from)?.replicated, self.nodes[&to].replicated, shard, replicated_mean)?;
-            let zones = |node| self.zones_after(shard, position, node);
-            (zones(to) >= zones(from)).then_some((gain, Change { shard, position, to }))
+            let change = Change { shard, position, to };
+            (self.zone_gain(&change) >= 0).then_some((gain, change))
         });
         // The first of several equal ones.
         let best = best.reduce(|a, b| if b.0 > a.0 { b } else { a });
@@ -156,4 +210,4 @@ fn gain(from: u64, to: u64, shard: &Shard, mean: u64) -> Option<u64> {
 
 #[cfg(test)]
 #[path = "voter_balancer_test.rs"]
-mod tests;
+pub(super) mod tests;

@@ -9,8 +9,12 @@ use crate::metadata::sample::{self, brokers};
 use crate::metadata::{ConfigResourceId, Configs, DRAIN_CONFIG, REBALANCE_CONFIG};
 use crate::types::{BrokerId, ShardId};
 
+pub fn next_move(view: &RootState, is_settled: bool) -> Option<RootEntry> {
+    super::next_move(view, is_settled, &BTreeSet::new())
+}
+
 /// Applies moves until there are none, as if each finished immediately. Returns their number.
-fn move_all(view: &mut RootState) -> usize {
+pub fn move_all(view: &mut RootState) -> usize {
     for moves in 0..300 {
         let Some(entry) = next_move(view, true) else { return moves };
         let RootEntry::MoveShard { shard, .. } = entry else { panic!("{entry:?}") };
@@ -24,23 +28,23 @@ fn move_all(view: &mut RootState) -> usize {
     panic!("replicas never stop moving");
 }
 
-fn complete_move(view: &mut RootState, shard: ShardId) {
+pub fn complete_move(view: &mut RootState, shard: ShardId) {
     let change = view.shard(shard).unwrap().voters_version;
     view.apply(RootEntry::CompleteVoterChange { shard, change });
 }
 
-fn set_config(view: &mut RootState, resource: ConfigResourceId, name: &str, value: &str) {
+pub fn set_config(view: &mut RootState, resource: ConfigResourceId, name: &str, value: &str) {
     let before = view.configs(&resource).cloned().unwrap_or_default();
     let after = Configs::from([(name.to_owned(), value.to_owned())]);
     view.apply(RootEntry::AlterConfigs { resource, before, after });
 }
 
-fn drain(view: &mut RootState, broker: i32) {
+pub fn drain(view: &mut RootState, broker: i32) {
     set_config(view, ConfigResourceId::Broker(BrokerId(broker)), DRAIN_CONFIG, "true");
 }
 
 /// Brokers with their shards of three replicas, and a topic with this many partitions.
-fn cluster(zones: &[&str], partitions: i32) -> RootState {
+pub fn cluster(zones: &[&str], partitions: i32) -> RootState {
     let mut view = brokers(zones);
     sample::create_shard(&mut view, [1, 2, 3]);
     for change in shard_changes(&view) {
@@ -58,7 +62,7 @@ fn replicated(view: &RootState) -> BTreeMap<i32, u64> {
     view.brokers().map(|broker| (broker.id.0, of(broker.node))).collect()
 }
 
-fn join(view: &mut RootState, broker: i32, zone: &str) {
+pub fn join(view: &mut RootState, broker: i32, zone: &str) {
     sample::join(view, broker, zone);
     for change in shard_changes(view) {
         view.apply(change);
@@ -166,11 +170,16 @@ proptest! {
         }
         move_all(&mut view);
         let after = zones_of(&view);
-        if drained.is_none() {
-            prop_assert!(after.iter().all(|(shard, zones)| before.get(shard).is_none_or(|before| zones >= before)));
-        } else if view.brokers().count() > 3 {
-            let node = view.broker(BrokerId(drained.unwrap())).unwrap().node;
-            prop_assert!(view.shards().all(|shard| !shard.voters.contains(&node)));
+        prop_assert!(after.iter().all(|(shard, zones)| before.get(shard).is_none_or(|before| zones >= before)));
+        if let Some(drained) = drained.and_then(|id| view.broker(BrokerId(id))) {
+            // It stays only where each other broker would share its zone with more voters.
+            for shard in view.shards().filter(|shard| shard.voters.contains(&drained.node)) {
+                let others: Vec<NodeId> = shard.voters.iter().copied().filter(|node| *node != drained.node).collect();
+                let mut targets = view.brokers().filter(|broker| !shard.voters.contains(&broker.node));
+                let neighbours = |zone: &str| view.nodes_in_zone(&others, zone);
+                prop_assert!(targets.all(|broker| neighbours(&broker.zone) > neighbours(&drained.zone)));
+                prop_assert_ne!(shard.preferred_leader, drained.node);
+            }
         }
     }
 }

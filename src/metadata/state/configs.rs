@@ -7,6 +7,7 @@ use crate::metadata::RootState;
 use crate::metadata::entry::{ConfigResourceId, Configs, QuotaEntity, QuotaLimit, RootRejection, RootResponse};
 use crate::metadata::state::uses_append_time_by_default;
 use crate::security::AclBinding;
+use crate::types::BrokerId;
 
 /// Enough for 100,000 topics with ten configs each.
 const CONFIG_BYTES_MAX: usize = 128 << 20;
@@ -20,6 +21,16 @@ pub(super) fn bytes_of(configs: &Configs) -> usize {
 }
 
 impl RootState {
+    /// The configs of single brokers, also of removed ones. Takes no time for the configs of other resources.
+    pub(crate) fn broker_configs(&self) -> Vec<(BrokerId, &Configs)> {
+        let from_first = self.configs.range(ConfigResourceId::Broker(BrokerId(0))..);
+        let brokers = from_first.map_while(|(resource, configs)| match resource {
+            ConfigResourceId::Broker(id) => Some((*id, &**configs)),
+            _ => None,
+        });
+        brokers.collect()
+    }
+
     /// Configs can always become smaller.
     pub(super) fn has_room_for_configs(&self, added_bytes: usize) -> bool {
         added_bytes == 0 || self.config_bytes + added_bytes <= CONFIG_BYTES_MAX

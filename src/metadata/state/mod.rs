@@ -20,6 +20,7 @@ mod moves;
 mod registration;
 mod serving;
 mod topics;
+mod zones;
 
 pub use serving::{ANY_ZONE, SLICES, SliceRange, slice_of, to_ranges};
 pub use topics::Topic;

@@ -12,7 +12,7 @@ use crate::metadata::state::{LOG_APPEND_TIME, without_dots};
 use crate::metadata::{RootState, Shard, is_internal};
 use crate::protocol::{ErrorCode, TopicRef};
 use crate::security::{Operation, Permissions, Resource};
-use crate::types::{LeaderEpoch, ShardId, TopicId};
+use crate::types::{FormatLevel, LeaderEpoch, ShardId, TopicId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
@@ -181,6 +181,7 @@ impl RootState {
     /// Places a topic's next partitions in shards of its replication factor: `run` consecutive partitions per shard,
     /// each run in the shard with the fewest partitions. An incomplete run is filled first. Shards with a missing
     /// leader or voter may have lost their majority for good, so they are used only if all shards have this problem.
+    /// From the second format level on, shards that tolerate the loss of any zone are preferred in the same way.
     fn place(
         &mut self,
         replication_factor: u16,
@@ -191,7 +192,10 @@ impl RootState {
         let mut candidates: Vec<_> = self.automatic_shards(replication_factor).collect();
         // Checking a shard takes time. Only the shard of the incomplete run and the emptiest ones can get partitions.
         candidates.sort_unstable_by_key(|s| (Some(&s.id) != existing.last(), s.partition_count, s.id));
-        let healthy = candidates.iter().filter(|s| self.is_healthy(s)).take(added.div_ceil(run) + 1);
+        let is_spread = |s: &Shard| self.tolerates_zone_loss(&s.voters) && self.is_healthy(s);
+        let only_spread = self.format_level() >= FormatLevel::SECOND && candidates.iter().any(|s| is_spread(s));
+        let is_usable = |s: &Shard| if only_spread { is_spread(s) } else { self.is_healthy(s) };
+        let healthy = candidates.iter().filter(|s| is_usable(s)).take(added.div_ceil(run) + 1);
         let mut load: Vec<(u64, ShardId)> = healthy.map(|s| (s.partition_count, s.id)).collect();
         if load.is_empty() {
             load = candidates.iter().map(|s| (s.partition_count, s.id)).collect();
