@@ -49,6 +49,7 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Serve(args) => serve(Config::load(*args)?).await,
         CliCommand::Inspect(command) => milepost::cli::inspect::run(command).await,
         CliCommand::Cluster { cluster, json } => milepost::cli::cluster::cluster(cluster, json).await,
+        CliCommand::Health(args) => milepost::cli::health::run(&args).await,
         CliCommand::Topic { name, cluster, json } => milepost::cli::topics::describe(&name, cluster, json).await,
         CliCommand::Topics(command) => milepost::cli::topics::run(command).await,
         CliCommand::Groups(command) => milepost::cli::groups::run(command).await,

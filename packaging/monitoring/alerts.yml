@@ -100,6 +100,15 @@ groups:
           summary: Broker {{ $labels.broker }} is registered, but does not take part in the cluster.
           runbook: docs/runbooks.md#milepostbrokerdown
 
+      # The other causes are choices of the operator.
+      - alert: MilepostZoneHasMajority
+        expr: max by (namespace, job, broker_zone) (milepost_zone_dependent_shards{cause="placement"}) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Shards lose their majority if zone {{ $labels.broker_zone }} fails.
+          runbook: docs/runbooks.md#milepostzonehasmajority
+
       - alert: MilepostBrokerNotReady
         expr: milepost_ready == 0
         for: 10m

@@ -71,6 +71,25 @@ tests:
               summary: Records have waited for object compaction for 1h 31m 0s.
               runbook: docs/runbooks.md#milepostcompactionstalled
 
+  - name: a majority in one zone raises an alert if it lasts and is not a choice of the operator
+    interval: 1m
+    input_series:
+      - {series: 'milepost_zone_dependent_shards{job="m",broker_zone="az1",cause="placement"}', values: 2x20 0x9}
+      - {series: 'milepost_zone_dependent_shards{job="m",broker_zone="az2",cause="placement"}', values: 2x5 0x24}
+      - {series: 'milepost_zone_dependent_shards{job="m",broker_zone="az2",cause="manual_assignment"}', values: 1x30}
+      - {series: 'milepost_zone_dependent_shards{job="m",broker_zone="az3",cause="replication_factor"}', values: 1x30}
+      - {series: 'milepost_zone_dependent_shards{job="small",broker_zone="az1",cause="too_few_zones"}', values: 4x30}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: MilepostZoneHasMajority, exp_alerts: []}
+      - eval_time: 16m
+        alertname: MilepostZoneHasMajority
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, broker_zone: az1}
+            exp_annotations:
+              summary: Shards lose their majority if zone az1 fails.
+              runbook: docs/runbooks.md#milepostzonehasmajority
+      - {eval_time: 22m, alertname: MilepostZoneHasMajority, exp_alerts: []}
+
   - name: a leader without a majority does not count
     interval: 1m
     input_series:

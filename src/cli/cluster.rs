@@ -6,11 +6,13 @@ use crate::cli::cost::format_misaligned;
 use crate::cli::snapshot::read_cluster;
 use crate::cli::table::{bytes, print_report, table};
 use crate::config::{ClusterArgs, ReportArgs};
+use crate::console::zone_loss_answer;
 use crate::cost::MisalignedClient;
+use crate::status::zone_loss::ZoneDependency;
 use crate::status::{
     BrokerReport, ClusterReport, ReplicaReport, ShardReport, cluster_report, cost_reports, misaligned_clients,
 };
-use crate::types::ROOT_SHARD;
+use crate::types::{ROOT_SHARD, ShardId};
 
 #[derive(Serialize)]
 struct BrokerList {
@@ -22,14 +24,34 @@ struct ClusterOutput {
     #[serde(flatten)]
     report: ClusterReport,
     misaligned_clients: Vec<MisalignedClient>,
+    zone_dependencies: Option<Vec<ZoneDependency>>,
 }
 
 /// Runs `milepost cluster`.
 pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
     let snapshot = read_cluster(&cluster).await?;
     let misaligned_clients = misaligned_clients(&cost_reports(&snapshot).await);
-    let output = ClusterOutput { report: cluster_report(&snapshot), misaligned_clients };
-    print_report(&output, json, |output| format_tables(&output.report) + &format_misaligned(&output.misaligned_clients))
+    let zone_dependencies = snapshot.zone_dependencies();
+    let output = ClusterOutput { report: cluster_report(&snapshot), misaligned_clients, zone_dependencies };
+    print_report(&output, json, |output| {
+        let zones = format_zone_dependencies(output.zone_dependencies.as_deref());
+        format!("{}\n{zones}{}", format_tables(&output.report), format_misaligned(&output.misaligned_clients))
+    })
+}
+
+/// Whether a zone may fail, and a table of the shards that would stop.
+pub(super) fn format_zone_dependencies(dependencies: Option<&[ZoneDependency]>) -> String {
+    let rows = dependencies.unwrap_or_default().iter().map(|dependency| {
+        let shards: Vec<String> = dependency.shards.iter().copied().map(shard_name).collect();
+        vec![dependency.zone.clone(), dependency.cause.name().to_owned(), shards.join(" ")]
+    });
+    let rows: Vec<Vec<String>> = rows.collect();
+    let shards = if rows.is_empty() { String::new() } else { table(&["WITHOUT", "CAUSE", "SHARDS THAT STOP"], &rows) };
+    format!("{}\n{shards}", zone_loss_answer(dependencies))
+}
+
+fn shard_name(shard: ShardId) -> String {
+    if shard == ROOT_SHARD { "root".to_owned() } else { shard.to_string() }
 }
 
 /// Runs `milepost brokers list`.
@@ -84,7 +106,7 @@ pub(crate) fn format_tables(report: &ClusterReport) -> String {
             _ => "",
         };
         vec![
-            if shard.shard == ROOT_SHARD { "root".to_owned() } else { shard.shard.to_string() },
+            shard_name(shard.shard),
             shard.partitions.to_string(),
             number(shard.leader.map(|leader| leader.0 as u64)),
             number(shard.term),

@@ -10,6 +10,7 @@ pub mod cost;
 pub mod drain;
 pub mod finalize_upgrade;
 pub mod groups;
+pub mod health;
 pub mod inspect;
 pub(crate) mod kafka_client;
 pub mod repair;

@@ -34,6 +34,8 @@ pub enum CliCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Show the problems of the cluster, and whether a zone may fail. Exits with 1 unless the cluster is healthy
+    Health(ReportArgs),
     /// List, describe, create, alter and delete topics
     #[command(subcommand)]
     Topics(TopicsCommand),

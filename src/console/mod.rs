@@ -29,6 +29,8 @@ pub use history::HistoryRecorder;
 pub use http_server::HttpServer;
 pub use metrics::MetricSources;
 pub use readiness::{Readiness, ReadinessState};
+pub(crate) use screens::health::Health;
+pub(crate) use screens::zone_loss::zone_loss_answer;
 pub use shared_result::SharedResult;
 
 /// The routes of a running broker, for [`HttpServer::attach`].

@@ -102,7 +102,7 @@ request_kinds! {
     /// responds.
     FIND_ROOT_LEADER = 21, "find_root_leader", Brokers;
     /// Returns a broker's recent usage and latencies, and its health (`console/history`). Any broker responds.
-    CONSOLE_HISTORY = 22, "console_history", Brokers;
+    CONSOLE_HISTORY = 22, "console_history", BrokersAndReaders;
     /// Returns a page of the groups of a shard, with their committed offsets. Sent to the group coordinator.
     SHARD_GROUPS = 23, "shard_groups", BrokersAndReaders;
     /// Returns the lag of offsets in partitions of a shard. Any replica that is up to date responds.
@@ -291,6 +291,7 @@ mod tests {
             REPLICA_SNAPSHOT,
             BROKER_STATUS,
             TOPIC_STATUS,
+            CONSOLE_HISTORY,
             SHARD_GROUPS,
             SHARD_LAG,
             SHARD_TOPICS,

@@ -40,6 +40,7 @@ pub struct BrokerReport {
 pub struct ZoneReport {
     pub zone: String,
     pub brokers: usize,
+    /// Only those that respond: without a quorum, the metadata does not record failures.
     pub alive: usize,
     pub shards_led: usize,
     pub store_gets: u64,
@@ -89,7 +90,7 @@ pub fn cluster_report(snapshot: &ClusterSnapshot) -> ClusterReport {
         ZoneReport {
             zone: zone.to_owned(),
             brokers: brokers_here().count(),
-            alive: brokers_here().filter(|broker| broker.alive).count(),
+            alive: brokers_here().filter(|broker| broker.alive && broker.responds).count(),
             shards_led: brokers_here().map(|broker| broker.shards_led).sum(),
             store_gets,
             store_get_bytes,

@@ -28,6 +28,7 @@ mod shard_groups;
 mod snapshot;
 mod topic;
 mod topic_list;
+pub(crate) mod zone_loss;
 
 use std::sync::Arc;
 

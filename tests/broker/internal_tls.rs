@@ -110,6 +110,7 @@ async fn callers_without_a_certificate_can_do_nothing_and_readers_can_read() {
             rpc::REPLICA_SNAPSHOT,
             rpc::BROKER_STATUS,
             rpc::TOPIC_STATUS,
+            rpc::CONSOLE_HISTORY,
             rpc::SHARD_GROUPS,
             rpc::SHARD_LAG,
             rpc::SHARD_TOPICS,
@@ -148,6 +149,9 @@ async fn commands_need_only_the_internal_port() {
     let store = flags.iter().find(|flag| flag.starts_with("--store=")).unwrap();
     let audit = run(&["audit", &internal, store]).await;
     assert!(String::from_utf8_lossy(&audit.stdout).ends_with(" faults\n"), "{audit:?}");
+    let health = run(&["health", &internal]).await;
+    let text = String::from_utf8_lossy(&health.stdout);
+    assert!(text.contains("zone") && !text.contains("were not checked"), "{health:?}");
     let drain = run(&["brokers", "drain", "1", &internal]).await;
     assert!(String::from_utf8_lossy(&drain.stderr).contains("with kafka-configs first"), "{drain:?}");
     shut_down_all(brokers).await;

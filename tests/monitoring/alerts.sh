@@ -9,10 +9,11 @@
 # copy of this one in which the version is overwritten).
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/health.sh"
 
 # The last one needs a bucket in each zone, and gets a cluster of its own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts lost_brokers
-    other_version lost_cluster changed_log_entry lost_bucket)
+    other_version lost_cluster changed_log_entry wrong_zone lost_bucket)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -131,6 +132,21 @@ changed_log_entry() {
     stop_processes "${CLUSTER_PIDS[2]}"
     rm -r "$CLUSTER_DIR/broker-2"
     restart_brokers 2
+}
+
+# Broker 3 restarts in az1. A fourth broker keeps the number of zones at three, but is down and gets no replica.
+wrong_zone() {
+    CLUSTER_KAFKA[4]=127.0.0.1:$(free_port 95) CLUSTER_INTERNAL[4]=127.0.0.1:$(free_port 195)
+    CLUSTER_METRICS[4]=127.0.0.1:$(free_port 295)
+    CLUSTER_ZONE_COUNT=4 start_brokers 4
+    stop_processes "${CLUSTER_PIDS[4]}"
+    stop_processes "${CLUSTER_PIDS[3]}"
+    CLUSTER_ZONE_COUNT=2 restart_brokers 3
+    fires 'MilepostZoneHasMajority{broker_zone="az1"}'
+    stop_processes "${CLUSTER_PIDS[3]}"
+    restart_brokers 3
+    eventually unregister 4
+    unset 'CLUSTER_KAFKA[4]' 'CLUSTER_INTERNAL[4]' 'CLUSTER_METRICS[4]' 'CLUSTER_PIDS[4]'
 }
 
 lost_bucket() {

@@ -1,6 +1,6 @@
 //! Metrics of shards and brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use milepost_raft::{Divergence, NodeId, RaftGroup, StateMachine};
 use prometheus_client::encoding::DescriptorEncoder;
 
 use crate::console::metrics::{MetricSources, encode_gauge, encode_gauge_family};
+use crate::status::zone_loss::{Cause, zone_dependencies};
 use crate::types::ShardId;
 
 /// A voter without contact for longer is not counted as caught up.
@@ -77,6 +78,21 @@ impl MetricSources {
         });
         let help =
             "1 if a registered broker is ready and responds to the controller, according to the cluster metadata";
-        encode_gauge_family(encoder, "broker_alive", help, brokers)
+        encode_gauge_family(encoder, "broker_alive", help, brokers)?;
+        self.encode_zone_dependencies(encoder)
+    }
+
+    /// Counts all brokers as up: those that are down have their own alerts.
+    fn encode_zone_dependencies(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let view = self.cluster.view();
+        let dependencies = zone_dependencies(&view, &Vec::from_iter(self.cluster.root().voters()), |_| true);
+        let zones: BTreeSet<&str> = view.brokers().map(|broker| broker.zone.as_str()).collect();
+        let causes = [Cause::Placement, Cause::ManualAssignment, Cause::ReplicationFactor, Cause::TooFewZones];
+        let samples = zones.into_iter().flat_map(|zone| causes.map(|cause| (zone, cause))).map(|(zone, cause)| {
+            let found = dependencies.iter().find(|found| found.zone == zone && found.cause == cause);
+            ([("broker_zone", zone), ("cause", cause.name())], found.map_or(0.0, |found| found.shards.len() as f64))
+        });
+        let help = "Shards that have no majority of voters outside of this zone";
+        encode_gauge_family(encoder, "zone_dependent_shards", help, samples)
     }
 }

@@ -4,12 +4,14 @@
 pub(super) mod brokers;
 pub(super) mod group;
 pub(super) mod groups;
+pub(super) mod health;
 pub(super) mod latency;
 pub(super) mod overview;
 mod problems;
 mod shards;
 pub(super) mod topic;
 pub(super) mod topics;
+pub(super) mod zone_loss;
 pub(super) mod zones;
 
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::problems::{Problem, Problems};
 use super::shards::ShardHealth;
+use super::zone_loss::zone_loss_answer;
 use super::{Answer, Coverage, Failure, Params, Screen, Severity};
 use crate::console::collector::Collector;
 use crate::console::history::Event;
@@ -13,6 +14,7 @@ use crate::console::html::parts::{badge, command, stat, window_picker};
 use crate::console::html::units::{byte_rate, clock, count, number, round_dollars, timestamp};
 use crate::cost::SECONDS_PER_MONTH;
 use crate::metadata::is_internal;
+use crate::status::zone_loss::ZoneDependency;
 
 /// More events are folded.
 const EVENTS_SHOWN: usize = 6;
@@ -55,7 +57,9 @@ impl Screen for Overview {
         let shards = ShardHealth::of_all(report);
         let mut problems = Problems { found: Vec::new(), bootstrap: collector.bootstrap(&state) };
         problems.check_brokers(report);
-        problems.check_shards(&shards, collector.cluster.broker_id());
+        problems.check_shards(&shards, Some(collector.cluster.broker_id()));
+        let zones = state.snapshot.zone_dependencies();
+        problems.check_zones(zones.as_deref().unwrap_or_default(), report.rebalancing_paused);
         problems.check_health(&histories);
         problems.check_clients(&histories, groups.as_deref().ok());
         let mut problems = problems.found;
@@ -69,7 +73,7 @@ impl Screen for Overview {
             sent_bytes_per_second: point.sent_bytes_per_second,
         });
         Ok(Overview {
-            answer: answer(&problems, &shards),
+            answer: answer(&problems, &shards, zones.as_deref()),
             problems,
             brokers: report.brokers.len(),
             brokers_up: report.brokers.iter().filter(|broker| broker.responds).count(),
@@ -131,7 +135,12 @@ impl Screen for Overview {
     }
 }
 
-fn answer(problems: &[Problem], shards: &[ShardHealth]) -> Answer {
+pub(super) fn answer(problems: &[Problem], shards: &[ShardHealth], zones: Option<&[ZoneDependency]>) -> Answer {
+    let answer = answer_for_brokers(problems, shards);
+    Answer { detail: format!("{} {}", answer.detail, zone_loss_answer(zones)).trim_start().to_owned(), ..answer }
+}
+
+fn answer_for_brokers(problems: &[Problem], shards: &[ShardHealth]) -> Answer {
     let serious: Vec<&Problem> = problems.iter().filter(|problem| problem.severity >= Severity::Warning).collect();
     if let Some((first, others)) = serious.split_first() {
         let mut detail: Vec<&str> = others.iter().take(2).map(|problem| problem.title.as_str()).collect();

@@ -31,8 +31,8 @@ pub(super) struct Problems {
 }
 
 impl Problems {
-    fn add(&mut self, severity: Severity, title: String, advice: &str, command: Option<&str>) -> &mut Problem {
-        let command = command.map(|command| format!("milepost {command} {}", self.bootstrap));
+    pub fn add(&mut self, severity: Severity, title: String, advice: &str, command: Option<&str>) -> &mut Problem {
+        let command = command.map(|command| format!("milepost {command} {}", self.bootstrap).trim_end().to_owned());
         self.found.push(Problem {
             severity,
             title: capitalized(&title),
@@ -68,7 +68,8 @@ impl Problems {
         }
     }
 
-    pub fn check_shards(&mut self, shards: &[ShardHealth], local: BrokerId) {
+    /// `local` is the broker whose console is open.
+    pub fn check_shards(&mut self, shards: &[ShardHealth], local: Option<BrokerId>) {
         let select = |is: fn(&ShardHealth) -> bool| shards.iter().filter(|shard| is(shard)).collect::<Vec<_>>();
         let lost = select(|shard| !shard.has_majority());
         if !lost.is_empty() {
@@ -97,7 +98,7 @@ impl Problems {
         }
     }
 
-    fn add_lost_majority(&mut self, lost: &[&ShardHealth], is_all: bool, local: BrokerId) {
+    fn add_lost_majority(&mut self, lost: &[&ShardHealth], is_all: bool, local: Option<BrokerId>) {
         let missing = lost.iter().flat_map(|shard| {
             let voters = shard.report.replicas.iter().filter(|replica| replica.voter).filter_map(|r| r.broker);
             voters.filter(|voter| !shard.responding.contains(voter))
@@ -105,24 +106,25 @@ impl Problems {
         let missing = Vec::from_iter(missing.collect::<BTreeSet<_>>());
         let subject = if is_all { "the cluster".to_owned() } else { shard_names(lost) };
         let title = format!("{subject} {} no quorum.", verb(if is_all { 1 } else { lost.len() }, "has", "have"));
-        let partitions = count(lost.iter().map(|shard| shard.report.partitions).sum(), "partition");
-        let partitions = if is_all { "all partitions".to_owned() } else { partitions };
+        let partitions: usize = lost.iter().map(|shard| shard.report.partitions).sum();
+        let written = if is_all { "all partitions".to_owned() } else { count(partitions, "partition") };
         let has_root = lost.iter().any(|shard| shard.report.shard == ROOT_SHARD);
-        let advice = format!(
-            "Writes to {partitions}
-            fail{}
-            . Start {}
-            with the existing data {}
-            . If {}
-            running, broker {local}
-            is cut off: \
-             open the console of another broker.",
-            if has_root { ", and topics cannot be changed" } else { "" },
-            named("broker", &missing),
-            verb(missing.len(), "directory", "directories"),
-            verb(missing.len(), "it is", "they are"),
-        );
-        self.add(Critical, title, &advice, None).link = Some("brokers".to_owned());
+        let (severity, mut advice) = match (partitions, has_root) {
+            (0, false) => (Warning, "No partition is affected.".to_owned()),
+            (0, true) => (Critical, "Topics cannot be changed, and brokers cannot start.".to_owned()),
+            (_, false) => (Critical, format!("Writes to {written} fail.")),
+            (_, true) => (Critical, format!("Writes to {written} fail, and topics cannot be changed.")),
+        };
+        // A command gets the voters of the root shard only from its leader.
+        let brokers = if missing.is_empty() { "the missing brokers".to_owned() } else { named("broker", &missing) };
+        advice +=
+            &format!(" Start {brokers} with the existing data {}.", verb(missing.len(), "directory", "directories"));
+        if let Some(local) = local {
+            let they_are = verb(missing.len(), "it is", "they are");
+            advice +=
+                &format!(" If {they_are} running, broker {local} is cut off: open the console of another broker.");
+        }
+        self.add(severity, title, &advice, None).link = Some("brokers".to_owned());
     }
 
     pub fn check_health(&mut self, histories: &Histories) {
@@ -230,8 +232,19 @@ mod tests {
         let brokers = |count| (1..=count).map(BrokerId).collect();
         let mut problems = Problems { found: Vec::new(), bootstrap: String::new() };
         let health = ShardHealth { report, responding: brokers(responding), healthy: brokers(healthy) };
-        problems.check_shards(&[health], BrokerId(1));
+        problems.check_shards(&[health], Some(BrokerId(1)));
         problems.found.into_iter().map(|problem| problem.title).collect()
+    }
+
+    #[test]
+    fn the_advice_without_a_quorum_names_only_what_fails() {
+        let report = ShardReport { shard: ROOT_SHARD, partitions: 0, ..shard(None) };
+        let mut problems = Problems { found: Vec::new(), bootstrap: String::new() };
+        problems
+            .check_shards(&[ShardHealth { report: &report, responding: vec![BrokerId(1)], healthy: Vec::new() }], None);
+        let advice = "Topics cannot be changed, and brokers cannot start. Start brokers 2 and 3 with the existing data \
+                      directories.";
+        assert_eq!(problems.found[0].advice, advice);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::console::html::units::named;
 use crate::status::{ClusterReport, ShardReport};
-use crate::types::{BrokerId, ROOT_SHARD};
+use crate::types::{BrokerId, ROOT_SHARD, ShardId};
 
 /// As `RaftConfig::caught_up_entries`.
 const LAG_MAX: u64 = 1000;
@@ -61,7 +61,11 @@ impl<'a> ShardHealth<'a> {
 
 /// `the root shard`, `shards 1 and 2`, `the root shard and shard 1`.
 pub(super) fn shard_names(shards: &[&ShardHealth]) -> String {
-    let others: Vec<_> = shards.iter().map(|shard| shard.report.shard).filter(|id| *id != ROOT_SHARD).collect();
+    names_of(&Vec::from_iter(shards.iter().map(|shard| shard.report.shard)))
+}
+
+pub(super) fn names_of(shards: &[ShardId]) -> String {
+    let others: Vec<_> = shards.iter().copied().filter(|id| *id != ROOT_SHARD).collect();
     match others.len() {
         0 => "the root shard".to_owned(),
         count if count == shards.len() => named("shard", &others),

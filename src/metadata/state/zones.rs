@@ -10,13 +10,9 @@ impl RootState {
         nodes.iter().filter(|node| self.broker_by_node(**node).is_some_and(|broker| broker.zone == zone)).count()
     }
 
-    /// Whether the voters outside of this zone are too few for a majority.
-    pub(crate) fn depends_on_zone(&self, voters: &[NodeId], zone: &str) -> bool {
-        self.nodes_in_zone(voters, zone) * 2 >= voters.len()
-    }
-
+    /// Whether a majority of the voters remains without any one zone.
     pub(crate) fn tolerates_zone_loss(&self, voters: &[NodeId]) -> bool {
         let mut brokers = voters.iter().filter_map(|node| self.broker_by_node(*node));
-        brokers.all(|broker| !self.depends_on_zone(voters, &broker.zone))
+        brokers.all(|broker| self.nodes_in_zone(voters, &broker.zone) * 2 < voters.len())
     }
 }
