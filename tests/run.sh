@@ -50,6 +50,8 @@ done
 step "the example" tests/scenarios/example.sh
 step "the broker process" tests/scenarios/process.sh
 step "starting clusters" tests/scenarios/cluster_formation.sh 1 6
+step "draining and health" tests/scenarios/drain_and_health.sh
+step "the failure of each zone" tests/scenarios/zone_failures.sh 4 by-zone
 step "clients with TLS and SASL" tests/scenarios/secured_clients.sh
 step "five clients while brokers are restarted" PERIOD_SECONDS=30 tests/scenarios/rolling_bounce.sh 1
 # Not earlier: it competes with build_clients, whose results are needed first.
@@ -63,5 +65,6 @@ step "Rust tests" cargo test --workspace
 wait_for_background check_workspace
 
 if [ -n "${WHOLE:-}" ]; then
+    step "the failure of each zone, up to 12 brokers" tests/scenarios/zone_failures.sh
     step "an hour of retention and compaction" CLUSTER_PREBUILT= tests/scenarios/soak.sh
 fi
