@@ -32,7 +32,7 @@ pub async fn add_offsets_to_txn(context: &RequestContext, version: i16, body: By
     } else if id.is_empty() {
         TransactionResponse::Failed(ErrorCode::InvalidRequest)
     } else {
-        transactions.add_group(id, producer, &request.group_id).await
+        transactions.order.run(id, producer, transactions.add_group(id, producer, &request.group_id)).await
     };
     let error = error_for_version(error_of(&result), version, PRODUCER_FENCED_SINCE);
     encode(version, &AddOffsetsToTxnResponse::default().with_error_code(error.code()))

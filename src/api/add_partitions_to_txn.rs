@@ -36,7 +36,6 @@ pub async fn add_partitions_to_txn(context: &RequestContext, version: i16, body:
     let request: AddPartitionsToTxnRequest = decode(version, body)?;
     let response = AddPartitionsToTxnResponse::default();
     if version < BATCHED_SINCE {
-        let _adding = context.connection.adding_partitions.lock().await;
         let transaction = AddPartitionsToTxnTransaction::default()
             .with_transactional_id(request.v3_and_below_transactional_id)
             .with_producer_id(request.v3_and_below_producer_id)
@@ -98,7 +97,8 @@ impl TransactionService {
             let partitions = partitions.into_iter().map(|(partition, _)| partition).collect();
             self.call(id, TransactionRequest::Verify { producer, partitions }).await
         } else if version < BATCHED_SINCE {
-            self.add_with_retries(id, AddPartitions { producer, partitions }).await
+            let add = self.add_with_retries(id, AddPartitions { producer, partitions }, Instant::now() + RETRY_TIME);
+            self.order.run(id, producer, add).await
         } else {
             self.call(id, TransactionRequest::Add(AddPartitions { producer, partitions })).await
         };
@@ -112,8 +112,7 @@ impl TransactionService {
 
     /// Kafka leaves these retries to the client. But librdkafka may have sent an abort already, and then retries only that.
     /// Without the partitions, the abort would apply to the previous transaction, and its error would be fatal.
-    async fn add_with_retries(&self, id: &str, add: AddPartitions) -> TransactionResponse {
-        let deadline = Instant::now() + RETRY_TIME;
+    async fn add_with_retries(&self, id: &str, add: AddPartitions, deadline: Instant) -> TransactionResponse {
         loop {
             let mut response = self.call(id, TransactionRequest::Add(add.clone())).await;
             if has_coordinator_changed(error_of(&response)) && !self.coordinators.is_stopped() {

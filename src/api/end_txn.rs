@@ -32,9 +32,15 @@ pub async fn end_txn(context: &RequestContext, version: i16, body: Bytes) -> Api
     } else if id.is_empty() {
         TransactionResponse::Failed(ErrorCode::InvalidRequest)
     } else {
-        // Waits for earlier AddPartitionsToTxn requests of this connection.
-        drop(context.connection.adding_partitions.lock().await);
-        transactions.call_with_producer_id(id, end).await
+        let term_on_arrival = transactions.coordinator_term(id);
+        let call = async {
+            // While the request waited, the producer may have begun its next transaction at another coordinator.
+            if transactions.coordinator_term(id) != term_on_arrival {
+                return TransactionResponse::Failed(ErrorCode::NotCoordinator);
+            }
+            transactions.call_with_producer_id(id, end).await
+        };
+        transactions.order.run(id, producer, call).await
     };
     let error = error_for_version(error_of(&result), version, PRODUCER_FENCED_SINCE);
     let mut response = EndTxnResponse::default().with_error_code(error.code());

@@ -128,7 +128,7 @@ pub struct ClientConnection {
     /// Name and version of the client software, if the client has sent them (KIP-511).
     pub software: OnceLock<Arc<(String, String)>>,
     pub meter: Arc<ClientMeter>,
-    /// Held by AddPartitionsToTxn, so that a later EndTxn of this connection does not overtake it.
+    /// Not used by the broker, which orders the requests of a transactional producer across connections.
     pub adding_partitions: tokio::sync::Mutex<()>,
     /// A hash of the group id. See [`ClientConnection::is_new_offset_change`].
     changed_group: AtomicU64,

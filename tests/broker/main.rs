@@ -40,6 +40,7 @@ mod support;
 mod tls;
 mod tokens;
 mod topics;
+mod transaction_order;
 mod transactional_offsets;
 mod transactions;
 mod zone_cache;

@@ -11,6 +11,7 @@ pub mod throttle;
 // Parts of the broker that the handlers use.
 pub mod admin;
 pub mod groups;
+mod producer_order;
 pub mod share_groups;
 pub mod transactions;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::api::AdminService;
+use crate::api::common::producer_order::ProducerOrder;
 use crate::coordinator::transaction::state_machine::{TransactionRequest, TransactionResponse};
 use crate::coordinator::transaction::{TransactionConfig, TransactionCoordinators};
 use crate::coordinator::{coordinator_partition, wait_for_coordinator_read};
@@ -21,6 +22,7 @@ pub struct TransactionService {
     /// Reaches the coordinators of other brokers.
     pub(in crate::api) verifier: Arc<dyn VerifyTransaction>,
     pub(in crate::api) config: TransactionConfig,
+    pub(in crate::api) order: ProducerOrder,
 }
 
 impl TransactionService {
@@ -32,7 +34,7 @@ impl TransactionService {
         verifier: Arc<dyn VerifyTransaction>,
         config: TransactionConfig,
     ) -> Self {
-        TransactionService { cluster, shards, admin, coordinators, verifier, config }
+        TransactionService { cluster, shards, admin, coordinators, verifier, config, order: ProducerOrder::default() }
     }
 
     /// Sends a request to the coordinator of a transactional id. The response is NOT_COORDINATOR if that is another
@@ -58,6 +60,12 @@ impl TransactionService {
             },
             response => response,
         }
+    }
+
+    /// The Raft term of the transactional id's shard, if this broker has a replica of it.
+    pub(in crate::api) fn coordinator_term(&self, id: &str) -> Option<u64> {
+        let (shard, _) = self.locate(id).ok()?;
+        Some(self.shards.get(shard)?.group.leadership().borrow().term)
     }
 
     /// The partition of `__transaction_state` that the transactional id belongs to, and its shard.
