@@ -15,6 +15,10 @@ use crate::types::{BrokerEpoch, BrokerId, FormatLevel};
 
 /// Producer ids are allocated in blocks (Kafka: `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 const PRODUCER_ID_BLOCK: i64 = 1000;
+/// Added to the numbers that the root shard issues. Kafka counts from 0, and a running producer keeps its id when it is
+/// switched to this cluster. If a local producer had the same id, batches would be dropped as duplicates. Kafka reaches
+/// this id after 8 years with 1,000 new producers per second. It takes 6 bytes in an entry, and is exact in JavaScript.
+const PRODUCER_ID_BASE: i64 = 1 << 38;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MetadataError {
@@ -217,7 +221,7 @@ impl Cluster {
     }
 
     fn take_producer_id(&self) -> Option<i64> {
-        self.inner.producer_ids.lock().expect("no holder panics").next()
+        self.inner.producer_ids.lock().expect("no holder panics").next().map(|number| PRODUCER_ID_BASE + number)
     }
 }
 

@@ -25,6 +25,7 @@ mod metrics;
 mod probes;
 mod produce_and_fetch;
 mod producer_expiry;
+mod producer_ids;
 mod quotas;
 mod races;
 mod read_committed;
