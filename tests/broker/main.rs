@@ -32,6 +32,7 @@ mod read_committed;
 mod reassignments;
 mod schema_registry;
 mod share_delivery;
+mod share_group_ids;
 mod share_group_offsets;
 mod share_groups;
 mod shutdown;

@@ -248,13 +248,14 @@ fn group_by_shard(partitions: &[(Partition, ShardId)]) -> Vec<(ShardId, Vec<Part
 
 /// Decodes an error code of a share partition leader.
 pub(crate) fn error_from_code(code: i16) -> ErrorCode {
-    const LEADER_ERRORS: [ErrorCode; 9] = [
+    const LEADER_ERRORS: [ErrorCode; 10] = [
         ErrorCode::None,
         ErrorCode::UnknownTopicOrPartition,
         ErrorCode::NotLeaderOrFollower,
         ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::CoordinatorNotAvailable,
         ErrorCode::InvalidRequest,
+        ErrorCode::InvalidGroupId,
         ErrorCode::InvalidRecordState,
         ErrorCode::FencedStateEpoch,
         ErrorCode::UnknownServerError,

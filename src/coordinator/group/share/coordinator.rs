@@ -1,9 +1,10 @@
 use std::time::Duration;
 
 use crate::coordinator::group::modern::{ModernGroupContext, ModernGroups, ModernMember, ModernProposal};
-use crate::coordinator::group::share::ShareGroupRequest;
 use crate::coordinator::group::share::group::{ShareGroup, ShareGroupMember};
+use crate::coordinator::group::share::{GROUP_ID_BYTES_MAX, ShareGroupRequest, ShareGroupResponse};
 use crate::coordinator::group::{GroupRef, GroupRequestContext, GroupResponse};
+use crate::protocol::ErrorCode;
 use crate::shard::group::{GroupChange, ShareGroupChange, StoredGroup};
 use crate::types::Slot;
 
@@ -33,6 +34,13 @@ impl ShareGroups {
         }
         let exists = stored.is_some() || self.contains(id);
         match body {
+            ShareGroupRequest::Heartbeat(_) | ShareGroupRequest::Create if !exists && id.len() > GROUP_ID_BYTES_MAX => {
+                let message = format!("The id of a share group has at most {GROUP_ID_BYTES_MAX} bytes.");
+                self.respond(
+                    request_id,
+                    GroupResponse::Share(ShareGroupResponse::failed(ErrorCode::InvalidGroupId, message)),
+                );
+            }
             ShareGroupRequest::Heartbeat(heartbeat) => {
                 self.handle_heartbeat(request, heartbeat.epoch, |context, group| context.heartbeat(group, &heartbeat));
             }

@@ -43,3 +43,5 @@ pub use messages::{
 pub const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
 /// Kafka's name of the assignor (`SimpleAssignor`).
 pub const ASSIGNOR_NAME: &str = "simple";
+/// Longest id of a new group. Every partition that the group reads stores the id.
+pub(crate) const GROUP_ID_BYTES_MAX: usize = 255;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::coordinator::group::share::GROUP_ID_BYTES_MAX;
 use crate::coordinator::share_partition::leader::{
     SharePartitionKey, SharePartitionLeader, WAITING_MAX, WaitingRequest,
 };
@@ -127,6 +128,10 @@ impl SharePartitionLeader {
         let key = SharePartitionKey { slot: state.slot, group_id: group_id.clone() };
         self.load(&key)?;
         let Some(loaded) = self.partitions.get_mut(&key) else {
+            // A fetch needs no membership, so the coordinator of the group may not have checked the id.
+            if group_id.len() > GROUP_ID_BYTES_MAX {
+                return Err(ErrorCode::InvalidGroupId);
+            }
             let start_offset = initial_offset(config.offset_reset, &state, config.read_committed);
             self.reset_partition(&key, start_offset, None);
             return Ok(None);
