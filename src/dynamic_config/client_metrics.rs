@@ -63,7 +63,7 @@ pub fn match_patterns(configs: &Configs) -> impl Iterator<Item = Result<(&str, &
             SELECTORS.contains(selector)
                 && !value.is_empty()
                 && !value.contains('=')
-                && ClientPattern::parse(value).is_some()
+                && ClientPattern::parse(value).is_some_and(|pattern| !pattern.is_too_large())
         };
         let illegal = || DynamicConfigError::InvalidConfig(format!("Illegal client matching pattern: {pattern}"));
         parts.filter(is_valid).ok_or_else(illegal)
@@ -85,7 +85,7 @@ mod tests {
         assert!(!is_invalid_config(INTERVAL_MS_CONFIG, "99"));
         assert!(is_invalid_config(INTERVAL_MS_CONFIG, "x"));
         assert!(!is_invalid_config("no.such", "1"));
-        for bad in ["x=y", "client_id", "client_id=", "client_id=a=b", "client_id=(a"] {
+        for bad in ["x=y", "client_id", "client_id=", "client_id=a=b", "client_id=(a", "client_id=(a{1000}){1000}"] {
             assert!(is_invalid_config(MATCH_CONFIG, bad), "{bad}");
         }
         for (name, bad) in [(METRICS_CONFIG, "none,"), (METRICS_CONFIG, "a,,b"), (MATCH_CONFIG, "client_id=a,")] {

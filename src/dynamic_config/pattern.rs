@@ -1,16 +1,23 @@
 //! Regular expressions that match client properties. No pattern can cause excessive work.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 
-use regex_syntax::hir::{Class, Hir, HirKind, Look};
+use regex::{Regex, RegexBuilder};
 
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Longer texts never match.
 const TEXT_BYTES_MAX: usize = 1024;
+/// The work of a match is proportional to the compiled size times the length of the text.
+const COMPILED_BYTES_MAX: usize = 2 << 20;
+const CACHED_PATTERNS_MAX: usize = 32;
+
+/// Every telemetry request needs the patterns of all subscriptions.
+static CACHE: Mutex<BTreeMap<String, ClientPattern>> = Mutex::new(BTreeMap::new());
 
 /// A parsed pattern.
 #[derive(Debug, Clone)]
-pub struct ClientPattern(Hir);
+pub struct ClientPattern(Option<Regex>);
 
 impl ClientPattern {
     /// `None` if the pattern is not a valid regular expression, or too long.
@@ -18,81 +25,30 @@ impl ClientPattern {
         if pattern.len() > PATTERN_BYTES_MAX {
             return None;
         }
-        regex_syntax::parse(pattern).ok().map(ClientPattern)
+        if let Some(cached) = CACHE.lock().expect("no holder panics").get(pattern) {
+            return Some(cached.clone());
+        }
+        // Checked alone, because `a)(b` would be valid inside the group.
+        regex_syntax::parse(pattern).ok()?;
+        // The line break ends a comment of the pattern. `(?x)` makes it match nothing.
+        let whole = format!("\\A(?:{pattern}(?x)\n)\\z");
+        let compiled = ClientPattern(RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).build().ok());
+        let mut cache = CACHE.lock().expect("no holder panics");
+        if cache.len() >= CACHED_PATTERNS_MAX {
+            cache.clear();
+        }
+        cache.insert(pattern.to_owned(), compiled.clone());
+        Some(compiled)
     }
 
-    /// Whether the pattern matches the whole text (Java's `Matcher.matches`). It follows all possible end positions in
-    /// parallel, so the work is bounded by the length of the pattern times a power of the length of the text.
+    /// Whether the pattern matches the whole text (Java's `Matcher.matches`). One that is too large to compile matches
+    /// nothing.
     pub fn matches(&self, text: &str) -> bool {
-        text.len() <= TEXT_BYTES_MAX && ends(&self.0, text, &BTreeSet::from([0])).contains(&text.len())
+        text.len() <= TEXT_BYTES_MAX && self.0.as_ref().is_some_and(|regex| regex.is_match(text))
     }
-}
 
-/// The positions where a match of `part` can end if it begins at one of `starts`.
-fn ends(part: &Hir, text: &str, starts: &BTreeSet<usize>) -> BTreeSet<usize> {
-    if starts.is_empty() {
-        return BTreeSet::new();
-    }
-    match part.kind() {
-        HirKind::Empty => starts.clone(),
-        HirKind::Literal(literal) => {
-            let bytes = &literal.0;
-            let matches_at = |at: &&usize| text.as_bytes()[**at..].starts_with(bytes);
-            starts.iter().filter(matches_at).map(|at| at + bytes.len()).collect()
-        }
-        HirKind::Class(class) => starts.iter().filter_map(|at| end_of_class(class, text, *at)).collect(),
-        HirKind::Look(look) => starts.iter().copied().filter(|at| holds(*look, text, *at)).collect(),
-        HirKind::Capture(capture) => ends(&capture.sub, text, starts),
-        HirKind::Concat(parts) => parts.iter().fold(starts.clone(), |starts, part| ends(part, text, &starts)),
-        HirKind::Alternation(parts) => parts.iter().flat_map(|part| ends(part, text, starts)).collect(),
-        HirKind::Repetition(repetition) => {
-            // Each iteration either consumes characters or leaves the set unchanged. So the set is final after as many
-            // iterations as there are positions.
-            let iterations_max = text.len() as u32 + 1;
-            let iterate = |at: BTreeSet<usize>| ends(&repetition.sub, text, &at);
-            let mut current = starts.clone();
-            for _ in 0..repetition.min.min(iterations_max) {
-                let next = iterate(current.clone());
-                let is_final = next == current;
-                current = next;
-                if is_final {
-                    break;
-                }
-            }
-            let mut all = current.clone();
-            let more = repetition.max.map_or(iterations_max, |max| (max - repetition.min).min(iterations_max));
-            for _ in 0..more {
-                current = iterate(current);
-                let before = all.len();
-                all.extend(&current);
-                if all.len() == before {
-                    break;
-                }
-            }
-            all
-        }
-    }
-}
-
-/// The position after the next character, if the class contains it.
-fn end_of_class(class: &Class, text: &str, at: usize) -> Option<usize> {
-    let next = text.get(at..)?.chars().next()?;
-    let contains = match class {
-        Class::Unicode(class) => class.ranges().iter().any(|range| (range.start()..=range.end()).contains(&next)),
-        Class::Bytes(class) => {
-            u8::try_from(next).is_ok_and(|byte| class.ranges().iter().any(|r| (r.start()..=r.end()).contains(&byte)))
-        }
-    };
-    contains.then(|| at + next.len_utf8())
-}
-
-/// Whether an assertion holds. Only the beginning and the end of the text are supported, because client properties have
-/// no lines, and word boundaries are not useful for them.
-fn holds(look: Look, text: &str, at: usize) -> bool {
-    match look {
-        Look::Start | Look::StartLF | Look::StartCRLF => at == 0,
-        Look::End | Look::EndLF | Look::EndCRLF => at == text.len(),
-        _ => false,
+    pub(super) fn is_too_large(&self) -> bool {
+        self.0.is_none()
     }
 }
 
@@ -114,18 +70,40 @@ mod tests {
             ("^x$", "x"),
             ("ü+", "üü"),
             ("(a*)*b", "aab"),
+            ("a|ab", "ab"),
+            ("(?x) a b # comment", "ab"),
+            ("[\\w-]{1,36}", "a-1"),
         ] {
             assert!(matches(pattern, text), "{pattern} {text}");
         }
         for (pattern, text) in [("abc", "abcd"), ("b", "abc"), ("a{2,3}", "aaaa"), ("a+", ""), ("[^a]", "a")] {
             assert!(!matches(pattern, text), "{pattern} {text}");
         }
-        assert!(ClientPattern::parse("(a").is_none());
+        assert!(ClientPattern::parse("(a").is_none() && ClientPattern::parse("a)(b").is_none());
+    }
+
+    #[test]
+    fn texts_patterns_and_the_cache_are_limited() {
+        let any = ClientPattern::parse(".*").unwrap();
+        assert!(any.matches(&"a".repeat(TEXT_BYTES_MAX)) && !any.matches(&"a".repeat(TEXT_BYTES_MAX + 1)));
+        assert!(ClientPattern::parse(&"a".repeat(PATTERN_BYTES_MAX + 1)).is_none());
+        for text in (0..=CACHED_PATTERNS_MAX).map(|number| number.to_string()) {
+            assert!(ClientPattern::parse(&text).unwrap().matches(&text));
+        }
+        assert!(CACHE.lock().unwrap().len() <= CACHED_PATTERNS_MAX);
     }
 
     #[test]
     fn hostile_patterns_are_bounded() {
         let hostile = ClientPattern::parse("((a*)*)*((a{1000}){1000})*c").unwrap();
         assert!(!hostile.matches(&"a".repeat(200)));
+    }
+
+    #[test]
+    fn nested_repetitions_do_not_take_exponential_time() {
+        let nested = ClientPattern::parse(&format!("{}a*{}", "(".repeat(60), ")+".repeat(60))).unwrap();
+        let (sender, result) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send([nested.matches("aaaa"), nested.matches("aaab")]));
+        assert_eq!(result.recv_timeout(std::time::Duration::from_secs(10)), Ok([true, false]));
     }
 }
