@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::shard::Slot;
+use crate::simulated;
 use crate::types::ShardId;
 
 /// The longest time that a broker tries to upload and commit an object. A missing batch that has not arrived by then
@@ -14,7 +15,7 @@ pub const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(45);
 /// Longer than the pause of clients between two retries. If a producer pauses for longer, its wait starts again.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// Waits in memory. If there are more, some start again, so their producers wait longer.
+/// Waits in memory. Further ones start with a later retry of their producer, when others have ended.
 const WAITS_MAX: usize = 65_536;
 
 /// Decides whether the gap before a producer's held batches is final.
@@ -40,6 +41,20 @@ struct GapDetectorState {
     completed_round: u64,
     /// The last round that a wait needs.
     required_round: u64,
+    /// When abandoned waits were last removed.
+    swept_at: Option<Instant>,
+}
+
+impl GapDetectorState {
+    /// Returns whether another wait fits. Active waits are never displaced, or none might last until its round ends.
+    fn make_room(&mut self, now: Instant) -> bool {
+        let waits_max = simulated::limit("gap_waits", WAITS_MAX, 2..=8);
+        if self.waits.len() >= waits_max && self.swept_at.is_none_or(|at| now - at >= RETRY_INTERVAL_MAX) {
+            self.swept_at = Some(now);
+            self.waits.retain(|_, wait| now - wait.last_retry <= RETRY_INTERVAL_MAX);
+        }
+        self.waits.len() < waits_max
+    }
 }
 
 /// A producer id in a partition.
@@ -63,11 +78,8 @@ impl GapDetector {
     pub fn is_gap_final(&self, producer: PartitionProducer, expected: Option<(i16, i32)>, now: Instant) -> bool {
         let mut state = self.0.lock().expect("no holder panics");
         let state = &mut *state;
-        if state.waits.len() >= WAITS_MAX && !state.waits.contains_key(&producer) {
-            state.waits.retain(|_, wait| now - wait.last_retry <= RETRY_INTERVAL_MAX);
-            if state.waits.len() >= WAITS_MAX {
-                state.waits.clear();
-            }
+        if !state.waits.contains_key(&producer) && !state.make_room(now) {
+            return false;
         }
         let is_same_gap =
             |wait: &&mut GapWait| wait.expected == expected && now - wait.last_retry <= RETRY_INTERVAL_MAX;
@@ -186,5 +198,30 @@ mod tests {
         assert!(detector.start_drain_round());
         detector.finish_drain_round(true);
         assert!(is_final(9, 102));
+    }
+
+    #[test]
+    fn all_gaps_become_final_although_there_are_too_many_waits() {
+        let detector = GapDetector::default();
+        let now = Instant::now();
+        let mut waiting: Vec<i64> = (0..WAITS_MAX as i64 + 100).collect();
+        for _retry in 0..3 {
+            waiting.retain(|id| !detector.is_gap_final((ShardId(1), Slot(0), *id), None, now));
+            assert!(detector.0.lock().unwrap().waits.len() <= WAITS_MAX);
+            detector.start_drain_round();
+            detector.finish_drain_round(true);
+        }
+        assert_eq!(waiting.len(), 0);
+    }
+
+    #[test]
+    fn abandoned_waits_make_room_for_new_ones() {
+        let detector = GapDetector::default();
+        let start = Instant::now();
+        assert!((0..=WAITS_MAX as i64).all(|id| !detector.is_gap_final((ShardId(2), Slot(0), id), None, start)));
+        let later = start + 2 * RETRY_INTERVAL_MAX;
+        assert!(!detector.is_gap_final(PRODUCER, None, later) && detector.start_drain_round());
+        detector.finish_drain_round(true);
+        assert!(detector.is_gap_final(PRODUCER, None, later));
     }
 }

@@ -15,11 +15,12 @@ use crate::metadata::Cluster;
 use crate::replica::LocalShard;
 use crate::rpc::{self, RpcResponse};
 use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, ReleaseHeldBatches, ShardEntry, Slot};
+use crate::simulated;
 
 /// How long a held batch waits for an earlier sequence. If the gap is not final after that, its producer has to retry.
 const HOLD_MAX: Duration = Duration::from_millis(1000);
 /// Release entries that are proposed concurrently for one object.
-const RELEASES_MAX: usize = 64;
+pub(super) const RELEASES_MAX: usize = 64;
 
 impl Sequencers {
     /// Waits until no batch of the object is held any more, and returns the results. After [`HOLD_MAX`], it ends the
@@ -61,7 +62,7 @@ impl Sequencers {
         });
         // Concurrent, because one after another the entries of many producers would take so long that the gap detector
         // starts their waits again.
-        let mut releases = stream::iter(releases).buffer_unordered(RELEASES_MAX);
+        let mut releases = stream::iter(releases).buffer_unordered(simulated::limit("releases", RELEASES_MAX, 1..=2));
         while let Some(response) = releases.next().await {
             match response {
                 Ok(RpcResponse::Done(_)) => {}

@@ -19,6 +19,7 @@ use crate::metadata::Cluster;
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, RpcResponse};
 use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
+use crate::simulated;
 use crate::storage::Durable;
 use crate::types::{ObjectId, ShardId};
 
@@ -218,7 +219,7 @@ impl CommitLane {
                 self.pause();
             }
         }
-        while self.calls.len() < IN_FLIGHT_MAX.min(self.queue.len()) {
+        while self.calls.len() < simulated::limit("lane_requests", IN_FLIGHT_MAX, 1..=4).min(self.queue.len()) {
             let next = self.calls.len();
             let previous_sequence = match next.checked_sub(1) {
                 Some(previous) => self.queue[previous].object.id().sequence,

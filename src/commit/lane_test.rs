@@ -30,10 +30,7 @@ const APPENDED: CommitResult = CommitResult::Appended { base_offset: Offset(0), 
 async fn throttled_producers_do_not_delay_the_objects_of_their_broker() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, shard) = sample::start_node(dir.path(), Arc::new(ThrottledLeader)).await;
-    let registration = RegistrationRequest { node: NodeId(1), internal_address: "h:1".into(), ..Default::default() };
-    for entry in [RootEntry::AllocateNodeId { directory: "d".into() }, RootEntry::RegisterBroker(registration)] {
-        cluster.root().state_machine().apply(LogPosition::default(), entry.encode()).unwrap();
-    }
+    register_leader(&cluster);
     let started = Instant::now();
     let lanes = CommitLanes::new(cluster.clone(), Arc::default());
     let (permits, result) = submit(&lanes, shard).await;
@@ -43,11 +40,24 @@ async fn throttled_producers_do_not_delay_the_objects_of_their_broker() {
     cluster.node().shutdown().await;
 }
 
+fn register_leader(cluster: &Cluster) {
+    let registration = RegistrationRequest { node: NodeId(1), internal_address: "h:1".into(), ..Default::default() };
+    for entry in [RootEntry::AllocateNodeId { directory: "d".into() }, RootEntry::RegisterBroker(registration)] {
+        cluster.root().state_machine().apply(LogPosition::default(), entry.encode()).unwrap();
+    }
+}
+
 /// Submits an object with one batch, which holds the only permit.
 async fn submit(lanes: &CommitLanes, shard: ShardId) -> (Arc<Semaphore>, CommitResultReceiver) {
+    let (submission, permits, result) = submission(1).await;
+    lanes.submit(shard, submission);
+    (permits, result)
+}
+
+async fn submission(sequence: u64) -> (Submission, Arc<Semaphore>, CommitResultReceiver) {
     let deadline = Instant::now() + Duration::from_secs(60);
     let paths = ObjectPaths::new("cluster", 1).unwrap();
-    let id = ObjectId { sequence: 1, ..ObjectId::default() };
+    let id = ObjectId { sequence, ..ObjectId::default() };
     let object = Durable::put(&InMemoryStore::new(), &paths, id, Bytes::from_static(b"x"), deadline).await.unwrap();
     let (sender, result) = CommitResultSender::channel(&Arc::new(InFlightBarrier::default()).enter());
     let batch = BatchMetadata { len: 1, offset_count: 1, max_timestamp: 0, sequence: None };
@@ -55,8 +65,7 @@ async fn submit(lanes: &CommitLanes, shard: ShardId) -> (Arc<Semaphore>, CommitR
     let permit = permits.clone().acquire_owned().await.unwrap();
     let in_flight = Arc::new(Arc::new(SettledTracker::default()).begin(permit));
     let parts = vec![PartitionBatches { slot: Slot(0), start: 0, batches: vec![batch] }];
-    lanes.submit(shard, Submission { object, parts, result_senders: vec![sender], deadline, in_flight });
-    (permits, result)
+    (Submission { object, parts, result_senders: vec![sender], deadline, in_flight }, permits, result)
 }
 
 #[tokio::test]
@@ -75,5 +84,37 @@ async fn batches_for_a_dropped_shard_are_rejected_immediately() {
     // The next new lane replaces that of the dropped shard.
     lanes.is_stalled(ShardId(7));
     assert_eq!(lanes.lanes.lock().unwrap().len(), 1);
+    cluster.node().shutdown().await;
+}
+
+#[tokio::test]
+async fn a_lane_stalls_without_a_leader_and_then_commits_its_backlog_with_limited_requests() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, shard) = sample::start_node(dir.path(), Arc::new(ThrottledLeader)).await;
+    register_leader(&cluster);
+    let route = ShardRoute { shard, cluster: cluster.clone(), shards: Arc::default() };
+    let stalled = Arc::new(AtomicBool::new(false));
+    let mut lane = CommitLane::new(route, stalled.clone(), Arc::default());
+    let mut results = Vec::new();
+    for sequence in 1..=2 * IN_FLIGHT_MAX as u64 + 1 {
+        let (submission, _, result) = submission(sequence).await;
+        lane.queue.push_back(submission.into());
+        results.push(result);
+    }
+    lane.pause();
+    assert!(!stalled.load(Ordering::Relaxed));
+    lane.unreachable_since = Some(Instant::now() - UNREACHABLE_MAX - RETRY_PAUSE);
+    lane.pause();
+    assert!(stalled.load(Ordering::Relaxed));
+
+    sleep_until(lane.resume_at).await;
+    lane.send_requests();
+    assert_eq!(lane.calls.len(), IN_FLIGHT_MAX);
+    let (_queue, objects) = mpsc::unbounded_channel();
+    tokio::spawn(lane.run(objects));
+    for result in results {
+        assert_eq!(result.await.unwrap(), Ok(APPENDED));
+    }
+    assert!(!stalled.load(Ordering::Relaxed));
     cluster.node().shutdown().await;
 }

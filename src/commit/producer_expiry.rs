@@ -18,12 +18,13 @@ use crate::commit::Sequencers;
 use crate::replica::{LocalShard, LocalShards};
 use crate::runtime::now_ms;
 use crate::shard::{ProducerMemory, ShardEntry};
+use crate::simulated;
 use crate::types::{Slot, Timestamp};
 
 /// A pass reads all partitions of the broker, but only a few at a time. It takes about 20 ms for 100,000 partitions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Partitions and producers that are read while the state of a shard is locked.
-const VISITED_MAX: usize = 4096;
+pub(super) const VISITED_MAX: usize = 4096;
 /// Producers in the partitions of one entry, unless a single partition has more. Limits the time to apply the entry.
 const ENTRY_PRODUCERS_MAX: usize = 4096;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -167,9 +168,10 @@ pub async fn expire_producers(
 async fn read_producers(shard: &LocalShard, usage: &mut ProducerUsage) -> Vec<IdleProducers> {
     let mut idle: Vec<IdleProducers> = Vec::new();
     let mut position = None;
+    let visited_max = simulated::limit("visited_producers", VISITED_MAX, 1..=4);
     loop {
         position = shard.replica().read(|state| {
-            state.visit_producers(position, VISITED_MAX, |slot, producer| {
+            state.visit_producers(position, visited_max, |slot, producer| {
                 usage.add(producer);
                 if producer.is_in_transaction {
                     return;

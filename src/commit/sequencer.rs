@@ -17,6 +17,7 @@ use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
 use crate::shard::entry::encode_append_entry;
 use crate::shard::{EntryOutcome, ObjectAppend, ShardEntry};
+use crate::simulated;
 use crate::types::{BrokerEpoch, BrokerId, ShardId};
 
 /// Requests in the queue of one shard. Further ones get `NotLeader` and are retried.
@@ -76,7 +77,7 @@ impl Sequencers {
 
     /// Starts the sequencer of a shard.
     pub fn open(&self, shard: Arc<LocalShard>) {
-        let (queue, requests) = mpsc::channel(QUEUE_MAX);
+        let (queue, requests) = mpsc::channel(simulated::limit("sequencer_queue", QUEUE_MAX, 8..=32));
         let throttle_ms = Arc::new(AtomicU64::new(0));
         let handle = SequencerHandle { queue, throttle_ms: throttle_ms.clone() };
         self.handles.write().expect("no writer panics").insert(shard.id, handle);
@@ -155,8 +156,9 @@ impl Sequencers {
 
 impl Sequencer {
     async fn run(mut self, mut requests: mpsc::Receiver<SequencerRequest>) {
+        let in_flight_max = simulated::limit("proposals_in_flight", PROPOSALS_IN_FLIGHT_MAX, 2..=8);
         loop {
-            let may_propose = !self.failed && self.in_flight.len() < PROPOSALS_IN_FLIGHT_MAX;
+            let may_propose = !self.failed && self.in_flight.len() < in_flight_max;
             tokio::select! {
                 Some(is_applied) = self.in_flight.next() => self.failed |= !is_applied,
                 request = requests.recv(), if may_propose => match request {
@@ -258,3 +260,7 @@ fn error_response(e: ProposeError) -> RpcResponse {
         ProposeError::TooLarge { .. } => RpcResponse::Rejected(e.to_string()),
     }
 }
+
+#[cfg(test)]
+#[path = "sequencer_test.rs"]
+mod tests;

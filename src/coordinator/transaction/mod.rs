@@ -36,6 +36,7 @@ pub(crate) use verify::{VerifyRequest, decode_verify_response};
 
 use crate::config::Config;
 use crate::coordinator::transaction::state_machine::TransactionStateConfig;
+use crate::simulated;
 
 /// Longer than it usually takes to write markers, and shorter than client timeouts.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -58,8 +59,8 @@ impl From<&Config> for TransactionConfig {
             timeout_max: config.transaction_max_timeout,
             state: TransactionStateConfig {
                 request_wait_max: REQUEST_WAIT_MAX,
-                waiting_requests_max: WAITING_REQUESTS_MAX,
-                marker_writes_max: MARKER_WRITES_MAX,
+                waiting_requests_max: simulated::limit("transaction_requests", WAITING_REQUESTS_MAX, 2..=8),
+                marker_writes_max: simulated::limit("marker_writes", MARKER_WRITES_MAX, 1..=2),
                 id_expiration: config.transactional_id_expiration,
             },
         }
