@@ -217,7 +217,7 @@ impl ShareFetch<'_> {
             let acks = std::mem::take(&mut result.data.acks);
             let shard = placed.iter().find(|(known, _)| known == partition).map(|(_, shard)| *shard);
             all_acks.extend(shard.filter(|_| !acks.is_empty()).map(|shard| (*partition, shard, acks)));
-            let is_lost = matches!(result.data.load_error, Some(LoadError::NotFound | LoadError::Corrupt));
+            let is_lost = result.data.load_error.is_some_and(|error| error != LoadError::Unavailable);
             if is_lost && result.data.ranges.is_empty() {
                 result.error = Some(ErrorCode::KafkaStorageError);
             }
