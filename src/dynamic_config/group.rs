@@ -9,12 +9,12 @@ const ISOLATION: &[&str] = &["read_committed", "read_uncommitted"];
 
 #[rustfmt::skip]
 pub static GROUP_CONFIGS: [ConfigDef; 14] = [
-    define("consumer.assignment.interval.ms", "group.consumer.assignment.interval.ms", Int, "1000", Between(0, 15_000), "Shortest time between two assignments."),
+    define("consumer.assignment.interval.ms", "group.consumer.assignment.interval.ms", Int, "1000", Between(0, 15_000), "Stored for clients. Assignments are not delayed."),
     define("consumer.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms", Int, "5000", Between(5_000, 15_000), "Heartbeat interval of members."),
     define("consumer.session.timeout.ms", "group.consumer.session.timeout.ms", Int, "45000", Between(45_000, 60_000), "A member without heartbeats is removed after this time."),
     define("errors.deadletterqueue.copy.record.enable", "errors.deadletterqueue.copy.record.enable", Boolean, "false", Any, "Stored for clients. There are no dead letter queues."),
     define("errors.deadletterqueue.topic.name", "errors.deadletterqueue.topic.name", Text, "", Any, "Stored for clients. There are no dead letter queues."),
-    define("share.assignment.interval.ms", "group.share.assignment.interval.ms", Int, "1000", Between(0, 15_000), "Shortest time between two assignments."),
+    define("share.assignment.interval.ms", "group.share.assignment.interval.ms", Int, "1000", Between(0, 15_000), "Stored for clients. Assignments are not delayed."),
     define("share.auto.offset.reset", "share.auto.offset.reset", Text, "latest", ShareOffsetReset, "Where a share group without offsets begins to read."),
     define("share.delivery.count.limit", "group.share.delivery.count.limit", Int, "5", Between(2, 10), "Largest number of deliveries of a record."),
     define("share.heartbeat.interval.ms", "group.share.heartbeat.interval.ms", Int, "5000", Between(5_000, 15_000), "Heartbeat interval of members."),

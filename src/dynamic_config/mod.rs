@@ -11,6 +11,7 @@ pub mod broker;
 pub mod client_metrics;
 mod connection_limits;
 pub mod group;
+mod inactive;
 pub mod pattern;
 mod read_only;
 mod resolver;
@@ -20,6 +21,7 @@ mod static_configs;
 pub mod topic;
 mod validator;
 
+pub(crate) use inactive::warn_of_inactive;
 pub use resolver::ConfigResolver;
 pub use share::{ShareDeliveryConfig, ShareOffsetReset};
 pub use static_configs::StaticBrokerConfigs;

@@ -54,7 +54,7 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
     define("remote.storage.enable", "", Boolean, "false", Any, "Stored for clients. Records are only in the object store."),
     define("retention.bytes", "log.retention.bytes", Long, "-1", Any, "Bytes that a partition keeps; -1 for no limit."),
     without_broker_default(define("retention.ms", "log.retention.ms", Long, "604800000", AtLeast(-1), "How long records are kept; -1 for no limit.")),
-    define("segment.bytes", "log.segment.bytes", Int, "1073741824", AtLeast(1 << 20), "Stored for clients. The upload rate determines the size of objects."),
+    define("segment.bytes", "log.segment.bytes", Int, "1073741824", AtLeast(1 << 20), "Most bytes for a partition in one Produce request. The upload rate determines the size of objects."),
     define("segment.index.bytes", "log.index.size.max.bytes", Int, "10485760", AtLeast(4), "Stored for clients. There are no index files."),
     without_broker_default(define("segment.jitter.ms", "log.roll.jitter.ms", Long, "0", AtLeast(0), "Stored for clients. There are no segment files.")),
     without_broker_default(define("segment.ms", "log.roll.ms", Long, "604800000", AtLeast(1), "Stored for clients. There are no segment files.")),

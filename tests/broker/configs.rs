@@ -22,7 +22,7 @@ pub const TOPIC_RESOURCE: i8 = 2;
 pub const BROKER_RESOURCE: i8 = 4;
 const CLIENT_METRICS_RESOURCE: i8 = 16;
 const BROKER_LOGGER_RESOURCE: i8 = 8;
-const GROUP_RESOURCE: i8 = 32;
+pub const GROUP_RESOURCE: i8 = 32;
 pub const SET: i8 = 0;
 const DELETE: i8 = 1;
 

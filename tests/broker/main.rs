@@ -17,6 +17,7 @@ mod credentials;
 mod delegation_tokens;
 mod delete_records;
 mod fetch_sessions;
+mod inactive_configs;
 mod internal_tls;
 mod joining;
 mod lifecycle;

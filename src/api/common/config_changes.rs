@@ -134,9 +134,14 @@ async fn alter(
         if validate_only || after == before {
             return Ok(());
         }
-        match admin.propose(RootEntry::AlterConfigs { resource, before, after }, deadline).await {
+        let entry =
+            RootEntry::AlterConfigs { resource: resource.clone(), before: before.clone(), after: after.clone() };
+        match admin.propose(entry, deadline).await {
             Err(AdminError::Cluster(MetadataError::Rejected(RootRejection::ConfigsChanged))) => {}
-            Ok(_) => return Ok(()),
+            Ok(_) => {
+                dynamic_config::warn_of_inactive(&resource, name, &before, &after);
+                return Ok(());
+            }
             Err(e) => return Err(e),
         }
     }

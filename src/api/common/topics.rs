@@ -14,7 +14,7 @@ use crate::api::common::{internal_topics, replica_assignment, topic_names};
 use crate::api::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, PARTITIONS_MAX, REQUEST_TIMEOUT_MAX};
 use crate::controller::create_missing_shards;
 use crate::dynamic_config::{self, STORAGE_CLASS};
-use crate::metadata::{NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
+use crate::metadata::{ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
 use crate::types::TopicId;
 
 /// Shortest timeout, also for requests with a timeout of zero.
@@ -179,7 +179,8 @@ impl AdminService {
                 return Err(RootRejection::NoShard.into());
             }
         }
-        self.propose(RootEntry::CreateTopic(new), deadline).await?;
+        self.propose(RootEntry::CreateTopic(new.clone()), deadline).await?;
+        dynamic_config::warn_of_inactive(&ConfigResourceId::Topic(id), &new.name, &BTreeMap::new(), &new.configs);
         self.wait_until_live(id, partitions, deadline).await
     }
 
