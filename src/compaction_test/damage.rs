@@ -225,6 +225,37 @@ async fn every_changed_bit_of_an_index_is_found() {
 }
 
 #[tokio::test]
+async fn an_offset_that_moves_into_a_gap_is_found_only_from_the_second_format_level_on() {
+    for format in [FormatLevel::FIRST, FormatLevel::SECOND] {
+        let mut log = Log { format, ..Log::new() };
+        marker::claim(&*log.store, "cluster", "directory", "h:1", deadline()).await.unwrap();
+        for _ in 0..3 {
+            log.produce(0, 0, 0, &[1_000], 3);
+            log.commit().await;
+        }
+        log.apply(ShardEntry::FenceBrokers(vec![BrokerFence {
+            broker: BrokerId(0),
+            epoch: BrokerEpoch(2),
+            sequence: 0,
+        }]));
+        let inputs = vec![CompactionInput { slot: Slot(0), pointers: log.stored_pointers() }];
+        let mut loaded = load_inputs(&*log.cache().await, &Default::default(), &log.state, inputs).await;
+        loaded[0].blocks.remove(1);
+        log.publish(1, loaded).await;
+        let (before, _) = log.consume(&*log.cache().await).await;
+        let extent = log.stored_pointers()[0];
+        let object = log.object(extent.object).await;
+        let offset_end = (0..).find(|position| position_in_batch(&extent, &object, *position) == Some(7)).unwrap();
+        let mut damaged = log.with_object(extent.object, Some(flip(&object, offset_end, 0))).await;
+        assert_eq!(damaged.consume(&*damaged.cache().await).await.1, format.is_first());
+        if !format.is_first() {
+            assert!(damaged.compact_all().await);
+            assert_eq!(damaged.repair(&before).await, 3, "any offset of the block may be the wrong one");
+        }
+    }
+}
+
+#[tokio::test]
 async fn transactions_keep_their_outcomes_when_objects_are_missing_or_truncated() {
     for seed in 0..8 {
         let log = sample(seed, FormatLevel::SECOND).await;

@@ -28,7 +28,7 @@ const INDEX_READ_BYTES: usize = 4 * 1024;
 
 /// Larger indexes are rejected as corrupt. In the worst case, an extent consists of aborted transactions with one record
 /// each, which need 150 bytes for their batches and up to 15 in the index.
-const INDEX_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const INDEX_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The version of an index with checksums. The first version is 0, and no single changed bit turns one into the other.
 const VERSION_WITH_CHECKSUMS: u8 = 0x22;

@@ -195,7 +195,9 @@ pub(crate) fn assemble(
                 builder.push(contents)?;
                 inputs.push(input);
             }
-            Err(e) => error!(?partition, error = %e, "partition left out of a compaction job: a batch is corrupt"),
+            Err(e) => {
+                error!(?partition, error = %e, "partition left out of a compaction job: its extent cannot be built")
+            }
         }
     }
     let (bytes, sections) = builder.finish();

@@ -103,7 +103,8 @@ impl Compactor {
                 })
                 .await;
             if !has_jobs {
-                sleep(TICK.max(planning_time * PLANNING_SHARE)).await;
+                // The measured time may include a pause of the process.
+                sleep((planning_time * PLANNING_SHARE).min(self.delay_max).max(TICK)).await;
             }
         }
     }

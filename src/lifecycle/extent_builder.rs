@@ -1,5 +1,5 @@
 use crate::batch::{BatchError, BatchPrefix, BufList, check_crc};
-use crate::fetch::{BLOCK_BYTES, Block, BlockEntry, encode_index, prefixes_crc32c, split_batches};
+use crate::fetch::{BLOCK_BYTES, Block, BlockEntry, INDEX_BYTES_MAX, encode_index, prefixes_crc32c, split_batches};
 use crate::lifecycle::salvage::is_marked_damaged;
 use crate::shard::{AbortedTxn, BatchPointer};
 use crate::simulated;
@@ -18,7 +18,7 @@ pub(crate) struct LoadedBlock {
 /// headers, and an index in front of them. Bytes that are marked as damaged become a block of their own.
 ///
 /// # Errors
-/// A batch is corrupt.
+/// A batch is corrupt, or readers would reject the index for its length.
 pub(super) fn build_extent(
     shard: ShardId,
     partition: Partition,
@@ -79,6 +79,9 @@ pub(super) fn build_extent(
     }
     close(&mut open, &prefixes);
     let index = encode_index(base_offset, aborted, &entries, format);
+    if index.len() > INDEX_BYTES_MAX {
+        return Err(BatchError::TooLarge { bytes: index.len(), max: INDEX_BYTES_MAX });
+    }
     let with_index = |crc| concat_crc32c([(crc32c(&index), index.len() as u64), (crc, batches.len() as u64)]);
     let crc32c = crc32c_of_batches(&prefixes).filter(|_| !has_damage).map(with_index);
     let mut slices = vec![index];
@@ -126,6 +129,14 @@ mod tests {
             &blocks,
             FormatLevel::LATEST,
         )
+    }
+
+    #[test]
+    fn an_index_that_readers_would_reject_is_not_written() {
+        let txn = AbortedTxn { producer_id: i64::MAX, first_offset: Offset(0), last_offset: Offset(0) };
+        let (partition, aborted) = (Partition { topic: TopicId::default(), index: 0 }, vec![txn; INDEX_BYTES_MAX / 10]);
+        let built = build_extent(ShardId(1), partition, Offset(0), &aborted, &[], FormatLevel::LATEST);
+        assert!(matches!(built, Err(BatchError::TooLarge { .. })));
     }
 
     #[test]

@@ -40,6 +40,10 @@ impl UnpublishedObjects {
     fn add(&self, shard: ShardId, term: u64, object: ObjectId) {
         let mut by_shard = self.by_shard.lock().expect("no holder panics");
         let (objects_term, objects) = by_shard.entry(shard).or_default();
+        // A job of an earlier term cannot publish, and must not end the protection of the current objects.
+        if term < *objects_term {
+            return;
+        }
         if *objects_term != term {
             (*objects_term, *objects) = (term, BTreeSet::new());
         }
@@ -212,4 +216,35 @@ pub fn by_entry(extents: Vec<BuiltExtent>) -> Vec<Vec<Extent>> {
         }
     }
     entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Offset;
+
+    #[test]
+    fn a_job_of_an_earlier_term_leaves_the_objects_of_the_current_one_protected() {
+        let unpublished = UnpublishedObjects::default();
+        let [current, late] = [1, 2].map(|sequence| ObjectId { sequence, ..ObjectId::default() });
+        unpublished.add(ShardId(1), 2, current);
+        unpublished.add(ShardId(1), 1, late);
+        assert_eq!(unpublished.of_shard(ShardId(1), 2), [current]);
+    }
+
+    #[test]
+    fn extents_above_the_limits_of_an_entry_go_into_the_next() {
+        let extent = Extent {
+            slot: Slot(0),
+            base_offset: Offset(0),
+            last_offset: Offset(0),
+            replaced_crc32c: 0,
+            start: 0,
+            len: 1,
+        };
+        let lengths =
+            |extents, pointers| by_entry(vec![(extent, pointers); extents]).iter().map(Vec::len).collect::<Vec<_>>();
+        assert_eq!(lengths(EXTENTS_PER_ENTRY + 1, 1), [EXTENTS_PER_ENTRY, 1]);
+        assert_eq!(lengths(3, REPLACED_POINTERS_MAX / 2), [2, 1]);
+    }
 }

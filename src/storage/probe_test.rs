@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::*;
 use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
 use crate::storage::zonal::testing::test_zones;
-use crate::storage::{ChunkedBytes, InMemoryStore, ListPage, ObjectMetadata};
+use crate::storage::{ChunkedBytes, ClassRouter, InMemoryStore, ListPage, ObjectMetadata, ZonalStore};
 
 /// Ways in which a store can violate the contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +99,11 @@ async fn the_error_names_the_violated_part_of_the_contract() {
             Err(StorageError::Refused { reason, .. }) => assert!(reason.contains(name), "{violation:?}: {reason}"),
             other => panic!("{violation:?}: {other:?}"),
         }
+        // In one of three zones, only a refusal lets a broker start.
+        let mut buckets = test_zones().zonal.buckets().to_vec();
+        buckets[2].store = Arc::new(ViolatingStore { inner: InMemoryStore::new(), violation, puts: AtomicU32::new(0) });
+        let started = probe_at_start(&ClassRouter::new(None, ZonalStore::new(buckets, None)), deadline()).await;
+        assert_eq!(started.is_ok(), violation == Violation::DeniesWrites, "{violation:?}");
     }
 }
 

@@ -14,6 +14,7 @@ mod connections;
 mod consumer_groups;
 mod controller;
 mod credentials;
+mod damaged_objects;
 mod delegation_tokens;
 mod delete_records;
 mod fetch_sessions;

@@ -41,7 +41,8 @@ impl StoredRecordMetrics {
         for shard in self.shards.all() {
             let state = shard.replica().read(ShardState::clone);
             for partition in state.partitions() {
-                let mut pointers = partition.pointers.from_write_ahead();
+                let mut pointers =
+                    partition.pointers.from_write_ahead().skip_while(|p| p.last_offset < partition.log_start_offset);
                 let Some(oldest) = pointers.find(|pointer| pointer.level == 0 && pointer.control.is_none()) else {
                     continue;
                 };
