@@ -24,6 +24,7 @@
 #   CLUSTER_BINARY[N]       the program of broker N, if it is not the one that was built
 #   CLUSTER_ARGS[N]         more arguments of broker N
 #
+# With CLUSTER_STORES=directory the objects are files in DIR/store.
 # With CLUSTER_STORES=zonal each zone has its own S3 server, CLUSTER_S3[N], and every object is stored in all of them:
 #   cluster_launch_store N        restarts the server of zone N, without data
 #   cluster_kill_store N          kills it with SIGKILL; its data is lost
@@ -79,6 +80,10 @@ cluster_choose_ports() {
 }
 
 cluster_start_store() {
+    if [ "${CLUSTER_STORES:-one}" = directory ]; then
+        CLUSTER_STORE=file://$CLUSTER_DIR/store CLUSTER_S3_PIDS=()
+        return
+    fi
     export AWS_ACCESS_KEY_ID=milepost AWS_SECRET_ACCESS_KEY=milepost-secret
     if [ "${CLUSTER_STORES:-one}" = zonal ]; then
         local n

@@ -11,9 +11,9 @@ set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/health.sh"
 
-# The last one needs a bucket in each zone, and gets a cluster of its own.
+# The last two need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts lost_brokers
-    other_version lost_cluster changed_log_entry wrong_zone lost_bucket)
+    other_version lost_cluster changed_log_entry wrong_zone lost_bucket missing_objects)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -155,6 +155,21 @@ lost_bucket() {
     cluster_launch_store 2 || fail "starting the bucket"
 }
 
+# The restart empties the caches.
+missing_objects() {
+    local n
+    start_other_cluster directory
+    for n in 1 2 3; do
+        cluster_kill_broker "$n"
+        CLUSTER_ARGS[n]="--compaction-delay-max 5s"
+    done
+    rm -r "$CLUSTER_DIR"/store/*/wal
+    restart_brokers 1 2 3
+    fires MilepostObjectsDamaged MilepostCompactionStalled
+    "$CLUSTER_BIN/milepost" repair --bootstrap "$CLUSTER_BOOTSTRAP" --accept-loss --topic=events-az{1,2,3} >/dev/null ||
+        fail "the repair"
+}
+
 start_monitored_cluster() { # DIR
     cluster_start "$1" 3 || fail "starting the cluster"
     start_load 1
@@ -178,12 +193,12 @@ start_regional_cluster() {
     start_monitored_cluster "$TEST_DIR/regional"
 }
 
-start_zonal_cluster() {
+start_other_cluster() { # zonal|directory
     monitor names >>"$TEST_DIR/names"
     stop_processes "$PROMETHEUS_PID" "${LOAD_PIDS[@]}"
     cluster_stop
-    CLUSTER_STORES=zonal CLUSTER_LISTENERS=() CLUSTER_ARGS=()
-    start_monitored_cluster "$TEST_DIR/zonal"
+    CLUSTER_STORES=$1 CLUSTER_LISTENERS=() CLUSTER_ARGS=()
+    start_monitored_cluster "$TEST_DIR/$1"
 }
 
 main() {
@@ -195,7 +210,7 @@ main() {
         [[ " ${ALL_FAULTS[*]} " == *" $FAULT "* ]] || fail "no such fault: $FAULT"
         if [ "$FAULT" = lost_bucket ]; then
             [ $# -gt 0 ] || monitor dashboard "$SECONDS" || fail "the dashboard"
-            start_zonal_cluster
+            start_other_cluster zonal
         fi
         echo "--- $FAULT (after $SECONDS s)"
         "$FAULT"
