@@ -4,8 +4,10 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::header::CRC_START;
-use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, NO_PRODUCER, TimestampType, crc, records, varint};
+use super::header::{ATTRIBUTES, CRC_START};
+use super::{
+    Attributes, BatchError, BatchHeader, Codec, HEADER_BYTES, NO_PRODUCER, TimestampType, build, crc, records, varint,
+};
 use crate::types::{Offset, Timestamp};
 
 /// The rules of the topic and of the request version.
@@ -56,7 +58,7 @@ impl ValidBatch {
         &self.header
     }
 
-    /// The unchanged bytes of the batch, shared with its request frame.
+    /// The bytes of the batch. They are shared with its request frame, unless they were changed.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -122,6 +124,13 @@ fn validate_batch(header: BatchHeader, bytes: Bytes, rules: &BatchRules) -> Resu
         check_lengths(&bytes[HEADER_BYTES..], header.count)?;
     }
     let max_timestamp = check_records(&header, &bytes, rules)?;
+    // Only log cleaning sets a delete horizon. A producer's tombstones could otherwise expire before any consumer reads them.
+    if header.delete_horizon().is_some() {
+        let mut cleared = bytes.to_vec();
+        cleared[ATTRIBUTES].copy_from_slice(&(header.attributes.0 & !Attributes::DELETE_HORIZON).to_be_bytes());
+        build::write_crc(&mut cleared);
+        return Ok(ValidBatch { header: BatchHeader::peek(&cleared)?, bytes: cleared.into(), max_timestamp });
+    }
     Ok(ValidBatch { header, bytes, max_timestamp })
 }
 

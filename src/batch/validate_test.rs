@@ -185,3 +185,10 @@ fn computes_the_maximum_timestamp_if_the_producer_did_not_set_it() {
     let without_timestamp = build::batch(&[NewRecord::value(b"a", -1)], &BatchOptions::default());
     assert_eq!(validate(without_timestamp, &BatchRules::default()).unwrap()[0].max_timestamp(), -1);
 }
+
+#[test]
+fn a_delete_horizon_set_by_a_producer_is_cleared() {
+    let valid = validate(altered(plain(), 22, &[0x40]), &BatchRules::default()).unwrap().remove(0);
+    assert_eq!(valid.bytes()[..], plain());
+    assert_eq!(Ok(*valid.header()), BatchHeader::peek(&plain()));
+}
