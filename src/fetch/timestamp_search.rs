@@ -1,5 +1,6 @@
 //! Finds offsets by timestamp (Kafka: ListOffsets).
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
@@ -86,26 +87,27 @@ impl TimestampSearcher {
 
     /// Finds the first record from `start` on with the largest timestamp (KIP-734).
     async fn find_max_timestamp(&self, pointers: &[BatchPointer], start: Offset) -> Result<ListedOffset, ErrorCode> {
-        let mut largest = NO_OFFSET;
-        for pointer in pointers {
-            let blocks = self.load_blocks(pointer, start).await?;
-            // The newest record of a block that begins before `start` may be deleted.
-            let (truncated, whole): (Vec<Block>, Vec<Block>) =
-                blocks.into_iter().partition(|block| block.pointer().base_offset < start);
-            let max = whole.iter().map(|block| block.pointer().max_timestamp).max();
-            let newest = whole.into_iter().find(|block| Some(block.pointer().max_timestamp) == max);
-            for block in truncated.into_iter().chain(newest) {
-                // The largest timestamp of a whole block is known, so batches with smaller ones are skipped.
-                let search = match block.pointer() {
-                    pointer if pointer.base_offset < start => Search::Largest { from: start },
-                    pointer => Search::First { from: start, target: pointer.max_timestamp },
-                };
-                let found = self.search(&block, search).await?;
-                let is_larger = |found: &ListedOffset| largest == NO_OFFSET || found.timestamp > largest.timestamp;
-                largest = found.filter(is_larger).unwrap_or(largest);
+        // The newest record of a pointer or block may be deleted or cleaned, so its timestamp is only an upper bound.
+        let best_rank = |pointer: &BatchPointer| (Reverse(pointer.max_timestamp), pointer.base_offset);
+        let rank = |found: &ListedOffset| (Reverse(found.timestamp), found.offset);
+        let mut pointers = pointers.to_vec();
+        pointers.sort_by_key(best_rank);
+        let mut largest: Option<ListedOffset> = None;
+        for pointer in &pointers {
+            if largest.is_some_and(|largest| rank(&largest) < best_rank(pointer)) {
+                break;
+            }
+            let mut blocks = self.load_blocks(pointer, start).await?;
+            blocks.sort_by_key(|block| best_rank(block.pointer()));
+            for block in blocks {
+                if largest.is_some_and(|largest| rank(&largest) < best_rank(block.pointer())) {
+                    break;
+                }
+                let found = self.search(&block, Search::Largest { from: start }).await?;
+                largest = largest.into_iter().chain(found).min_by_key(rank);
             }
         }
-        Ok(largest)
+        Ok(largest.unwrap_or(NO_OFFSET))
     }
 
     async fn load_blocks(&self, pointer: &BatchPointer, from: Offset) -> Result<Vec<Block>, ErrorCode> {
@@ -173,6 +175,17 @@ impl Search {
             }
             // Batches with malformed records are skipped. They are stored as the producer sent them.
             let found = match (self, batch.append_time) {
+                // Log cleaning has removed records.
+                (_, Some(append_time)) if batch.header.count <= batch.header.last_offset_delta => {
+                    let first = records::find_timestamp(
+                        &batch.bytes,
+                        batch.base_offset,
+                        self.from(),
+                        Timestamp::MIN,
+                        INFLATED_BYTES_MAX,
+                    );
+                    first.ok().flatten().map(|(offset, _)| (offset, append_time))
+                }
                 (_, Some(append_time)) => Some((batch.base_offset.max(self.from()), append_time)),
                 (Search::First { from, target }, None) => {
                     records::find_timestamp(&batch.bytes, batch.base_offset, from, target, INFLATED_BYTES_MAX)

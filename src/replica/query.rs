@@ -1,11 +1,15 @@
 //! Queries on a partition's applied state. Pure: equal state gives equal responses on every replica.
 
+use std::cmp::Reverse;
+
 use crate::shard::{AbortedTxn, BatchPointer, PartitionState, ProducerState};
 use crate::types::{LeaderEpoch, Offset, Partition, Producer, Timestamp};
 
 /// Limit of pointers returned for a timestamp lookup. The reader searches them in order; more than one is needed only
 /// if a batch header has a wrong maximum timestamp.
 const TIMESTAMP_POINTERS_MAX: usize = 64;
+/// The same including cleaned extents.
+const TIMESTAMP_EXTENTS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionQuery {
@@ -150,7 +154,7 @@ pub(crate) fn evaluate(
             // No pointer crosses the end offset of an isolation level.
             let is_visible = |pointer: &BatchPointer| pointer.last_offset >= start && pointer.base_offset < end;
             let later = partition.pointers.from_timestamp(target).filter(is_visible);
-            QueryResponse::Pointers { start, pointers: later.take(TIMESTAMP_POINTERS_MAX).collect() }
+            QueryResponse::Pointers { start, pointers: limit_candidates(partition, later) }
         }
         QueryKind::MaxTimestamp => {
             let mut pointers = largest_timestamp(partition);
@@ -171,14 +175,29 @@ pub(crate) fn evaluate(
     })
 }
 
-/// The pointer with the largest timestamp. The log start offset may be inside of the first pointer, whose newest record
-/// may then be deleted. So the next candidate is returned too.
+/// The first candidates for a timestamp. Cleaned extents have a higher limit, because many of them may have lost the
+/// records with their largest timestamps.
+fn limit_candidates(partition: &PartitionState, candidates: impl Iterator<Item = BatchPointer>) -> Vec<BatchPointer> {
+    let mut dirty = 0;
+    let fits = |pointer: &BatchPointer| {
+        dirty += usize::from(pointer.base_offset >= partition.cleaning.first_dirty);
+        dirty <= TIMESTAMP_POINTERS_MAX
+    };
+    candidates.take(TIMESTAMP_EXTENTS_MAX).take_while(fits).collect()
+}
+
+/// The pointers that may have the record with the largest timestamp, in the order of their offsets. The timestamp of a
+/// pointer is only an upper bound if the log starts inside of it, or if it is an extent, which may have been cleaned.
 fn largest_timestamp(partition: &PartitionState) -> Vec<BatchPointer> {
     let start = partition.log_start_offset;
-    let truncated = partition.pointers.from_offset(start).next().filter(|first| first.base_offset < start);
-    let best = partition.pointers.find_max_timestamp(start);
-    let is_candidate = |p: &BatchPointer| best.is_none_or(|best| best.max_timestamp <= p.max_timestamp);
-    truncated.filter(is_candidate).into_iter().chain(best).collect()
+    let is_inexact = |p: &BatchPointer| p.level > 0 || p.base_offset < start;
+    let mut inexact: Vec<_> = partition.pointers.from_offset(start).take_while(is_inexact).collect();
+    let best = partition.pointers.find_max_timestamp(inexact.last().map_or(start, |last| last.last_offset + 1));
+    inexact.retain(|p| best.is_none_or(|best| best.max_timestamp <= p.max_timestamp));
+    inexact.sort_by_key(|p| Reverse(p.max_timestamp));
+    let mut candidates = limit_candidates(partition, inexact.into_iter().chain(best));
+    candidates.sort_by_key(|p| p.base_offset);
+    candidates
 }
 
 fn active_producer(id: i64, state: &ProducerState) -> ActiveProducer {
@@ -286,6 +305,27 @@ mod tests {
         assert_eq!((fetched.pointers.len(), fetched.has_more), (3, false));
         fetched.truncate(2);
         assert_eq!((fetched.pointers.len(), fetched.has_more), (2, true));
+    }
+
+    #[test]
+    fn cleaned_extents_have_a_higher_limit_in_a_timestamp_lookup() {
+        let mut partition = PartitionState::clone(shard().partition_in_slot(Slot(0)).unwrap());
+        partition.cleaning.first_dirty = Offset(100);
+        let extent = |offset| BatchPointer {
+            base_offset: Offset(offset),
+            last_offset: Offset(offset),
+            leader_epoch: LeaderEpoch(0),
+            object: ObjectId::default(),
+            start: 0,
+            len: 1,
+            max_timestamp: 0,
+            append_time: None,
+            control: None,
+            level: 1,
+        };
+        assert_eq!(limit_candidates(&partition, (0..1000).map(extent)).len(), 100 + TIMESTAMP_POINTERS_MAX);
+        partition.cleaning.first_dirty = Offset(2000);
+        assert_eq!(limit_candidates(&partition, (0..2000).map(extent)).len(), TIMESTAMP_EXTENTS_MAX);
     }
 
     #[test]
