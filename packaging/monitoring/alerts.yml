@@ -155,6 +155,20 @@ groups:
           summary: The brokers of {{ $labels.job }} have {{ $value }} different versions.
           runbook: docs/runbooks.md#milepostversionsdiffer
 
+      # A failed partition is tried again every 5 minutes. Single failures follow changes of the leader.
+      - alert: MilepostLogCleaningFails
+        expr: |
+          increase(milepost_cleaning_undecodable_batches_total[6h]) > 0
+          or sum without (kind, result) (
+            increase(milepost_lifecycle_jobs_total{kind="cleaning",result="failed"}[30m]) > 0
+            and increase(milepost_lifecycle_jobs_total{kind="cleaning",result="failed"}[30m] offset 30m) > 0
+            and increase(milepost_lifecycle_jobs_total{kind="cleaning",result="failed"}[30m] offset 1h) > 0
+          )
+        labels: {severity: ticket}
+        annotations:
+          summary: Broker {{ $labels.instance }} cannot clean a partition of a compacted topic.
+          runbook: docs/runbooks.md#milepostlogcleaningfails
+
       # The age is NaN on brokers that have not completed a cycle. If none has, the longest uptime counts.
       - alert: MilepostGarbageCollectionLate
         expr: |

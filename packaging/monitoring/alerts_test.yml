@@ -286,6 +286,26 @@ tests:
               summary: The brokers of m have 2 different versions.
               runbook: docs/runbooks.md#milepostversionsdiffer
 
+  - name: repeated failures of log cleaning and an undecodable batch count, but a single failure does not
+    interval: 5m
+    input_series:
+      - {series: 'milepost_lifecycle_jobs_total{job="m",instance="a",kind="cleaning",result="failed"}', values: 0+1x40}
+      - {series: 'milepost_cleaning_undecodable_batches_total{job="m",instance="b"}', values: 0x12 1x20}
+      - {series: 'milepost_lifecycle_jobs_total{job="m",instance="c",kind="cleaning",result="failed"}', values: 0 1x40}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: MilepostLogCleaningFails, exp_alerts: []}
+      - eval_time: 70m
+        alertname: MilepostLogCleaningFails
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: Broker a cannot clean a partition of a compacted topic.
+              runbook: docs/runbooks.md#milepostlogcleaningfails
+          - exp_labels: {severity: ticket, job: m, instance: b}
+            exp_annotations:
+              summary: Broker b cannot clean a partition of a compacted topic.
+              runbook: docs/runbooks.md#milepostlogcleaningfails
+
   - name: the latest garbage collection of any broker counts
     interval: 1m
     input_series:

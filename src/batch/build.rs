@@ -1,6 +1,6 @@
 //! Builds record batches like those of producers, and control batches for transaction markers.
 
-use std::io::Write;
+use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
 
@@ -143,33 +143,65 @@ fn put_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
 
 /// `level` is the compression level of the codec; for gzip -1 is the default.
 pub(super) fn compress(codec: Codec, plain: Vec<u8>, level: Option<i32>) -> Vec<u8> {
-    const MEMORY: &str = "writing to memory does not fail";
+    if codec == Codec::None {
+        return plain;
+    }
+    let mut out = Vec::new();
+    compress_to(&mut out, codec, level, |encoder| encoder.write_all(&plain)).expect("writing to memory does not fail");
+    out
+}
+
+/// Compresses what `write` writes, as a stream.
+pub(super) fn compress_to(
+    out: &mut dyn Write,
+    codec: Codec,
+    level: Option<i32>,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
     match codec {
-        Codec::None => plain,
+        Codec::None => write(out),
         Codec::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), gzip_level(level));
-            encoder.write_all(&plain).expect(MEMORY);
-            encoder.finish().expect(MEMORY)
+            let mut encoder = flate2::write::GzEncoder::new(out, gzip_level(level));
+            write(&mut encoder)?;
+            encoder.finish().map(drop)
         }
         Codec::Snappy => {
-            let mut out = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
-            for block in plain.chunks(SNAPPY_BLOCK_BYTES) {
-                let packed = snap::raw::Encoder::new().compress_vec(block).expect(MEMORY);
-                out.extend_from_slice(&(packed.len() as u32).to_be_bytes());
-                out.extend_from_slice(&packed);
-            }
-            out
+            out.write_all(b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01")?;
+            let mut encoder = BufWriter::with_capacity(SNAPPY_BLOCK_BYTES, SnappyBlocks(out));
+            write(&mut encoder)?;
+            encoder.flush()
         }
         Codec::Lz4 => {
             // Kafka's clients expect independent blocks of 64 KiB.
             let frame = lz4_flex::frame::FrameInfo::new()
                 .block_size(lz4_flex::frame::BlockSize::Max64KB)
                 .block_mode(lz4_flex::frame::BlockMode::Independent);
-            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
-            encoder.write_all(&plain).expect(MEMORY);
-            encoder.finish().expect(MEMORY)
+            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, out);
+            write(&mut encoder)?;
+            encoder.finish().map(drop).map_err(io::Error::from)
         }
-        Codec::Zstd => zstd::encode_all(plain.as_slice(), level.unwrap_or(3)).expect(MEMORY),
+        Codec::Zstd => {
+            let mut encoder = zstd::Encoder::new(out, level.unwrap_or(3))?;
+            write(&mut encoder)?;
+            encoder.finish().map(drop)
+        }
+    }
+}
+
+/// Each write becomes one block of the Java snappy stream format.
+struct SnappyBlocks<'a>(&'a mut dyn Write);
+
+impl Write for SnappyBlocks<'_> {
+    fn write(&mut self, plain: &[u8]) -> io::Result<usize> {
+        let block = &plain[..plain.len().min(SNAPPY_BLOCK_BYTES)];
+        let packed = snap::raw::Encoder::new().compress_vec(block)?;
+        self.0.write_all(&(packed.len() as u32).to_be_bytes())?;
+        self.0.write_all(&packed)?;
+        Ok(block.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 

@@ -26,6 +26,7 @@ pub mod patch;
 mod recompress;
 pub mod records;
 mod stored;
+mod streamed;
 mod validate;
 mod varint;
 
@@ -45,6 +46,7 @@ pub use header::{
 pub(crate) use lost_range::lost_range;
 pub use recompress::Compression;
 pub use stored::{FilteredRecords, StoredBatch, StoredRecord, StoredRecords};
+pub(crate) use streamed::{RECORD_HEAD_BYTES_MAX, StreamedRecords};
 pub use validate::{BatchRules, RECORDS_REJECTED_MAX, ValidBatch, check_crc, validate};
 
 use crate::types::Timestamp;

@@ -222,7 +222,7 @@ fn read_summary(header: &BatchHeader, reader: &mut dyn BufRead, bytes_max: usize
     Ok(RecordSummary { offset_delta, timestamp: timestamp(header, timestamp_delta)?, has_key: key_length >= 0 })
 }
 
-fn read_varint(reader: &mut dyn BufRead) -> io::Result<i32> {
+pub(super) fn read_varint(reader: &mut dyn BufRead) -> io::Result<i32> {
     let mut bytes = [0; 5];
     for taken in 1..=bytes.len() {
         reader.read_exact(&mut bytes[taken - 1..taken])?;
@@ -233,7 +233,7 @@ fn read_varint(reader: &mut dyn BufRead) -> io::Result<i32> {
     Err(io::ErrorKind::InvalidData.into())
 }
 
-fn skip(reader: &mut dyn BufRead, mut bytes: usize) -> io::Result<()> {
+pub(super) fn skip(reader: &mut dyn BufRead, mut bytes: usize) -> io::Result<()> {
     while bytes > 0 {
         let ready = reader.fill_buf()?.len().min(bytes);
         if ready == 0 {

@@ -70,16 +70,27 @@ impl StoredBatch {
     /// # Errors
     /// The batch would exceed `i32::MAX` bytes, or `records` are not those of this batch.
     pub fn rebuild(&self, records: FilteredRecords, delete_horizon: Option<Timestamp>) -> Result<Bytes, BatchError> {
-        let mut header = self.header;
         let plain = match delete_horizon {
-            Some(horizon) => {
-                header.base_timestamp = horizon;
-                header.attributes.0 |= Attributes::DELETE_HORIZON;
-                records.with_base_timestamp(horizon)?
-            }
+            Some(horizon) => records.with_base_timestamp(horizon)?,
             None => records.plain.into(),
         };
-        let payload = build::compress(header.attributes.codec()?, plain, None);
+        let payload = build::compress(self.header.attributes.codec()?, plain, None);
+        self.with_payload(&payload, records.count, records.max_timestamp, delete_horizon)
+    }
+
+    /// The batch with other compressed records.
+    pub(super) fn with_payload(
+        &self,
+        payload: &[u8],
+        count: i32,
+        max_timestamp: Timestamp,
+        delete_horizon: Option<Timestamp>,
+    ) -> Result<Bytes, BatchError> {
+        let mut header = self.header;
+        if let Some(horizon) = delete_horizon {
+            header.base_timestamp = horizon;
+            header.attributes.0 |= Attributes::DELETE_HORIZON;
+        }
         let length = i32::try_from(HEADER_BYTES - LENGTH_OVERHEAD_BYTES + payload.len())
             .map_err(|_| BatchError::TooLarge { bytes: payload.len(), max: i32::MAX as usize })?;
         let mut batch = Vec::with_capacity(HEADER_BYTES + payload.len());
@@ -87,9 +98,9 @@ impl StoredBatch {
         batch[BATCH_LENGTH].copy_from_slice(&length.to_be_bytes());
         batch[ATTRIBUTES].copy_from_slice(&header.attributes.0.to_be_bytes());
         batch[BASE_TIMESTAMP].copy_from_slice(&header.base_timestamp.to_be_bytes());
-        batch[MAX_TIMESTAMP].copy_from_slice(&records.max_timestamp.to_be_bytes());
-        batch[RECORD_COUNT].copy_from_slice(&records.count.to_be_bytes());
-        batch.extend_from_slice(&payload);
+        batch[MAX_TIMESTAMP].copy_from_slice(&max_timestamp.to_be_bytes());
+        batch[RECORD_COUNT].copy_from_slice(&count.to_be_bytes());
+        batch.extend_from_slice(payload);
         build::write_crc(&mut batch);
         Ok(Bytes::from(batch))
     }
@@ -190,20 +201,41 @@ pub struct StoredRecord<'a> {
     pub key: Option<&'a [u8]>,
     /// False for tombstones.
     pub has_value: bool,
-    offset_delta: i32,
+    pub(super) offset_delta: i32,
     attributes: u8,
     /// The position of the record, including its length, in the decompressed records.
     range: Range<usize>,
     /// Key, value and headers with their lengths.
-    fields: &'a [u8],
+    pub(super) fields: &'a [u8],
 }
 
+impl StoredRecord<'_> {
+    /// Encodes the bytes before the fields, with the timestamp relative to `base`.
+    pub(super) fn put_prefix(&self, base: Timestamp, out: &mut Vec<u8>) {
+        out.push(self.attributes);
+        // Only a negative timestamp, which means that the record has none, can be out of range.
+        put_signed(out, self.timestamp.saturating_sub(base));
+        put_signed(out, self.offset_delta.into());
+    }
+}
+
+const TRUNCATED: BatchError = BatchError::InvalidRecord("record is truncated");
+
 fn decode<'a>(header: &BatchHeader, plain: &'a [u8], at: usize) -> Result<StoredRecord<'a>, BatchError> {
-    const TRUNCATED: BatchError = BatchError::InvalidRecord("record is truncated");
     let mut rest = plain.get(at..).ok_or(TRUNCATED)?;
     let length = varint::get_i32(&mut rest).and_then(|length| usize::try_from(length).ok()).ok_or(TRUNCATED)?;
     let start = plain.len() - rest.len();
-    let (&attributes, mut rest) = rest.get(..length).and_then(<[u8]>::split_first).ok_or(TRUNCATED)?;
+    let record = decode_head(header, rest.get(..length).ok_or(TRUNCATED)?, 0)?;
+    Ok(StoredRecord { range: at..start + length, ..record })
+}
+
+/// Decodes a record from the bytes after its length. They lack the last `tail_bytes`, which must come after the key.
+pub(super) fn decode_head<'a>(
+    header: &BatchHeader,
+    head: &'a [u8],
+    tail_bytes: usize,
+) -> Result<StoredRecord<'a>, BatchError> {
+    let (&attributes, mut rest) = head.split_first().ok_or(TRUNCATED)?;
     let timestamp_delta = varint::get_i64(&mut rest).ok_or(TRUNCATED)?;
     let offset_delta = varint::get_i32(&mut rest).ok_or(TRUNCATED)?;
     let fields = rest;
@@ -216,7 +248,7 @@ fn decode<'a>(header: &BatchHeader, plain: &'a [u8], at: usize) -> Result<Stored
         Err(_) => None,
     };
     let value_length = varint::get_i32(&mut rest).ok_or(TRUNCATED)?;
-    if usize::try_from(value_length).is_ok_and(|length| length > rest.len()) {
+    if usize::try_from(value_length).is_ok_and(|length| length > rest.len() + tail_bytes) {
         return Err(TRUNCATED);
     }
     Ok(StoredRecord {
@@ -226,7 +258,7 @@ fn decode<'a>(header: &BatchHeader, plain: &'a [u8], at: usize) -> Result<Stored
         has_value: value_length >= 0,
         offset_delta,
         attributes,
-        range: at..start + length,
+        range: 0..head.len(),
         fields,
     })
 }
@@ -253,10 +285,7 @@ impl FilteredRecords {
             let record = decode(&self.header, &self.plain, at)?;
             at = record.range.end;
             body.clear();
-            body.push(record.attributes);
-            // Only a negative timestamp, which means that the record has none, can be out of range.
-            put_signed(&mut body, record.timestamp.saturating_sub(base));
-            put_signed(&mut body, record.offset_delta.into());
+            record.put_prefix(base, &mut body);
             put_signed(&mut out, (body.len() + record.fields.len()) as i64);
             out.extend_from_slice(&body);
             out.extend_from_slice(record.fields);

@@ -28,8 +28,8 @@ use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{FetchService, prefetch};
 use crate::lifecycle::{
-    Compactor, CostBudget, GarbageCollector, LogCleaner, ObjectPublisher, Repairer, advance_settled_watermarks,
-    apply_retention, concurrent_jobs, expire_damage_reports,
+    Compactor, CostBudget, GarbageCollector, LogCleaner, ObjectPublisher, Repairer, RetentionLookups,
+    advance_settled_watermarks, apply_retention_with, concurrent_jobs, expire_damage_reports,
 };
 use crate::metadata::Cluster;
 use crate::produce::ProduceService;
@@ -295,14 +295,6 @@ fn start_shard_tasks(
         tokio::spawn(crate::controller::run_controller(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::measure_shard_loads(cluster.clone())),
         tokio::spawn(advance_settled_watermarks(cluster.clone(), shards.clone(), settle_interval)),
-        tokio::spawn(apply_retention(
-            cluster.clone(),
-            shards.clone(),
-            services.sequencers.clone(),
-            store.clone(),
-            StaticBrokerConfigs::from(config),
-            services.lifecycle_metrics.retention.clone(),
-        )),
         tokio::spawn(garbage_collector.run()),
         tokio::spawn(crate::metadata::record_format_level(cluster.clone(), config.data_dir.clone())),
         #[cfg(feature = "test-format-level")]
@@ -383,7 +375,7 @@ fn start_console(sources: MetricSources, rpc: &RpcService, http: Option<&HttpSer
     tokio::spawn(history.run())
 }
 
-/// Object compaction and log cleaning.
+/// Object compaction, log cleaning and retention.
 fn start_compaction(
     context: &BrokerContext,
     services: &ShardServices,
@@ -435,7 +427,13 @@ fn start_compaction(
         budget,
         metrics: services.lifecycle_metrics.cleaning.clone(),
     };
-    background.extend([tokio::spawn(compactor.run()), tokio::spawn(cleaner.run())]);
+    let configs = StaticBrokerConfigs::from(config);
+    let lookups = Some(RetentionLookups::new(&cleaner.publisher, configs.clone(), cache.for_catch_up()));
+    let (sequencers, metrics) = (services.sequencers.clone(), services.lifecycle_metrics.retention.clone());
+    let retention =
+        apply_retention_with(cluster.clone(), shards.clone(), sequencers, store.clone(), configs, metrics, lookups);
+    background.push(tokio::spawn(retention));
+    background.extend([tokio::spawn(compactor.run()), tokio::spawn(cleaner.run_with_map(config.cleaner_map_bytes))]);
     background.push(tokio::spawn(expire_damage_reports(cache.damaged().clone(), shards.clone())));
     Repairer { shards: shards.clone(), publisher, catch_up_cache: cache.for_catch_up(), turn: Default::default() }
 }

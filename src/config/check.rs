@@ -100,6 +100,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         group_share_partition_max_record_locks: settings.group_share_partition_max_record_locks.unwrap_or(2000),
         compacted_object_bytes: settings.compacted_object_bytes.map_or(32 * MIB, |size| size.0),
         compaction_delay_max: duration(settings.compaction_delay_max, Duration::from_secs(600)),
+        cleaner_map_bytes: settings.cleaner_map_bytes.map_or(64 * MIB, |size| size.0),
         lifecycle_cost_percent: settings.lifecycle_cost_percent.unwrap_or(100.0),
         gc_interval: duration(settings.gc_interval, Duration::from_secs(3600)),
         offsets_retention: duration(settings.offsets_retention, Duration::from_secs(7 * 24 * 3600)),
@@ -292,6 +293,7 @@ fn check_numbers(config: &Config) -> Result<(), ConfigError> {
         "compacted_object_bytes",
         "must be from 1MiB to 256MiB",
     )?;
+    require((48..=16_384 * MIB).contains(&config.cleaner_map_bytes), "cleaner_map_bytes", "must be from 48B to 16GiB")?;
     let is_valid_plan = config.cost_plan_dollars_per_month.is_none_or(|dollars| dollars.is_finite() && dollars > 0.0);
     require(is_valid_plan, "cost_plan_dollars_per_month", "must be above 0")?;
     require(

@@ -131,6 +131,7 @@ const VALUES: &[SettingValue] = &[
     ("group_share_partition_max_record_locks", "300", "300"),
     ("compacted_object_bytes", "8MiB", "\"8MiB\""),
     ("compaction_delay_max", "1min", "\"1min\""),
+    ("cleaner_map_bytes", "8MiB", "\"8MiB\""),
     ("lifecycle_cost_percent", "50", "50.0"),
     ("prices_file", "/dev/null", "\"/dev/null\""),
     ("cost_plan_dollars_per_month", "900", "900.0"),

@@ -120,6 +120,7 @@ pub struct Config {
     pub compacted_object_bytes: usize,
     pub compaction_delay_max: Duration,
     pub lifecycle_cost_percent: f64,
+    pub cleaner_map_bytes: usize,
     pub offsets_retention: Duration,
     pub offsets_topic_partitions: i32,
     pub transaction_max_timeout: Duration,

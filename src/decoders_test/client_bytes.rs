@@ -281,6 +281,9 @@ fn reading_record_batches_stays_within_the_limit() {
             }
             let _ = records::find_timestamp(&bytes, Offset(i64::MAX), Offset(0), i64::MAX, INFLATED_BYTES_MAX);
             let _ = records::max_timestamp(&bytes, Offset(i64::MAX), Offset(0), INFLATED_BYTES_MAX);
+            if let Ok(batch) = &batch::StoredBatch::split_from(&mut bytes.clone()) {
+                let _ = batch::StreamedRecords { batch, inflated_bytes_max: INFLATED_BYTES_MAX }.for_each(|_| ());
+            }
             let _ = patch::append_patched(&bytes, Offset(1), LeaderEpoch(1), Some(1), &mut BufList::new());
         });
     }

@@ -6,33 +6,33 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep};
-use tracing::{debug, warn};
+use tracing::warn;
 
-use crate::batch::BufList;
 use crate::cache::Cache;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs, split_list};
-use crate::fetch::{Block, LoadError, load_batches, load_index};
-use crate::lifecycle::compacted_object::LoadedInput;
-use crate::lifecycle::compaction_planner::{CompactionInput, extents};
+use crate::lifecycle::cleaning_pass::{LedPartition, Pass, PassError, RepairScope};
+use crate::lifecycle::compaction_planner::{extent_time_max, extents};
 use crate::lifecycle::cost_budget::CostBudget;
-use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::lifecycle::log_cleaner::{
-    AbortedTransaction, CleaningError, CleaningPlan, CleaningPolicy, KeyMapping, KeyOffsetMap, LogFilter, LogRange,
-    MAP_BYTES_DEFAULT, MappingStatus, PartitionLog, PassOptions, StoredRange, plan,
+    CleaningError, CleaningPlan, CleaningPolicy, KeyOffsetMap, LogRange, MAP_BYTES_DEFAULT, PartitionLog, PassOptions,
+    plan,
 };
 use crate::lifecycle::metrics::CleanerMetrics;
-use crate::lifecycle::publisher::{ObjectPublisher, PublishError};
+use crate::lifecycle::publisher::ObjectPublisher;
+use crate::lifecycle::retention::RetentionPolicy;
 use crate::lifecycle::store_clock::StoreClock;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::metadata::{Cluster, Topic};
-use crate::replica::{LocalShard, LocalShards};
+use crate::replica::LocalShards;
 use crate::runtime::spawn_blocking;
-use crate::shard::{
-    AbortedTxn, BatchPointer, CleaningProgress, CompleteCleaning, PartitionState, ShardEntry, ShardState,
-};
-use crate::types::{Partition, Timestamp, TopicId, with_causes};
+use crate::shard::{BatchPointer, PartitionState, ShardState};
+use crate::simulated;
+use crate::types::{Offset, Partition, ShardId, Slot, Timestamp, TopicId, with_causes};
+
+/// The limit for the decompressed records of a batch. It must not be a config: a batch that one pass has skipped and a
+/// later one decodes would outlive the tombstones of its keys. This is the default of `max.decompressed.message.bytes`.
+const INFLATED_BYTES_MAX: usize = i32::MAX as usize - 8;
 
 /// A partition whose cleaning has failed is left out for this many pauses.
 const FAILED_BACKOFFS: u32 = 20;
@@ -60,7 +60,9 @@ pub struct LogCleaner {
 struct TopicCleaning {
     policy: CleaningPolicy,
     delete_retention_ms: i64,
-    inflated_bytes_max: usize,
+    extent_time_max: Timestamp,
+    /// A lowered `max.decompressed.message.bytes`. Passes of release 0.1.0 skipped larger batches.
+    earlier_limit: Option<usize>,
 }
 
 impl TopicCleaning {
@@ -74,33 +76,18 @@ impl TopicCleaning {
                 lag_max_ms: number("max.compaction.lag.ms"),
             },
             delete_retention_ms: number("delete.retention.ms"),
-            inflated_bytes_max: usize::try_from(number("max.decompressed.message.bytes")).unwrap_or(0),
+            extent_time_max: extent_time_max(RetentionPolicy::of(topic, resolver).as_ref()),
+            earlier_limit: Some(number("max.decompressed.message.bytes") as usize)
+                .filter(|limit| *limit < INFLATED_BYTES_MAX),
         })
     }
 }
 
 /// A partition that is due.
 struct DuePartition {
-    shard: Arc<LocalShard>,
-    term: u64,
-    partition: Arc<PartitionState>,
+    led: LedPartition,
     plan: CleaningPlan,
     config: TopicCleaning,
-}
-
-#[derive(Debug, thiserror::Error)]
-enum PassError {
-    #[error("the batches of an extent cannot be loaded: {0:?}")]
-    Load(LoadError),
-    #[error(transparent)]
-    Cleaning(#[from] CleaningError),
-    #[error(transparent)]
-    Publish(#[from] PublishError),
-    /// Records were deleted, or the leader has changed.
-    #[error("the pointers have changed")]
-    PointersChanged,
-    #[error("the cleaning task failed")]
-    Task,
 }
 
 impl PassError {
@@ -113,38 +100,118 @@ impl PassError {
 /// others.
 type FailedPartitions = HashMap<Partition, Instant>;
 
+/// What the cleaner remembers between passes.
+#[derive(Default)]
+struct History {
+    failed: FailedPartitions,
+    /// The completed repairs, by shard and term. In any other term a broker of release 0.1.0 may have been the leader.
+    repaired: HashMap<(ShardId, u64), HashMap<Slot, RepairScope>>,
+}
+
+impl History {
+    fn repaired(&mut self, led: &LedPartition) -> &mut HashMap<Slot, RepairScope> {
+        self.repaired.entry((led.shard, led.term)).or_default()
+    }
+}
+
 impl LogCleaner {
     /// Cleans one partition at a time, the one with the highest share of dirty bytes first.
     pub async fn run(self) {
+        self.run_with_map(MAP_BYTES_DEFAULT).await;
+    }
+
+    /// The same with a key map of this size.
+    pub(crate) async fn run_with_map(self, map_bytes: usize) {
         let mut clock = StoreClock::default();
         let mut configs = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), TopicCleaning::of);
-        let mut failed = FailedPartitions::new();
+        let map_bytes = simulated::limit("cleaner_map_bytes", map_bytes, 96..=480);
+        let mut history = History::default();
         loop {
-            failed.retain(|_, until| Instant::now() < *until);
+            history.failed.retain(|_, until| Instant::now() < *until);
+            self.repair_cleaned_partitions(&mut history).await;
             let now = clock.now_ms(self.publisher.store()).await.ok().flatten();
             let due = match now {
-                Some(now) => self.find_due(configs.get(), now, &failed).await.map(|due| (due, now)),
+                Some(now) => self.find_due(configs.get(), now, &history.failed).await.map(|due| (due, now)),
                 None => None,
             };
             let Some((due, now)) = due else {
                 sleep(self.backoff).await;
                 continue;
             };
-            let partition = due.partition.id;
-            self.publisher.set_in_cleaning(Some((due.shard.id, due.partition.slot)));
-            let result = self.clean(due, now).await;
-            self.publisher.set_in_cleaning(None);
-            match result {
-                Ok(()) => {
-                    self.metrics.passes.fetch_add(1, Ordering::Relaxed);
+            if let Err(e) = self.clean(&due, now, map_bytes, &mut history).await {
+                self.report_failure(&due.led, &e, &mut history);
+                sleep(self.backoff).await;
+            }
+        }
+    }
+
+    async fn clean(
+        &self,
+        due: &DuePartition,
+        now: Timestamp,
+        map_bytes: usize,
+        history: &mut History,
+    ) -> Result<(), PassError> {
+        let DuePartition { led, plan, config } = due;
+        let pass = Pass::begin(self, led);
+        if history.repaired(led).get(&led.partition.slot) != Some(&RepairScope::AllPasses) {
+            let is_changed = pass.repair(RepairScope::AllPasses).await?;
+            history.repaired(led).insert(led.partition.slot, RepairScope::AllPasses);
+            if is_changed {
+                // The next plan has the new extents.
+                return Ok(());
+            }
+        }
+        let options = PassOptions {
+            now,
+            delete_retention_ms: config.delete_retention_ms,
+            inflated_bytes_max: INFLATED_BYTES_MAX,
+        };
+        let map = KeyOffsetMap::for_plan(plan, map_bytes, rand::random());
+        pass.clean(plan, options, map, config.extent_time_max, config.earlier_limit).await?;
+        self.metrics.passes.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Repairs each partition that was ever cleaned once per term, whether or not it is due or its topic is still
+    /// compacted. Returns after one pause at the latest, so that passes continue.
+    async fn repair_cleaned_partitions(&self, history: &mut History) {
+        let deadline = Instant::now() + self.backoff;
+        let with_term = self.shards.all().into_iter().filter_map(|shard| {
+            let leadership = *shard.group.leadership().borrow();
+            leadership.is_ready.then_some((shard, leadership.term))
+        });
+        let shards: Vec<_> = with_term.collect();
+        history.repaired.retain(|key, _| shards.iter().any(|(shard, term)| (shard.id, *term) == *key));
+        for (shard, term) in shards {
+            let repaired = history.repaired.entry((shard.id, term)).or_default();
+            let is_waiting = |partition: &&Arc<PartitionState>| {
+                partition.cleaning.first_dirty > Offset(0)
+                    && !repaired.contains_key(&partition.slot)
+                    && !history.failed.contains_key(&partition.id)
+            };
+            let waiting: Vec<_> =
+                shard.replica().read(ShardState::clone).partitions().filter(is_waiting).cloned().collect();
+            for partition in waiting {
+                let led = LedPartition { shard: shard.id, term, partition };
+                match Pass::begin(self, &led).repair(RepairScope::CompletePasses).await {
+                    Ok(_) => drop(history.repaired(&led).insert(led.partition.slot, RepairScope::CompletePasses)),
+                    Err(e) => self.report_failure(&led, &e, history),
                 }
-                Err(e) => {
-                    self.metrics.failed_passes.fetch_add(1, Ordering::Relaxed);
-                    warn!(?partition, error = with_causes(&e), "log cleaning failed, retrying later");
-                    failed.insert(partition, Instant::now() + self.backoff * e.backoffs());
-                    sleep(self.backoff).await;
+                if Instant::now() >= deadline {
+                    return;
                 }
             }
+        }
+    }
+
+    fn report_failure(&self, led: &LedPartition, error: &PassError, history: &mut History) {
+        let partition = led.partition.id;
+        self.metrics.failed_passes.fetch_add(1, Ordering::Relaxed);
+        warn!(?partition, error = with_causes(error), "log cleaning failed, retrying later");
+        history.failed.insert(partition, Instant::now() + self.backoff * error.backoffs());
+        if matches!(error, PassError::Cleaning(CleaningError::UnexpectedMarker(_))) {
+            history.repaired(led).remove(&led.partition.slot);
         }
     }
 
@@ -168,142 +235,11 @@ impl LogCleaner {
             let of_shard = spawn_blocking(move || dirtiest_partition(&state, &configs, &failed, now));
             let Some((partition, plan, config)) = of_shard.await.ok().flatten() else { continue };
             if dirtiest.as_ref().is_none_or(|dirtiest| plan.dirty_ratio > dirtiest.plan.dirty_ratio) {
-                dirtiest = Some(DuePartition { shard, term: leadership.term, partition, plan, config });
+                let led = LedPartition { shard: shard.id, term: leadership.term, partition };
+                dirtiest = Some(DuePartition { led, plan, config });
             }
         }
         dirtiest
-    }
-
-    /// One pass over a partition.
-    async fn clean(&self, due: DuePartition, now: Timestamp) -> Result<(), PassError> {
-        let DuePartition { shard, term, partition, plan, config } = due;
-        let options = PassOptions {
-            now,
-            delete_retention_ms: config.delete_retention_ms,
-            inflated_bytes_max: config.inflated_bytes_max,
-        };
-        let extents = extents(&partition);
-        let mut filter = self.map_keys(&partition, &extents, &plan, options).await?;
-        let end = filter.end();
-        let mut progress = CleaningProgress { first_dirty: end, next_delete_horizon: None };
-        let mut cleaned = CleanedExtents::default();
-        for extent in extents.iter().take_while(|extent| extent.base_offset < end) {
-            let (bytes, aborted) = self.load_extent(&partition, extent).await?;
-            let (bytes_before, range, has_aborted) = (bytes.clone(), *extent, !aborted.is_empty());
-            let filtered = spawn_blocking(move || {
-                let mut out = BufList::new();
-                let stats = filter.filter(&stored_range(&range, &bytes, &aborted), &mut out);
-                (filter, stats, join(out))
-            });
-            let (returned, stats, remaining) = filtered.await.map_err(|_| PassError::Task)?;
-            filter = returned;
-            let stats = stats?;
-            self.metrics.bytes_read.fetch_add(stats.bytes_read, Ordering::Relaxed);
-            self.metrics.bytes_retained.fetch_add(stats.bytes_retained, Ordering::Relaxed);
-            let horizons = progress.next_delete_horizon.into_iter().chain(stats.next_delete_horizon);
-            progress.next_delete_horizon = horizons.min();
-            // The index must not contain an aborted transaction longer than the log contains its marker.
-            if remaining == bytes_before && !has_aborted {
-                self.publish(&shard, term, &partition, std::mem::take(&mut cleaned)).await?;
-                continue;
-            }
-            cleaned.push(extent, remaining);
-            if cleaned.bytes >= self.object_bytes / 2 {
-                self.publish(&shard, term, &partition, std::mem::take(&mut cleaned)).await?;
-            }
-        }
-        self.publish(&shard, term, &partition, cleaned).await?;
-        let entry = ShardEntry::CompleteCleaning(CompleteCleaning { term, slot: partition.slot, progress });
-        self.publisher.propose(shard.id, entry).await?;
-        debug!(partition = ?partition.id, first_dirty = end.0, "partition cleaned");
-        Ok(())
-    }
-
-    /// Reads the keys of the dirty extents.
-    async fn map_keys(
-        &self,
-        partition: &PartitionState,
-        extents: &[BatchPointer],
-        plan: &CleaningPlan,
-        options: PassOptions,
-    ) -> Result<LogFilter, PassError> {
-        let map = KeyOffsetMap::for_plan(plan, MAP_BYTES_DEFAULT, rand::random());
-        let mut mapping = KeyMapping::new(plan, options, map);
-        let is_dirty = |extent: &&BatchPointer| extent.last_offset >= plan.first_dirty && extent.base_offset < plan.end;
-        for extent in extents.iter().filter(is_dirty) {
-            let (bytes, aborted) = self.load_extent(partition, extent).await?;
-            let range = *extent;
-            let mapped = spawn_blocking(move || {
-                let status = mapping.add(&stored_range(&range, &bytes, &aborted));
-                (mapping, status)
-            });
-            let (returned, status) = mapped.await.map_err(|_| PassError::Task)?;
-            mapping = returned;
-            if status? == MappingStatus::Complete {
-                break;
-            }
-        }
-        Ok(mapping.into_filter())
-    }
-
-    /// All batches of an extent, and the aborted transactions with records in it.
-    async fn load_extent(
-        &self,
-        partition: &PartitionState,
-        extent: &BatchPointer,
-    ) -> Result<(Bytes, Vec<AbortedTransaction>), PassError> {
-        self.budget.spend_on_read(extent);
-        let load = async {
-            let index = load_index(&self.catch_up_cache, extent).await?;
-            let mut bytes = BytesMut::with_capacity(extent.len as usize);
-            for block in index.blocks {
-                bytes.extend(load_batches(&self.catch_up_cache, &block).await?.into_chunks());
-            }
-            self.publisher.object_access.add_read(partition.id.topic, &[*extent], extent.len);
-            let of_state = partition.transactions.aborted_between(extent.base_offset, extent.last_offset + 1);
-            let aborted = index.aborted.into_iter().chain(of_state).map(AbortedTransaction::from);
-            Ok((bytes.freeze(), aborted.collect()))
-        };
-        load.await.map_err(PassError::Load)
-    }
-
-    /// Writes cleaned extents as one new extent, which replaces them.
-    async fn publish(
-        &self,
-        shard: &LocalShard,
-        term: u64,
-        partition: &PartitionState,
-        cleaned: CleanedExtents,
-    ) -> Result<(), PassError> {
-        if cleaned.extents.is_empty() {
-            return Ok(());
-        }
-        let input = CompactionInput { slot: partition.slot, pointers: cleaned.extents };
-        // The filter has removed the records of aborted transactions.
-        let loaded = vec![LoadedInput { partition: partition.id, input, blocks: cleaned.blocks, aborted: Vec::new() }];
-        self.budget.spend_on_put();
-        let published = self.publisher.publish(shard.id, term, cleaned.level, loaded).await?;
-        if published.replaced == 1 { Ok(()) } else { Err(PassError::PointersChanged) }
-    }
-}
-
-/// Adjacent extents after cleaning.
-#[derive(Default)]
-struct CleanedExtents {
-    extents: Vec<BatchPointer>,
-    /// The remaining batches of each extent.
-    blocks: Vec<LoadedBlock>,
-    bytes: u64,
-    /// The highest level of the extents.
-    level: u8,
-}
-
-impl CleanedExtents {
-    fn push(&mut self, extent: &BatchPointer, remaining: Bytes) {
-        self.bytes += remaining.len() as u64;
-        self.level = self.level.max(extent.level);
-        self.extents.push(*extent);
-        self.blocks.push(LoadedBlock { block: Block::of_batches(*extent), bytes: remaining.into() });
     }
 }
 
@@ -345,29 +281,14 @@ fn plan_partition(partition: &PartitionState, config: &TopicCleaning, now: Times
     plan(&log, &config.policy, now)
 }
 
-impl From<AbortedTxn> for AbortedTransaction {
-    fn from(AbortedTxn { producer_id, first_offset, last_offset }: AbortedTxn) -> AbortedTransaction {
-        AbortedTransaction { first_offset, marker_offset: last_offset, producer_id }
-    }
-}
-
-fn stored_range<'a>(extent: &BatchPointer, bytes: &'a Bytes, aborted: &'a [AbortedTransaction]) -> StoredRange<'a> {
-    StoredRange { bytes, first_offset: extent.base_offset, next_offset: extent.last_offset + 1, aborted }
-}
-
-fn join(out: BufList) -> Bytes {
-    let mut joined = BytesMut::with_capacity(out.len());
-    out.into_chunks().iter().for_each(|chunk| joined.extend_from_slice(chunk));
-    joined.freeze()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::shard::{
-        BatchMetadata, BrokerFence, CreatePartitions, Extent, ObjectAppend, PartitionBatches, ReplacePointers, Slot,
+        BatchMetadata, BrokerFence, CreatePartitions, Extent, ObjectAppend, PartitionBatches, ReplacePointers,
+        ShardEntry,
     };
-    use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, Offset};
+    use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind};
 
     const TERM: u64 = 1;
 
@@ -401,7 +322,7 @@ mod tests {
     fn partitions_whose_cleaning_has_failed_do_not_stop_others() {
         let state = compacted_shard();
         let policy = CleaningPolicy { dirty_ratio_min: 0.5, lag_min_ms: 0, lag_max_ms: i64::MAX };
-        let config = TopicCleaning { policy, delete_retention_ms: 0, inflated_bytes_max: 1 << 20 };
+        let config = TopicCleaning { policy, delete_retention_ms: 0, extent_time_max: i64::MAX, earlier_limit: None };
         let configs = HashMap::from([(TopicId::default(), config)]);
         let mut failed = FailedPartitions::new();
         for _ in 0..2 {

@@ -19,8 +19,11 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 
 use crate::cache::DEFAULT_LAYOUT;
+use crate::dynamic_config::{ConfigResolver, split_list};
 use crate::lifecycle::retention::RetentionPolicy;
+use crate::metadata::Topic;
 use crate::shard::{BatchPointer, PartitionState, ShardState};
+use crate::simulated::limit;
 use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, Offset, Slot, Timestamp, TopicId};
 
 /// Extents of one level that become one extent of the next. So a partition has at most about twice as many per level.
@@ -42,6 +45,14 @@ pub const REPLACED_POINTERS_MAX: usize = 16 * 1024;
 const RETENTION_TIME_FRACTION: Timestamp = 8;
 /// But it may always cover this time.
 const EXTENT_TIME_MIN: Timestamp = 600_000;
+
+fn merge_extents() -> usize {
+    limit("merge_extents", MERGE_EXTENTS, 2..=4)
+}
+
+fn objects_max() -> u64 {
+    limit("objects_per_round", OBJECTS_MAX as usize, 1..=2) as u64
+}
 
 /// Pointers of several partitions that one object replaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,6 +147,23 @@ pub fn next_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<Compaction
     jobs
 }
 
+/// `max.compaction.lag.ms` of a topic with `cleanup.policy=compact`.
+pub(super) fn cleaning_lag_max(topic: &Topic, resolver: ConfigResolver<'_>) -> Option<Duration> {
+    let is_cleaned =
+        split_list(resolver.topic_value(&topic.configs, "cleanup.policy")).any(|policy| policy == "compact");
+    is_cleaned.then(|| Duration::from_millis(resolver.topic_number(&topic.configs, "max.compaction.lag.ms") as u64))
+}
+
+/// The value for [`PlannerInput::delay_max`]. Only extents are cleaned, so records must not wait for longer than the
+/// [`cleaning_lag_max`] of their topic.
+pub(super) fn shortest_delay(state: &ShardState, lags: &HashMap<TopicId, Duration>, delay_max: Duration) -> Duration {
+    let lag_if_waiting = |partition: &Arc<PartitionState>| {
+        let lag = *lags.get(&partition.id.topic).filter(|lag| **lag < delay_max)?;
+        waiting_pointers(state, partition).next().map(|_| lag)
+    };
+    state.partitions().filter_map(lag_if_waiting).min().unwrap_or(delay_max)
+}
+
 /// Whether there are settled pointers into write-ahead objects, which a job could compact.
 pub fn has_waiting_pointers(state: &ShardState, input: &PlannerInput<'_>) -> bool {
     let is_stored = |pointer: BatchPointer| pointer.control.is_none();
@@ -156,7 +184,8 @@ fn waiting_pointers<'a>(
 
 /// Whether a job for this many waiting pointers is due.
 fn is_due(pointers: usize, bytes: u64, input: &PlannerInput<'_>) -> bool {
-    pointers > 0 && (bytes >= input.object_bytes || pointers >= POINTERS_MAX || input.waited >= input.delay_max)
+    let pointers_max = limit("waiting_pointers", POINTERS_MAX, 4..=64);
+    pointers > 0 && (bytes >= input.object_bytes || pointers >= pointers_max || input.waited >= input.delay_max)
 }
 
 fn first_level_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJob> {
@@ -185,7 +214,7 @@ fn first_level_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<Compact
     for ((broker, epoch, sequence), bytes) in bytes_by_object {
         objects.entry(broker).or_default().insert((epoch, sequence), bytes);
     }
-    let new_objects = (bytes / input.object_bytes).clamp(1, OBJECTS_MAX);
+    let new_objects = (bytes / input.object_bytes).clamp(1, objects_max());
     let newest = newest_objects(&objects, new_objects * input.object_bytes);
     let is_old = |pointer: &BatchPointer| {
         let object = pointer.object;
@@ -231,7 +260,7 @@ fn fill_objects(level: u8, inputs: impl Iterator<Item = CompactionInput>, object
     let inputs: Vec<CompactionInput> = inputs.map(|input| limit_pointers(input, object_bytes)).collect();
     let total: u64 = inputs.iter().map(CompactionInput::bytes).sum();
     // Inputs that were selected for three objects are often slightly smaller than three.
-    let objects = ((total + object_bytes / 4) / object_bytes).clamp(1, OBJECTS_MAX) as usize;
+    let objects = ((total + object_bytes / 4) / object_bytes).clamp(1, objects_max()) as usize;
     let mut jobs: Vec<CompactionJob> = Vec::new();
     let mut bytes = 0;
     for input in inputs {
@@ -258,7 +287,8 @@ fn limit_pointers(mut input: CompactionInput, object_bytes: u64) -> CompactionIn
         bytes += pointer.len;
         fits
     };
-    let fitting = input.pointers.iter().take(REPLACED_POINTERS_MAX).take_while(fits).count();
+    let pointers_max = limit("pointers_per_extent", REPLACED_POINTERS_MAX, 4..=32);
+    let fitting = input.pointers.iter().take(pointers_max).take_while(fits).count();
     input.pointers.truncate(fitting);
     input
 }
@@ -267,7 +297,7 @@ fn merge_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJob
     // By class and level: the inputs, their bytes, and whether a partition has many extents.
     let mut candidates: BTreeMap<(RetentionClass, u8), (Vec<CompactionInput>, u64, bool)> = BTreeMap::new();
     let may_merge = |partition: &&Arc<PartitionState>| {
-        Some(partition.slot) != input.in_cleaning && partition.pointers.len() >= MERGE_EXTENTS
+        Some(partition.slot) != input.in_cleaning && partition.pointers.len() >= merge_extents()
     };
     for partition in input.partitions(state).filter(may_merge) {
         let policy = input.policies.get(&partition.id.topic);
@@ -298,9 +328,9 @@ fn mergeable_extents(
     let runs = extents.chunk_by(|a, b| a.level == b.level && is_small(a) && is_small(b));
     // A single wrong timestamp must not prevent all later merges.
     let is_short = |extents: &&[BatchPointer]| covers_short_time(extents, policy);
-    let mergeable = runs.filter_map(|run| Some((run.windows(MERGE_EXTENTS).find(is_short)?, run.len())));
+    let mergeable = runs.filter_map(|run| Some((run.windows(merge_extents()).find(is_short)?, run.len())));
     let (extents, run_len) = mergeable.max_by_key(|(_, run_len)| *run_len)?;
-    Some((extents.to_vec(), run_len >= 2 * MERGE_EXTENTS))
+    Some((extents.to_vec(), run_len >= 2 * merge_extents()))
 }
 
 /// The compacted part of a partition, which can be merged and cleaned. Write-ahead objects also contain other partitions.
@@ -315,12 +345,16 @@ fn is_small(extent: &BatchPointer, object_bytes: u64) -> bool {
 
 /// Whether one extent may cover the time of all of these.
 fn covers_short_time(extents: &[BatchPointer], policy: Option<&RetentionPolicy>) -> bool {
-    let time_max = policy
-        .and_then(|policy| policy.time_ms)
-        .map_or(Timestamp::MAX, |time| (time / RETENTION_TIME_FRACTION).max(EXTENT_TIME_MIN));
     let times = extents.iter().map(|extent| extent.max_timestamp);
     let (oldest, newest) = (times.clone().min().unwrap_or_default(), times.max().unwrap_or_default());
-    newest.saturating_sub(oldest) <= time_max
+    newest.saturating_sub(oldest) <= extent_time_max(policy)
+}
+
+/// The time that one extent may cover, in ms.
+pub(super) fn extent_time_max(policy: Option<&RetentionPolicy>) -> Timestamp {
+    policy
+        .and_then(|policy| policy.time_ms)
+        .map_or(Timestamp::MAX, |time| (time / RETENTION_TIME_FRACTION).max(EXTENT_TIME_MIN))
 }
 
 /// Moves the extents in nearly empty objects to the next level, so that the objects can be deleted.
@@ -338,13 +372,14 @@ fn release_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJ
         }
     }
     let is_due = |objects: &HashMap<ObjectId, u64, FixedState>| {
-        objects.len() as u64 > EMPTY_OBJECTS_MAX + 2 * objects.values().sum::<u64>() / input.object_bytes
+        let empty_max = limit("empty_objects", EMPTY_OBJECTS_MAX as usize, 4..=8) as u64;
+        objects.len() as u64 > empty_max + 2 * objects.values().sum::<u64>() / input.object_bytes
     };
     let due = groups.into_iter().find(|((_, level), objects)| *level < u8::MAX && is_due(objects));
     let Some(((class, level), objects)) = due else { return Vec::new() };
     let mut emptiest: Vec<(u64, ObjectId)> = objects.into_iter().map(|(object, bytes)| (bytes, object)).collect();
     emptiest.sort_unstable();
-    let emptiest: HashSet<ObjectId> = emptiest.into_iter().take(MERGE_EXTENTS).map(|(_, object)| object).collect();
+    let emptiest: HashSet<ObjectId> = emptiest.into_iter().take(merge_extents()).map(|(_, object)| object).collect();
     let of_class = partitions().filter(|partition| class_of(partition) == class);
     let inputs = of_class.filter_map(|partition| {
         let policy = input.policies.get(&partition.id.topic);

@@ -303,3 +303,34 @@ fn no_partition_is_left_out_of_inputs_for_nearly_three_objects() {
     shard.settle(0, 1);
     assert_eq!(ranges(shard.plan(0)).len(), 29);
 }
+
+#[test]
+fn the_lag_of_a_topic_shortens_the_delay_only_while_its_records_wait() {
+    let mut shard = Shard::new(1);
+    let lags = HashMap::from([(TopicId::default(), Duration::from_secs(5))]);
+    let delay = |shard: &Shard, seconds| shortest_delay(&shard.state, &lags, Duration::from_secs(seconds)).as_secs();
+    shard.append(0, &[0], 100, 0);
+    shard.settle(0, 1);
+    assert_eq!([delay(&shard, 600), delay(&shard, 1)], [5, 1]);
+    shard.compact();
+    assert_eq!(delay(&shard, 600), 600);
+}
+
+#[test]
+fn many_small_pointers_are_due_and_are_replaced_in_several_steps() {
+    let mut shard = Shard::new(1);
+    shard.append(0, &[0], 1, 0);
+    let input = PlannerInput {
+        policies: &shard.policies,
+        object_bytes: u64::MAX,
+        waited: Duration::ZERO,
+        delay_max: Duration::MAX,
+        unreadable: &shard.unreadable,
+        includes_extents: false,
+        in_cleaning: None,
+    };
+    assert_eq!([POINTERS_MAX - 1, POINTERS_MAX].map(|pointers| is_due(pointers, 1, &input)), [false, true]);
+    let pointer = shard.state.partition_in_slot(Slot(0)).unwrap().pointers.first().unwrap();
+    let waiting = CompactionInput { slot: Slot(0), pointers: vec![pointer; POINTERS_MAX] };
+    assert_eq!(limit_pointers(waiting, u64::MAX).pointers.len(), REPLACED_POINTERS_MAX);
+}

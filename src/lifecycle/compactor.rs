@@ -13,7 +13,9 @@ use tracing::{debug, info, warn};
 use crate::cache::Cache;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::lifecycle::compacted_object::{LoadedInput, load_inputs};
-use crate::lifecycle::compaction_planner::{CompactionJob, PlannerInput, has_waiting_pointers, next_jobs};
+use crate::lifecycle::compaction_planner::{
+    CompactionJob, PlannerInput, cleaning_lag_max, has_waiting_pointers, next_jobs, shortest_delay,
+};
 use crate::lifecycle::cost_budget::{CostBudget, POINTERS_REGARDLESS_OF_COST};
 use crate::lifecycle::metrics::CompactionMetrics;
 use crate::lifecycle::publisher::{ObjectPublisher, PublishError, Published};
@@ -24,7 +26,7 @@ use crate::metadata::Cluster;
 use crate::replica::{LocalShard, LocalShards};
 use crate::runtime::spawn_blocking;
 use crate::shard::{ShardState, Slot};
-use crate::types::{Offset, ShardId, with_causes};
+use crate::types::{Offset, ShardId, TopicId, with_causes};
 
 /// Time between two looks at the shards.
 const TICK: Duration = Duration::from_secs(1);
@@ -77,6 +79,7 @@ impl Compactor {
     pub async fn run(self) {
         let mut progress: HashMap<ShardId, ShardProgress> = HashMap::new();
         let mut policies = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), RetentionPolicy::of);
+        let mut lags = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), cleaning_lag_max);
         loop {
             let started = Instant::now();
             let policies = policies.get();
@@ -86,7 +89,9 @@ impl Compactor {
             let mut jobs = Vec::new();
             for shard in led {
                 let progress = progress.entry(shard.id).or_default();
-                let Some((of_shard, state)) = self.plan(&shard, progress, &policies).await else { continue };
+                let Some((of_shard, state)) = self.plan(&shard, progress, &policies, lags.get()).await else {
+                    continue;
+                };
                 jobs.extend(of_shard.into_iter().map(|job| (shard.clone(), job, state.clone())));
             }
             let throttled = progress.values().filter(|progress| progress.is_throttled).count();
@@ -115,6 +120,7 @@ impl Compactor {
         shard: &LocalShard,
         progress: &mut ShardProgress,
         policies: &Arc<RetentionPolicies>,
+        lags: Arc<HashMap<TopicId, Duration>>,
     ) -> Option<(Vec<CompactionJob>, ShardState)> {
         let state = shard.replica().read(ShardState::clone);
         let waited = progress.waiting_since.map(|since| since.elapsed()).unwrap_or_default();
@@ -125,6 +131,7 @@ impl Compactor {
         let includes_extents = progress.extents_due.is_none_or(|due| due <= Instant::now());
         let plan = move || {
             let (policies, unreadable) = (&policies, &unreadable);
+            let delay_max = shortest_delay(&state, &lags, delay_max);
             let input =
                 PlannerInput { policies, object_bytes, waited, delay_max, unreadable, includes_extents, in_cleaning };
             let mut jobs = next_jobs(&state, &input);

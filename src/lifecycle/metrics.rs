@@ -45,6 +45,8 @@ pub struct CleanerMetrics {
     pub failed_passes: AtomicU64,
     pub bytes_read: AtomicU64,
     pub bytes_retained: AtomicU64,
+    /// Counted again by each pass.
+    pub undecodable_batches: AtomicU64,
 }
 
 /// Only the controller collects garbage.

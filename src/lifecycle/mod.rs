@@ -17,6 +17,7 @@
 //! ```
 
 mod cleaner;
+mod cleaning_pass;
 mod compacted_object;
 mod compaction_planner;
 mod compactor;
@@ -32,6 +33,7 @@ mod rebuild;
 mod referenced_objects;
 mod repair;
 mod retention;
+mod retention_lookups;
 mod salvage;
 mod settled_watermarks;
 #[cfg(feature = "simulation")]
@@ -49,7 +51,9 @@ pub use garbage_collector::{GarbageCollector, handle_referenced_objects};
 pub use metrics::LifecycleMetrics;
 pub use publisher::{ObjectPublisher, UnpublishedObjects, by_entry};
 pub(crate) use repair::{Damage, Repairer, expire_damage_reports};
+pub(crate) use retention::apply_retention_with;
 pub use retention::{RetentionPolicy, apply_retention};
+pub(crate) use retention_lookups::RetentionLookups;
 pub use settled_watermarks::{advance_settled_watermarks, handle_settled_watermark};
 #[cfg(test)]
 pub(crate) use {

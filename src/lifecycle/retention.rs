@@ -11,6 +11,7 @@ use tracing::debug;
 use crate::commit::Sequencers;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs, split_list};
 use crate::lifecycle::metrics::RetentionMetrics;
+use crate::lifecycle::retention_lookups::RetentionLookups;
 use crate::lifecycle::store_clock::StoreClock;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::metadata::{Cluster, Topic};
@@ -18,8 +19,9 @@ use crate::replica::{LocalShard, LocalShards};
 use crate::rpc::RpcResponse;
 use crate::runtime::spawn_blocking;
 use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot};
+use crate::simulated;
 use crate::storage::ObjectStore;
-use crate::types::{Offset, Timestamp, TopicId};
+use crate::types::{Offset, ShardId, Timestamp, TopicId};
 
 /// The most partitions of one log entry.
 pub const PARTITIONS_MAX: usize = 1024;
@@ -51,7 +53,7 @@ impl RetentionPolicy {
     /// Does not pass the last stable offset or a pointer that is not settled.
     pub fn new_log_start(&self, state: &ShardState, partition: &PartitionState, now: Timestamp) -> Option<Offset> {
         let expired_before = self.time_ms.map(|time| now.saturating_sub(time));
-        let mut excess_bytes = self.bytes.map_or(0, |limit| remaining_bytes(partition).saturating_sub(limit));
+        let mut excess_bytes = self.excess_bytes(partition);
         let mut new_log_start = None;
         let pointers = partition.stable_pointers(partition.log_start_offset);
         for pointer in pointers.take_while(|pointer| state.is_settled(pointer)) {
@@ -65,9 +67,14 @@ impl RetentionPolicy {
             } else if has_timestamp || !is_too_old {
                 break;
             }
-            // Records without timestamps expire together with later ones.
+            // Records without timestamps expire together with later ones, or by `RetentionLookups`.
         }
         new_log_start
+    }
+
+    /// The bytes above the limit. The pointer with the log start offset counts as a whole.
+    pub(super) fn excess_bytes(&self, partition: &PartitionState) -> u64 {
+        self.bytes.map_or(0, |limit| remaining_bytes(partition).saturating_sub(limit))
     }
 }
 
@@ -78,7 +85,7 @@ fn remaining_bytes(partition: &PartitionState) -> u64 {
     partition.pointers.stored_bytes().saturating_sub(removed.sum())
 }
 
-/// Checks the partitions of the shards that this broker leads, for ever.
+/// Checks the partitions of the shards that this broker leads, for ever. Decides by the pointers alone.
 pub async fn apply_retention(
     cluster: Cluster,
     shards: Arc<LocalShards>,
@@ -87,12 +94,25 @@ pub async fn apply_retention(
     static_configs: StaticBrokerConfigs,
     metrics: Arc<RetentionMetrics>,
 ) {
+    apply_retention_with(cluster, shards, sequencers, store, static_configs, metrics, None).await;
+}
+
+/// The same. With `lookups` it also asks the object store where the pointers are not enough.
+pub(crate) async fn apply_retention_with(
+    cluster: Cluster,
+    shards: Arc<LocalShards>,
+    sequencers: Arc<Sequencers>,
+    store: Arc<dyn ObjectStore>,
+    static_configs: StaticBrokerConfigs,
+    metrics: Arc<RetentionMetrics>,
+    mut lookups: Option<RetentionLookups>,
+) {
     let mut clock = StoreClock::default();
-    let mut policies = TopicConfigs::new(cluster, static_configs, RetentionPolicy::of);
+    let mut configs = TopicConfigs::new(cluster, static_configs, RetentionPolicy::of);
     let mut last_check = Instant::now();
     loop {
         sleep(CHECK_INTERVAL_MIN).await;
-        let policies = policies.get();
+        let policies = configs.get();
         if last_check.elapsed() < check_interval(&policies) {
             continue;
         }
@@ -101,6 +121,13 @@ pub async fn apply_retention(
             Ok(Some(now)) => {
                 for shard in shards.all() {
                     check_shard(&shard, &sequencers, &policies, now, &metrics).await;
+                }
+                let Some(lookups) = &mut lookups else { continue };
+                for (shard, expired) in lookups.find_expired(&shards, &policies, now).await {
+                    // A retention may have been raised during the lookups.
+                    if Arc::ptr_eq(&policies, &configs.get()) {
+                        advance_log_starts(shard, &expired, &sequencers, &metrics).await;
+                    }
                 }
             }
             Ok(None) => {}
@@ -140,13 +167,22 @@ async fn check_shard(
         state.partitions().filter_map(new_log_start).collect::<Vec<(Slot, Offset)>>()
     };
     let Ok(expired) = spawn_blocking(find_expired).await else { return };
-    for log_start_offsets in expired.chunks(PARTITIONS_MAX) {
+    advance_log_starts(shard.id, &expired, sequencers, metrics).await;
+}
+
+async fn advance_log_starts(
+    shard: ShardId,
+    expired: &[(Slot, Offset)],
+    sequencers: &Sequencers,
+    metrics: &RetentionMetrics,
+) {
+    for log_start_offsets in expired.chunks(simulated::limit("retention_partitions", PARTITIONS_MAX, 1..=3)) {
         let entry = ShardEntry::AdvanceLogStart { log_start_offsets: log_start_offsets.to_vec() };
-        let response = sequencers.propose(shard.id, entry.encode()).await;
+        let response = sequencers.propose(shard, entry.encode()).await;
         let counter =
             if matches!(response, Ok(RpcResponse::Done(_))) { &metrics.entries } else { &metrics.failed_entries };
         counter.fetch_add(1, Ordering::Relaxed);
-        debug!(shard = shard.id.0, partitions = log_start_offsets.len(), ?response, "expired records removed");
+        debug!(shard = shard.0, partitions = log_start_offsets.len(), ?response, "expired records removed");
     }
 }
 

@@ -23,6 +23,7 @@ mod internal_tls;
 mod joining;
 mod lifecycle;
 mod lifecycle_races;
+mod log_cleaning;
 mod metrics;
 mod probes;
 mod produce_and_fetch;

@@ -13,7 +13,7 @@ set -u
 
 # The last two need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts lost_brokers
-    other_version lost_cluster changed_log_entry wrong_zone lost_bucket missing_objects)
+    undecodable_batch other_version lost_cluster changed_log_entry wrong_zone lost_bucket missing_objects)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -77,6 +77,18 @@ many_small_writes() {
     done
     fires MilepostRequestBudgetExhausted MilepostCostAbovePlan
     stop_processes "${pids[@]}"
+}
+
+# Two records of a batch have the same offset.
+undecodable_batch() {
+    PYTHONPATH=$CLUSTER_ROOT/tests/scenarios python3 - "${CLUSTER_BOOTSTRAP%%,*}" <<'END' || fail "writing the batch"
+import sys
+from kafka_client import Client, batch, record
+client = Client(sys.argv[1])
+assert client.create("table", [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1000")], replicas=3) == 0
+assert client.produce("table", batch([record(0), record(0)])) == 0
+END
+    fires MilepostLogCleaningFails
 }
 
 failing_lists() {

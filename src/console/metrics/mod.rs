@@ -268,6 +268,7 @@ impl MetricSources {
             ("compaction_extents_unused", "Extents whose pointers had changed", &compaction.extents_unused),
             ("cleaning_bytes_read", "Bytes of compacted topics read for cleaning", &cleaning.bytes_read),
             ("cleaning_bytes_retained", "Bytes that remained after cleaning", &cleaning.bytes_retained),
+            ("cleaning_undecodable_batches", "Batches that cleaning could not decode", &cleaning.undecodable_batches),
             ("gc_objects_deleted", "Objects deleted by garbage collection", &garbage_collection.objects_deleted),
             ("gc_bytes_deleted", "Bytes of deleted objects", &garbage_collection.bytes_deleted),
             ("gc_requests", "List and delete requests of garbage collection", &garbage_collection.requests),

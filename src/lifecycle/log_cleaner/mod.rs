@@ -6,6 +6,7 @@
 //! - **Promises**: offsets and their order never change. A record is only removed if a newer record with its key exists,
 //!   if it is a tombstone after its delete horizon, if its transaction was aborted, or if it has no key. The last batch
 //!   of each range stays, at least as a header, so that consumers can reach the end of the range.
+//!   Tombstones after a batch that cannot be decoded stay. A range with a damaged batch is never rewritten.
 //! - **Never**: I/O, async, clocks, random numbers.
 //! - **Limits**: the memory of [`KeyOffsetMap`]; [`PassOptions::inflated_bytes_max`] for the records of a batch.
 //!
@@ -22,6 +23,7 @@
 mod key_offset_map;
 mod pass;
 mod plan;
+mod repair;
 mod transactions;
 
 #[cfg(test)]
@@ -36,6 +38,7 @@ mod untrusted_bytes_test;
 pub use key_offset_map::{KeyOffsetMap, MAP_BYTES_DEFAULT, MapFull};
 pub use pass::{FilterStats, KeyMapping, LogFilter, MappingStatus, PassOptions, StoredRange};
 pub use plan::{CleaningPlan, CleaningPolicy, HORIZON_DELAY_MS, LogRange, PartitionLog, plan};
+pub(crate) use repair::AbortRepair;
 pub use transactions::AbortedTransaction;
 
 use crate::batch::BatchError;

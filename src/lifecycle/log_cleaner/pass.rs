@@ -1,9 +1,17 @@
 use bytes::Bytes;
 
 use super::transactions::TransactionTracker;
-use super::{AbortedTransaction, CleaningError, CleaningPlan, KeyOffsetMap, MapFull};
-use crate::batch::{BatchError, BufList, StoredBatch, StoredRecord};
+use super::{AbortedTransaction, CleaningError, CleaningPlan, KeyOffsetMap};
+use crate::batch::{
+    BatchError, BufList, Codec, FilteredRecords, RECORD_HEAD_BYTES_MAX, StoredBatch, StoredRecord, StoredRecords,
+    StreamedRecords,
+};
+use crate::simulated;
 use crate::types::{Offset, Timestamp};
+
+/// A cleaned range may have twice its size, plus this. A producer may have compressed its records much better than the
+/// cleaner does.
+const GROWTH_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Settings of one pass over a partition.
 #[derive(Debug, Clone, Copy)]
@@ -12,12 +20,25 @@ pub struct PassOptions {
     pub now: Timestamp,
     /// `delete.retention.ms`: how long tombstones and transaction markers stay after the first pass that reads them.
     pub delete_retention_ms: i64,
-    /// Limit for the decompressed records of a batch. A larger batch stays as it is. Cleaning a batch takes up to three
-    /// times as much memory.
+    /// Limit for the decompressed records of a batch. A larger batch stays as it is. All passes over a partition
+    /// need the same limit: the keys of such a batch are not mapped later.
     pub inflated_bytes_max: usize,
 }
 
 impl PassOptions {
+    /// The decompressed records; `None` if they are so large that they must be [`streamed`](Self::streamed).
+    fn in_memory(&self, batch: &StoredBatch) -> Result<Option<StoredRecords>, BatchError> {
+        let bytes_max = simulated::limit("cleaner_batch_bytes", RECORD_HEAD_BYTES_MAX, 1..=200);
+        match batch.records(self.inflated_bytes_max.min(bytes_max)) {
+            Err(BatchError::InflatesTooLarge { .. }) => Ok(None),
+            records => records.map(Some),
+        }
+    }
+
+    fn streamed<'a>(&self, batch: &'a StoredBatch) -> StreamedRecords<'a> {
+        StreamedRecords { batch, inflated_bytes_max: self.inflated_bytes_max }
+    }
+
     fn new_delete_horizon(&self) -> Timestamp {
         self.now.saturating_add(self.delete_retention_ms).max(0)
     }
@@ -36,7 +57,7 @@ pub struct StoredRange<'a> {
 
 impl StoredRange<'_> {
     /// The batches, in order. Ends after the first error.
-    fn batches(&self) -> impl Iterator<Item = Result<StoredBatch, BatchError>> {
+    pub(super) fn batches(&self) -> impl Iterator<Item = Result<StoredBatch, BatchError>> {
         let mut rest = self.bytes.clone();
         let mut next_offset = self.first_offset;
         std::iter::from_fn(move || {
@@ -111,8 +132,10 @@ impl KeyMapping {
             let is_control = batch.header().attributes.is_control();
             if is_control {
                 self.transactions.end(&batch)?;
+            } else if batch.header().is_lost_range() {
+                self.transactions.skip_lost_range();
             } else if !self.transactions.is_aborted(&batch) {
-                self.is_full = self.add_batch(&batch).is_err();
+                self.add_batch(&batch)?;
             }
             if !self.is_full {
                 self.mapped_end = self.mapped_end.max(batch.last_offset() + 1).min(self.planned_end);
@@ -134,30 +157,39 @@ impl KeyMapping {
             transactions: TransactionTracker::default(),
             options: self.options,
             end: self.mapped_end,
+            keeps_tombstones: false,
+            first_dirty: self.first_dirty,
+            earlier_limit: None,
         }
     }
 
-    fn add_batch(&mut self, batch: &StoredBatch) -> Result<(), MapFull> {
+    fn add_batch(&mut self, batch: &StoredBatch) -> Result<(), BatchError> {
         if batch.last_offset() < self.first_dirty {
             return Ok(());
         }
         // A batch that cannot be decoded stays as it is. Consumers may not be able to read its records, so older ones
         // must stay as well.
-        let Ok(records) = batch.records(self.options.inflated_bytes_max) else { return Ok(()) };
-        if records.iter().any(|record| record.is_err()) {
-            return Ok(());
-        }
-        self.map.prefetch(records.iter().flatten().filter_map(|record| record.key));
-        for record in records.iter().flatten() {
-            if let Some(key) = record.key
-                && (self.first_dirty..self.planned_end).contains(&record.offset)
-            {
-                self.map.insert(key, record.offset).inspect_err(|_| {
-                    self.mapped_end = self.mapped_end.max(record.offset);
-                })?;
+        let streamed = self.options.streamed(batch);
+        match self.options.in_memory(batch) {
+            Ok(Some(records)) if records.iter().all(|record| record.is_ok()) => {
+                self.map.prefetch(records.iter().flatten().filter_map(|record| record.key));
+                records.iter().flatten().for_each(|record| self.add_record(&record));
+                Ok(())
             }
+            Ok(None) if streamed.for_each(|_| ()).is_ok() => streamed.for_each(|record| self.add_record(record)),
+            _ => Ok(()),
         }
-        Ok(())
+    }
+
+    fn add_record(&mut self, record: &StoredRecord<'_>) {
+        if let Some(key) = record.key
+            && !self.is_full
+            && (self.first_dirty..self.planned_end).contains(&record.offset)
+            && self.map.insert(key, record.offset).is_err()
+        {
+            self.is_full = true;
+            self.mapped_end = self.mapped_end.max(record.offset);
+        }
     }
 }
 
@@ -179,12 +211,39 @@ pub struct LogFilter {
     transactions: TransactionTracker,
     options: PassOptions,
     end: Offset,
+    /// The keys of an earlier batch were not mapped. It may have a value for the key of any tombstone.
+    keeps_tombstones: bool,
+    first_dirty: Offset,
+    earlier_limit: Option<usize>,
+}
+
+/// The records of a batch that stay.
+#[derive(Default)]
+struct Retained {
+    count: i32,
+    has_tombstone: bool,
+    /// `None` for a streamed batch.
+    records: Option<FilteredRecords>,
 }
 
 impl LogFilter {
     /// The first offset that this pass does not clean.
     pub fn end(&self) -> Offset {
         self.end
+    }
+
+    /// Earlier passes may have had this lower [`PassOptions::inflated_bytes_max`]. Tombstones then stay from the first
+    /// clean batch on that exceeds it.
+    pub(crate) fn set_earlier_limit(&mut self, inflated_bytes_max: Option<usize>) {
+        self.earlier_limit = inflated_bytes_max;
+    }
+
+    fn may_have_been_skipped(&self, batch: &StoredBatch) -> bool {
+        let Some(inflated_bytes_max) = self.earlier_limit else { return false };
+        let records = StreamedRecords { batch, inflated_bytes_max };
+        batch.header().base_offset < self.first_dirty
+            && batch.header().attributes.codec() != Ok(Codec::None)
+            && records.for_each(|_| ()).is_err()
     }
 
     /// Appends to `out` what remains of the next range. All ranges from the log start offset on must be passed, in order.
@@ -197,6 +256,7 @@ impl LogFilter {
         self.transactions.add_aborted(range.aborted);
         let mut stats = FilterStats { bytes_read: range.bytes.len() as u64, ..FilterStats::default() };
         let out_start = out.len();
+        let out_max = out_start + 2 * range.bytes.len() + GROWTH_BYTES_MAX;
         let mut batches = range.batches().peekable();
         while let Some(batch) = batches.next() {
             let batch = batch?;
@@ -204,10 +264,13 @@ impl LogFilter {
                 Some(batch.bytes().clone())
             } else if batch.header().attributes.is_control() {
                 self.filter_marker(&batch, &mut stats)?
+            } else if batch.header().is_lost_range() {
+                self.transactions.skip_lost_range();
+                Some(batch.bytes().clone())
             } else if self.transactions.is_aborted(&batch) {
                 None
             } else {
-                self.filter_batch(&batch, &mut stats)?
+                self.filter_batch(&batch, out_max.saturating_sub(out.len()), &mut stats)?
             };
             match remaining {
                 Some(bytes) => out.push(bytes),
@@ -245,34 +308,62 @@ impl LogFilter {
         Ok(Some(marker.bytes().clone()))
     }
 
-    /// Removes the outdated records of a committed batch.
-    fn filter_batch(&self, batch: &StoredBatch, stats: &mut FilterStats) -> Result<Option<Bytes>, BatchError> {
-        let horizon = batch.header().delete_horizon();
-        let is_after_horizon = horizon.is_some_and(|horizon| horizon <= self.options.now);
-        let filtered = batch.records(self.options.inflated_bytes_max).and_then(|records| {
-            self.map.prefetch(records.iter().flatten().filter_map(|record| record.key));
-            records.filter(|record| self.is_retained(record, is_after_horizon))
-        });
-        let Ok(records) = filtered else {
+    /// Removes the outdated records of a committed batch. Fails if the new batch exceeds `bytes_max`.
+    fn filter_batch(
+        &mut self,
+        batch: &StoredBatch,
+        bytes_max: usize,
+        stats: &mut FilterStats,
+    ) -> Result<Option<Bytes>, BatchError> {
+        if !self.keeps_tombstones && self.may_have_been_skipped(batch) {
             stats.undecodable_batches += 1;
-            return Ok(Some(batch.bytes().clone()));
-        };
-        if records.count == 0 {
-            return Ok(None);
+            self.keeps_tombstones = true;
         }
         // A tombstone above the end can still have older records. Its delete horizon is set when it is cleaned.
-        let is_cleaned = batch.last_offset() < self.end;
-        let new_horizon =
-            (records.has_tombstone && horizon.is_none() && is_cleaned).then(|| self.options.new_delete_horizon());
-        if let Some(horizon) = horizon.or(new_horizon)
-            && records.has_tombstone
-        {
-            stats.add_delete_horizon(horizon);
+        let may_expire = batch.last_offset() < self.end && !self.keeps_tombstones;
+        let horizon = batch.header().delete_horizon();
+        let is_after_horizon = may_expire && horizon.is_some_and(|horizon| horizon <= self.options.now);
+        let Ok(retained) = self.retained(batch, is_after_horizon) else {
+            stats.undecodable_batches += 1;
+            self.keeps_tombstones = true;
+            return Ok(Some(batch.bytes().clone()));
+        };
+        if retained.count == 0 {
+            return Ok(None);
         }
-        if records.removed == 0 && new_horizon.is_none() {
+        let mut new_horizon = None;
+        if retained.has_tombstone && may_expire {
+            new_horizon = horizon.is_none().then(|| self.options.new_delete_horizon());
+            stats.add_delete_horizon(horizon.unwrap_or(self.options.new_delete_horizon()));
+        }
+        if retained.count == batch.header().count && new_horizon.is_none() {
             return Ok(Some(batch.bytes().clone()));
         }
-        batch.rebuild(records, new_horizon).map(Some)
+        let is_retained = |record: &StoredRecord<'_>| self.is_retained(record, is_after_horizon);
+        let rebuilt = match retained.records {
+            Some(records) => batch.rebuild(records, new_horizon)?,
+            None => self.options.streamed(batch).rebuild(is_retained, new_horizon, bytes_max)?,
+        };
+        if rebuilt.len() > bytes_max {
+            return Err(BatchError::TooLarge { bytes: rebuilt.len(), max: bytes_max });
+        }
+        Ok(Some(rebuilt))
+    }
+
+    fn retained(&self, batch: &StoredBatch, is_after_horizon: bool) -> Result<Retained, BatchError> {
+        if let Some(records) = self.options.in_memory(batch)? {
+            self.map.prefetch(records.iter().flatten().filter_map(|record| record.key));
+            let records = records.filter(|record| self.is_retained(record, is_after_horizon))?;
+            return Ok(Retained { count: records.count, has_tombstone: records.has_tombstone, records: Some(records) });
+        }
+        let mut retained = Retained::default();
+        self.options.streamed(batch).for_each(|record| {
+            if self.is_retained(record, is_after_horizon) {
+                retained.count += 1;
+                retained.has_tombstone |= !record.has_value;
+            }
+        })?;
+        Ok(retained)
     }
 
     fn is_retained(&self, record: &StoredRecord<'_>, is_after_horizon: bool) -> bool {

@@ -1,13 +1,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use milepost_test_support::fuzz::measure_allocations;
 use proptest::prelude::*;
 use rand::Rng;
 
 use super::random_log_test::{INFLATED_BYTES_MAX, RandomLog, batches};
 use super::*;
 use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::batch::{BufList, HEADER_BYTES, StoredBatch, patch, records};
+use crate::batch::{BufList, Codec, HEADER_BYTES, StoredBatch, patch, records};
 use crate::types::{LeaderEpoch, Offset, Producer, Timestamp};
 
 const RETENTION_MS: i64 = 1000;
@@ -318,4 +319,87 @@ fn records_without_a_key_are_removed() {
     log.write("a", Some("1"));
     log.clean(0, 2).unwrap();
     assert_eq!(log.remaining(), [(1, None)]);
+}
+
+#[test]
+fn tombstones_after_a_batch_that_cannot_be_decoded_stay() {
+    let zstd = BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() };
+    let too_large = build::batch(&[NewRecord::new(b"a", &vec![0; INFLATED_BYTES_MAX], 0)], &zstd);
+    let mut wrong_offset = build::batch(&[NewRecord::new(b"a", b"v", 0)], &BatchOptions::default()).to_vec();
+    wrong_offset[HEADER_BYTES + 3] = 2;
+    build::write_crc(&mut wrong_offset);
+    for undecodable in [too_large, wrong_offset.into()] {
+        let mut log = Log::default();
+        log.write("b", None);
+        log.append(&undecodable, 1);
+        log.write("a", None);
+        log.clean(10_000, 3).unwrap();
+        let stats = log.clean(20_000, 3).unwrap();
+        assert_eq!(log.remaining(), [(1, None), (2, None)]);
+        assert_eq!((stats.undecodable_batches, stats.next_delete_horizon), (1, None));
+    }
+}
+
+#[test]
+fn a_tombstone_in_a_batch_that_an_earlier_pass_has_skipped_does_not_expire() {
+    let large = NewRecord::new(b"b", &[0; 2000], 5);
+    let records = [large, NewRecord { value: None, ..NewRecord::new(b"a", b"", 5) }];
+    let mut log = Log::default();
+    log.write("a", Some("1"));
+    log.append(&build::batch(&records, &BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() }), 2);
+    let bytes = Bytes::from(log.bytes.clone());
+    for (limit, horizon) in [(1000, None), (3000, Some(RETENTION_MS))] {
+        let mut filter = log.mapping(0, 3, 3, MAP_BYTES).into_filter();
+        filter.set_earlier_limit(Some(limit));
+        assert_eq!(filter.filter(&log.range(&bytes), &mut BufList::new()).unwrap().next_delete_horizon, horizon);
+    }
+}
+
+/// The partition would be due again at once.
+#[test]
+fn the_delete_horizon_of_a_tombstone_after_the_end_is_not_reported() {
+    let record = NewRecord::new(b"a", b"v", 5);
+    let mut batch = build::batch(&[record, NewRecord { value: None, ..record }], &BatchOptions::default()).to_vec();
+    batch[22] |= 0x40;
+    build::write_crc(&mut batch);
+    let mut log = Log::default();
+    log.append(&batch.into(), 2);
+    assert_eq!(log.clean(10_000, 1).unwrap().next_delete_horizon, None);
+}
+
+#[test]
+fn the_memory_of_a_pass_does_not_depend_on_the_decompressed_size_of_a_batch() {
+    let value = vec![7; 48 << 20];
+    let old = NewRecord::new(b"a", b"v", 5);
+    let records = [old, NewRecord::new(b"b", &value, 6), NewRecord { value: None, ..old }];
+    let bytes = build::batch(&records, &BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() });
+    let range = StoredRange { bytes: &bytes, first_offset: Offset(0), next_offset: Offset(3), aborted: &[] };
+    let plan = CleaningPlan { first_dirty: Offset(0), end: Offset(3), dirty_ratio: 1.0 };
+    let options = PassOptions { now: 0, delete_retention_ms: RETENTION_MS, inflated_bytes_max: usize::MAX };
+    let mut out = BufList::new();
+    let (_, peak) = measure_allocations(|| {
+        let mut mapping = KeyMapping::new(&plan, options, KeyOffsetMap::new(MAP_BYTES, [3; 16]));
+        mapping.add(&range).unwrap();
+        mapping.into_filter().filter(&range, &mut out).unwrap();
+    });
+    assert!(peak < 24 << 20, "{peak} bytes");
+    let remaining = records::iter(&out.to_vec().into(), usize::MAX).unwrap().map(Result::unwrap);
+    let remaining: Vec<_> = remaining.map(|record| (record.offset_delta, record.timestamp, record.value)).collect();
+    assert!(remaining == [(1, 6, Some(value.into())), (2, 5, None)]);
+}
+
+#[test]
+fn records_whose_commit_marker_may_be_lost_stay() {
+    for is_next_committed in [false, true] {
+        let mut log = Log::default();
+        log.write_in_transaction("a");
+        log.append(&crate::batch::lost_range(0), 1);
+        log.end_transaction(is_next_committed);
+        for now in [10_000, 20_000] {
+            let bytes = Bytes::from(log.bytes.clone());
+            assert_eq!(AbortRepair::new(Offset(0), Offset(3)).repair(&log.range(&bytes), &[]), Ok(None));
+            log.clean(now, 3).unwrap();
+        }
+        assert_eq!(log.remaining(), [(0, None), (2, None)][..=usize::from(is_next_committed)]);
+    }
 }

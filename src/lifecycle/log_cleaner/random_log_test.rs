@@ -121,7 +121,7 @@ impl RandomLog {
     }
 
     /// The aborted transactions with records in `from..to`.
-    fn aborted_between(&self, from: Offset, to: Offset) -> Vec<AbortedTransaction> {
+    pub(super) fn aborted_between(&self, from: Offset, to: Offset) -> Vec<AbortedTransaction> {
         self.aborted
             .iter()
             .filter(|aborted| aborted.marker_offset >= from && aborted.first_offset < to)

@@ -30,6 +30,8 @@ pub(super) struct TransactionTracker {
     aborted: HashMap<i64, OpenAbort>,
     /// Producers with batches of a transaction that will be committed.
     committed: HashSet<i64>,
+    /// The same for batches before a lost range.
+    before_lost_range: HashSet<i64>,
 }
 
 #[derive(Debug)]
@@ -75,10 +77,18 @@ impl TransactionTracker {
                 Ok(self.aborted.remove(&producer_id).is_none_or(|transaction| !transaction.has_batches))
             }
             MarkerType::Commit if self.aborted.contains_key(&producer_id) => Err(unexpected),
-            MarkerType::Commit => Ok(!self.committed.remove(&producer_id)),
+            MarkerType::Commit => {
+                let has_earlier_batches = self.before_lost_range.remove(&producer_id);
+                Ok(!self.committed.remove(&producer_id) && !has_earlier_batches)
+            }
             MarkerType::Removed => Ok(true),
             MarkerType::Other => Ok(false),
         }
+    }
+
+    /// Passes lost batches, which may have included any commit marker. If not, the marker is still needed.
+    pub(super) fn skip_lost_range(&mut self) {
+        self.before_lost_range.extend(self.committed.drain());
     }
 
     /// Moves to the position of `batch`.
@@ -103,7 +113,7 @@ impl TransactionTracker {
     }
 }
 
-enum MarkerType {
+pub(super) enum MarkerType {
     Abort,
     Commit,
     /// A control batch without a record: Kafka has removed it.
@@ -112,7 +122,7 @@ enum MarkerType {
     Other,
 }
 
-fn marker_type(marker: &StoredBatch) -> Result<MarkerType, BatchError> {
+pub(super) fn marker_type(marker: &StoredBatch) -> Result<MarkerType, BatchError> {
     // The key consists of a version and a type, 2 B each.
     const RECORD_BYTES_MAX: usize = 64 * 1024;
     let records = marker.records(RECORD_BYTES_MAX)?;

@@ -57,7 +57,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
 }
 
 /// Runs `f`; returns its largest single allocation and its peak of allocated bytes.
-fn measure_allocations(f: impl FnOnce()) -> (usize, usize) {
+pub fn measure_allocations(f: impl FnOnce()) -> (usize, usize) {
     LARGEST.set(0);
     ALLOCATED.set(0);
     PEAK.set(0);

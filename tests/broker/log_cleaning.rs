@@ -1,0 +1,278 @@
+//! Log cleaning and retention at their limits: full key maps, unusual batches, extents of release 0.1.0.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::{ApiKey, FetchResponse};
+use milepost::batch::build::{BatchOptions, NewRecord, batch};
+use milepost::batch::{Codec, StoredBatch};
+use milepost::broker::BrokerServer;
+use milepost::replica::LocalShard;
+use milepost::rpc;
+use milepost::shard::{CleaningProgress, CompleteCleaning, Extent, PartitionState, ReplacePointers, ShardEntry};
+use milepost::storage::{self, InMemoryStore, ObjectStore};
+use milepost::types::{ByteRange, ObjectId, Offset, varint};
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use crate::configs::{SET, TOPIC_RESOURCE, alter};
+use crate::support::transactional_client::{BROKER_ARGS, TransactionalClient};
+use crate::support::{
+    T0, TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestTopic, call_shard, start_broker_with_store, wait_until,
+};
+
+/// Compaction within seconds, and a map of three keys.
+const QUICK: &[&str] = &["--compaction-delay-max=1s", "--cleaner-map-bytes=96B"];
+const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
+const ALWAYS_DUE: (&str, &str) = ("min.cleanable.dirty.ratio", "0");
+const NEVER_DUE: (&str, &str) = ("min.cleanable.dirty.ratio", "1");
+
+/// A broker with one partition.
+struct Log {
+    broker: BrokerServer,
+    client: TestClient,
+    topic: TestTopic,
+    store: Arc<InMemoryStore>,
+    dir: TempDir,
+}
+
+impl Log {
+    async fn start(flags: &[&str], configs: &[(&'static str, &'static str)]) -> Log {
+        let (store, dir) = (Arc::new(InMemoryStore::new()), tempfile::tempdir().unwrap());
+        let broker = start_broker_with_store(store.clone(), dir.path(), &[BROKER_ARGS, flags].concat()).await.unwrap();
+        let mut client = TestClient::connect(&broker).await;
+        let topic = TestTopic::create(&mut client, 1, configs).await;
+        Log { broker, client, topic, store, dir }
+    }
+
+    /// Restarts the broker with [`QUICK`]. All records that were waiting for compaction become one extent.
+    async fn restart(self) -> Log {
+        self.broker.shut_down().await;
+        let flags = [BROKER_ARGS, QUICK].concat();
+        let broker = start_broker_with_store(self.store.clone(), self.dir.path(), &flags).await.unwrap();
+        let mut log = Log { client: TestClient::connect(&broker).await, broker, ..self };
+        wait_until("the shard", async || log.topic.list_offsets(&mut log.client, -1).await.error_code == 0).await;
+        log.wait_for_compaction().await;
+        log
+    }
+
+    fn shard(&self) -> Arc<LocalShard> {
+        let id = self.broker.cluster().view().topic_by_name(TOPIC).unwrap().placement[0];
+        self.broker.shards().all().into_iter().find(|shard| shard.id == id).unwrap()
+    }
+
+    fn partition(&self) -> Arc<PartitionState> {
+        let topic = self.broker.cluster().view().topic_by_name(TOPIC).unwrap().id;
+        self.shard().replica().read(|state| state.partitions().find(|p| p.id.topic == topic).unwrap().clone())
+    }
+
+    async fn set(&mut self, (name, value): (&'static str, &'static str)) {
+        assert_eq!(alter(&mut self.client, TOPIC_RESOURCE, TOPIC, (name, SET, value)).await, 0);
+    }
+
+    async fn produce(&mut self, record: NewRecord<'_>, codec: Codec) {
+        let batch = batch(&[record], &BatchOptions { codec, ..BatchOptions::default() });
+        assert_eq!(self.topic.produce_batches(&mut self.client, 9, &[batch]).await.error_code, 0);
+    }
+
+    /// One batch for each word.
+    async fn write(&mut self, keys: &str, timestamp: i64) {
+        for key in keys.split(' ') {
+            self.produce(NewRecord::new(key.as_bytes(), b"value", timestamp), Codec::None).await;
+        }
+    }
+
+    /// In an empty log, the offsets 5 and 6 are aborted, and have the key of offset 4. Their marker is at 12.
+    async fn write_aborted_transaction(&mut self) {
+        self.write("a b c d key", T0).await;
+        assert_eq!(self.client.find_coordinator(TRANSACTION_KEY, "x").await.0, 0);
+        let producer = self.client.init(5, "x", None).await.unwrap();
+        self.client.produce(12, "x", producer, 0).await.unwrap();
+        self.write("e f g h i", T0).await;
+        self.client.end(5, "x", producer, false).await.unwrap();
+        self.client.wait_for_completion("x").await;
+        self.write("last", T0).await;
+    }
+
+    async fn wait_for_compaction(&self) {
+        wait_until("object compaction", async || self.partition().pointers.write_ahead_totals().0 == 0).await;
+    }
+
+    async fn wait_for_cleaning(&self, end: i64) {
+        wait_until("log cleaning", async || self.partition().cleaning.first_dirty >= Offset(end)).await;
+    }
+
+    async fn fetch(&mut self) -> Bytes {
+        self.topic.fetch_partition(&mut self.client, 12, 0, 1 << 20).await.records.unwrap()
+    }
+
+    /// The offsets of all stored records with this key, including aborted ones.
+    async fn offsets_of(&mut self, key: &str) -> Vec<i64> {
+        let (mut rest, mut offsets) = (self.fetch().await, Vec::new());
+        while !rest.is_empty() {
+            let records = StoredBatch::split_from(&mut rest).unwrap().records(1 << 20).unwrap();
+            let of_key = records.iter().flatten().filter(|record| record.key == Some(key.as_bytes()));
+            offsets.extend(of_key.map(|record| record.offset.0));
+        }
+        offsets
+    }
+
+    /// Does what a pass of release 0.1.0 did: stores all batches with an index without aborted transactions.
+    async fn drop_aborted_transactions(&mut self, first_dirty: i64) {
+        let (shard, partition, batches) = (self.shard(), self.partition(), self.fetch().await);
+        let mut index = BytesMut::new();
+        for number in [0, partition.high_watermark.0 as u64 - 1, batches.len() as u64] {
+            varint::put(&mut index, number);
+        }
+        varint::put_signed(&mut index, T0);
+        let bytes = Bytes::from([&(index.len() as u32).to_le_bytes()[..], &index, &batches].concat());
+        let pointers: Vec<_> = partition.pointers.iter().collect();
+        let extents = vec![Extent::replacing(partition.slot, &pointers, ByteRange::new(0, bytes.len() as u64))];
+        let object = ObjectId { sequence: 1000, ..pointers[0].object };
+        let paths = storage::marker::read(&*self.store, Instant::now() + TEST_TIMEOUT).await.unwrap().paths().unwrap();
+        self.store.put_if_absent(&paths.key(object), bytes.into()).await.unwrap();
+        let term = shard.group.leadership().borrow().term;
+        let progress = CleaningProgress { first_dirty: Offset(first_dirty), next_delete_horizon: None };
+        for entry in [
+            ShardEntry::ReplacePointers(ReplacePointers { term, object, level: 1, extents }),
+            ShardEntry::CompleteCleaning(CompleteCleaning { term, slot: partition.slot, progress }),
+        ] {
+            assert_eq!(self.offsets_of("key").await, [4, 5, 6]);
+            call_shard(&self.broker, rpc::PROPOSE_SHARD_ENTRY, shard.id, &entry.encode()).await;
+        }
+        assert_ne!(self.partition().pointers.first(), Some(pointers[0]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_aborted_transaction_after_a_full_key_map_stays_aborted() {
+    // Only the first pass is due.
+    let mut log = Log::start(&[], &[COMPACT, ("min.cleanable.dirty.ratio", "0.99")]).await;
+    log.write("a", T0).await;
+    log.write_aborted_transaction().await;
+    let mut log = log.restart().await;
+    log.wait_for_cleaning(4).await;
+    assert_eq!(log.offsets_of("a").await, [1]);
+    let request = log.topic.fetch_request(12, 0, 1 << 20, 0).with_isolation_level(1);
+    let response: FetchResponse = log.client.request(ApiKey::Fetch, 12, &request).await;
+    let aborted = response.responses[0].partitions[0].aborted_transactions.iter().flatten();
+    assert_eq!(aborted.map(|txn| txn.first_offset).collect::<Vec<_>>(), [6]);
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_aborted_value_replaces_no_committed_one_however_often_the_key_map_is_full() {
+    let mut log = Log::start(&[], &[COMPACT, ALWAYS_DUE]).await;
+    log.write_aborted_transaction().await;
+    let mut log = log.restart().await;
+    log.wait_for_cleaning(7).await;
+    assert_eq!(log.offsets_of("key").await, [4]);
+    log.wait_for_cleaning(13).await;
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extent_without_its_aborted_transactions_is_repaired_in_an_idle_partition() {
+    let mut log = Log::start(QUICK, &[COMPACT, NEVER_DUE]).await;
+    log.write_aborted_transaction().await;
+    log.wait_for_compaction().await;
+    log.drop_aborted_transactions(3).await;
+    wait_until("the repair", async || log.offsets_of("key").await == [4]).await;
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extent_of_an_unfinished_pass_is_repaired_before_the_next_pass() {
+    let mut log = Log::start(QUICK, &[COMPACT, NEVER_DUE]).await;
+    log.write_aborted_transaction().await;
+    log.wait_for_compaction().await;
+    log.drop_aborted_transactions(0).await;
+    log.set(ALWAYS_DUE).await;
+    log.wait_for_cleaning(7).await;
+    assert_eq!(log.offsets_of("key").await, [4]);
+    log.wait_for_cleaning(13).await;
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tombstone_removes_a_value_that_exceeds_a_lowered_limit() {
+    let mut log = Log::start(QUICK, &[COMPACT, ALWAYS_DUE]).await;
+    log.produce(NewRecord::new(b"a", &[0; 2000], T0), Codec::Zstd).await;
+    log.set(("max.decompressed.message.bytes", "1000")).await;
+    log.produce(NewRecord { value: None, ..NewRecord::new(b"a", b"", T0) }, Codec::None).await;
+    log.write("last", T0).await;
+    log.wait_for_cleaning(2).await;
+    assert_eq!(log.offsets_of("a").await, [1]);
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_timestamp_is_that_of_a_remaining_record() {
+    let mut log = Log::start(QUICK, &[COMPACT, ALWAYS_DUE]).await;
+    log.write("a", T0 + 9000).await;
+    log.wait_for_compaction().await;
+    log.write("a", T0 + 1).await;
+    log.write("b", T0 + 2).await;
+    log.wait_for_cleaning(2).await;
+    assert_eq!(log.topic.offset_for_timestamp(&mut log.client, -3).await, (2, T0 + 2));
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_by_append_time_finds_no_cleaned_record() {
+    let mut log = Log::start(QUICK, &[COMPACT, ALWAYS_DUE, ("message.timestamp.type", "LogAppendTime")]).await;
+    log.write("a", T0).await;
+    log.wait_for_compaction().await;
+    log.write("a b", T0).await;
+    log.wait_for_cleaning(2).await;
+    assert_eq!(log.topic.offset_for_timestamp(&mut log.client, 0).await.0, 1);
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cleaning_does_not_join_extents_that_expire_at_very_different_times() {
+    let hundred_years = ("retention.ms", "3155760000000");
+    let mut log = Log::start(QUICK, &[("cleanup.policy", "compact,delete"), hundred_years, NEVER_DUE]).await;
+    for (keys, timestamp) in [("a", 1), ("a a b", T0)] {
+        log.write(keys, timestamp).await;
+        log.wait_for_compaction().await;
+    }
+    log.set(ALWAYS_DUE).await;
+    log.wait_for_cleaning(3).await;
+    assert_eq!(log.partition().pointers.first().unwrap().max_timestamp, 1);
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_without_timestamps_expire() {
+    let mut log = Log::start(QUICK, &[("retention.ms", "3000")]).await;
+    let started = Instant::now();
+    log.write("a b", -1).await;
+    wait_until("retention", async || log.partition().log_start_offset == Offset(2)).await;
+    assert!(started.elapsed().as_millis() >= 3000);
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extent_larger_than_a_segment_expires_in_parts() {
+    let mut log = Log::start(&[], &[("segment.bytes", "1048576"), ("retention.ms", "4000")]).await;
+    // The short retention time only makes the checks frequent.
+    let future = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 + 1_000_000;
+    for _ in 0..20 {
+        log.produce(NewRecord::value(&vec![0; 500_000], future), Codec::None).await;
+    }
+    let mut log = log.restart().await;
+    log.set(("retention.bytes", "2097152")).await;
+    wait_until("retention", async || log.partition().log_start_offset > Offset(0)).await;
+    assert_eq!(log.partition().log_start_offset, Offset(15));
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_maximum_compaction_lag_shortens_the_delay_of_object_compaction() {
+    let mut log = Log::start(&[], &[COMPACT, ("max.compaction.lag.ms", "1000")]).await;
+    log.write("a a b", T0).await;
+    log.wait_for_cleaning(2).await;
+    assert_eq!(log.offsets_of("a").await, [1]);
+    log.broker.shut_down().await;
+}
