@@ -1,70 +1,96 @@
 #!/usr/bin/env bash
-# Runs all tests: the workspace's unit tests, the client suites and scripts against clusters of real processes, and
-# audits of the object store.
+# Runs steps of the table tests/steps.
 #
-#   tests/run.sh [SUITE…]      suites as in tests/clients/run.sh; all by default
+#   tests/run.sh [TIER|NAME…]      tiers: quick, ci (the default), full, long; each includes those before it
 #
-# Tests of clusters mostly wait. So they start first, one at a time, while steps that do not depend on the clock run in
-# the background.
-#
-# Needs Rust, a C toolchain, Python 3, a JDK with Maven, Go, Node, curl, openssl and pgrep. Other dependencies are
-# installed by the tests.
+# A failure in `quick` ends the run. After any other, it continues. The last lines have the result of each step.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
-. tests/lib/steps.sh
-. tests/clients/build.sh
+declare -A RANK=([quick]=1 [ci]=2 [full]=3 [long]=4) TIER TOOLS TIMEOUT COMMAND
+NAMES=() SELECTED=() BACKGROUND=()
 
-# The complete test suites of other projects take more than an hour.
-if [ -n "${WHOLE:-}" ]; then STEP_TIMEOUT=${STEP_TIMEOUT:-8h}; else export QUICK=1; fi
+refuse() { echo "tests/run.sh: $*" >&2 && exit 2; }
 
-build_clients() {
-    step "unit tests of the librdkafka programs" CARGO_TARGET_DIR="$RDKAFKA_CASES_TARGET" \
-        cargo test --quiet --locked --manifest-path "$RDKAFKA_CASES_DIR/Cargo.toml"
-    for suite in librdkafka franz-go rskafka rust-rdkafka; do
-        step "building the tests of $suite" BUILD_ONLY=1 "tests/conformance/$suite.sh"
+read_table() {
+    local name tier tools timeout command
+    while read -r name tier tools timeout command; do
+        [[ -n ${RANK[$tier]:-} && -z ${TIER[$name]:-} ]] || refuse "step $name is repeated, or has no tier"
+        NAMES+=("$name") TIER[$name]=$tier TOOLS[$name]=${tools//,/ } TIMEOUT[$name]=$timeout COMMAND[$name]=$command
+    done < <(grep '^[a-z]' tests/steps)
+}
+
+select_steps() { # TIER|NAME…
+    local name rank=0
+    for name in "$@"; do
+        [[ -n $name && -n ${RANK[$name]:-}${TIER[$name]:-} ]] || refuse "'$name' is no tier, and no step of tests/steps"
+        [ "${RANK[$name]:-0}" -le "$rank" ] || rank=${RANK[$name]}
+    done
+    for name in "${NAMES[@]}"; do
+        [[ ${RANK[${TIER[$name]}]} -le $rank || " $* " == *" $name "* ]] || continue
+        if [[ ${COMMAND[$name]} == *' &' ]]; then BACKGROUND+=("$name"); else SELECTED+=("$name"); fi
     done
 }
 
-check_workspace() {
-    step "building the Rust tests" cargo test --workspace --no-run
-    if cargo clippy --version; then
-        step "clippy" cargo clippy --workspace --all-targets -- --deny warnings
-    else
-        echo "skipped: clippy is not installed (rustup component add clippy)"
-    fi
-    step "simulated clusters" SECONDS_OF_FAULTS=20 tests/simulation/run.sh 2 10
+has_tool() {
+    case $1 in
+    -) ;;
+    broker) has_tool cargo && has_tool curl && has_tool pgrep && has_tool python3 ;;
+    cargo) cargo --version && has_tool cc && has_tool make ;;
+    clippy | fmt) cargo "$1" --version ;;
+    python3) python3 -c 'import ensurepip, venv' ;;
+    root) [ "$EUID" -eq 0 ] ;;
+    *) command -v "$1" ;;
+    esac >/dev/null 2>&1
 }
 
-step "the test runner" tests/lib/steps_test.sh
-start_background build_clients
-step "dependencies" tests/dependencies.sh
-step "alert rules" tests/monitoring/rules.sh
-step "building the broker" cargo build --bin milepost --example s3_server
+check_tools() {
+    local name tool
+    local -A needed_by=()
+    for name in "${SELECTED[@]}" "${BACKGROUND[@]}"; do
+        for tool in ${TOOLS[$name]}; do needed_by[$tool]=$name; done
+    done
+    for tool in "${!needed_by[@]}"; do
+        has_tool "$tool" || refuse "step ${needed_by[$tool]} needs '$tool': see the top of tests/steps"
+    done
+    NEEDS_BROKER=${needed_by[broker]:-}
+}
 
 # Clusters use a copy, because builds in the background lock the target directory and may replace its files.
-export CLUSTER_PREBUILT=$TEST_DIR/bin
-for program in milepost examples/s3_server; do
-    install -D "${CARGO_TARGET_DIR:-target}/debug/$program" "$CLUSTER_PREBUILT/$program" || exit
+build_broker() {
+    local program
+    step build cargo build --bin milepost --example s3_server
+    for program in milepost examples/s3_server; do
+        install -D "${CARGO_TARGET_DIR:-target}/debug/$program" "$TEST_DIR/bin/$program" || exit
+    done
+}
+
+run_steps() { # NAME…
+    local name prebuilt
+    for name in "$@"; do
+        prebuilt=
+        [[ ${TOOLS[$name]} != *broker* ]] || prebuilt=$TEST_DIR/bin
+        STEP_TIMEOUT=${TIMEOUT[$name]} step "$name" CLUSTER_PREBUILT="$prebuilt" bash -c "${COMMAND[$name]% &}"
+    done
+}
+
+background_steps() { run_steps "${BACKGROUND[@]}"; }
+
+read_table
+select_steps "${@:-ci}"
+check_tools
+. tests/lib/steps.sh
+while [ "${TIER[${SELECTED[0]:--}]:-}" = quick ]; do
+    run_steps "${SELECTED[0]}"
+    SELECTED=("${SELECTED[@]:1}")
 done
-
-step "the example" tests/scenarios/example.sh
-step "the broker process" tests/scenarios/process.sh
-step "starting clusters" tests/scenarios/cluster_formation.sh 1 6
-step "draining and health" tests/scenarios/drain_and_health.sh
-step "the failure of each zone" tests/scenarios/zone_failures.sh 4 by-zone
-step "clients with TLS and SASL" tests/scenarios/secured_clients.sh
-step "five clients while brokers are restarted" PERIOD_SECONDS=30 tests/scenarios/rolling_bounce.sh 1
-# Not earlier: it competes with build_clients, whose results are needed first.
-start_background check_workspace
-step "client suites" tests/scenarios/client_suites.sh "$@"
-step "the load of six brokers" BROKERS=6 RATE=500000 tests/scenarios/balanced_brokers.sh 10
-step "failures of the object store" PARTLY=2 WHOLLY=5 tests/scenarios/store_failures.sh 500 lost-response
-wait_for_background build_clients
-step "test suites of other projects" tests/conformance/run.sh
-step "Rust tests" cargo test --workspace
-wait_for_background check_workspace
-
-if [ -n "${WHOLE:-}" ]; then
-    step "the failure of each zone, up to 12 brokers" tests/scenarios/zone_failures.sh
-    step "an hour of retention and compaction" CLUSTER_PREBUILT= tests/scenarios/soak.sh
-fi
+[ -z "$NEEDS_BROKER" ] || build_broker
+CONTINUE_AFTER_FAILURE=1
+start_background background_steps
+# In a shell of its own, so that no step is charged the CPU time of the background when that ends.
+(
+    BACKGROUND_PIDS=()
+    trap stop_steps EXIT
+    run_steps "${SELECTED[@]}"
+) &
+wait $! || exit
+wait_for_background background_steps

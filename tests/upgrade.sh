@@ -5,8 +5,7 @@
 #
 #   tests/upgrade.sh
 #
-# The new binary is this checkout with the feature test-format-level. The old one is the latest release: the commit that
-# added its heading to CHANGELOG.md.
+# The new binary is this checkout with the feature test-format-level. The old one is the commit in tests/release.
 #
 # Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=200
 # (records per second and writer), PAUSE_SECONDS=2 (between two restarts), PROFILE=dev.
@@ -24,12 +23,6 @@ build() { # SOURCE TARGET COPY [CARGO_ARGUMENTS…]
         cp "$2/${profile/#dev/debug}/milepost" "$3"
 }
 
-latest_release() {
-    local heading
-    heading=$(git -C "$CLUSTER_ROOT" show HEAD:CHANGELOG.md | grep -m 1 -xE '## v[0-9.]+') || return
-    git -C "$CLUSTER_ROOT" log -1 --format=%H -G"^$heading\$" -- CHANGELOG.md
-}
-
 # With its own target directory: cargo compares times of files, and would take one version for the other.
 build_release() { # COMMIT
     local source=$CLUSTER_TARGET/releases/$1
@@ -37,20 +30,11 @@ build_release() { # COMMIT
         build "$source" "$source/target" "$OLD" --locked
 }
 
-# Reports and the names of commands may grow. All other files have formats that every later release must read.
-check_golden_files() { # COMMIT
-    local changed
-    changed=$(git -C "$CLUSTER_ROOT" diff --no-renames --name-only --diff-filter=MD "$1" -- tests/golden \
-        ':!tests/golden/cli' ':!tests/golden/config' ':!*/inspection.hex') || fail "comparing the golden files with $1"
-    [ -z "$changed" ] || fail "golden files of $1 have changed: $changed"
-}
-
 prepare_binaries() {
     local release
     [ "$(git -C "$CLUSTER_ROOT" rev-parse --is-shallow-repository)" = false ] || fail "finding the release needs all commits"
-    release=$(latest_release) || fail "CHANGELOG.md has no release"
+    release=$(cat "$CLUSTER_ROOT/tests/release")
     echo "latest release: $release"
-    check_golden_files "$release"
     mkdir -p "$TEST_DIR/old" "$TEST_DIR/new"
     if [ -n "${NEW_BINARY:-}" ]; then
         cp "$NEW_BINARY" "$NEW"

@@ -6,7 +6,8 @@
 #   start_background FUNCTION               runs the steps of the function with the CPU time that other steps leave
 #   wait_for_background FUNCTION            waits for them and prints their output, and exits if one has failed
 #
-# Settings: STEP_TIMEOUT=1h, TEST_DIR (a new directory), KEEP=1 (keeps the files even if all steps pass).
+# Settings: STEP_TIMEOUT=1h, TEST_DIR (a new directory), KEEP=1 (keeps the files even if all steps pass),
+# CONTINUE_AFTER_FAILURE=1 (a failed step only changes the exit code at the end).
 
 TEST_DIR=${TEST_DIR:-$(mktemp -d)}
 STEP_RESULTS=$TEST_DIR/steps
@@ -16,7 +17,8 @@ mkdir -p "$TEST_DIR" && : >"$STEP_RESULTS"
 
 step() {
     check_background
-    RUNNING_STEP=$1 STEP_START=$SECONDS
+    read_cpu_seconds
+    RUNNING_STEP=$1 STEP_START=$SECONDS STEP_CPU_START=$CPU_SECONDS
     # A compiler without disk space fails in odd ways.
     printf '\n=== %s (after %d s, %s free)\n' "$1" "$SECONDS" "$(df -h --output=avail . | tail -n 1 | tr -d ' ')"
     # `timeout` forwards signals to all processes of the step. Bash handles signals during `wait`, but not during a command.
@@ -24,13 +26,22 @@ step() {
     wait $!
     case $? in
     0) record_step passed ;;
-    124) record_step TIMEOUT; exit 1 ;;
-    *) record_step FAILED; exit 1 ;;
+    124) record_step TIMEOUT; [ -n "${CONTINUE_AFTER_FAILURE:-}" ] || exit 1 ;;
+    *) record_step FAILED; [ -n "${CONTINUE_AFTER_FAILURE:-}" ] || exit 1 ;;
     esac
 }
 
+# The CPU time of all children of this shell that have ended.
+read_cpu_seconds() {
+    local fields
+    read -ra fields <"/proc/$BASHPID/stat"
+    CPU_SECONDS=$(((fields[15] + fields[16]) / $(getconf CLK_TCK)))
+}
+
 record_step() { # RESULT
-    printf '%-8s %5d s %6d s  %s\n' "$1" "$STEP_START" $((SECONDS - STEP_START)) "$RUNNING_STEP" >>"$STEP_RESULTS"
+    read_cpu_seconds
+    printf '%-8s %5d s %6d s %6d s  %s\n' "$1" "$STEP_START" $((SECONDS - STEP_START)) \
+        $((CPU_SECONDS - STEP_CPU_START)) "$RUNNING_STEP" >>"$STEP_RESULTS"
     RUNNING_STEP=
 }
 
@@ -71,10 +82,12 @@ stop_steps() {
 finish_steps() {
     local code=$?
     stop_steps
-    printf '\nresult     start duration  step\n'
+    if [ "$code" -eq 0 ] && grep -qv '^passed' "$STEP_RESULTS"; then code=1; fi
+    printf '\nresult     start duration      CPU  step\n'
     sort -s -n -k 2,2 "$STEP_RESULTS"
     if [ "$code" -eq 0 ] && [ -z "${KEEP:-}" ]; then rm -rf "$TEST_DIR"; else echo "logs and data are in $TEST_DIR"; fi
     if [ "$code" -eq 0 ]; then echo "everything passed after $SECONDS s"; else echo "FAILED after $SECONDS s"; fi
+    exit "$code"
 }
 trap finish_steps EXIT
 trap 'exit 130' HUP INT TERM
