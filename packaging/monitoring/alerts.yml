@@ -182,6 +182,13 @@ groups:
           summary: No garbage collection has been completed for {{ $value | humanizeDuration }}.
           runbook: docs/runbooks.md#milepostgarbagecollectionlate
 
+      - alert: MilepostBucketConflict
+        expr: max by (namespace, job) (milepost_bucket_conflict) > 0
+        labels: {severity: page}
+        annotations:
+          summary: Two copies of the cluster have used its bucket.
+          runbook: docs/runbooks.md#milepostbucketconflict
+
       # Only with the setting cost_plan_dollars_per_month. A month has 730 hours.
       - alert: MilepostCostAbovePlan
         expr: |

@@ -339,6 +339,21 @@ tests:
               summary: No garbage collection has been completed for 50m 0s.
               runbook: docs/runbooks.md#milepostgarbagecollectionlate
 
+  - name: a conflict that the controller reports pages at once
+    interval: 1m
+    input_series:
+      - {series: 'milepost_bucket_conflict{job="m",instance="a"}', values: 0 0 1}
+      - {series: 'milepost_bucket_conflict{job="m",instance="b"}', values: 0 0 0}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MilepostBucketConflict, exp_alerts: []}
+      - eval_time: 2m
+        alertname: MilepostBucketConflict
+        exp_alerts:
+          - exp_labels: {severity: page, job: m}
+            exp_annotations:
+              summary: Two copies of the cluster have used its bucket.
+              runbook: docs/runbooks.md#milepostbucketconflict
+
   - name: the cost of all brokers is compared with the plan, if there is one
     interval: 5m
     input_series:

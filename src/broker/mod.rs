@@ -16,6 +16,7 @@
 //! | `write_path.rs` | produce, ingest, upload and commit |
 //! | `systemd.rs`, `log_format.rs` | notifications to systemd; the format of log lines |
 
+mod bucket_tasks;
 mod client_socket;
 mod controlled_shutdown;
 mod error;

@@ -10,6 +10,7 @@ use tracing::info;
 
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
 use crate::broker::StartError;
+use crate::broker::bucket_tasks::{claim_bucket, collect_garbage};
 use crate::broker::controlled_shutdown::move_leadership_and_clients;
 use crate::broker::join::{JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
@@ -28,8 +29,8 @@ use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{FetchService, prefetch};
 use crate::lifecycle::{
-    Compactor, CostBudget, GarbageCollector, LogCleaner, ObjectPublisher, Repairer, RetentionLookups,
-    advance_settled_watermarks, apply_retention_with, concurrent_jobs, expire_damage_reports,
+    Compactor, CostBudget, LogCleaner, ObjectPublisher, Repairer, RetentionLookups, advance_settled_watermarks,
+    apply_retention_with, concurrent_jobs, expire_damage_reports,
 };
 use crate::metadata::Cluster;
 use crate::produce::ProduceService;
@@ -163,9 +164,12 @@ impl BrokerServer {
         let (incoming, entries) = mpsc::channel(INCOMING_QUEUE);
         let mut background = start_shard_tasks(&context, &shard_services, incoming);
         background.extend(repair);
+        let claiming = claim_bucket(&context, &shard_services).await;
+        background.push(stop_on_error(claiming, cluster, &shard_services, &background).await?);
 
         let cache = stop_on_error(open_cache(&context).await, cluster, &shard_services, &background).await?;
         rpc.set_cache(cache.clone());
+        background.push(collect_garbage(&context, &shard_services, &cache));
         background.push(tokio::spawn(prefetch(cache.clone(), entries)));
 
         let write_path = WritePath::start(&context, cache.clone(), in_flight, settled);
@@ -274,17 +278,9 @@ fn start_shard_tasks(
     services: &ShardServices,
     incoming: mpsc::Sender<IncomingEntry>,
 ) -> Vec<JoinHandle<()>> {
-    let BrokerContext { config, cluster, shards, store, paths, .. } = context;
+    let BrokerContext { config, cluster, shards, .. } = context;
     // Short intervals of compaction are used by tests.
     let settle_interval = SETTLE_INTERVAL.min(config.compaction_delay_max);
-    let garbage_collector = GarbageCollector {
-        cluster: cluster.clone(),
-        shards: shards.clone(),
-        store: store.clone(),
-        paths: paths.clone(),
-        interval: config.gc_interval,
-        metrics: services.lifecycle_metrics.garbage_collection.clone(),
-    };
     let replica = move || ShardReplica::with_incoming(incoming.clone());
     let opening = services.clone();
     let opened = move |shard: Arc<LocalShard>| opening.open(&shard);
@@ -295,7 +291,6 @@ fn start_shard_tasks(
         tokio::spawn(crate::controller::run_controller(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::measure_shard_loads(cluster.clone())),
         tokio::spawn(advance_settled_watermarks(cluster.clone(), shards.clone(), settle_interval)),
-        tokio::spawn(garbage_collector.run()),
         tokio::spawn(crate::metadata::record_format_level(cluster.clone(), config.data_dir.clone())),
         #[cfg(feature = "test-format-level")]
         tokio::spawn(super::test_format_level::use_test_formats(

@@ -150,7 +150,7 @@ settings! {
     allow_store_without_tls: bool,
     /// Interval at which zonal buckets are compared to repair missing copies [default: 1h]
     store_compare_every: HumanDuration,
-    /// Time between two garbage collection cycles. An unreferenced object is deleted after two or three of them
+    /// Time between two garbage collection cycles. An unreferenced object is deleted after one to two of them
     /// [default: 1h]
     gc_interval: HumanDuration,
     /// Size of compacted objects [default: 32MiB]

@@ -1,40 +1,39 @@
-//! Deletes objects that no shard references. This is the only code that deletes objects; only the start-up probe deletes
-//! its own. Runs on the controller.
+//! Deletes objects that no shard references. This is the only code that deletes objects with records or snapshots. Runs on
+//! the controller.
 //!
 //! A cycle collects the settled watermarks, writes them to all shards, and then requests all references from the leader
 //! of each shard. From then on, no shard accepts a new reference to a settled object. Compacted objects have no
-//! watermark. They are listed before the references are collected, and the leader that wrote one reports it until its
+//! watermark. They must be in the listing of the previous cycle, and the leader that wrote one reports it until its
 //! job has ended. So in both cases an object without references stays without references, and a late DELETE is harmless.
 //! This does not depend on clocks.
 //!
 //! Readers may still use old pointers, so an object is deleted only if it had no reference in the previous cycle either.
+//! The references may be those of an old or copied cluster, so each cycle claims the bucket first (`ownership.rs`).
 
 use std::collections::{BTreeMap, HashSet};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
-use futures::future::join_all;
-use futures::{Stream, TryStreamExt};
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tracing::warn;
 
+use crate::cache::DamagedObjects;
 use crate::commit::with_shard;
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
+use crate::lifecycle::ownership::{BucketOwnership, OwnershipError};
 use crate::lifecycle::publisher::UnpublishedObjects;
 use crate::lifecycle::referenced_objects::ReferencedObjects;
 use crate::lifecycle::settled_watermarks::SettledWatermarks;
+use crate::lifecycle::store_requests::retried;
+use crate::lifecycle::sweep::Sweep;
 use crate::metadata::Cluster;
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::runtime::spawn_blocking;
 use crate::shard::ShardState;
-use crate::storage::{
-    BucketRef, ListStart, ListedObject, ObjectKey, ObjectName, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError,
-    buckets, list_pages, retry,
-};
+use crate::storage::{ListedObject, ObjectName, ObjectPaths, ObjectStore, StorageError};
 use crate::types::varint::{self, MalformedBytes, VarintReader};
 use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, ShardId, with_causes};
 
@@ -42,11 +41,10 @@ use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, Shar
 const TICK: Duration = Duration::from_secs(1);
 const REFERENCES_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
-/// For one page of a listing, and for one deletion.
-const STORE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Compacted objects that one cycle deletes. The next one continues.
-const COMPACTED_DELETED_MAX: usize = 100_000;
+/// Longer than the timeout of the upload of a compacted object.
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(150);
+/// Missing objects that one cycle confirms and reports.
+const MISSING_MAX: usize = 1000;
 
 /// Snapshots that leaders have uploaded for other replicas are deleted at this age. A transfer takes minutes.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(3 * 3600);
@@ -56,6 +54,8 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(3 * 3600);
 enum CycleError {
     #[error("object store")]
     Store(#[from] StorageError),
+    #[error(transparent)]
+    Ownership(#[from] OwnershipError),
     /// It may reference any object, so nothing can be deleted.
     #[error("shard {shard} did not respond")]
     Shard { shard: ShardId, source: LeaderError },
@@ -72,6 +72,8 @@ struct Cycle {
     settled: BTreeMap<BrokerId, (BrokerEpoch, u64)>,
     referenced: ReferencedObjects,
     referenced_bytes: u64,
+    /// The objects that the cycle has listed after that.
+    listed: ReferencedObjects,
 }
 
 impl Cycle {
@@ -83,6 +85,16 @@ impl Cycle {
             && !self.referenced.contains(object)
     }
 
+    /// Referenced objects that should have been in the listing. A compacted object is referenced before its upload.
+    fn unlisted(&self, previous: &Cycle) -> impl Iterator<Item = ObjectId> {
+        let have_uploads_ended = previous.started + UPLOAD_TIME_MAX < self.started;
+        self.referenced.without(&self.listed).filter(move |object| {
+            object.kind == ObjectKind::WriteAhead
+                || previous.listed.contains(object)
+                || have_uploads_ended && previous.referenced.contains(object)
+        })
+    }
+
     /// Whether an uploaded snapshot can be deleted. Those of the root shard are from earlier versions, and contain
     /// credentials.
     fn is_old_snapshot(&self, shard: ShardId, listed: &ListedObject) -> bool {
@@ -91,7 +103,9 @@ impl Cycle {
 
     /// Whether the object can be deleted, because it had no reference in this cycle and in the previous one.
     fn is_garbage(&self, previous: &Cycle, object: &ObjectId, listed: &ListedObject) -> bool {
-        previous.is_unreferenced(object, listed) && self.is_unreferenced(object, listed)
+        (object.kind != ObjectKind::Compacted || previous.listed.contains(object))
+            && previous.is_unreferenced(object, listed)
+            && self.is_unreferenced(object, listed)
     }
 }
 
@@ -109,27 +123,42 @@ impl GarbageCollector {
     /// Runs on every broker; works only while this broker leads the root shard. A new leader has no previous cycle, and
     /// deletes nothing in its first one.
     pub async fn run(self) {
+        self.run_reporting(None).await;
+    }
+
+    /// As [`Self::run`]. Referenced objects that the store lacks are reported to `damaged`.
+    pub(crate) async fn run_reporting(self, damaged: Option<Arc<DamagedObjects>>) {
         let mut previous: Option<Cycle> = None;
         let mut next = Instant::now();
         loop {
             sleep(TICK).await;
-            if !self.cluster.root().leadership().borrow().is_ready {
+            if !self.is_controller() {
                 (previous, next) = (None, Instant::now());
                 continue;
             }
             if Instant::now() < next {
                 continue;
             }
-            let result = self.run_cycle(previous.as_ref()).await;
-            // Usually a shard had no leader for a moment.
-            next = Instant::now() + self.interval / 10;
-            match result {
-                Ok(cycle) => {
+            let result = match self.begin_cycle(previous.as_ref()).await {
+                Ok(mut cycle) => {
+                    let result = self.sweep(&mut cycle, previous.as_ref()).await;
+                    if let (Ok(()), Some(previous), Some(damaged)) = (&result, &previous, &damaged) {
+                        self.report_missing(&cycle, previous, damaged).await;
+                    }
                     // After the cycle, because readers use this time to finish, however long the cycle took.
-                    next = Instant::now() + self.interval;
+                    (previous, next) = (Some(cycle), Instant::now() + self.interval);
+                    result
+                }
+                Err(e) => {
+                    // Usually a shard had no leader for a moment.
+                    next = Instant::now() + self.interval / 10;
+                    Err(e)
+                }
+            };
+            match result {
+                Ok(()) => {
                     self.metrics.cycles.fetch_add(1, Ordering::Relaxed);
                     self.metrics.complete_cycle();
-                    previous = Some(cycle);
                 }
                 Err(e) => {
                     self.metrics.failed_cycles.fetch_add(1, Ordering::Relaxed);
@@ -139,69 +168,75 @@ impl GarbageCollector {
         }
     }
 
-    async fn run_cycle(&self, previous: Option<&Cycle>) -> Result<Cycle, CycleError> {
-        let Some(previous) = previous else { return self.collect_references().await };
-        let buckets = buckets(&*self.store);
-        let mut totals = vec![Totals::default(); buckets.len()];
-        let mut compacted = Vec::new();
-        for (bucket, totals) in buckets.iter().zip(&mut totals) {
-            let found = self.find_compacted(bucket.store, previous, totals).await;
-            compacted.push(found.map_err(|e| bucket.annotate_error(e))?);
+    fn is_controller(&self) -> bool {
+        self.cluster.root().leadership().borrow().is_ready
+    }
+
+    async fn begin_cycle(&self, previous: Option<&Cycle>) -> Result<Cycle, CycleError> {
+        let cycle = self.collect_references(previous).await?;
+        if previous.is_some() {
+            BucketOwnership::new(self.cluster.clone(), self.store.clone(), self.paths.clone())
+                .claim_to_delete()
+                .await?;
         }
-        let cycle = self.collect_references().await?;
-        let is_garbage = |listed: &ListedObject| match self.paths.object_name(&listed.key) {
-            Some(ObjectName::Batches(object)) => cycle.is_garbage(previous, &object, listed),
-            Some(ObjectName::Snapshot { shard, .. }) => cycle.is_old_snapshot(shard, listed),
-            None => false,
-        };
-        // Each bucket is listed by itself, because some stores list in no order that could be merged.
-        for ((bucket, compacted), totals) in buckets.iter().zip(compacted).zip(&mut totals) {
-            for listed in compacted.chunks(PAGE_KEYS_MAX) {
-                self.delete_garbage(&buckets, listed.to_vec(), is_garbage, totals).await?;
-            }
-            for prefix in self.paths.uncompacted_prefixes() {
-                let mut pages = std::pin::pin!(list_pages(bucket.store, &prefix, ListStart::Beginning));
-                while let Some(page) = next_page(pages.as_mut()).await.map_err(|e| bucket.annotate_error(e))? {
-                    self.metrics.requests.fetch_add(1, Ordering::Relaxed);
-                    self.delete_garbage(&buckets, page, is_garbage, totals).await?;
-                }
-            }
-        }
-        self.report(&cycle, &buckets, &totals);
         Ok(cycle)
     }
 
-    fn report(&self, cycle: &Cycle, buckets: &[BucketRef<'_>], totals: &[Totals]) {
-        let sum = |of: fn(&Totals) -> u64| totals.iter().map(of).sum::<u64>();
-        let objects_deleted = sum(|bucket| bucket.objects_deleted);
-        let bytes_deleted = sum(|bucket| bucket.bytes_deleted);
-        let objects_kept = sum(|bucket| bucket.objects_kept);
-        let bytes_kept = sum(|bucket| bucket.bytes_kept);
-        let zones = buckets.iter().filter(|bucket| bucket.zone.is_some()).count() as u64;
-        let copies = buckets.iter().map(|bucket| if bucket.zone.is_some() { zones } else { 1 });
-        let one_copy: u64 = totals.iter().zip(copies).map(|(bucket, copies)| bucket.bytes_kept / copies).sum();
-        self.metrics.objects_kept.store(objects_kept, Ordering::Relaxed);
-        self.metrics.bytes_kept.store(bytes_kept, Ordering::Relaxed);
-        self.metrics.bytes_unreferenced.store(one_copy.saturating_sub(cycle.referenced_bytes), Ordering::Relaxed);
-        info!(objects_deleted, bytes_deleted, objects_kept, bytes_kept, "garbage collection complete");
+    /// Deletes as much garbage as it can, and then returns the first error.
+    async fn sweep(&self, cycle: &mut Cycle, previous: Option<&Cycle>) -> Result<(), CycleError> {
+        // After a long pause another broker may lead. Its own cycles delete the rest.
+        let is_garbage = |name, listed: &ListedObject| match (name, previous.filter(|_| self.is_controller())) {
+            (_, None) => false,
+            (ObjectName::Batches(object), Some(previous)) => cycle.is_garbage(previous, &object, listed),
+            (ObjectName::Snapshot { shard, .. }, Some(_)) => cycle.is_old_snapshot(shard, listed),
+        };
+        let mut sweep = Sweep::run(&*self.store, &self.paths, &self.metrics, &is_garbage).await;
+        cycle.listed = std::mem::take(&mut sweep.listed);
+        if let Some(e) = sweep.first_error {
+            return Err(e.into());
+        }
+        if !self.is_controller() {
+            return Err(CycleError::NotLeader);
+        }
+        sweep.report(cycle.referenced_bytes);
+        Ok(())
     }
 
-    /// Fails if a single shard does not respond, because it may reference any object.
-    async fn collect_references(&self) -> Result<Cycle, CycleError> {
-        let started = with_timeout("now", self.store.now()).await?;
+    async fn report_missing(&self, cycle: &Cycle, previous: &Cycle, damaged: &DamagedObjects) {
+        let unlisted: Vec<ObjectId> = cycle.unlisted(previous).take(MISSING_MAX).collect();
+        for object in unlisted {
+            let key = self.paths.key(object);
+            match retried("head", || self.store.head(&key)).await {
+                Ok(_) => {}
+                // Another controller may have deleted it since.
+                Err(StorageError::NotFound { .. }) if self.is_controller() => {
+                    damaged.report_missing(object, 2 * (self.interval + TICK))
+                }
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Fails if a single shard with partitions does not respond, because it may reference any object.
+    async fn collect_references(&self, previous: Option<&Cycle>) -> Result<Cycle, CycleError> {
+        let started = retried("now", || self.store.now()).await?;
         let mut watermarks = SettledWatermarks::new(self.cluster.clone(), self.shards.clone());
+        if let Some(previous) = previous {
+            watermarks.add_brokers(previous.listed.brokers());
+        }
         if !watermarks.collect().await {
             return Err(CycleError::NotLeader);
         }
-        if let Some((shard, e)) = watermarks.send_to_shards().await.into_iter().next() {
+        // Partitions that are created from now on have no batches in the objects that this cycle may delete.
+        let view = self.cluster.view();
+        let shards: Vec<ShardId> = view.shards().filter(|s| s.partition_count > 0).map(|s| s.id).collect();
+        if let Some((shard, e)) = watermarks.send_to_shards(&shards).await.into_iter().next() {
             return Err(CycleError::Shard { shard, source: e });
         }
         let mut referenced = ReferencedObjects::default();
         let mut referenced_bytes = 0u64;
-        let view = self.cluster.view();
-        let shards = view.shards().map(|shard| shard.id).filter(|id| *id != ROOT_SHARD);
         #[cfg(feature = "simulation")]
-        let shards = shards.skip(super::simulation::ignores_a_shard().into());
+        let shards = shards.into_iter().skip(super::simulation::ignores_a_shard().into());
         for shard in shards {
             let leader = LeaderCandidates::new(self.cluster.clone(), self.shards.clone(), shard);
             let response = leader.call(rpc::REFERENCED_OBJECTS, with_shard(shard, &[]), REFERENCES_TIMEOUT).await;
@@ -212,100 +247,8 @@ impl GarbageCollector {
             referenced.merge(ReferencedObjects::read(&mut r).map_err(malformed)?);
             r.finish().map_err(malformed)?;
         }
-        Ok(Cycle { started, settled: watermarks.collected().clone(), referenced, referenced_bytes })
-    }
-
-    /// The compacted objects of a bucket that had no reference in the previous cycle.
-    async fn find_compacted(
-        &self,
-        store: &dyn ObjectStore,
-        previous: &Cycle,
-        totals: &mut Totals,
-    ) -> Result<Vec<ListedObject>, StorageError> {
-        let is_candidate = |listed: &ListedObject| match self.paths.object_name(&listed.key) {
-            Some(ObjectName::Batches(object)) => previous.is_unreferenced(&object, listed),
-            _ => false,
-        };
-        let prefix = self.paths.compacted_prefix();
-        let mut pages = std::pin::pin!(list_pages(store, &prefix, ListStart::Beginning));
-        let mut found = Vec::new();
-        while let Some(page) = next_page(pages.as_mut()).await? {
-            self.metrics.requests.fetch_add(1, Ordering::Relaxed);
-            for listed in page {
-                if found.len() < COMPACTED_DELETED_MAX && is_candidate(&listed) {
-                    found.push(listed);
-                } else {
-                    totals.keep(&listed);
-                }
-            }
-        }
-        Ok(found)
-    }
-
-    /// Deletes the garbage among at most [`PAGE_KEYS_MAX`] objects.
-    async fn delete_garbage(
-        &self,
-        buckets: &[BucketRef<'_>],
-        listed: Vec<ListedObject>,
-        is_garbage: impl Fn(&ListedObject) -> bool,
-        totals: &mut Totals,
-    ) -> Result<(), CycleError> {
-        let (garbage, kept): (Vec<ListedObject>, Vec<ListedObject>) = listed.into_iter().partition(is_garbage);
-        kept.iter().for_each(|listed| totals.keep(listed));
-        if garbage.is_empty() {
-            return Ok(());
-        }
-        // After a long pause another broker may lead. Its own cycles delete the rest.
-        if !self.cluster.root().leadership().borrow().is_ready {
-            return Err(CycleError::NotLeader);
-        }
-        let keys: Vec<ObjectKey> = garbage.iter().map(|listed| listed.key.clone()).collect();
-        delete_everywhere(buckets, &keys).await?;
-        let (objects, bytes) = (keys.len() as u64, garbage.iter().map(|listed| listed.len).sum::<u64>());
-        totals.objects_deleted += objects;
-        totals.bytes_deleted += bytes;
-        self.metrics.requests.fetch_add(1, Ordering::Relaxed);
-        self.metrics.objects_deleted.fetch_add(objects, Ordering::Relaxed);
-        self.metrics.bytes_deleted.fetch_add(bytes, Ordering::Relaxed);
-        Ok(())
-    }
-}
-
-/// Deletes the objects in all buckets at the same time. Otherwise the repair of missing copies would restore them from
-/// the buckets that are processed later.
-async fn delete_everywhere(buckets: &[BucketRef<'_>], keys: &[ObjectKey]) -> Result<(), StorageError> {
-    let delete = async |bucket: &BucketRef<'_>| {
-        with_timeout("delete", bucket.store.delete(keys)).await.map_err(|e| bucket.annotate_error(e))
-    };
-    join_all(buckets.iter().map(delete)).await.into_iter().collect()
-}
-
-async fn next_page(
-    mut pages: Pin<&mut impl Stream<Item = Result<Vec<ListedObject>, StorageError>>>,
-) -> Result<Option<Vec<ListedObject>>, StorageError> {
-    with_timeout("list", pages.try_next()).await
-}
-
-async fn with_timeout<T>(
-    operation: &'static str,
-    request: impl Future<Output = Result<T, StorageError>>,
-) -> Result<T, StorageError> {
-    retry::with_deadline(operation, Instant::now() + STORE_TIMEOUT, request).await
-}
-
-/// The result of a cycle in one bucket.
-#[derive(Clone, Default)]
-struct Totals {
-    objects_deleted: u64,
-    bytes_deleted: u64,
-    objects_kept: u64,
-    bytes_kept: u64,
-}
-
-impl Totals {
-    fn keep(&mut self, listed: &ListedObject) {
-        self.objects_kept += 1;
-        self.bytes_kept += listed.len;
+        let settled = watermarks.collected().clone();
+        Ok(Cycle { started, settled, referenced, referenced_bytes, listed: ReferencedObjects::default() })
     }
 }
 
@@ -342,7 +285,6 @@ pub async fn handle_referenced_objects(shard: &LocalShard, unpublished: &Unpubli
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::InMemoryStore;
 
     const HOUR: Duration = Duration::from_secs(3600);
 
@@ -354,6 +296,7 @@ mod tests {
     fn cycle(hours: u32, settled: u64, referenced: &[ObjectId]) -> Cycle {
         Cycle {
             referenced_bytes: 0,
+            listed: ReferencedObjects::default(),
             started: SystemTime::UNIX_EPOCH + HOUR * hours,
             settled: BTreeMap::from([(BrokerId(1), (BrokerEpoch(5), settled))]),
             referenced: referenced.iter().copied().collect(),
@@ -406,22 +349,18 @@ mod tests {
         assert!(is_old(ROOT_SHARD, 3.9));
     }
 
-    #[tokio::test]
-    async fn no_bucket_keeps_a_copy_that_repair_could_restore() {
-        let paths = ObjectPaths::new("cluster", 1).unwrap();
-        let stores = [InMemoryStore::new(), InMemoryStore::new(), InMemoryStore::new()];
-        let keys = [paths.key(object(1, 1)), paths.key(object(2, 1))];
-        for (store, key) in stores.iter().flat_map(|store| keys.iter().map(move |key| (store, key))) {
-            store.put_if_absent(key, Bytes::new().into()).await.unwrap();
-        }
-        let buckets: Vec<BucketRef<'_>> = stores.iter().map(|store| BucketRef { zone: None, store }).collect();
-        // A listing may return an object twice, and a DELETE may be repeated.
-        for _ in 0..2 {
-            delete_everywhere(&buckets, &[keys[0].clone(), keys[0].clone()]).await.unwrap();
-        }
-        for store in &stores {
-            assert!(store.head(&keys[0]).await.is_err());
-            assert!(store.head(&keys[1]).await.is_ok());
-        }
+    #[test]
+    fn a_compacted_object_is_not_missing_while_it_may_be_uploaded() {
+        let objects = [object(1, 1), ObjectId { kind: ObjectKind::Compacted, ..object(1, 1) }];
+        let missing = |previous: Cycle| cycle(2, 9, &objects).unlisted(&previous).count();
+        assert_eq!([cycle(1, 9, &[]), cycle(2, 9, &objects), cycle(1, 9, &objects)].map(missing), [1, 1, 2]);
+    }
+
+    #[test]
+    fn a_compacted_object_must_have_been_listed_whatever_its_date() {
+        let compacted = ObjectId { kind: ObjectKind::Compacted, ..object(1, 1) };
+        assert!(!is_garbage(&cycle(1, 9, &[]), &cycle(2, 9, &[]), compacted, 0.5));
+        let previous = Cycle { listed: [compacted].into_iter().collect(), ..cycle(1, 9, &[]) };
+        assert!(is_garbage(&previous, &cycle(2, 9, &[]), compacted, 0.5));
     }
 }

@@ -1,4 +1,4 @@
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -63,6 +63,8 @@ pub struct GarbageCollectorMetrics {
     pub bytes_unreferenced: AtomicU64,
     /// List and delete requests.
     pub requests: AtomicU64,
+    /// Two copies of the cluster have used the bucket.
+    pub(crate) has_conflict: AtomicBool,
     last_complete: Mutex<Option<Instant>>,
 }
 

@@ -3,7 +3,8 @@
 //! - **In**: applied shard states, topic configs, listings of the object store.
 //! - **Out**: new log start offsets; compacted objects that replace the pointers into many small ones; deleted objects.
 //! - **Promises**: only objects below the settled watermarks are touched, so no commit can reference a deleted object. An
-//!   object is deleted only if no shard has referenced it in two garbage collection cycles.
+//!   object is deleted only if no shard has referenced it in two garbage collection cycles, and this state of the
+//!   cluster owns the bucket.
 //! - **Never**: removes a record that retention or the cleanup policy keeps; delays a producer or a reader at the end of
 //!   a partition.
 //! - **Limits**: [`RETENTION_PARTITIONS_MAX`](retention::PARTITIONS_MAX) partitions in one log entry.
@@ -16,6 +17,7 @@
 //!                log cleaning: extents ─▶ extents without outdated records
 //! ```
 
+mod claim;
 mod cleaner;
 mod cleaning_pass;
 mod compacted_object;
@@ -28,6 +30,7 @@ mod garbage_collector;
 mod golden_test;
 pub mod log_cleaner;
 mod metrics;
+mod ownership;
 mod publisher;
 mod rebuild;
 mod referenced_objects;
@@ -39,6 +42,8 @@ mod settled_watermarks;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod store_clock;
+mod store_requests;
+mod sweep;
 mod topic_configs;
 
 pub use cleaner::LogCleaner;
@@ -49,6 +54,7 @@ pub use compactor::{Compactor, concurrent_jobs};
 pub use cost_budget::CostBudget;
 pub use garbage_collector::{GarbageCollector, handle_referenced_objects};
 pub use metrics::LifecycleMetrics;
+pub(crate) use ownership::BucketOwnership;
 pub use publisher::{ObjectPublisher, UnpublishedObjects, by_entry};
 pub(crate) use repair::{Damage, Repairer, expire_damage_reports};
 pub(crate) use retention::apply_retention_with;

@@ -19,9 +19,29 @@ pub struct ReferencedObjects {
 impl ReferencedObjects {
     pub fn contains(&self, object: &ObjectId) -> bool {
         let (broker, epoch, sequence, attempt) = object.to_packed();
-        let Some(ranges) = self.ranges.get(&(broker, epoch, attempt)) else { return false };
-        let next = ranges.partition_point(|(_, last)| *last < sequence);
-        ranges.get(next).is_some_and(|(first, _)| *first <= sequence)
+        self.contains_range((broker, epoch, attempt), (sequence, sequence))
+    }
+
+    fn contains_range(&self, writer: Writer, (from, to): (u64, u64)) -> bool {
+        let Some(ranges) = self.ranges.get(&writer) else { return false };
+        let next = ranges.partition_point(|(_, last)| *last < to);
+        ranges.get(next).is_some_and(|(first, _)| *first <= from)
+    }
+
+    /// The objects that `other` does not contain.
+    pub fn without(&self, other: &ReferencedObjects) -> impl Iterator<Item = ObjectId> {
+        self.ranges.iter().flat_map(move |(&(broker, epoch, attempt), ranges)| {
+            let incomplete =
+                ranges.iter().filter(move |range| !other.contains_range((broker, epoch, attempt), **range));
+            let sequences = incomplete.flat_map(|(first, last)| *first..=*last);
+            let objects = sequences.map(move |sequence| ObjectId::from_packed((broker, epoch, sequence, attempt)));
+            objects.filter(move |object| !other.contains(object))
+        })
+    }
+
+    /// The brokers that have written the objects, with repetitions.
+    pub fn brokers(&self) -> impl Iterator<Item = BrokerId> {
+        self.ranges.keys().map(|(broker, ..)| *broker)
     }
 
     /// Adds the objects of another shard.
@@ -29,7 +49,8 @@ impl ReferencedObjects {
         for (writer, ranges) in other.ranges {
             let merged = self.ranges.entry(writer).or_default();
             merged.extend(ranges);
-            merged.sort_unstable();
+            // Takes linear time for two sorted runs.
+            merged.sort();
             merged.dedup_by(|next, previous| {
                 let is_adjacent = next.0 <= previous.1.saturating_add(1);
                 if is_adjacent {
@@ -124,6 +145,8 @@ mod tests {
             let mut referenced: ReferencedObjects = first.into_iter().collect();
             referenced.merge(second.into_iter().collect());
             prop_assert!(all.iter().chain(&others).all(|object| referenced.contains(object) == all.contains(object)));
+            let difference: BTreeSet<ObjectId> = referenced.without(&others.iter().copied().collect()).collect();
+            prop_assert_eq!(difference, &all - &BTreeSet::from_iter(others));
             prop_assert_eq!(&all.into_iter().collect::<ReferencedObjects>(), &referenced);
             let mut encoded = BytesMut::new();
             referenced.put(&mut encoded);

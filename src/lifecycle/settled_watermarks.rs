@@ -10,12 +10,13 @@ use tokio::time::{Instant, interval, timeout};
 use tracing::{debug, warn};
 
 use crate::commit::{SettledTracker, with_shard};
-use crate::metadata::Cluster;
+use crate::metadata::{BrokerRegistration, Cluster, RootState};
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::shard::{BrokerFence, ShardEntry};
+use crate::simulated::has_mutant;
 use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, ROOT_SHARD, ShardId};
+use crate::types::{BrokerEpoch, BrokerId, ShardId};
 
 /// Short, because the watermarks of the other brokers wait for it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,13 +35,14 @@ pub async fn advance_settled_watermarks(cluster: Cluster, shards: Arc<LocalShard
     loop {
         ticks.tick().await;
         if !watermarks.cluster.root().leadership().borrow().is_ready {
-            watermarks.forget();
+            watermarks.follow();
             continue;
         }
         if !watermarks.collect().await {
             continue;
         }
-        for (shard, e) in watermarks.send_to_shards().await {
+        let ids: Vec<ShardId> = watermarks.cluster.view().shards().map(|shard| shard.id).collect();
+        for (shard, e) in watermarks.send_to_shards(&ids).await {
             debug!(shard = shard.0, error = %e, "settled watermarks not written, retrying later");
         }
     }
@@ -65,24 +67,53 @@ pub(super) fn decode_watermark(body: &[u8]) -> Result<(BrokerEpoch, u64), Malfor
     Ok(watermark)
 }
 
+/// When each registered epoch of a broker was last known to run.
+#[derive(Default)]
+struct LastContact(HashMap<(BrokerId, BrokerEpoch), Instant>);
+
+impl LastContact {
+    /// A new epoch counts as a contact.
+    fn update(&mut self, view: &RootState, has_contact: impl Fn(&BrokerRegistration) -> bool) {
+        let updated = view.brokers().map(|broker| {
+            let earlier = self.0.get(&(broker.id, broker.epoch)).filter(|_| !has_contact(broker));
+            ((broker.id, broker.epoch), earlier.copied().unwrap_or_else(Instant::now))
+        });
+        self.0 = updated.collect();
+    }
+
+    fn is_too_old(&self, broker: &BrokerRegistration) -> bool {
+        self.0.get(&(broker.id, broker.epoch)).is_some_and(|contact| contact.elapsed() > UNREACHABLE_MAX)
+    }
+}
+
 pub(super) struct SettledWatermarks {
     cluster: Cluster,
     shards: Arc<LocalShards>,
     collected: BTreeMap<BrokerId, (BrokerEpoch, u64)>,
     /// What each shard has applied, so that an idle cluster writes nothing.
     written: HashMap<ShardId, BTreeMap<BrokerId, (BrokerEpoch, u64)>>,
-    last_response: HashMap<BrokerId, Instant>,
+    last_contact: LastContact,
 }
 
 impl SettledWatermarks {
     pub fn new(cluster: Cluster, shards: Arc<LocalShards>) -> SettledWatermarks {
-        let (collected, written, last_response) = Default::default();
-        SettledWatermarks { cluster, shards, collected, written, last_response }
+        let (collected, written, last_contact) = Default::default();
+        SettledWatermarks { cluster, shards, collected, written, last_contact }
     }
 
-    /// Another broker may have led in the meantime, and have written higher watermarks.
-    pub fn forget(&mut self) {
-        *self = SettledWatermarks::new(self.cluster.clone(), self.shards.clone());
+    /// Called while another broker leads, which writes higher watermarks. The time without a broker continues to count,
+    /// so that frequent elections do not delay its fence.
+    fn follow(&mut self) {
+        self.collected.clear();
+        self.written.clear();
+        self.last_contact.update(&self.cluster.view(), |broker| broker.alive);
+    }
+
+    /// Adds brokers that have written objects, and may no longer be registered.
+    pub fn add_brokers(&mut self, brokers: impl Iterator<Item = BrokerId>) {
+        for broker in brokers {
+            self.collected.entry(broker).or_default();
+        }
     }
 
     /// Requests the watermark of each registered broker. Without a response, the last one stays valid.
@@ -98,9 +129,9 @@ impl SettledWatermarks {
                 Ok(Ok(RpcResponse::Done(body))) => decode_watermark(&body).ok(),
                 _ => None,
             };
-            (broker.id, broker.epoch, watermark)
+            Some((broker.id, watermark?))
         });
-        let responses = join_all(calls).await;
+        let responses: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
         let root = self.cluster.root();
         let Ok(Ok(index)) = timeout(READ_INDEX_TIMEOUT, root.read_index()).await else { return false };
         if root.wait_applied(index, READ_INDEX_TIMEOUT).await.is_err() {
@@ -112,35 +143,35 @@ impl SettledWatermarks {
             let collected = self.collected.entry(fence.broker).or_default();
             *collected = (*collected).max((fence.epoch, fence.sequence));
         }
-        let now = Instant::now();
-        for (broker, epoch, watermark) in responses {
-            let last_response = self.last_response.entry(broker).or_insert(now);
-            let watermark = match watermark {
-                Some(watermark) => {
-                    *last_response = now;
-                    watermark
-                }
-                None if now - *last_response > UNREACHABLE_MAX => {
-                    warn!(peer = broker.0, "broker was unreachable for ten minutes; its epoch is fenced");
-                    (BrokerEpoch(epoch.0 + 1), 0)
-                }
-                None => continue,
-            };
-            let collected = self.collected.entry(broker).or_default();
-            *collected = (*collected).max(watermark);
+        // A broker may come and go between two calls.
+        for shard in self.shards.all() {
+            shard.replica().read(|state| self.add_brokers(state.writers()));
+        }
+        self.last_contact.update(&view, |broker| responses.contains_key(&broker.id));
+        for broker in view.brokers() {
+            let collected = self.collected.entry(broker.id).or_default();
+            *collected = (*collected).max(responses.get(&broker.id).copied().unwrap_or_default());
+            if collected.0 <= broker.epoch && self.last_contact.is_too_old(broker) {
+                warn!(peer = broker.id.0, "broker was unreachable for ten minutes; its epoch is fenced");
+                *collected = (BrokerEpoch(broker.epoch.0 + 1), 0);
+            }
+        }
+        // All epochs of an unregistered broker have ended. If its id returns, it gets at least the next one.
+        for (broker, collected) in &mut self.collected {
+            if view.broker(*broker).is_none() && !has_mutant("unregistered") {
+                *collected = (*collected).max((view.next_broker_epoch(), 0));
+            }
         }
         true
     }
 
-    /// Writes the watermarks to every shard that does not have them yet. Returns the shards that failed.
+    /// Writes the watermarks to those of the shards that do not have them yet. Returns the shards that failed.
     ///
-    /// The list of shards is read after the watermarks were collected, and after a read index. So it contains each shard
-    /// that a broker may have sent a settled object to.
-    pub async fn send_to_shards(&mut self) -> Vec<(ShardId, LeaderError)> {
-        let view = self.cluster.view();
-        let ids: Vec<ShardId> = view.shards().map(|shard| shard.id).filter(|id| *id != ROOT_SHARD).collect();
+    /// A list of shards that is read after [`Self::collect`] contains each shard that a broker may have sent a settled
+    /// object to.
+    pub async fn send_to_shards(&mut self, ids: &[ShardId]) -> Vec<(ShardId, LeaderError)> {
         self.written.retain(|id, _| ids.contains(id));
-        let outdated = ids.into_iter().filter(|id| self.written.get(id) != Some(&self.collected));
+        let outdated = ids.iter().copied().filter(|id| self.written.get(id) != Some(&self.collected));
         let fence = |(broker, (epoch, sequence)): (&BrokerId, &(BrokerEpoch, u64))| BrokerFence {
             broker: *broker,
             epoch: *epoch,
@@ -165,5 +196,36 @@ impl SettledWatermarks {
     /// All objects of a broker below its (epoch, sequence) are settled.
     pub fn collected(&self) -> &BTreeMap<BrokerId, (BrokerEpoch, u64)> {
         &self.collected
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::metadata::{RegistrationRequest, RootEntry, sample};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_without_a_contact_begins_again_with_each_epoch() {
+        let mut view = sample::brokers(&["a", "b"]);
+        let away = view.brokers().next().unwrap().clone();
+        let mut last_contact = LastContact::default();
+        let mut too_old = |view: &RootState| {
+            last_contact.update(view, |broker| broker.id != away.id);
+            view.brokers().map(|broker| last_contact.is_too_old(broker)).collect::<Vec<_>>()
+        };
+        for expected in [false, false, true] {
+            assert_eq!(too_old(&view), [expected, false]);
+            advance(UNREACHABLE_MAX).await;
+        }
+        view.apply(RootEntry::RegisterBroker(RegistrationRequest {
+            broker: away.id,
+            node: away.node,
+            start_count: away.start_count + 1,
+            format_levels: away.format_levels,
+            ..RegistrationRequest::default()
+        }));
+        assert_eq!(too_old(&view), [false, false]);
     }
 }

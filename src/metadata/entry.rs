@@ -104,6 +104,9 @@ pub enum RootEntry {
     /// Sets the load of shards. See [`Shard::load`](crate::metadata::Shard).
     #[serde(rename = "Loads")]
     SetLoads { shards: Vec<(ShardId, BTreeMap<String, u64>)> },
+    /// Issues no more broker epochs below this one, because a copy of the cluster has used them in object keys.
+    #[serde(rename = "skip_epochs")]
+    SkipBrokerEpochs { below: BrokerEpoch },
     /// Is only counted.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -370,6 +373,7 @@ impl RootEntry {
             | RootEntry::AlterScramCredentials { .. }
             | RootEntry::SetServing { .. }
             | RootEntry::SetLoads { .. } => FormatLevel::FIRST,
+            RootEntry::SkipBrokerEpochs { .. } => FormatLevel::SECOND,
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => FormatLevel::TEST,
         }

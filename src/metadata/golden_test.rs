@@ -181,6 +181,14 @@ const REJECTIONS: [RootRejection; 25] = [
 ];
 
 #[test]
+fn the_entry_that_skips_broker_epochs_keeps_its_bytes() {
+    let entry = RootEntry::SkipBrokerEpochs { below: BrokerEpoch(70_000) };
+    golden::check("metadata/skip_broker_epochs", &entry.encode());
+    assert_eq!(RootEntry::decode(&golden::read("metadata/skip_broker_epochs")).unwrap(), entry);
+    assert_eq!(entry.min_level(), FormatLevel::SECOND);
+}
+
+#[test]
 fn root_responses_keep_their_bytes() {
     let responses = [
         RootResponse::Done,

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::TryStreamExt;
+use futures::future::{join_all, ready};
 use milepost_raft::{CallError, NodeId, PeerClient, TransportTls};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -24,10 +25,12 @@ use crate::metadata::register::call_root_leader;
 use crate::metadata::{InitialCredentialsError, RegistrationRequest, RootRejection};
 use crate::rpc::{self, RpcResponse};
 use crate::storage::marker::{self, ClaimResult, ClusterMarker};
-use crate::storage::{self, ObjectStore, paths};
+use crate::storage::retry::with_retries;
+use crate::storage::{self, KeyPrefix, ListStart, ObjectKey, ObjectPaths, ObjectStore, list_pages, paths};
 use crate::types::FormatLevel;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
+const LIST_ATTEMPTS_MAX: u32 = 8;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const SEED_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -159,7 +162,10 @@ impl Bootstrap<'_> {
             (Some(identity), Some(_)) if identity.founder && !identity.started => self.create_cluster(identity).await,
             (Some(identity), Some(marker)) => Ok((identity, marker)),
             // The marker was not written, or not yet. Only the same identity may write it.
-            (Some(identity), None) if identity.founder && !identity.started => self.create_cluster(identity).await,
+            (Some(identity), None) if identity.founder && !identity.started => {
+                self.expect_no_objects(&identity).await?;
+                self.create_cluster(identity).await
+            }
             (Some(identity), None) => Err(JoinError::NoMarker { found: identity.cluster_id }),
             (None, Some(marker)) => self.join(marker).await,
             (None, None) => {
@@ -173,6 +179,7 @@ impl Bootstrap<'_> {
                     start_count: 0,
                     format_level: FormatLevel::FIRST,
                 };
+                self.expect_no_objects(&identity).await?;
                 identity.store(self.data_dir)?;
                 self.create_cluster(identity).await
             }
@@ -247,6 +254,32 @@ impl Bootstrap<'_> {
             }
             ClaimResult::AlreadyClaimed(marker) => self.join_after_losing(identity, marker).await,
         }
+    }
+
+    /// A new cluster would delete the objects of an earlier one with the same id.
+    async fn expect_no_objects(&self, identity: &DirectoryIdentity) -> Result<(), JoinError> {
+        let paths = ObjectPaths::new(&identity.cluster_id, identity.incarnation)?;
+        let prefix = KeyPrefix::below(&ObjectKey::parse(paths.cluster_prefix())?);
+        for bucket in storage::buckets(self.store) {
+            let list =
+                || list_pages(bucket.store, &prefix, ListStart::Beginning).try_all(|page| ready(page.is_empty()));
+            let error = match with_retries("list", LIST_ATTEMPTS_MAX, Instant::now() + STORE_TIMEOUT, list).await {
+                Ok(true) => continue,
+                Ok(false) => {
+                    let reason = format!(
+                        "there are objects below {}, but no {}. Restore that file and start the brokers of its cluster, or \
+                         use another cluster_id or prefix for a new cluster",
+                        prefix.as_str(),
+                        paths::marker_key()
+                    );
+                    storage::StorageError::refused("new cluster", reason)
+                }
+                Err(e) => e,
+            };
+            // With a marker, the cluster has been created in the meantime.
+            return self.read_marker().await?.map(drop).ok_or_else(|| bucket.annotate_error(error).into());
+        }
+        Ok(())
     }
 
     async fn join_after_losing(

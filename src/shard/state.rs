@@ -307,6 +307,12 @@ impl ShardState {
         pointer.control.is_some() || pointer.level != 0 || is_fenced()
     }
 
+    /// The brokers that have sent objects to this shard.
+    #[doc(hidden)]
+    pub fn writers(&self) -> impl Iterator<Item = BrokerId> {
+        self.chains.keys().copied()
+    }
+
     /// The settled watermarks of all brokers.
     pub fn fences(&self) -> impl Iterator<Item = BrokerFence> {
         self.fences.iter().map(|(broker, (epoch, sequence))| BrokerFence {

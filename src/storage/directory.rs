@@ -258,7 +258,10 @@ impl ObjectStore for DirectoryStore {
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
         let keys = keys.to_vec();
         self.blocking("delete", move |d| {
-            keys.iter().try_for_each(|key| d.delete(key).map_err(|e| classify("delete", key, e)))
+            // As on S3, a key that cannot be deleted does not keep the others.
+            let results: Vec<_> =
+                keys.iter().map(|key| d.delete(key).map_err(|e| classify("delete", key, e))).collect();
+            results.into_iter().collect()
         })
         .await
     }

@@ -144,3 +144,13 @@ async fn a_key_below_an_object_is_refused() {
     let refused = directory.put_if_absent(&below, Bytes::new().into()).await;
     assert!(matches!(refused, Err(StorageError::Refused { .. })), "{refused:?}");
 }
+
+#[tokio::test]
+async fn a_key_that_cannot_be_deleted_does_not_keep_the_others() {
+    let (root, directory) = open().await;
+    fs::create_dir(root.path().join("a")).unwrap();
+    fs::write(root.path().join("b"), "garbage").unwrap();
+    let keys = ["a", "b"].map(|key| ObjectKey::parse(key).unwrap());
+    assert!(ObjectStore::delete(&directory, &keys).await.is_err());
+    assert!(!root.path().join("b").exists());
+}

@@ -189,6 +189,12 @@ impl FaultyStore {
         self.locked(|state| state.calls.get(&operation).copied().unwrap_or(0))
     }
 
+    /// Brokers write and delete claims at any time. They must not take the fault that is meant for the next object, so
+    /// they are neither counted nor failed unless the operation has a rate of faults.
+    fn forwards_claim(&self, operation: StoreOperation, key: &ObjectKey) -> bool {
+        key.is_claim() && self.locked(|state| state.rates.iter().all(|(faulty, ..)| *faulty != operation))
+    }
+
     fn locked<T>(&self, f: impl FnOnce(&mut FaultState) -> T) -> T {
         f(&mut self.state.lock().expect("nothing panics under this lock"))
     }
@@ -283,6 +289,9 @@ async fn run_at_gate<T>(gate: FaultGate, call: impl Future<Output = Result<T, St
 #[async_trait]
 impl ObjectStore for FaultyStore {
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
+        if self.forwards_claim(StoreOperation::Put, key) {
+            return self.inner.put_if_absent(key, bytes).await;
+        }
         let store = self.inner.clone();
         let key = key.clone();
         self.call(StoreOperation::Put, async move { store.put_if_absent(&key, bytes).await }).await
@@ -320,6 +329,9 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
+        if keys.first().is_some_and(|key| self.forwards_claim(StoreOperation::Delete, key)) {
+            return self.inner.delete(keys).await;
+        }
         let store = self.inner.clone();
         let keys = keys.to_vec();
         self.call(StoreOperation::Delete, async move { store.delete(&keys).await }).await

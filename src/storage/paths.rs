@@ -6,6 +6,7 @@
 //! <cluster id>-<incarnation>/zonal/<hash>/<broker>-<broker_epoch>/<sequence>.<attempt>
 //! <cluster id>-<incarnation>/data/<hash>/<broker>-<broker_epoch>/<sequence>.<attempt>
 //! <cluster id>-<incarnation>/snap/<shard>/<log index>-<unique>.<part>
+//! <cluster id>-<incarnation>/owner/[conflict-]<number>-<unique>   claims of the bucket
 //! probe/<unique>/<n>                                          start-up check, deleted after it
 //! ```
 //! All keys are relative to the bucket, prefix or directory that the store was opened with. `wal` and `data` (compacted)
@@ -25,6 +26,7 @@ const REGIONAL: &str = "wal";
 const ZONAL: &str = "zonal";
 const COMPACTED: &str = "data";
 const SNAPSHOT: &str = "snap";
+const OWNER: &str = "owner";
 
 /// The key of an object: segments separated by `/`, none empty or starting with a dot.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -45,6 +47,10 @@ impl ObjectKey {
 
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    pub(super) fn is_claim(&self) -> bool {
+        self.0.split('/').nth(1) == Some(OWNER)
     }
 
     /// Whether this is the key of a write-ahead or compacted object.
@@ -158,7 +164,8 @@ impl ObjectPaths {
         self.below(REGIONAL)
     }
 
-    /// Prefixes that together cover everything in a zone's bucket except the marker. Repair compares them one by one.
+    /// Prefixes that together cover everything in a zone's bucket except the marker and the claims, which are written
+    /// again every minute. Repair compares them one by one.
     pub fn zonal_prefixes(&self) -> impl Iterator<Item = KeyPrefix> + '_ {
         let hashed = (0..=0xff).map(|hash| format!("{ZONAL}/{hash:02x}"));
         // A cluster without a regional store keeps these in the zones' buckets too.
@@ -169,9 +176,17 @@ impl ObjectPaths {
         self.below(COMPACTED)
     }
 
-    /// The prefixes of all other objects in a bucket, except the marker.
+    /// The prefixes of all other objects in a bucket, except the marker and the claims.
     pub fn uncompacted_prefixes(&self) -> [KeyPrefix; 3] {
         [REGIONAL, ZONAL, SNAPSHOT].map(|kind| self.below(kind))
+    }
+
+    pub(crate) fn owner_prefix(&self) -> KeyPrefix {
+        self.below(OWNER)
+    }
+
+    pub(crate) fn owner_key(&self, name: &str) -> ObjectKey {
+        ObjectKey(format!("{}{name}", self.owner_prefix().0).into())
     }
 
     fn below(&self, kind: &str) -> KeyPrefix {

@@ -113,7 +113,7 @@ impl ObjectStore for ScriptedStore {
         if self.acknowledges_late && prefix.as_str().ends_with("/data/") {
             self.listings.fetch_add(1, Ordering::Relaxed);
         }
-        if self.lists_after_new_topic {
+        if self.lists_after_new_topic && !prefix.as_str().ends_with("/owner/") {
             let deadline = Instant::now() + Duration::from_secs(1);
             let listed = self.listed_topics.load(Ordering::Relaxed);
             while self.created_topics.load(Ordering::Relaxed) <= listed && Instant::now() < deadline {

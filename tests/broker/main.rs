@@ -8,6 +8,7 @@
 mod api_versions;
 mod authorization;
 mod brokers_without_replica;
+mod bucket_ownership;
 mod classic_groups;
 mod configs;
 mod connections;
@@ -18,6 +19,7 @@ mod damaged_objects;
 mod delegation_tokens;
 mod delete_records;
 mod fetch_sessions;
+mod garbage_collection;
 mod inactive_configs;
 mod internal_tls;
 mod joining;

@@ -278,7 +278,7 @@ async fn quorum(client: &mut TestClient, version: i16) -> describe_quorum_respon
     response.topics[0].partitions[0].clone()
 }
 
-async fn unregister(client: &mut TestClient, broker: i32) -> i16 {
+pub async fn unregister(client: &mut TestClient, broker: i32) -> i16 {
     let request = UnregisterBrokerRequest::default().with_broker_id(broker.into());
     let response: UnregisterBrokerResponse = client.request(ApiKey::UnregisterBroker, 0, &request).await;
     response.error_code

@@ -13,7 +13,7 @@ set -u
 
 # The last two need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts lost_brokers
-    undecodable_batch other_version lost_cluster changed_log_entry wrong_zone lost_bucket missing_objects)
+    bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone lost_bucket missing_objects)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -95,6 +95,16 @@ failing_lists() {
     fail_store list
     fires MilepostGarbageCollectionLate
     repair_store
+}
+
+bucket_conflict() {
+    local id request=(curl -sf --aws-sigv4 aws:amz:us-east-1:s3 -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY"
+        -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD')
+    id=$(sed -n 's/.*"cluster_id": "\(.*\)".*/\1/p' "$CLUSTER_DIR/broker-1/node.json")
+    request+=("$CLUSTER_S3/milepost/cluster/$id-1/owner/conflict-")
+    "${request[@]}" -X PUT -d milepost || fail "writing a conflict object"
+    fires MilepostBucketConflict
+    "${request[@]}" -X DELETE || fail "deleting the conflict object"
 }
 
 failing_puts() {

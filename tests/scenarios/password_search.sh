@@ -26,7 +26,7 @@ inspect() {
     for n in 1 2 3; do "$CLUSTER_BIN/milepost" inspect raft-log "$TEST_DIR/broker-$n" || return; done
     while read -r key; do
         "$CLUSTER_BIN/milepost" inspect object "$CLUSTER_STORE" "$key" || return
-    done < <(find "$TEST_DIR/store" -name .incoming -prune -o -type f -printf '%P\n')
+    done < <(find "$TEST_DIR/store" -name .incoming -prune -o -name owner -prune -o -type f -printf '%P\n')
 }
 
 metrics() {

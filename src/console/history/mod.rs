@@ -91,6 +91,8 @@ pub struct BrokerHealth {
     pub diverged_shards: Vec<ShardId>,
     pub throttled_shards: u64,
     pub damaged_objects: u64,
+    /// Two copies of the cluster have used the bucket.
+    pub bucket_conflict: bool,
     /// Until the first certificate expires, if that is soon. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
 }
@@ -245,6 +247,7 @@ impl HistoryRecorder {
             diverged_shards: divergences.filter(|(_, found)| !found.is_empty()).map(|(shard, _)| shard).collect(),
             throttled_shards: self.lifecycle.compaction.throttled_shards.load(Relaxed),
             damaged_objects: self.damaged.objects().len() as u64,
+            bucket_conflict: self.lifecycle.garbage_collection.has_conflict.load(Relaxed),
             certificate_seconds_left: self.certificates.seconds_left_if_soon(now_ms() / 1000),
         }
     }

@@ -295,6 +295,11 @@ impl MetricSources {
                 "Led shards whose producers are throttled, because object compaction has fallen behind",
                 compaction.throttled_shards.load(Relaxed) as f64,
             ),
+            (
+                "bucket_conflict",
+                "1 if two copies of the cluster have used the bucket",
+                garbage_collection.has_conflict.load(Relaxed).into(),
+            ),
             ("gc_interval_seconds", "The setting gc_interval", self.config.gc_interval.as_secs_f64()),
             ("gc_cycle_age_seconds", "Time since the last complete garbage collection by this broker", age),
             (

@@ -143,6 +143,11 @@ impl Problems {
                           objects, or repeat it with --accept-loss.";
             self.add(Critical, format!("Damaged or missing objects were found by {brokers}."), advice, Some("repair"));
         }
+        if all().any(|health| health.bucket_conflict) {
+            let advice = "No objects are deleted. Stop the brokers that were started from copied or older disks, and follow \
+                          the runbook MilepostBucketConflict.";
+            self.add(Critical, "Two copies of this cluster have used the bucket.".to_owned(), advice, None);
+        }
         let diverged = Vec::from_iter(all().flat_map(|health| &health.diverged_shards).collect::<BTreeSet<_>>());
         if !diverged.is_empty() {
             let advice = "The metric milepost_replica_diverged names the replica. Keep a copy of its data directory, \

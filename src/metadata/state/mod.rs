@@ -218,6 +218,10 @@ impl RootState {
                 self.scram_credentials.alter(changes, secret);
                 RootResponse::Done
             }
+            RootEntry::SkipBrokerEpochs { below } => {
+                self.epoch_next = self.epoch_next.max(below);
+                RootResponse::Done
+            }
             RootEntry::SetServing { zone, shards } => self.set_serving(&zone, shards),
             RootEntry::SetLoads { shards } => {
                 for (id, load) in shards {

@@ -85,6 +85,10 @@ impl RootState {
         }
     }
 
+    pub(crate) fn next_broker_epoch(&self) -> BrokerEpoch {
+        self.epoch_next.max(BrokerEpoch(1))
+    }
+
     pub(super) fn register(&mut self, new: RegistrationRequest) -> RootResponse {
         if !self.directories.values().any(|node| *node == new.node) {
             return RootResponse::Rejected(RootRejection::UnknownNode);
@@ -100,7 +104,7 @@ impl RootState {
             return RootResponse::Epoch(current.epoch);
         }
         let replaced_node = current.and_then(|c| if c.node == new.node { c.replaced_node } else { Some(c.node) });
-        let epoch = self.epoch_next.max(BrokerEpoch(1));
+        let epoch = self.next_broker_epoch();
         self.epoch_next = BrokerEpoch(epoch.0 + 1);
         self.initialize_format_level(new.format_levels);
         let broker = BrokerRegistration {

@@ -33,6 +33,9 @@ use crate::types::{ByteRange, with_causes};
 /// Limit for an attempt, in addition to the time for transferring its bytes.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Limit for listing or deleting a page of keys, which takes seconds on busy servers.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The slowest transfer rate that is accepted.
 const BYTES_PER_SECOND_MIN: u64 = 2 << 20;
 
@@ -137,7 +140,7 @@ impl S3Store {
         let keys: Vec<_> = keys.iter().map(key).collect();
         let delete = Delete::builder().set_objects(Some(keys)).quiet(true).build().expect("the keys are set");
         let request = self.client.delete_objects().bucket(&self.bucket).delete(delete);
-        let output = with_time_limit("delete", RequestKind::Repeatable, 0, request.send()).await?;
+        let output = within(PAGE_TIMEOUT, "delete", RequestKind::Repeatable, request.send()).await?;
         let output = output.map_err(|e| classify("delete", None, RequestKind::Repeatable, e))?;
         match output.errors().first() {
             None => Ok(()),
@@ -210,7 +213,7 @@ impl ObjectStore for S3Store {
             ListStart::After(key) => request.start_after(self.full_key(&key)),
             ListStart::Next(ListCursor(token)) => request.continuation_token(token),
         };
-        let output = with_time_limit("list", RequestKind::Repeatable, 0, request.send()).await?;
+        let output = within(PAGE_TIMEOUT, "list", RequestKind::Repeatable, request.send()).await?;
         let output = output.map_err(|e| classify("list", None, RequestKind::Repeatable, e))?;
         let mut objects = Vec::with_capacity(output.contents().len());
         for object in output.contents() {
@@ -319,7 +322,15 @@ async fn with_time_limit<T>(
     bytes: u64,
     attempt: impl Future<Output = T>,
 ) -> Result<T, StorageError> {
-    let limit = ATTEMPT_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
+    within(ATTEMPT_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN), operation, kind, attempt).await
+}
+
+async fn within<T>(
+    limit: Duration,
+    operation: &'static str,
+    kind: RequestKind,
+    attempt: impl Future<Output = T>,
+) -> Result<T, StorageError> {
     let result = tokio::time::timeout(limit, attempt).await;
     result.map_err(|_| kind.no_response_error(operation, format!("no response within {limit:?}")))
 }

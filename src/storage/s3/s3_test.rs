@@ -49,6 +49,16 @@ async fn put(store: &S3Store, name: &str) -> Result<(), StorageError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn listing_and_deleting_a_page_may_take_longer_than_other_requests() {
+    let (server, store) = start().await;
+    for operation in [Operation::List, Operation::Delete] {
+        server.control().inject(operation, 1, S3Fault::SlowBodyMs(6500));
+    }
+    let (all, keys) = (KeyPrefix::all(), [key("garbage")]);
+    tokio::try_join!(store.list(&all, ListStart::Beginning), store.delete(&keys)).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_error_of_a_put_distinguishes_no_effect_from_unknown_outcome() {
     let (server, store) = start().await;
     for (number, fault) in [S3Fault::SlowDown, S3Fault::Conflict].into_iter().enumerate() {

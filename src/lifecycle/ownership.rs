@@ -1,0 +1,260 @@
+//! Proves that this cluster, and no older or copied state of it, owns the bucket.
+//!
+//! A broker commits a [`Claim`] to the root shard, writes it to the bucket, and then lists all claims. Of two copies that
+//! do so, at least one finds the claim of the other, and from then on makes no claim. A cluster claims the bucket
+//! - when a broker starts, so that no copy from before issues the same broker epoch and object keys again;
+//! - between collecting references and deleting, so that no copy starts whose pointers need a deleted object;
+//! - every minute, so that copies are soon outdated.
+//!
+//! A copy with the newest claim cannot be told from the original, and may claim first. The cluster that runs already then
+//! writes a conflict object. Both serve their clients, but neither deletes until an operator has decided.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{error, warn};
+
+use crate::lifecycle::claim::{Claim, OwnClaims};
+use crate::lifecycle::metrics::GarbageCollectorMetrics;
+use crate::lifecycle::store_requests::{list_with_retries, retried};
+use crate::metadata::{Cluster, MetadataError, RootEntry, RootRejection};
+use crate::storage::{ObjectPaths, ObjectStore, StorageError, buckets, put_idempotent};
+use crate::types::{BrokerEpoch, FormatLevel, with_causes};
+
+const CLAIM_INTERVAL_MAX: Duration = Duration::from_secs(60);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const PUT_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The other copy may still start brokers.
+const SKIPPED_EPOCHS_MARGIN: u64 = 10_000;
+const CONFLICT: &str = "conflict-";
+/// The keys contain all information.
+const CONTENT: Bytes = Bytes::from_static(b"milepost\n");
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OwnershipError {
+    #[error(
+        "the bucket is claimed by a newer state or a copy of this cluster (claim {0}): these data directories are old or \
+         copied. Start the current ones, or see MilepostBucketConflict in the runbooks"
+    )]
+    Foreign(Claim),
+    #[error("two copies of this cluster have used the bucket: see MilepostBucketConflict in the runbooks")]
+    Conflict,
+    #[error("the claim of the bucket was not stored")]
+    Store(#[from] StorageError),
+    #[error("the claim of the bucket was not committed")]
+    Metadata(#[from] MetadataError),
+}
+
+/// The objects below `owner/`.
+struct Listing {
+    claims: Vec<Claim>,
+    /// The names of conflict objects.
+    conflicts: Vec<String>,
+}
+
+impl Listing {
+    fn expect_no_conflict(&self) -> Result<(), OwnershipError> {
+        if self.conflicts.is_empty() { Ok(()) } else { Err(OwnershipError::Conflict) }
+    }
+}
+
+pub(crate) struct BucketOwnership {
+    cluster: Cluster,
+    store: Arc<dyn ObjectStore>,
+    paths: ObjectPaths,
+    /// The last claim that this value has written. A listing does not prove that a majority of buckets has a claim.
+    stored: Option<Claim>,
+}
+
+impl BucketOwnership {
+    pub(crate) fn new(cluster: Cluster, store: Arc<dyn ObjectStore>, paths: ObjectPaths) -> BucketOwnership {
+        BucketOwnership { cluster, store, paths, stored: None }
+    }
+
+    /// Claims the bucket before this broker writes records to it. Retries while the store or the root shard is unavailable.
+    ///
+    /// # Errors
+    /// The bucket belongs to another state of this cluster, or refuses the requests.
+    pub(crate) async fn claim_at_start(&mut self) -> Result<(), StorageError> {
+        loop {
+            match self.claim().await {
+                Ok(_) | Err(OwnershipError::Conflict) => return Ok(()),
+                Err(e @ OwnershipError::Foreign(_)) => return Err(StorageError::refused("claim", e)),
+                Err(OwnershipError::Store(e)) if !e.is_transient() || matches!(e, StorageError::Full { .. }) => {
+                    return Err(e);
+                }
+                // The listing had no foreign claim, and only a running broker can remove configs.
+                Err(OwnershipError::Metadata(MetadataError::Rejected(RootRejection::TooManyConfigs))) => return Ok(()),
+                Err(e) => warn!(error = with_causes(&e), "claiming the bucket failed, retrying"),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Claims the bucket before objects are deleted.
+    pub(super) async fn claim_to_delete(&mut self) -> Result<(), OwnershipError> {
+        let listing = match self.claim().await {
+            // Only deleting makes room. No copy can start until then, so the last stored claim decides.
+            Err(OwnershipError::Store(StorageError::Full { .. })) => {
+                let (listing, own) = (self.list().await?, self.committed_claims().await?);
+                own.find_foreign(&listing.claims).map_or(Ok(listing), |claim| Err(OwnershipError::Foreign(claim)))
+            }
+            result => result,
+        };
+        listing?.expect_no_conflict()
+    }
+
+    /// Runs on every broker that has started. The controller renews the claim, and the others if it does not: it may be of
+    /// an older release.
+    pub(crate) async fn keep_claiming(mut self, gc_interval: Duration, metrics: Arc<GarbageCollectorMetrics>) {
+        let mut earlier = [OwnClaims::default(); 2];
+        loop {
+            // A copy must find the conflict before its second cycle, the first that deletes.
+            sleep(CLAIM_INTERVAL_MAX.min(gc_interval / 2)).await;
+            let own = OwnClaims::of(&self.cluster.view());
+            let is_due = self.cluster.root().leadership().borrow().is_ready || own == earlier[0];
+            earlier = [earlier[1], own];
+            let result = if is_due { self.renew().await } else { Ok(()) };
+            match result {
+                Ok(()) => metrics.has_conflict.store(false, Ordering::Relaxed),
+                Err(e @ OwnershipError::Conflict) => {
+                    metrics.has_conflict.store(true, Ordering::Relaxed);
+                    error!(error = %e, prefix = self.paths.owner_prefix().as_str(), "no objects are deleted");
+                }
+                Err(e) => warn!(error = with_causes(&e), "claiming the bucket failed, retrying later"),
+            }
+        }
+    }
+
+    async fn renew(&mut self) -> Result<(), OwnershipError> {
+        match self.claim().await {
+            Ok(listing) => {
+                let own = OwnClaims::of(&self.cluster.view());
+                let superseded = listing.claims.iter().filter(|claim| own.supersedes(claim));
+                let keys: Vec<_> = superseded.map(|claim| self.paths.owner_key(&claim.to_string())).collect();
+                let buckets = buckets(&*self.store);
+                let with_claims = buckets.iter().filter(|bucket| bucket.zone.is_some() == buckets[0].zone.is_some());
+                // What stays is listed again, and deleted then.
+                let deletes = with_claims.map(|bucket| retried("delete", || bucket.store.delete(&keys)));
+                if !keys.is_empty() {
+                    let _ = timeout(PUT_TIMEOUT, join_all(deletes)).await;
+                }
+                listing.expect_no_conflict()
+            }
+            Err(OwnershipError::Foreign(_)) => {
+                self.put(&conflict_name(OwnClaims::of(&self.cluster.view()))).await?;
+                Err(OwnershipError::Conflict)
+            }
+            Err(e) => Err(e),
+        }
+    }
+
+    /// Succeeds when a claim that was committed during this call has been the newest in the bucket. Any number of brokers
+    /// may call this at the same time.
+    async fn claim(&mut self) -> Result<Listing, OwnershipError> {
+        let before = self.committed_claims().await?;
+        loop {
+            let own = OwnClaims::of(&self.cluster.view());
+            let listing = self.list().await?;
+            // A faster broker has checked that claim before it committed the next one.
+            if own.previous > before.current {
+                return Ok(listing);
+            }
+            if let Some(foreign) = own.find_foreign(&listing.claims)
+                && !(own.supersedes(&foreign) && self.has_object_of(own).await?)
+            {
+                // Another broker of this cluster may have written it.
+                if self.committed_claims().await? != own {
+                    continue;
+                }
+                self.skip_epochs_of(foreign).await;
+                let was_running = listing.conflicts.contains(&conflict_name(own));
+                return Err(if was_running { OwnershipError::Conflict } else { OwnershipError::Foreign(foreign) });
+            }
+            if self.stored != own.current {
+                self.store_current(own).await?;
+            } else if own == before {
+                let next = own.next(&self.cluster.view(), rand::random());
+                if self.propose(own.replace_with(next)).await? {
+                    self.store_current(next).await?;
+                }
+            } else {
+                return Ok(listing);
+            }
+        }
+    }
+
+    /// A listing of a majority of the zones' buckets lacks the newest claims if one of them was just emptied.
+    async fn has_object_of(&self, own: OwnClaims) -> Result<bool, StorageError> {
+        for claim in [own.previous, own.current].into_iter().flatten() {
+            let key = self.paths.owner_key(&claim.to_string());
+            match retried("head", || self.store.head(&key)).await {
+                Err(StorageError::NotFound { .. }) => {}
+                result => return result.map(|_| true),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Only the leader can get a read index of the root shard, so an entry without effect takes its place.
+    async fn committed_claims(&self) -> Result<OwnClaims, MetadataError> {
+        self.propose(OwnClaims::default().replace_with(OwnClaims::default())).await?;
+        Ok(OwnClaims::of(&self.cluster.view()))
+    }
+
+    /// Returns false if the claims were not the expected ones.
+    async fn propose(&self, entry: RootEntry) -> Result<bool, MetadataError> {
+        match self.cluster.propose(entry, PROPOSE_TIMEOUT).await {
+            Err(MetadataError::Rejected(RootRejection::ConfigsChanged)) => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
+    /// If an operator gives the bucket to this cluster, it must not use the object keys of the other one.
+    async fn skip_epochs_of(&self, foreign: Claim) {
+        let below = BrokerEpoch(foreign.number + SKIPPED_EPOCHS_MARGIN);
+        if self.cluster.format_level() >= FormatLevel::SECOND
+            && self.cluster.view().next_broker_epoch() < below
+            && let Err(e) = self.propose(RootEntry::SkipBrokerEpochs { below }).await
+        {
+            warn!(error = %e, "broker epochs of the other cluster were not skipped");
+        }
+    }
+
+    async fn store_current(&mut self, own: OwnClaims) -> Result<(), StorageError> {
+        if let Some(claim) = own.current {
+            self.put(&claim.to_string()).await?;
+        }
+        self.stored = own.current;
+        Ok(())
+    }
+
+    async fn put(&self, name: &str) -> Result<(), StorageError> {
+        match put_idempotent(&*self.store, &self.paths.owner_key(name), CONTENT, Instant::now() + PUT_TIMEOUT).await {
+            // With damaged content.
+            Err(StorageError::AlreadyExists { .. }) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn list(&self) -> Result<Listing, StorageError> {
+        let prefix = self.paths.owner_prefix();
+        let objects = list_with_retries(&*self.store, &prefix).try_concat().await?;
+        let names = objects.iter().filter_map(|object| object.key.as_str().strip_prefix(prefix.as_str()));
+        Ok(Listing {
+            claims: names.clone().filter_map(Claim::parse).collect(),
+            conflicts: names.filter(|name| name.starts_with(CONFLICT)).map(str::to_owned).collect(),
+        })
+    }
+}
+
+/// The name contains the last claim of the cluster that has found the conflict, so that its brokers can restart.
+fn conflict_name(own: OwnClaims) -> String {
+    format!("{CONFLICT}{}", own.current.map(|claim| claim.to_string()).unwrap_or_default())
+}

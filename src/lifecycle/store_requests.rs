@@ -1,0 +1,35 @@
+//! Requests to the object store for background work, which one failed request must not end.
+
+use std::time::Duration;
+
+use futures::Stream;
+use futures::stream::try_unfold;
+use tokio::time::Instant;
+
+use crate::storage::retry::{with_deadline, with_retries};
+use crate::storage::{KeyPrefix, ListStart, ListedObject, ObjectStore, StorageError};
+
+/// The pauses between them are about three seconds in total.
+const ATTEMPTS_MAX: u32 = 10;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(90);
+
+pub(super) async fn retried<T, F: Future<Output = Result<T, StorageError>>>(
+    operation: &'static str,
+    mut request: impl FnMut() -> F,
+) -> Result<T, StorageError> {
+    let attempt = || with_deadline(operation, Instant::now() + ATTEMPT_TIMEOUT, request());
+    with_retries(operation, ATTEMPTS_MAX, Instant::now() + TOTAL_TIMEOUT, attempt).await
+}
+
+/// The pages of a listing. Ends with the first page that fails in all attempts.
+pub(super) fn list_with_retries<'a>(
+    store: &'a dyn ObjectStore,
+    prefix: &'a KeyPrefix,
+) -> impl Stream<Item = Result<Vec<ListedObject>, StorageError>> + Send + 'a {
+    try_unfold(Some(ListStart::Beginning), move |start| async move {
+        let Some(start) = start else { return Ok(None) };
+        let page = retried("list", || store.list(prefix, start.clone())).await?;
+        Ok(Some((page.objects, page.next.map(ListStart::Next))))
+    })
+}
