@@ -35,7 +35,8 @@ impl ClientPattern {
         let compiled = ClientPattern(RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).build().ok());
         let mut cache = CACHE.lock().expect("no holder panics");
         if cache.len() >= CACHED_PATTERNS_MAX {
-            cache.clear();
+            // Requests use the patterns in a cycle, so removing the oldest would make every lookup a miss.
+            cache.pop_last();
         }
         cache.insert(pattern.to_owned(), compiled.clone());
         Some(compiled)
