@@ -64,3 +64,40 @@ fn producers_are_visited_in_parts_and_expire_by_slot() {
     shard.apply(ShardEntry::ExpireProducers { before: 1001, slots: vec![Slot(1), Slot(9)] });
     assert_eq!(visit(&shard, None, 100), (vec![0; 5], None));
 }
+
+/// Appends objects of broker 0 with one batch each, without the slow check of invariants.
+fn append_objects(shard: &mut TestShard, sequences: impl IntoIterator<Item = u64>) {
+    for sequence in sequences {
+        let append = append(object(0, sequence), sequence - 1, vec![batch(1)]);
+        shard.state.apply(shard.term, &ShardEntry::Append { append_time: 1000, append }.encode()).unwrap();
+    }
+}
+
+const FORGOTTEN: CommitResult = CommitResult::Rejected(Rejection::ResultForgotten);
+
+#[test]
+fn a_rejection_that_is_no_longer_remembered_is_never_reported_as_success() {
+    let mut shard = TestShard::new();
+    let first = append(object(0, 1), 0, vec![idempotent_batch(7, 0, 1)]);
+    shard.apply(ShardEntry::RejectNewProducers(true));
+    let rejected = EntryOutcome::Applied(vec![CommitResult::Rejected(Rejection::TooManyProducers)]);
+    assert_eq!(shard.append(first.clone()), rejected);
+    shard.apply(ShardEntry::RejectNewProducers(false));
+    append_objects(&mut shard, 2..=OBJECTS_REMEMBERED_MAX + 1);
+    assert_eq!(shard.append(first.clone()), rejected);
+    append_objects(&mut shard, [OBJECTS_REMEMBERED_MAX + 2]);
+    assert_eq!(shard.append(first), EntryOutcome::Applied(vec![FORGOTTEN]));
+}
+
+#[test]
+fn a_repeated_object_before_the_searched_pointers_is_not_appended_again() {
+    let mut shard = TestShard::new();
+    let first = append(object(1, 1), 0, vec![batch(1), idempotent_batch(7, 0, 1)]);
+    let appended = shard.append(first.clone());
+    append_objects(&mut shard, 1..4096);
+    assert_eq!(shard.append(first.clone()), appended);
+    append_objects(&mut shard, [4096]);
+    let duplicate = CommitResult::Duplicate { base_offset: Offset(1), append_time: None };
+    assert_eq!(shard.append(first), EntryOutcome::Applied(vec![FORGOTTEN, duplicate]));
+    assert_eq!(shard.state.partition_in_slot(Slot(0)).unwrap().high_watermark, Offset(4098));
+}
