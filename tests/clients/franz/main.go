@@ -1,6 +1,7 @@
 // Stock-client cases over franz-go, the strictest of the modern clients.
 //
 //	franz BOOTSTRAP      ZONES=az1=HOST:PORT,… adds cases with zones
+//	franz keys BOOTSTRAP TOPIC COUNT
 package main
 
 import (
@@ -25,6 +26,10 @@ func main() {
 	}
 	if len(os.Args) == 5 && os.Args[1] == "secured" {
 		runSecured()
+		return
+	}
+	if len(os.Args) == 5 && os.Args[1] == "keys" {
+		printKeys(os.Args[2], os.Args[3], os.Args[4])
 		return
 	}
 	if len(os.Args) != 2 {

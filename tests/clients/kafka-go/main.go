@@ -3,6 +3,7 @@
 //
 //	kafka-go BOOTSTRAP      ZONES=az1=HOST:PORT,… adds the case with zones
 //	kafka-go bounce BOOTSTRAP TOPIC ZONE RECORDS_PER_SECOND
+//	kafka-go keys BOOTSTRAP TOPIC COUNT
 package main
 
 import (
@@ -26,6 +27,10 @@ func main() {
 			fmt.Fprintln(os.Stderr, "kafka-go:", err)
 			os.Exit(1)
 		}
+		return
+	}
+	if len(os.Args) == 5 && os.Args[1] == "keys" {
+		printKeys(os.Args[2], os.Args[3], os.Args[4])
 		return
 	}
 	if len(os.Args) != 2 {

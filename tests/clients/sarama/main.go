@@ -2,6 +2,7 @@
 // version, a middle one and the newest that it supports.
 //
 //	sarama BOOTSTRAP
+//	sarama keys BOOTSTRAP TOPIC COUNT
 package main
 
 import (
@@ -19,6 +20,10 @@ var kafkas = []sarama.KafkaVersion{sarama.V0_11_0_0, sarama.V2_1_0_0, sarama.Max
 func main() {
 	if len(os.Args) == 5 && os.Args[1] == "secured" {
 		runSecured()
+		return
+	}
+	if len(os.Args) == 5 && os.Args[1] == "keys" {
+		printKeys(os.Args[2], os.Args[3], os.Args[4])
 		return
 	}
 	if len(os.Args) != 2 {

@@ -6,6 +6,7 @@
 //! rdkafka-cases produce  --bootstrap HOSTS --topic T --log FILE [--records-per-second N]
 //! rdkafka-cases verify   --bootstrap HOSTS --topic T --log FILE [--zones az1,az2]
 //! rdkafka-cases fill     --bootstrap HOSTS --topic T --marker WORD [--records N]
+//! rdkafka-cases keys     --bootstrap HOSTS --topic T --records N
 //! ```
 
 mod acked;
@@ -13,6 +14,7 @@ mod bulk;
 mod cases;
 mod check;
 mod fill;
+mod keys;
 mod payload;
 mod report;
 mod suite;
@@ -37,7 +39,7 @@ async fn main() -> ExitCode {
 
 async fn run() -> Result<()> {
     let mut words = std::env::args().skip(1);
-    let command = words.next().context("no command: cases, check, produce, verify or fill")?;
+    let command = words.next().context("no command: cases, check, produce, verify, fill or keys")?;
     let mut args = Args::parse(words)?;
     match command.as_str() {
         "cases" => {
@@ -50,6 +52,7 @@ async fn run() -> Result<()> {
         "produce" => acked::produce(args).await,
         "verify" => acked::verify(args),
         "fill" => fill::run(args).await,
+        "keys" => keys::run(args),
         other => bail!("unknown command {other}"),
     }
 }
