@@ -26,6 +26,7 @@ type Place = (ObjectId, Option<u64>);
 
 #[derive(Debug)]
 struct Report {
+    first_time: Instant,
     time: Instant,
     valid_for: Duration,
 }
@@ -61,7 +62,9 @@ impl DamagedObjects {
     fn insert(&self, place: Place, valid_for: Duration, reason: &str) {
         let mut places = self.places();
         let has_room = places.len() < simulated::limit("damaged_places", PLACES_MAX, 1..=4);
-        let report = Report { time: Instant::now(), valid_for };
+        let time = Instant::now();
+        let report =
+            Report { first_time: places.get(&place).map_or(time, |report| report.first_time), time, valid_for };
         if (has_room || places.contains_key(&place)) && places.insert(place, report).is_none() {
             error!(key = %self.paths.key(place.0), start = place.1, reason, "damaged object: see `milepost repair`");
         }
@@ -70,6 +73,11 @@ impl DamagedObjects {
     /// The time since the last report of these bytes.
     pub fn report_age(&self, object: ObjectId, start: u64) -> Option<Duration> {
         self.places().get(&(object, Some(start))).map(|report| report.time.elapsed())
+    }
+
+    /// For how long these bytes have been damaged at every read.
+    pub fn damaged_for(&self, object: ObjectId, start: u64) -> Duration {
+        self.places().get(&(object, Some(start))).map_or(Duration::ZERO, |report| report.first_time.elapsed())
     }
 
     /// Ends the report of bytes that are intact again.
@@ -113,6 +121,7 @@ mod tests {
         damaged.report_missing(object(4), 2 * REPORT_VALID);
         tokio::time::advance(REPORT_VALID).await;
         damaged.report(object(2), 100, "test");
+        assert_eq!(damaged.damaged_for(object(2), 100), REPORT_VALID);
         damaged.expire(|id, start| (id, start) == (object(1), 100));
         assert_eq!(damaged.objects(), [1, 2, 4].map(object).into());
         tokio::time::advance(REPORT_VALID).await;

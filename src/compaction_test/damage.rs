@@ -298,6 +298,27 @@ async fn an_error_of_the_store_is_no_damage() {
     log.store.delete(&[key.clone(), paths::marker_key()]).await.unwrap();
     let plan = plan_repair(&*log.cache().await, &*log.store, &key, log.partition(0), pointer).await;
     assert!(matches!(plan, Err(RepairError::Marker(_))));
+    marker::claim(&*log.store, "other", "directory", "h:1", deadline()).await.unwrap();
+    let plan = plan_repair(&*log.cache().await, &*log.store, &key, log.partition(0), pointer).await;
+    assert!(matches!(plan, Err(RepairError::Marker(_))));
+}
+
+#[tokio::test]
+async fn copies_with_different_damage_are_not_compacted_but_repaired_without_loss() {
+    let mut log = Log::new();
+    (0..2).for_each(|_| log.produce(0, 0, 0, &[1_000], 100));
+    log.commit().await;
+    let pointer = log.stored_pointers()[0];
+    let (key, object, zones) = (log.paths.key(pointer.object), log.object(pointer.object).await, test_zones());
+    marker::claim(&zones.router(), "cluster", "directory", "h:1", deadline()).await.unwrap();
+    let cache = cache_of(zones.router(), &log).await;
+    for (bucket, position) in zones.memories.iter().zip([100, 100, 300]) {
+        bucket.put_if_absent(&key, flip(&object, position, 0).into()).await.unwrap();
+        let inputs = vec![CompactionInput { slot: Slot(0), pointers: vec![pointer] }];
+        assert!(load_inputs(&cache, &Default::default(), &log.state, inputs).await.is_empty());
+    }
+    let plan = plan_repair(&cache, &zones.router(), &key, log.partition(0), pointer).await.unwrap().unwrap();
+    assert_eq!((plan.damage.lost.len(), plan.replacement.unwrap().blocks.len()), (0, 2));
 }
 
 #[tokio::test(start_paused = true)]

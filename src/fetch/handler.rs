@@ -312,12 +312,16 @@ impl FetchService {
             else {
                 return Err(LoadError::Unavailable);
             };
+            // This replica may be behind the first one.
+            if current.pointers.is_empty() {
+                return Err(LoadError::Unavailable);
+            }
             if records.is_err() && current.pointers.iter().zip(&fetched.pointers).all(|(now, before)| now == before) {
                 tracing::error!(partition = ?location.partition, offset = offset.0, "referenced object missing in the store");
                 return records;
             }
-            if records.is_err() {
-                self.cache.damaged().forget(&fetched.pointers.iter().take(1).map(|moved| moved.object).collect());
+            if let Some(moved) = fetched.pointers.first().filter(|_| records.is_err()) {
+                self.cache.damaged().withdraw(moved.object, moved.start);
             }
             *fetched = current;
         }

@@ -169,13 +169,16 @@ async fn copy_pointer(cache: &Cache, pointer: &BatchPointer) -> Result<LoadedPoi
     Ok((loaded, index.aborted))
 }
 
-/// Takes the bytes from the store, because their source will be deleted.
+/// Takes the bytes from the store, because their source will be deleted. So all buckets must have the same ones.
 async fn copy_damaged(cache: &Cache, block: Block) -> Result<Vec<LoadedBlock>, LoadError> {
     let (object, range) = (block.pointer().object, block.pointer().byte_range());
     let copies = cache.read_copies(object, range, |bytes: &Bytes| check_block(&block, bytes).is_ok()).await;
     let bytes = match copies.map_err(|e| load_error(cache, object, range, e))? {
         StoredCopies::Intact(bytes) => Some(bytes),
-        StoredCopies::Damaged(copies) => copies.into_iter().find(|copy| copy.len() as u64 == range.len),
+        StoredCopies::Damaged(copies) => {
+            let are_equal = copies.len() == cache.copy_count(object) && copies.iter().all(|copy| *copy == copies[0]);
+            copies.into_iter().find(|copy| are_equal && copy.len() as u64 == range.len)
+        }
     };
     Ok(into_blocks(block.pointer(), salvage(&block, &bytes.ok_or(LoadError::Corrupt)?)))
 }

@@ -34,6 +34,9 @@ const TICK: Duration = Duration::from_secs(1);
 const PLANNING_SHARE: u32 = 20;
 /// If no jobs for extents are due, they are planned again after this part of `compaction_delay_max`.
 const EXTENTS_DELAY_FRACTION: u32 = 10;
+/// Damaged batches are copied only after this many times `compaction_delay_max`. Until then the store may return the
+/// right bytes again, or an operator may restore the object.
+const DAMAGE_DELAYS: u32 = 6;
 /// Jobs that run at the same time on one broker.
 const JOBS_MAX: usize = 6;
 
@@ -196,6 +199,13 @@ impl Compactor {
         }
     }
 
+    fn has_new_damage(&self, input: &LoadedInput) -> bool {
+        input.blocks.iter().filter(|loaded| is_marked_damaged(&loaded.bytes)).any(|loaded| {
+            let source = loaded.block.pointer();
+            self.catch_up_cache.damaged().damaged_for(source.object, source.start) < self.delay_max * DAMAGE_DELAYS
+        })
+    }
+
     /// Returns false if a partition was left out.
     async fn run_job(
         &self,
@@ -208,7 +218,8 @@ impl Compactor {
         let level = job.level;
         let mut unreadable: HashSet<Slot> = job.inputs.iter().map(|input| input.slot).collect();
         self.budget.spend(&job);
-        let loaded = load_inputs(&self.catch_up_cache, &self.publisher.object_access, state, job.inputs).await;
+        let mut loaded = load_inputs(&self.catch_up_cache, &self.publisher.object_access, state, job.inputs).await;
+        loaded.retain(|input| !self.has_new_damage(input));
         let damaged = damaged_offsets(&loaded);
         let published = self.publisher.publish(shard.id, term, level, loaded).await?;
         for (slot, offset) in damaged {

@@ -38,11 +38,10 @@ fn bytes_of(block: &Block, pointer: &BatchPointer, copy: &Bytes) -> Bytes {
     copy.slice(position(block.pointer().start)..position(block.pointer().byte_range().end()))
 }
 
-/// `copies` has all versions of the pointer's range that were found. Each block is taken from the best of them.
+/// `copies` has all versions of the pointer's range that were found. A batch is kept if any of them has it intact.
 pub(crate) fn rebuild(pointer: &BatchPointer, copies: &[Bytes], known: KnownAborts) -> Rebuilt {
     let best = |pieces_of: &dyn Fn(&Bytes) -> Vec<Piece>| {
-        let intact = |pieces: &Vec<Piece>| pieces.iter().filter(|piece| matches!(piece, Piece::Intact(_))).count();
-        copies.iter().map(pieces_of).max_by_key(intact).unwrap_or_else(|| pieces_of(&Bytes::new()))
+        copies.iter().map(pieces_of).reduce(combine).unwrap_or_else(|| pieces_of(&Bytes::new()))
     };
     let mut aborted = known.aborted;
     aborted.retain(|txn| txn.first_offset <= pointer.last_offset && txn.last_offset >= pointer.base_offset);
@@ -72,9 +71,39 @@ pub(crate) fn rebuild(pointer: &BatchPointer, copies: &[Bytes], known: KnownAbor
     Rebuilt { blocks: into_blocks(pointer, kept), aborted, lost }
 }
 
+/// Replaces damaged pieces by what another copy has at their offsets.
+fn combine(pieces: Vec<Piece>, other: Vec<Piece>) -> Vec<Piece> {
+    let mut combined = Vec::new();
+    for piece in pieces {
+        let Piece::Damaged { first, last, .. } = piece else {
+            combined.push(piece);
+            continue;
+        };
+        for piece in &other {
+            let (from, to) = match piece {
+                Piece::Intact(batch) if first <= batch.base_offset && batch.last_offset() <= last => {
+                    combined.push(Piece::Intact(PlacedBatch { bytes: batch.bytes.clone(), ..*batch }));
+                    continue;
+                }
+                Piece::Intact(batch) => (batch.base_offset, batch.last_offset()),
+                Piece::Damaged { first, last, .. } => (*first, *last),
+            };
+            if from <= last && first <= to {
+                combined.push(Piece::Damaged { first: first.max(from), last: last.min(to), bytes: Bytes::new() });
+            }
+        }
+    }
+    combined
+}
+
 /// Treats everything from the first intact batch on as one block.
 fn salvage_without_index(extent: &BatchPointer, copy: &Bytes) -> Vec<Piece> {
-    let start = (0..copy.len()).find(|start| intact_header(&copy[*start..]).is_some()).unwrap_or(0);
+    // A batch in the value of a record is followed by the rest of that record, not by another batch.
+    let is_start = |rest: &[u8]| {
+        let after = intact_header(rest).map(|header| &rest[header.total_len..]);
+        after.is_some_and(|after| after.is_empty() || BatchHeader::peek(after).is_ok())
+    };
+    let start = (0..copy.len()).find(|start| is_start(&copy[*start..])).unwrap_or(0);
     let block = Block::of_batches(BatchPointer { len: extent.len - start as u64, ..*extent });
     let mut pieces = salvage(&block, &copy.slice(start..));
     if let Some(Piece::Intact(batch)) = pieces.first()

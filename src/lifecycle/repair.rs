@@ -124,7 +124,10 @@ pub(crate) async fn plan_repair(
         known.has_later_ones = add_aborted(cache, pointer_at(partition, pointer.last_offset + 1), &mut known).await?;
     }
     for bucket in buckets_of_key(store, key) {
-        marker::read(bucket.store, Instant::now() + MARKER_TIMEOUT).await?;
+        let found = marker::read(bucket.store, Instant::now() + MARKER_TIMEOUT).await?;
+        if found.paths()?.key(pointer.object) != *key {
+            return Err(StorageError::refused("marker", format!("it is that of cluster {}", found.cluster_id)).into());
+        }
     }
     let StoredCopies::Damaged(second) = read().await? else { return Ok(None) };
     let is_missing = second.is_empty();

@@ -124,6 +124,8 @@ async fn compaction_passes_damaged_batches_and_giving_them_up_needs_the_permissi
     };
     let mut test = DamagedTopic::start(change).await;
     test.wait_for_compaction().await;
+    let failed = read_gauge(test.http, r#"milepost_lifecycle_jobs_total{kind="compaction",result="failed"}"#).await;
+    assert!(failed > 0.0, "new damage is not copied, because it may be transient");
     // Three write-ahead objects, and the compacted one, which nothing has read yet.
     test.wait_for_gauge("milepost_damaged_objects", |objects| objects == 4.0).await;
     let only_read = AclCreation::default()
