@@ -34,6 +34,12 @@ pub(crate) fn root_voters(
     }
     let mut desired = Vec::new();
     add_in_distinct_zones(view, &mut desired, &candidates, count);
+    // With a voter that is down, the quorum would depend on the new one during the change. A zone alone can wait.
+    let may_wait =
+        voters.len() == count && voters.iter().all(|node| view.broker_by_node(*node).is_some_and(|b| is_staying(b)));
+    if may_wait && candidates.iter().any(|b| !b.alive && desired.contains(&b.node)) {
+        return voters.clone();
+    }
     desired.into_iter().collect()
 }
 

@@ -13,12 +13,15 @@ use crate::types::ShardId;
 
 /// A shard costs as much as this many partitions in addition to its own.
 const SHARD_LOAD: u64 = 16;
+/// Moves between live brokers, including stalled ones. More would only compete for the same network and disks.
+pub(super) const RUNNING_MOVES_MAX: usize = 3;
 
 /// The next move; `None` if there is nothing to do, or while a shard is moving. `stalled` shards are neither moved nor
 /// awaited. Load is balanced only if `is_settled`: no broker has come or gone recently.
 pub(super) fn next_move(view: &RootState, is_settled: bool, stalled: &BTreeSet<ShardId>) -> Option<RootEntry> {
     let shards = || view.shards().filter(|shard| !stalled.contains(&shard.id));
-    if shards().any(|shard| shard.has_pending_voter_change()) {
+    let running = view.shards().filter(|shard| shard.is_moving() && shard.members().all(|node| is_alive(view, node)));
+    if running.count() >= RUNNING_MOVES_MAX || shards().any(|shard| shard.has_pending_voter_change()) {
         return None;
     }
     let balancer = Balancer::new(view);
@@ -33,7 +36,11 @@ pub(super) fn next_move(view: &RootState, is_settled: bool, stalled: &BTreeSet<S
 
 /// A stalled move of the controller to a broker that is down. After it is cancelled, another broker can be chosen.
 pub(super) fn move_to_cancel(view: &RootState, stalled: &BTreeSet<ShardId>) -> Option<ShardId> {
-    let mut shards = stalled.iter().filter_map(|id| view.shard(*id)).filter(|s| s.is_moving() && !s.moved_by_operator);
+    let is_draining = |node: &NodeId| view.broker_by_node(*node).is_some_and(|broker| view.is_draining(broker.id));
+    // The controller moves the shards of an operator only for a drain.
+    let is_own =
+        |s: &Shard| !s.moved_by_operator || s.moving_from.iter().all(|n| s.voters.contains(n) || is_draining(n));
+    let mut shards = stalled.iter().filter_map(|id| view.shard(*id)).filter(|s| s.is_moving() && is_own(s));
     let has_dead_target = |s: &Shard| s.voters.iter().any(|n| !s.moving_from.contains(n) && !is_alive(view, *n));
     // The group may have the new voters already. It then needs the old ones to go back.
     let can_go_back = |s: &Shard| s.moving_from.iter().all(|n| s.voters.contains(n) || is_alive(view, *n));

@@ -8,7 +8,7 @@ use proptest::test_runner::RngSeed;
 
 use super::placement::{missing_shards, root_voters};
 use super::voter_balancer::tests::{cluster, complete_move, drain, join, move_all, next_move, set_config};
-use super::voter_balancer::{self, can_drain_further, move_to_cancel};
+use super::voter_balancer::{self, RUNNING_MOVES_MAX, can_drain_further, move_to_cancel};
 use crate::metadata::sample::{self, brokers, nodes};
 use crate::metadata::{ConfigResourceId, REBALANCE_CONFIG, RegistrationRequest, RootEntry, RootState};
 use crate::types::{BrokerId, FormatLevel, FormatRange, NodeId, ShardId};
@@ -33,10 +33,12 @@ fn crowded() -> RootState {
 
 #[test]
 fn the_root_gains_a_zone_and_keeps_its_leader() {
-    let view = crowded();
+    let mut view = crowded();
     assert_eq!(next_root(&view, &nodes([1, 2, 3])), nodes([1, 3, 4]));
     assert_eq!(next_root(&view, &nodes([2, 1, 3])), nodes([2, 3, 4]));
     assert_eq!(next_root(&view, &nodes([1, 2, 3, 5])), nodes([1, 3, 5]), "an interrupted change");
+    sample::set_dead(&mut view, 2);
+    assert_eq!(next_root(&view, &nodes([1, 2, 3])), nodes([1, 2, 3]), "a voter that would stay is down");
 }
 
 #[test]
@@ -107,6 +109,20 @@ fn a_stalled_move_does_not_block_a_drain() {
     view.apply(voter_balancer::next_move(&view, false, &stalled).unwrap());
     complete_move(&mut view, ShardId(2));
     assert!(!can_drain_further(&view, NodeId(5)));
+    drain(&mut view, 1);
+    assert_eq!(move_to_cancel(&view, &stalled), Some(SHARD), "the drain needs another target");
+}
+
+#[test]
+fn slow_moves_are_limited() {
+    let mut view = cluster(&["a", "a", "a", "b", "b", "b"], 0);
+    sample::join(&mut view, 6, "c");
+    let mut stalled = BTreeSet::new();
+    while let Some(entry @ RootEntry::MoveShard { shard, .. }) = voter_balancer::next_move(&view, false, &stalled) {
+        view.apply(entry);
+        stalled.insert(shard);
+    }
+    assert_eq!(stalled.len(), RUNNING_MOVES_MAX);
 }
 
 #[test]
@@ -138,6 +154,10 @@ fn from_the_second_format_level_new_topics_avoid_a_shard_that_depends_on_a_zone(
         sample::create_shard(&mut view, [2, 3, 4]);
         let topic = sample::topic(&mut view, "t", 1, 1, 1);
         assert_eq!(view.topic(topic).unwrap().placement, [shard]);
+        sample::create_shard(&mut view, [3, 1, 2]);
+        let large = sample::topic(&mut view, "large", 2, 768, 768);
+        let used: BTreeSet<&ShardId> = view.topic(large).unwrap().placement.iter().collect();
+        assert_eq!(used.len(), 3, "a minority of the shards does not get all partitions");
     }
 }
 

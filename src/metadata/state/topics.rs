@@ -181,7 +181,8 @@ impl RootState {
     /// Places a topic's next partitions in shards of its replication factor: `run` consecutive partitions per shard,
     /// each run in the shard with the fewest partitions. An incomplete run is filled first. Shards with a missing
     /// leader or voter may have lost their majority for good, so they are used only if all shards have this problem.
-    /// From the second format level on, shards that tolerate the loss of any zone are preferred in the same way.
+    /// From the second format level on, shards that tolerate the loss of any zone are preferred, if at least half do.
+    /// Otherwise a few shards would keep all partitions, while the others need only seconds to move their voters.
     fn place(
         &mut self,
         replication_factor: u16,
@@ -193,7 +194,8 @@ impl RootState {
         // Checking a shard takes time. Only the shard of the incomplete run and the emptiest ones can get partitions.
         candidates.sort_unstable_by_key(|s| (Some(&s.id) != existing.last(), s.partition_count, s.id));
         let is_spread = |s: &Shard| self.tolerates_zone_loss(&s.voters) && self.is_healthy(s);
-        let only_spread = self.format_level() >= FormatLevel::SECOND && candidates.iter().any(|s| is_spread(s));
+        let only_spread = self.format_level() >= FormatLevel::SECOND
+            && candidates.iter().filter(|s| is_spread(s)).count() * 2 >= candidates.len();
         let is_usable = |s: &Shard| if only_spread { is_spread(s) } else { self.is_healthy(s) };
         let healthy = candidates.iter().filter(|s| is_usable(s)).take(added.div_ceil(run) + 1);
         let mut load: Vec<(u64, ShardId)> = healthy.map(|s| (s.partition_count, s.id)).collect();
