@@ -6,7 +6,7 @@
 # shellcheck disable=SC1091 # the libraries are checked by themselves
 set -u
 if [ $# -eq 0 ]; then
-    for case in only_broker two_drains reused_id lost_quorum needed_zone; do "$0" "$case" || exit; done
+    for case in only_broker two_drains reused_id lost_quorum needed_zone dead_target; do "$0" "$case" || exit; done
     exit
 fi
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
@@ -70,6 +70,25 @@ needed_zone() {
     eventually prints 'Any one zone may fail' get api/v1/overview
     eventually prints '^milepost_zone_dependent_shards.broker_zone="az1",cause="placement". 0' get metrics
 }
+
+# Broker 3 is killed when the controller has chosen it for a replica.
+dead_target() {
+    start_brokers 2 4
+    milepost topics create orders --replication-factor 3 || fail "creating a topic"
+    cluster_launch_broker 3
+    local deadline=$((SECONDS + 120))
+    until grep -q 'moving a replica' "$CLUSTER_DIR"/logs/broker-*.log; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "no replica moves"
+        sleep 0.02
+    done
+    cluster_kill_broker 3
+    eventually prints '^ *3 +az3 .* down ' milepost brokers list
+    eventually nothing_moves
+    start_brokers 3
+    eventually prints '^Any one zone may fail' milepost cluster
+}
+
+nothing_moves() { milepost cluster >"$TEST_DIR/report" && ! grep moving "$TEST_DIR/report"; }
 
 prepare_cluster 4
 start_brokers 1

@@ -122,6 +122,8 @@ def create_and_write(topic):
     def create():
         error = admin.create_topics([NewTopic(topic, 1, 3)], request_timeout=10)[topic].exception()
         if error and error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
+            # librdkafka keeps waiting for a controller that died before it connected, until it gets new metadata.
+            admin.list_topics(timeout=10)
             raise error
 
     wait_until(lambda: succeeds(create), f"creating {topic}")
