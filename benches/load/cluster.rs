@@ -28,6 +28,8 @@ const BUCKET: &str = "milepost";
 pub struct ClusterPlan<'a> {
     /// Path of each broker's binary.
     pub binaries: [&'a str; BROKERS],
+    /// A broker with this binary starts first. Older releases cannot join a cluster that a newer one has created.
+    pub creator: Option<&'a str>,
     /// Latency that the S3 server adds to every request.
     pub latency: Duration,
     /// Memory that the S3 server prepares for objects before it starts. It takes more if necessary.
@@ -44,6 +46,7 @@ impl ClusterPlan<'_> {
     pub fn new(binary: &str) -> ClusterPlan<'_> {
         ClusterPlan {
             binaries: [binary; BROKERS],
+            creator: None,
             latency: Duration::ZERO,
             store_bytes: 0,
             puts_per_second: None,
@@ -104,7 +107,8 @@ impl BenchCluster {
         let (clients, internal) = addresses.split_at(BROKERS);
         let store_url = format!("s3://{BUCKET}/load?endpoint={url}&region=us-east-1");
         let mut brokers = Vec::with_capacity(BROKERS);
-        for (n, address) in clients.iter().enumerate() {
+        let creator = plan.binaries.iter().position(|binary| Some(*binary) == plan.creator);
+        for (n, address) in clients.iter().enumerate().cycle().skip(creator.unwrap_or(0)).take(BROKERS) {
             let mut command = Command::new(plan.binaries[n]);
             command.args(["serve", "--broker-id", &(n + 1).to_string(), "--zone", &format!("az{}", n + 1)]);
             command.args(["--internal-listen", &internal[n], "--seeds", &internal.join(",")]);
@@ -121,10 +125,14 @@ impl BenchCluster {
             let process = OwnedProcess(command.spawn().context("starting a broker")?);
             let address = BrokerAddress { socket: address.clone(), tls: connector.clone(), send_buffer_bytes: None };
             brokers.push(BrokerProcess { address, process });
+            if creator == Some(n) {
+                wait_ready(&brokers).await?;
+            }
         }
+        brokers.rotate_right(creator.unwrap_or(0));
         let store_address = url.strip_prefix("http://").map(str::to_owned);
         let cluster = BenchCluster { brokers, store: Some(store), store_address, _data: data };
-        cluster.wait_ready().await?;
+        wait_ready(&cluster.brokers).await?;
         Ok(cluster)
     }
 
@@ -139,20 +147,8 @@ impl BenchCluster {
         let address = BrokerAddress { socket: addresses[0].clone(), tls: None, send_buffer_bytes: None };
         let brokers = vec![BrokerProcess { address, process }];
         let cluster = BenchCluster { brokers, store: None, store_address: None, _data: data };
-        cluster.wait_ready().await?;
+        wait_ready(&cluster.brokers).await?;
         Ok(cluster)
-    }
-
-    /// Waits until the metadata of every broker contains all brokers.
-    async fn wait_ready(&self) -> Result<()> {
-        let started = Instant::now();
-        for broker in &self.brokers {
-            while broker.visible_brokers().await.unwrap_or(0) < self.brokers.len() {
-                ensure!(started.elapsed() < READY_MAX, "{} is not ready after {READY_MAX:?}", broker.address);
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-        Ok(())
     }
 
     pub fn broker_cpu(&self) -> Result<Duration> {
@@ -242,4 +238,16 @@ fn free_addresses(count: usize) -> Result<Vec<String>> {
         .iter()
         .map(|listener| Ok(listener.local_addr()?.to_string()))
         .collect::<Result<_, std::io::Error>>()?)
+}
+
+/// Waits until the metadata of every broker contains all brokers.
+async fn wait_ready(brokers: &[BrokerProcess]) -> Result<()> {
+    let started = Instant::now();
+    for broker in brokers {
+        while broker.visible_brokers().await.unwrap_or(0) < brokers.len() {
+            ensure!(started.elapsed() < READY_MAX, "{} is not ready after {READY_MAX:?}", broker.address);
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+    Ok(())
 }

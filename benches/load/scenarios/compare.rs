@@ -19,7 +19,7 @@ pub async fn compare(options: &LoadOptions) -> Result<()> {
     for sample in 0..options.runs {
         let single = sample % BROKERS;
         let run = |at_single, at_others| {
-            let mut plan = ClusterPlan::new(at_others);
+            let mut plan = ClusterPlan { creator: Some(baseline), ..ClusterPlan::new(at_others) };
             plan.binaries[single] = at_single;
             measure_throughput(options, plan, 1, ProducersEnd::Separately)
         };
@@ -40,7 +40,7 @@ pub async fn compare(options: &LoadOptions) -> Result<()> {
 /// Polls a broker of each build in turn. The builds do not swap brokers, so the result includes any difference
 /// between the two brokers, such as the leadership of the shard.
 async fn compare_polls(binary: &str, baseline: &str, samples: usize) -> Result<Vec<f64>> {
-    let mut plan = ClusterPlan::new(baseline);
+    let mut plan = ClusterPlan { creator: Some(baseline), ..ClusterPlan::new(baseline) };
     plan.binaries[1] = binary;
     let cluster = create_topic(BenchCluster::start(plan).await?, PARTITIONS).await?;
     let mut changes = Vec::new();
