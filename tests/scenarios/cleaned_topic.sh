@@ -25,7 +25,7 @@ read_with() {
     confluent | kafka-python) reader "$PYTHON" "$STOCK_DIR/python/cleaned.py" "$1" ;;
     kcat) install_kcat && timeout 60 kcat -b "$CLUSTER_BOOTSTRAP" -C -t "$TOPIC" -o beginning -e -q -f '%o %k\n' ;;
     java)
-        install_java >&2 && timeout 60 java -XX:TieredStopAtLevel=1 -cp "$(cat "$STOCK_BUILD/kafka-tools.classpath")" \
+        install_java '' >&2 && timeout 60 java -XX:TieredStopAtLevel=1 -cp "$(cat "$STOCK_BUILD/kafka-tools.classpath")" \
             org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server "$CLUSTER_BOOTSTRAP" --topic "$TOPIC" \
             --partition 0 --offset earliest --max-messages "$count" --formatter-property print.offset=true \
             --formatter-property print.key=true --formatter-property print.value=false | sed 's/^Offset://; s/\t/ /'

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the client suites against three brokers. Then records a history in every zone, sends invalid batches, and audits
-# everything that was written. At the end, every client reads a cleaned topic from another broker.
+# everything that was written.
 #
 #   tests/scenarios/client_suites.sh [SUITE…]      suites as in tests/clients/run.sh; all by default
 #
@@ -27,5 +27,3 @@ audit || fail "auditing the store"
 for n in 1 2 3; do
     kill -0 "${CLUSTER_PIDS[n]}" 2>/dev/null || fail "broker $n exited unexpectedly"
 done
-
-TEST_DIR=$TEST_DIR/cleaned "$CLUSTER_ROOT/tests/scenarios/cleaned_topic.sh" "$@" || fail "reading a cleaned topic"
