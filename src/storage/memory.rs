@@ -105,7 +105,7 @@ impl ObjectStore for InMemoryStore {
             let below = state.objects.range::<str, _>((from, Bound::Unbounded));
             let mut below = below.take_while(|(key, _)| key.starts_with(prefix.as_str())).peekable();
             let mut objects = Vec::new();
-            for (key, object) in below.by_ref().take(PAGE_KEYS_MAX) {
+            for (key, object) in below.by_ref().take(crate::simulated::limit("keys of a page", PAGE_KEYS_MAX, 3..=30)) {
                 let key = ObjectKey::parse(key)?;
                 let len = object.bytes.len() as u64;
                 objects.push(ListedObject { key, len, last_modified: object.last_modified });

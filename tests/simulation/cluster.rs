@@ -17,15 +17,17 @@ use milepost::protocol::ErrorCode;
 use milepost::replica::{LocalShard, LocalShards};
 use milepost::types::{BrokerId, NodeId, ROOT_SHARD};
 use rand::Rng;
+use rand::seq::IteratorRandom;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use turmoil::Sim;
 
 use crate::connection::SimulatedConnection;
 use crate::history::ClientHistory;
+use crate::layout::BrokerPlace;
 use crate::store::SimulatedStore;
+use crate::{compacted, trace};
 
-pub const BROKERS: i32 = 5;
 pub const ZONES: i32 = 3;
 pub const REPLICAS: usize = 3;
 /// Each topic has its own shard, so that one can move while the other does not.
@@ -43,10 +45,6 @@ pub fn host(broker: i32) -> String {
     format!("broker{broker}")
 }
 
-pub fn zone_of(broker: i32) -> i32 {
-    (broker - 1) % ZONES + 1
-}
-
 pub fn client_host(zone: i32) -> String {
     format!("clients{zone}")
 }
@@ -54,23 +52,26 @@ pub fn client_host(zone: i32) -> String {
 /// The brokers and topics of a run.
 #[derive(Clone, Copy)]
 pub struct Setup {
-    /// Number of brokers at the start and at the end. They are the seeds.
+    /// Number of brokers at the start. They are the seeds.
     pub brokers: i32,
     pub brokers_max: i32,
     pub topics: &'static [&'static str],
     pub topic_partitions: i32,
-    /// Whether object compaction and garbage collection run at intervals of seconds instead of hours.
+    /// Whether object compaction and garbage collection run at intervals of seconds instead of hours, and
+    /// there is a topic for log cleaning.
     pub has_fast_lifecycle: bool,
 }
 
 impl Setup {
-    pub const FAULTS: Setup = Setup {
-        brokers: BROKERS,
-        brokers_max: BROKERS,
-        topics: &TOPICS,
-        topic_partitions: TOPIC_PARTITIONS,
-        has_fast_lifecycle: true,
-    };
+    pub fn for_faults(brokers: i32) -> Setup {
+        Setup {
+            brokers,
+            brokers_max: brokers,
+            topics: &TOPICS,
+            topic_partitions: TOPIC_PARTITIONS,
+            has_fast_lifecycle: true,
+        }
+    }
 
     /// Total of all topics. Clients use consecutive numbers; [`Setup::topic_partition`] converts them.
     pub fn partitions(self) -> i32 {
@@ -101,14 +102,25 @@ pub enum Mutant {
     Producer,
     /// Garbage collection ignores the references of one shard.
     Gc,
+    /// Log cleaning forgets the aborted transactions after the end of a pass.
+    Cleaner,
+    /// Voters do not move to gain a zone.
+    Zones,
+    /// The last objects of an unregistered broker are never settled.
+    Unregistered,
 }
 
 impl Mutant {
-    pub fn from_name(name: &str) -> Option<Mutant> {
+    /// Adds the bug of this name to the process.
+    pub fn enable(name: &str) -> Option<Mutant> {
+        milepost::simulated::enable_mutant(name);
         match name {
             "store" => Some(Mutant::Store),
             "producer" => Some(Mutant::Producer),
             "gc" => Some(Mutant::Gc),
+            "cleaner" => Some(Mutant::Cleaner),
+            "zones" => Some(Mutant::Zones),
+            "unregistered" => Some(Mutant::Unregistered),
             _ => None,
         }
     }
@@ -120,6 +132,14 @@ pub struct SimulatedCluster {
     pub mutant: Option<Mutant>,
     pub store: Arc<SimulatedStore>,
     pub history: ClientHistory,
+    pub compacted: RefCell<compacted::Model>,
+    places: Vec<BrokerPlace>,
+    /// The broker that should be draining.
+    pub draining: Cell<Option<i32>>,
+    /// The broker that never starts again, and should be unregistered.
+    pub removed: Cell<Option<i32>>,
+    /// The longest pause between two batches of a producer. The load decides how much CPU time a run takes.
+    pub batch_pause_ms_max: u64,
     /// Whether producers create new records.
     pub is_producing: Cell<bool>,
     /// Whether the final scans may start.
@@ -142,12 +162,17 @@ pub struct RunningBroker {
 }
 
 impl SimulatedCluster {
-    pub fn new(setup: Setup, seed: u64, mutant: Option<Mutant>) -> Rc<SimulatedCluster> {
+    pub fn new(setup: Setup, places: Vec<BrokerPlace>, seed: u64, mutant: Option<Mutant>) -> Rc<SimulatedCluster> {
         Rc::new(SimulatedCluster {
             setup,
             store: SimulatedStore::new(seed, mutant == Some(Mutant::Store)),
             mutant,
             history: ClientHistory::default(),
+            compacted: RefCell::default(),
+            places,
+            draining: Cell::new(None),
+            removed: Cell::new(None),
+            batch_pause_ms_max: if rand::random_bool(0.2) { 200 } else { 1_000 },
             is_producing: Cell::new(true),
             is_scanning: Cell::new(false),
             producing_zones: Cell::new(ZONES),
@@ -159,6 +184,46 @@ impl SimulatedCluster {
         })
     }
 
+    pub fn zone_of(&self, broker: i32) -> i32 {
+        self.places[broker as usize - 1].zone
+    }
+
+    pub fn is_removed(&self, broker: i32) -> bool {
+        self.removed.get() == Some(broker)
+    }
+
+    /// The initial brokers that were not removed, whether they run or not.
+    pub fn broker_ids(&self) -> impl Iterator<Item = i32> {
+        (1..=self.setup.brokers).filter(|broker| !self.is_removed(*broker))
+    }
+
+    pub fn brokers_in(&self, zone: i32) -> impl Iterator<Item = i32> {
+        self.broker_ids().filter(move |broker| self.zone_of(*broker) == zone)
+    }
+
+    pub fn random_broker(&self) -> i32 {
+        self.broker_ids().choose(&mut rand::rng()).expect("there are brokers")
+    }
+
+    /// The metadata of the running broker that has applied the most.
+    pub fn newest_metadata(&self) -> Option<Cluster> {
+        let brokers = self.brokers.borrow();
+        let all = brokers.values().map(|broker| &broker.cluster);
+        all.max_by_key(|metadata| metadata.root().applied().borrow().index).cloned()
+    }
+
+    /// The broker of each pointer that is not settled in a running replica.
+    pub fn unsettled_brokers(&self) -> Vec<i32> {
+        let mut unsettled = Vec::new();
+        for shard in self.brokers.borrow().values().flat_map(|broker| broker.shards.all()) {
+            let (_, state) = shard.replica().applied();
+            let pointers = state.partitions().flat_map(|partition| partition.pointers.from_write_ahead());
+            unsettled
+                .extend(pointers.filter(|pointer| !state.is_settled(pointer)).map(|pointer| pointer.object.broker.0));
+        }
+        unsettled
+    }
+
     pub fn data_dir(&self, broker: i32) -> PathBuf {
         PathBuf::from(host(broker))
     }
@@ -168,12 +233,16 @@ impl SimulatedCluster {
         self.termination_signals[&broker].notify_one();
     }
 
-    /// Whether all brokers run and are registered as alive, the root shard has all its voters, and no shard is moving:
-    /// its replicas are open exactly on its voters.
+    /// Whether all brokers run and are registered as available, a removed one is unregistered, the root shard has all its
+    /// voters, and no shard is moving: its replicas are open exactly on its voters.
     pub fn has_recovered(&self) -> bool {
         let brokers = self.brokers.borrow();
         let nodes: BTreeSet<NodeId> = brokers.values().map(|broker| broker.cluster.node_id()).collect();
-        brokers.len() == self.setup.brokers as usize && brokers.values().all(|broker| broker.has_recovered(&nodes))
+        brokers.len() == self.broker_ids().count()
+            && self.removed.get().is_none_or(|removed| {
+                brokers.values().all(|broker| broker.cluster.view().broker(BrokerId(removed)).is_none())
+            })
+            && brokers.values().all(|broker| broker.has_recovered(&nodes))
     }
 
     /// Whether every committed entry is in more than one data directory, so that one of them can be emptied: every
@@ -212,13 +281,17 @@ impl SimulatedCluster {
 
     /// Runs a broker process until it exits.
     async fn run_broker(self: Rc<Self>, id: i32) {
+        sleep(self.places[id as usize - 1].starts_at.saturating_sub(trace::now())).await;
         let mut is_orderly = false;
         let termination = self.termination_signals[&id].clone();
         match BrokerServer::start_with_store(self.store.clone(), self.config(id)).await {
             Ok(server) => {
                 let broker = RunningBroker { cluster: server.cluster().clone(), shards: server.shards().clone() };
                 self.brokers.borrow_mut().insert(id, broker);
-                termination.notified().await;
+                tokio::select! {
+                    () = termination.notified() => {}
+                    reason = server.failed() => self.history.report_violation(format!("broker {id} failed: {reason}")),
+                }
                 self.brokers.borrow_mut().remove(&id);
                 server.shut_down().await;
                 is_orderly = true;
@@ -234,7 +307,7 @@ impl SimulatedCluster {
         let any_interface = |port| Some(address("0.0.0.0".into(), port));
         let settings = PartialConfig {
             broker_id: Some(broker),
-            zone: Some(format!("az{}", zone_of(broker))),
+            zone: Some(format!("az{}", self.zone_of(broker))),
             listen: any_interface(CLIENT_PORT),
             advertise: Some(address(host(broker), CLIENT_PORT)),
             internal_listen: any_interface(INTERNAL_PORT),
@@ -247,6 +320,7 @@ impl SimulatedCluster {
         let mut config = Config::load_from(ServeArgs { config: None, settings }, []).expect("valid configuration");
         // 1/200 of the defaults, because a shard has only about a thousand entries in a run.
         config.raft_log = Some(RaftLogConfig { snapshot_entries: 100, kept_entries: 25, caught_up_entries: 5 });
+        config.transaction_topic_partitions = 2;
         if self.setup.has_fast_lifecycle {
             config.compaction_delay_max = Duration::from_millis(500);
             config.compacted_object_bytes = 32 * 1024;
@@ -257,8 +331,9 @@ impl SimulatedCluster {
 
     /// Creates all topics. The shards of [`LATE_TOPIC`] are created while garbage collection runs.
     pub async fn create_topics(&self) {
-        let (late, first): (Vec<&str>, Vec<&str>) =
+        let (late, mut first): (Vec<&str>, Vec<&str>) =
             self.setup.topics.iter().copied().partition(|name| *name == LATE_TOPIC);
+        first.extend(self.setup.has_fast_lifecycle.then_some(compacted::TOPIC));
         self.create(&first).await;
         self.has_topics.set(true);
         if late.is_empty() {
@@ -268,27 +343,30 @@ impl SimulatedCluster {
         self.create(&late).await;
     }
 
-    /// Retries until the topics exist. Every ten seconds it moves to the next of brokers 1 to 3.
+    /// Retries until the topics exist.
     async fn create(&self, names: &[&'static str]) {
         let topic = |name: &&'static str| {
             let name = *name;
-            let retention_ms = if name == EXPIRING_TOPIC { RETENTION_MS } else { -1 };
-            let retention = CreatableTopicConfig::default()
-                .with_name(StrBytes::from_static_str("retention.ms"))
-                .with_value(Some(StrBytes::from_string(retention_ms.to_string())));
+            let configs = match name {
+                compacted::TOPIC => compacted::topic_configs(),
+                EXPIRING_TOPIC => vec![("retention.ms", RETENTION_MS.to_string())],
+                _ => vec![("retention.ms", "-1".to_owned())],
+            };
+            let configs = configs.into_iter().map(|(name, value)| {
+                CreatableTopicConfig::default()
+                    .with_name(StrBytes::from_static_str(name))
+                    .with_value(Some(StrBytes::from_string(value)))
+            });
             CreatableTopic::default()
-                .with_configs(vec![retention])
+                .with_configs(configs.collect())
                 .with_name(StrBytes::from_static_str(name).into())
                 .with_num_partitions(self.setup.topic_partitions)
                 .with_replication_factor(REPLICAS as i16)
         };
         let topics = names.iter().map(topic).collect();
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000);
-        let started = Instant::now();
         loop {
-            // A fault may delay the start of one broker until production has ended.
-            let broker = 1 + started.elapsed().as_secs() / 10 % 3;
-            if let Ok(connection) = SimulatedConnection::open(broker as i32, "admin").await
+            if let Ok(connection) = SimulatedConnection::open(self.random_broker(), "admin").await
                 && let Ok(response) = connection
                     .send_request::<_, CreateTopicsResponse>(ApiKey::CreateTopics, 7, &request, CREATE_TIMEOUT)
                     .await
@@ -315,7 +393,7 @@ impl RunningBroker {
                 !target.has_pending_voter_change() && voters.is_subset(running_nodes) && shard.group.voters() == voters
             })
         };
-        view.brokers().filter(|broker| broker.alive).count() == running_nodes.len()
+        view.brokers().filter(|broker| view.is_available(broker)).count() == running_nodes.len()
             && root_voters.len() == REPLICAS
             && root_voters.is_subset(running_nodes)
             && local_shards.len() == view.shards().filter(|shard| shard.voters.contains(&node)).count()

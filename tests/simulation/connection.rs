@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use milepost::runtime::net::TcpStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::timeout;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connection was closed before the response arrived. The broker may have processed the request.
 #[derive(Debug, Clone, Copy)]
@@ -114,6 +115,13 @@ impl SimulatedConnection {
             Ok(Resp::decode(&mut response, version).expect("the broker sends valid responses"))
         }
     }
+}
+
+/// Sends one request on a new connection.
+pub async fn call<R: Request>(broker: i32, version: i16, request: &R) -> Result<R::Response, ConnectionLost> {
+    let connection = SimulatedConnection::open(broker, "caller").await?;
+    let api = ApiKey::try_from(R::KEY).expect("a known API");
+    connection.send_request(api, version, request, CALL_TIMEOUT).await
 }
 
 async fn exchange_frames(

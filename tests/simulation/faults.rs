@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use crate::cluster::{BROKERS, SimulatedCluster, ZONES, client_host, host};
+use crate::cluster::{Mutant, SimulatedCluster, ZONES, client_host, host};
 use crate::store::{JobStep, SimulatedStoreFault};
 
 /// Faults of processes, disks and the network.
@@ -28,14 +28,22 @@ enum ClusterFault {
     RaiseLatency,
     LoseMessages,
     SlowDisks,
+    ZoneCrash,
+    IsolateZone,
+    /// The broker drains for a while.
+    Drain,
+    /// The broker drains, stops in an orderly way, and is unregistered.
+    RemoveDrained,
+    /// The broker crashes while it has objects that are not settled, and is unregistered.
+    RemoveDead,
 }
 
 /// All faults with their weights.
-const CLUSTER_FAULTS: [(ClusterFault, u32); 12] = [
+const CLUSTER_FAULTS: [(ClusterFault, u32); 17] = [
     (ClusterFault::Crash, 4),
     (ClusterFault::SilentCrash, 4),
-    (ClusterFault::OrderlyRestart, 3),
-    (ClusterFault::EmptyDirectory, 3),
+    (ClusterFault::OrderlyRestart, 5),
+    (ClusterFault::EmptyDirectory, 2),
     (ClusterFault::PartitionPair, 2),
     (ClusterFault::PartitionOneWay, 2),
     (ClusterFault::IsolateFromBrokers, 2),
@@ -44,7 +52,16 @@ const CLUSTER_FAULTS: [(ClusterFault, u32); 12] = [
     (ClusterFault::RaiseLatency, 2),
     (ClusterFault::LoseMessages, 2),
     (ClusterFault::SlowDisks, 2),
+    (ClusterFault::ZoneCrash, 2),
+    (ClusterFault::IsolateZone, 1),
+    (ClusterFault::Drain, 2),
+    (ClusterFault::RemoveDrained, 2),
+    (ClusterFault::RemoveDead, 2),
 ];
+
+/// The seeds take turns with these faults, so that a few seeds have all of them.
+const DIRECTORY_LOSSES: [ClusterFault; 3] =
+    [ClusterFault::EmptyDirectory, ClusterFault::RemoveDrained, ClusterFault::RemoveDead];
 
 impl ClusterFault {
     fn name(self) -> &'static str {
@@ -61,6 +78,11 @@ impl ClusterFault {
             ClusterFault::RaiseLatency => "high network latency",
             ClusterFault::LoseMessages => "messages lost",
             ClusterFault::SlowDisks => "slow disks",
+            ClusterFault::ZoneCrash => "crash of all brokers of a zone",
+            ClusterFault::IsolateZone => "zone partitioned from the other zones",
+            ClusterFault::Drain => "broker drained for a while",
+            ClusterFault::RemoveDrained => "broker drained and unregistered",
+            ClusterFault::RemoveDead => "dead broker with unsettled objects unregistered",
         }
     }
 }
@@ -99,10 +121,8 @@ enum FaultEnd {
     ResetLink(String, String),
     StopStoreFault(SimulatedStoreFault),
     ResetDisks,
-}
-
-fn all_hosts() -> Vec<String> {
-    (1..=BROKERS).map(host).chain((1..=ZONES).map(client_host)).collect()
+    CancelDrain,
+    RemoveBroker(i32),
 }
 
 pub struct FaultInjector {
@@ -112,26 +132,30 @@ pub struct FaultInjector {
     /// Scheduled ends of the active faults.
     scheduled_ends: Vec<(Duration, FaultEnd)>,
     stopped_brokers: Vec<i32>,
-    may_empty_directory: bool,
+    /// Entries that only one directory has synced are lost with it, so a run empties or removes at most one.
+    may_lose_directory: bool,
+    directory_loss: ClusterFault,
     counts: BTreeMap<&'static str, u64>,
 }
 
 impl FaultInjector {
     pub fn new(cluster: Rc<SimulatedCluster>, seed: u64) -> FaultInjector {
         let mut rng = StdRng::seed_from_u64(seed);
-        let may_empty_directory = rng.random_bool(0.6);
         for fault in SimulatedStoreFault::LIFECYCLE {
-            if rng.random_bool(0.7) {
+            if rng.random_bool(0.7) && cluster.mutant.is_none() {
                 cluster.store.set_fault_rate(fault, LIFECYCLE_FAULT_RATE);
             }
         }
+        // Some clusters are created during the faults, others have records before them.
+        let first_fault_seconds = rng.random_range(2..8);
         FaultInjector {
             cluster,
             rng,
-            next_fault_at: Duration::from_secs(2),
+            next_fault_at: Duration::from_secs(first_fault_seconds),
             scheduled_ends: Vec::new(),
             stopped_brokers: Vec::new(),
-            may_empty_directory,
+            may_lose_directory: true,
+            directory_loss: DIRECTORY_LOSSES[seed as usize % DIRECTORY_LOSSES.len()],
             counts: BTreeMap::new(),
         }
     }
@@ -159,22 +183,32 @@ impl FaultInjector {
         let due: Vec<_> = self.scheduled_ends.extract_if(.., |(at, _)| *at <= now).collect();
         due.into_iter().for_each(|(_, end)| self.end_fault(sim, end));
         for (broker, step) in self.cluster.store.take_job_steps() {
-            if new_faults && self.stopped_brokers.is_empty() && self.rng.random_bool(JOB_CRASH_RATE) {
+            if new_faults
+                && self.cluster.mutant.is_none()
+                && self.stopped_brokers.is_empty()
+                && self.rng.random_bool(JOB_CRASH_RATE)
+            {
                 tracing::warn!(fault = job_crash_name(step), broker = broker.0, "fault started");
                 self.count(job_crash_name(step));
                 self.start_process_fault(sim, now, ClusterFault::Crash, broker.0);
             }
         }
         if new_faults && now >= self.next_fault_at {
-            self.start_fault(sim, now);
+            // A mutant gets only the faults that reveal it.
+            match self.cluster.mutant {
+                None => self.start_fault(sim, now),
+                Some(Mutant::Producer) => self.start_cluster_fault(sim, now, ClusterFault::SilentCrash),
+                Some(Mutant::Unregistered) => self.start_cluster_fault(sim, now, ClusterFault::RemoveDead),
+                Some(Mutant::Store | Mutant::Gc | Mutant::Cleaner | Mutant::Zones) => {}
+            }
             let pause_ms = self.rng.random_range(50..1_800);
             self.next_fault_at = now + Duration::from_millis(pause_ms);
         }
     }
 
-    /// Ends all faults except that stopped brokers start at their scheduled time.
+    /// Ends all faults except that stopped brokers start, and drains end, at their scheduled time.
     pub fn end_all(&mut self, sim: &mut Sim<'_>) {
-        let hosts = all_hosts();
+        let hosts = self.hosts_in(|_| true);
         for (nth, a) in hosts.iter().enumerate() {
             for b in &hosts[nth + 1..] {
                 sim.set_link_fail_rate(&**a, &**b, 0.0);
@@ -185,18 +219,30 @@ impl FaultInjector {
         }
         self.cluster.store.clear_faults();
         milepost_raft::simulation::set_disk_delay(Duration::ZERO);
-        self.scheduled_ends.retain(|(_, end)| matches!(end, FaultEnd::StartBroker(_)));
+        self.scheduled_ends.retain(|(_, end)| {
+            matches!(end, FaultEnd::StartBroker(_) | FaultEnd::CancelDrain | FaultEnd::RemoveBroker(_))
+        });
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.scheduled_ends.is_empty()
     }
 
     /// Crashes and restarts all brokers one after the other, so that all caches are empty.
     pub fn restart_all(&mut self, sim: &mut Sim<'_>) {
-        for broker in 1..=BROKERS {
+        for broker in self.cluster.clone().broker_ids() {
             if !self.stopped_brokers.contains(&broker) {
                 self.stop_broker(sim, broker);
                 sim.bounce(host(broker));
             }
         }
-        self.stopped_brokers.retain(|broker| !(1..=BROKERS).contains(broker));
+        self.stopped_brokers.clear();
+    }
+
+    /// The hosts of the brokers and clients in some zones.
+    fn hosts_in(&self, is_included: impl Fn(i32) -> bool) -> Vec<String> {
+        let brokers = (1..=self.cluster.setup.brokers).filter(|broker| is_included(self.cluster.zone_of(*broker)));
+        brokers.map(host).chain((1..=ZONES).filter(|zone| is_included(*zone)).map(client_host)).collect()
     }
 
     fn random_end(&mut self, now: Duration, ms_max: u64) -> Duration {
@@ -215,9 +261,41 @@ impl FaultInjector {
         }
         let weighted = CLUSTER_FAULTS.choose_weighted(&mut self.rng, |(_, weight)| *weight);
         let fault = weighted.expect("the list is not empty").0;
-        let broker = self.rng.random_range(1..=BROKERS);
-        let other = (broker + self.rng.random_range(0..BROKERS - 1)) % BROKERS + 1;
+        self.start_cluster_fault(sim, now, if DIRECTORY_LOSSES.contains(&fault) { self.directory_loss } else { fault });
+    }
+
+    fn start_cluster_fault(&mut self, sim: &mut Sim<'_>, now: Duration, fault: ClusterFault) {
+        let brokers: Vec<i32> = self.cluster.broker_ids().collect();
+        let [mut broker, other] = brokers.choose_multiple_array(&mut self.rng).expect("there are several brokers");
         match fault {
+            ClusterFault::ZoneCrash if !self.stopped_brokers.is_empty() => return,
+            ClusterFault::ZoneCrash => {
+                let end = self.random_end(now, 8_000);
+                for broker in self.cluster.clone().brokers_in(self.cluster.zone_of(broker)) {
+                    self.stop_broker(sim, broker);
+                    let start = self.random_end(end, 1_000);
+                    self.scheduled_ends.push((start, FaultEnd::StartBroker(broker)));
+                }
+            }
+            ClusterFault::Drain | ClusterFault::RemoveDrained => {
+                let removes = fault == ClusterFault::RemoveDrained;
+                if self.cluster.draining.get().is_some() || (removes && !self.take_directory_loss(broker)) {
+                    return;
+                }
+                self.cluster.draining.set(Some(broker));
+                let end = self.random_end(now, 15_000);
+                self.scheduled_ends.push((end, FaultEnd::CancelDrain));
+                self.scheduled_ends.extend(removes.then_some((end, FaultEnd::RemoveBroker(broker))));
+            }
+            ClusterFault::RemoveDead => {
+                let Some(&unsettled) = self.cluster.unsettled_brokers().choose(&mut self.rng) else { return };
+                broker = unsettled;
+                if !self.take_directory_loss(broker) {
+                    return;
+                }
+                self.cluster.removed.set(Some(broker));
+                self.stop_broker(sim, broker);
+            }
             ClusterFault::Crash
             | ClusterFault::SilentCrash
             | ClusterFault::OrderlyRestart
@@ -232,6 +310,7 @@ impl FaultInjector {
             ClusterFault::PartitionPair
             | ClusterFault::PartitionOneWay
             | ClusterFault::IsolateFromBrokers
+            | ClusterFault::IsolateZone
             | ClusterFault::IsolateFromClients
             | ClusterFault::HoldMessages
             | ClusterFault::RaiseLatency
@@ -239,6 +318,12 @@ impl FaultInjector {
         }
         tracing::warn!(fault = fault.name(), broker, other, "fault started");
         self.count(fault.name());
+    }
+
+    /// Whether the data directory of this broker may be lost now. Returns true at most once.
+    fn take_directory_loss(&mut self, broker: i32) -> bool {
+        let is_running = self.cluster.brokers.borrow().contains_key(&broker);
+        is_running && self.cluster.can_lose_any_directory() && std::mem::take(&mut self.may_lose_directory)
     }
 
     fn start_network_fault(&mut self, sim: &mut Sim<'_>, now: Duration, fault: ClusterFault, broker: i32, other: i32) {
@@ -257,9 +342,19 @@ impl FaultInjector {
             }
             ClusterFault::IsolateFromBrokers => {
                 let end = self.random_end(now, 8_000);
-                for peer in (1..=BROKERS).filter(|peer| *peer != broker) {
+                for peer in self.cluster.broker_ids().filter(|peer| *peer != broker) {
                     sim.partition(&*a, host(peer));
                     self.scheduled_ends.push((end, FaultEnd::RepairLink(a.clone(), host(peer))));
+                }
+            }
+            ClusterFault::IsolateZone => {
+                let end = self.random_end(now, 8_000);
+                let isolated = self.cluster.zone_of(broker);
+                for inside in self.hosts_in(|zone| zone == isolated) {
+                    for outside in self.hosts_in(|zone| zone != isolated) {
+                        sim.partition(&*inside, &*outside);
+                        self.scheduled_ends.push((end, FaultEnd::RepairLink(inside.clone(), outside)));
+                    }
                 }
             }
             ClusterFault::IsolateFromClients => {
@@ -301,10 +396,8 @@ impl FaultInjector {
                 }
                 self.cluster.terminate(broker);
             }
-            // Entries that only this directory has synced are lost, so at most one directory is emptied in a run.
             ClusterFault::EmptyDirectory => {
-                let is_allowed = is_running && self.cluster.can_lose_any_directory();
-                if !is_allowed || !std::mem::take(&mut self.may_empty_directory) {
+                if !self.take_directory_loss(broker) {
                     return;
                 }
                 self.stop_broker(sim, broker);
@@ -314,7 +407,7 @@ impl FaultInjector {
             }
             _ => {
                 if fault == ClusterFault::SilentCrash {
-                    for peer in all_hosts().into_iter().filter(|peer| *peer != host(broker)) {
+                    for peer in self.hosts_in(|_| true).into_iter().filter(|peer| *peer != host(broker)) {
                         sim.partition(host(broker), &*peer);
                         let end = now + Duration::from_millis(self.rng.random_range(1..3_000));
                         self.scheduled_ends.push((end, FaultEnd::RepairLink(host(broker), peer)));
@@ -344,11 +437,25 @@ impl FaultInjector {
         if had_unsynced_bytes {
             self.count(TORN_WRITE);
         }
-        self.stopped_brokers.push(broker);
+        if !self.cluster.is_removed(broker) {
+            self.stopped_brokers.push(broker);
+        }
     }
 
     fn end_fault(&mut self, sim: &mut Sim<'_>, end: FaultEnd) {
         match end {
+            FaultEnd::CancelDrain => self.cluster.draining.set(None),
+            FaultEnd::RemoveBroker(broker) => {
+                tracing::warn!(broker, "stopping broker for good");
+                self.cluster.removed.set(Some(broker));
+                self.stopped_brokers.retain(|stopped| *stopped != broker);
+                if self.cluster.brokers.borrow().contains_key(&broker) {
+                    self.cluster.terminate(broker);
+                } else {
+                    self.stop_broker(sim, broker);
+                }
+            }
+            FaultEnd::StartBroker(broker) if self.cluster.is_removed(broker) => {}
             FaultEnd::StartBroker(broker) => {
                 tracing::warn!(broker, "starting broker");
                 self.stopped_brokers.retain(|stopped| *stopped != broker);

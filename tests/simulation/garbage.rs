@@ -29,6 +29,9 @@ impl DeletionChecker {
                 }
             }
         }
+        if cluster.store.has_owner_conflict() {
+            cluster.history.report_violation("the only cluster has reported a second owner of the bucket".to_owned());
+        }
         let deleted: Vec<ObjectId> = cluster.store.take_deleted().iter().filter_map(object_id).collect();
         if !deleted.is_empty() {
             for object in &deleted {
@@ -56,6 +59,10 @@ impl DeletionChecker {
                 cluster.history.report_violation(violation);
             }
         }
+    }
+
+    pub fn newest_states(&self) -> impl Iterator<Item = &ShardState> {
+        self.newest.values().map(|(_, state)| state)
     }
 
     pub fn counts(&self) -> [(&'static str, u64); 2] {

@@ -17,11 +17,11 @@ use milepost::types::BrokerId;
 use tokio::time::sleep;
 use turmoil::Sim;
 
-use crate::cluster::{CLIENT_PORT, Mutant, Setup, SimulatedCluster, ZONES, client_host, host, zone_of};
+use crate::cluster::{CLIENT_PORT, Mutant, Setup, SimulatedCluster, ZONES, client_host, host};
 use crate::invariants::InvariantChecker;
 use crate::producer::{ProducerStats, SimulatedProducer};
 use crate::reader::BrokerReader;
-use crate::{PANICKED, cpu_seconds, new_sim, trace};
+use crate::{PANICKED, cpu_seconds, layout, new_sim, trace};
 
 const SETUP: Setup =
     Setup { brokers: 3, brokers_max: 12, topics: &["wide"], topic_partitions: 128, has_fast_lifecycle: false };
@@ -39,9 +39,10 @@ const SHARE_MIN: f64 = 0.75;
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 pub fn run(seed: u64, mutant: Option<Mutant>) -> ExitCode {
+    let zones: Vec<i32> = (1..=ZONES).cycle().take(SETUP.brokers_max as usize).collect();
     let mut growth = Growth {
         sim: new_sim(seed, TICK),
-        cluster: SimulatedCluster::new(SETUP, seed, mutant),
+        cluster: SimulatedCluster::new(SETUP, layout::in_order(&zones, Duration::ZERO), seed, mutant),
         stats: Rc::default(),
         invariants: InvariantChecker::default(),
     };
@@ -109,7 +110,13 @@ impl Growth {
         println!("| broker | zone | records | bytes | bytes / mean |\n|---|---|---|---|---|");
         for broker in 1..=SETUP.brokers_max {
             let load = load(broker);
-            println!("| {broker} | az{} | {} | {} | {:.2} |", zone_of(broker), load.records, load.bytes, share(broker));
+            println!(
+                "| {broker} | az{} | {} | {} | {:.2} |",
+                self.cluster.zone_of(broker),
+                load.records,
+                load.bytes,
+                share(broker)
+            );
         }
         new_brokers().map(share).fold(f64::INFINITY, f64::min)
     }

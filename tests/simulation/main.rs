@@ -1,20 +1,23 @@
-//! Simulates a whole cluster in one thread and in simulated time: five real brokers, their clients, and faults of
-//! processes, disks, network and object store.
+//! Simulates a whole cluster in one thread and in simulated time: four to six real brokers, their clients, and faults of
+//! processes, zones, disks, network and object store.
 //!
 //!     cargo run --features simulation --example simulation -- SEED [--seconds N] [--trace FILE] [--mutant KIND]
 //!     cargo run --features simulation --example simulation -- SEED --growth [--trace FILE]
 //!
 //! The same seed produces the same trace, byte for byte. `tests/simulation/run.sh` runs many seeds. `--mutant` adds a
-//! bug that the simulation must detect: with `store` the store loses acknowledged objects, with `producer` producers
-//! retry without sequence numbers, with `gc` garbage collection ignores the references of one shard.
+//! bug that the simulation must detect ([`Mutant`]), and leaves out the faults that are not needed for that.
 //!
-//! Retention, object compaction and garbage collection run at intervals of seconds. Every deletion is compared with the
-//! states of all replicas ([`garbage`]).
+//! The seed also chooses the zones and the start order ([`layout`]), and tiny values for internal limits
+//! ([`milepost::simulated`]). The first and the last line of the trace have them.
+//!
+//! Retention, object compaction, log cleaning ([`compacted`]) and garbage collection run at intervals of seconds. Every
+//! deletion is compared with the states of all replicas ([`garbage`]). After the faults, all of this work has to end
+//! ([`progress`]). Then all brokers restart, and all records are read from each of them.
 //!
 //! With `--growth` there are no faults. The cluster grows from 3 to 12 brokers and shrinks back ([`growth`]).
 //!
 //! # Decisions
-//! **The simulation replaces the environment, not the code.** Five complete brokers, listeners included, run on
+//! **The simulation replaces the environment, not the code.** Complete brokers, listeners included, run on
 //! turmoil's network. `runtime.rs` provides sockets, wall clock and blocking tasks; the disk of the Raft log loses
 //! unsynced bytes; time is tokio's paused clock. Random numbers are replaced at the system call, see `entropy.rs`, so
 //! that hash maps, uuids, tokio's `select!` and openraft's timeouts all depend on the seed. The alternatives (`--cfg
@@ -24,6 +27,7 @@
 //! crates of this project are built twice.
 
 mod cluster;
+mod compacted;
 mod connection;
 mod entropy;
 mod faults;
@@ -31,8 +35,11 @@ mod garbage;
 mod growth;
 mod history;
 mod invariants;
+mod layout;
 mod leaders;
+mod operator;
 mod producer;
+mod progress;
 mod reader;
 mod reassignments;
 mod store;
@@ -48,7 +55,8 @@ use futures::future::join_all;
 use nix::sys::resource::{UsageWho, getrusage};
 use turmoil::Sim;
 
-use crate::cluster::{BROKERS, Mutant, Setup, SimulatedCluster, ZONES, client_host, zone_of};
+use crate::cluster::{Mutant, Setup, SimulatedCluster, ZONES, client_host};
+use crate::compacted::{KeyedProducer, Protocol};
 use crate::faults::FaultInjector;
 use crate::garbage::DeletionChecker;
 use crate::invariants::InvariantChecker;
@@ -64,6 +72,7 @@ const FAULT_FREE_TIME: Duration = Duration::from_secs(5);
 /// Maximum time until the cluster has recovered. It has to cover a producer's slowest retry and the replacement of a
 /// broker.
 const RECOVERY_MAX: Duration = Duration::from_secs(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 static PANICKED: AtomicBool = AtomicBool::new(false);
 
@@ -82,7 +91,7 @@ fn parse_args() -> Option<SimulationArgs> {
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--seconds" => parsed.seconds = args.next()?.parse().ok()?,
-            "--mutant" => parsed.mutant = Some(Mutant::from_name(&args.next()?)?),
+            "--mutant" => parsed.mutant = Some(Mutant::enable(&args.next()?)?),
             "--growth" => parsed.is_growth = true,
             "--trace" => parsed.trace = args.next()?.into(),
             seed => parsed.seed = seed.parse().ok()?,
@@ -93,7 +102,8 @@ fn parse_args() -> Option<SimulationArgs> {
 
 fn main() -> ExitCode {
     let Some(args) = parse_args() else {
-        eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant store|producer|gc] [--growth]");
+        eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth]");
+        eprintln!("KIND: store, producer, gc, cleaner, zones or unregistered");
         return ExitCode::from(2);
     };
     entropy::seed(args.seed);
@@ -153,8 +163,11 @@ impl Simulation {
         if mutant == Some(Mutant::Gc) {
             milepost::lifecycle::simulation::ignore_a_shard();
         }
-        let cluster = SimulatedCluster::new(Setup::FAULTS, seed, mutant);
-        for broker in 1..=BROKERS {
+        milepost::simulated::shrink_limits(seed);
+        let places = if mutant == Some(Mutant::Zones) { layout::zone_by_zone() } else { layout::random() };
+        tracing::info!(?places, "layout chosen");
+        let cluster = SimulatedCluster::new(Setup::for_faults(places.len() as i32), places, seed, mutant);
+        for broker in cluster.broker_ids() {
             cluster.add_broker(&mut sim, broker);
         }
         for zone in 1..=ZONES {
@@ -184,9 +197,14 @@ impl Simulation {
         self.cluster.is_producing.set(false);
         self.advance_until(|cluster| cluster.producing_zones.get() == 0, "all records are acknowledged");
         self.advance_until(SimulatedCluster::has_recovered, "all brokers run and no shard is moving");
+        // Lost objects stop compaction too, but this mutant is a test of the readers.
+        if self.cluster.mutant != Some(Mutant::Store) {
+            self.wait_for_progress();
+        }
         self.faults.restart_all(&mut self.sim);
         self.cluster.is_scanning.set(true);
         self.advance_until(|cluster| cluster.scanning_zones.get() == 0, "all records are read from every broker");
+        tracing::info!(limits = ?milepost::simulated::chosen_limits(), "limits chosen");
         self.print_report(started, seed)
     }
 
@@ -222,6 +240,7 @@ impl Simulation {
 
     /// Continues until the condition is met. `description` is used in the error after [`RECOVERY_MAX`].
     fn advance_until(&mut self, condition: impl Fn(&SimulatedCluster) -> bool, description: &str) {
+        tracing::info!(description, "waiting");
         let end = self.now + RECOVERY_MAX;
         while !condition(&self.cluster) && !self.has_failed() {
             if self.now >= end {
@@ -230,6 +249,22 @@ impl Simulation {
                 self.cluster.history.report_violation(violation);
             }
             self.step(false);
+        }
+    }
+
+    /// Continues until all background work is done. No broker restarts in this time, because that could end a stall.
+    fn wait_for_progress(&mut self) {
+        let end = self.now + RECOVERY_MAX;
+        while !self.has_failed() {
+            let work = progress::unfinished_work(&self.cluster, self.deletions.newest_states());
+            if work.is_empty() && self.faults.has_ended() {
+                return;
+            }
+            tracing::debug!(?work, "waiting for progress");
+            if self.now >= end {
+                self.cluster.history.report_violation(format!("no progress after the faults: {}", work.join("; ")));
+            }
+            self.advance(PROGRESS_INTERVAL, false);
         }
     }
 
@@ -250,7 +285,8 @@ impl Simulation {
         for name in faults::fault_names() {
             println!("fault {} {name}", self.faults.counts().get(name).unwrap_or(&0));
         }
-        for (event, count) in self.moves.counts().into_iter().chain(trace::counts()).chain(self.deletions.counts()) {
+        let events = self.moves.counts().into_iter().chain(trace::counts()).chain(self.deletions.counts());
+        for (event, count) in events.chain(self.cluster.compacted.borrow().counts()) {
             println!("event {count} {event}");
         }
         let store_counts = self.cluster.store.counts();
@@ -261,33 +297,38 @@ impl Simulation {
     }
 }
 
-/// The clients of a zone: two producers, a reader for each broker of the zone, and a client that requests end offsets.
-/// The first zone also moves shards. After production has ended, the readers scan all partitions.
+/// Creates the topics, drains and unregisters brokers, and moves shards.
+async fn run_operator(cluster: Rc<SimulatedCluster>) {
+    let reassigning = async {
+        cluster.wait_for_topics().await;
+        // In the other runs, the controller places all shards.
+        if rand::random_bool(0.6) {
+            reassignments::reassign_randomly(&cluster).await;
+        }
+    };
+    tokio::join!(cluster.create_topics(), reassigning, operator::drain_and_unregister(&cluster));
+}
+
+/// The clients of a zone: two producers, a reader for each broker of the zone, a client that requests end offsets, and a
+/// producer and a consumer of the compacted topic. The first zone also has the operator. After production has ended, the
+/// readers scan all partitions.
 async fn run_clients(cluster: Rc<SimulatedCluster>, zone: i32) {
     if zone == 1 {
-        tokio::task::spawn_local({
-            let cluster = cluster.clone();
-            async move {
-                tokio::join!(cluster.create_topics(), async {
-                    cluster.wait_for_topics().await;
-                    reassignments::reassign_randomly(&cluster).await;
-                });
-            }
-        });
+        tokio::task::spawn_local(run_operator(cluster.clone()));
     }
+    let protocol = [Protocol::Idempotent, Protocol::TransactionsV1, Protocol::TransactionsV2][zone as usize - 1];
     let producers = (1..=2).map(|nth| SimulatedProducer::run(cluster.clone(), format!("p{zone}{nth}")));
     let producing = async {
-        join_all(producers).await;
+        tokio::join!(join_all(producers), KeyedProducer::run(&cluster, protocol));
         cluster.producing_zones.set(cluster.producing_zones.get() - 1);
     };
-    let brokers = || (1..=BROKERS).filter(|broker| zone_of(*broker) == zone);
+    let brokers = || cluster.brokers_in(zone);
     let tailing = join_all(brokers().map(|broker| BrokerReader::tail(cluster.clone(), broker)));
     let reading = BrokerReader::read_repeatedly(cluster.clone(), brokers().collect());
-    tokio::join!(producing, tailing, reading, reader::check_end_offsets(cluster.clone()));
-    while !cluster.is_scanning.get() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    join_all(brokers().map(|broker| BrokerReader::scan(cluster.clone(), broker, RECOVERY_MAX))).await;
+    let end_offsets = reader::check_end_offsets(cluster.clone());
+    tokio::join!(producing, tailing, reading, end_offsets, compacted::scan_repeatedly(&cluster));
+    join_all(brokers().map(|broker| BrokerReader::scan(cluster.clone(), broker, RECOVERY_MAX / 2))).await;
+    join_all(brokers().map(|broker| compacted::final_scan(&cluster, broker))).await;
     cluster.scanning_zones.set(cluster.scanning_zones.get() - 1);
     // The simulation stops when its clients return.
     std::future::pending().await

@@ -22,7 +22,7 @@ use milepost::types::Producer;
 use rand::Rng;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
-use crate::cluster::{BROKERS, Mutant, Setup, SimulatedCluster};
+use crate::cluster::{Mutant, SimulatedCluster};
 use crate::connection::{ConnectionLost, SimulatedConnection};
 use crate::leaders::PartitionLeaders;
 
@@ -30,13 +30,13 @@ const IN_FLIGHT_MAX: usize = 5;
 const QUEUED_BATCHES_MAX: usize = 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// The error codes of Milepost brokers after which a producer retries.
-const RETRIABLE: [ErrorCode; 4] = [
+pub const RETRIABLE: [ErrorCode; 4] = [
     ErrorCode::RequestTimedOut,
     ErrorCode::NotLeaderOrFollower,
     ErrorCode::NotEnoughReplicas,
     ErrorCode::UnknownTopicOrPartition,
 ];
-const BACKOFF: Duration = Duration::from_millis(100);
+pub const BACKOFF: Duration = Duration::from_millis(100);
 /// The default of `delivery.timeout.ms` in the Java client. After it, the application gets an error.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -158,9 +158,10 @@ impl SimulatedProducer {
             }
             if Instant::now() >= next_batch && self.cluster.is_producing.get() {
                 self.queue_random_batch();
-                next_batch = Instant::now() + Duration::from_millis(rand::rng().random_range(10..200));
+                next_batch = Instant::now()
+                    + Duration::from_millis(rand::rng().random_range(10..self.cluster.batch_pause_ms_max));
                 // Simulate a metadata change. Requests in flight to the old broker are not cancelled.
-                if rand::rng().random_bool(0.01) {
+                if rand::rng().random_bool(0.03) {
                     self.change_broker();
                 }
             }
@@ -169,13 +170,13 @@ impl SimulatedProducer {
             }
             tokio::select! {
                 Some(result) = self.responses.next() => self.handle_result(result),
-                () = sleep_until(next_batch.max(Instant::now() + Duration::from_millis(5))) => {}
+                () = sleep_until(next_batch.clamp(Instant::now() + Duration::from_millis(5), Instant::now() + BACKOFF)) => {}
             }
         }
     }
 
     fn change_broker(&mut self) {
-        self.broker = self.broker % BROKERS + 1;
+        self.broker = self.broker % self.cluster.setup.brokers + 1;
         self.connection = None;
     }
 
@@ -183,7 +184,7 @@ impl SimulatedProducer {
         match SimulatedConnection::open(self.broker, &self.name).await {
             Ok(connection) => self.connection = Some(connection),
             Err(ConnectionLost) => {
-                self.broker = rand::rng().random_range(1..=BROKERS);
+                self.broker = self.cluster.random_broker();
                 sleep(BACKOFF).await;
             }
         }
@@ -247,7 +248,7 @@ impl SimulatedProducer {
             let sequence = batch.sequence;
             let attempt = self.attempts;
             batch.status = BatchStatus::InFlight { attempt };
-            let request = produce_request(self.cluster.setup, partition as i32, &batch.bytes);
+            let request = produce_request(self.cluster.setup.topic_partition(partition as i32), &batch.bytes);
             let response = connection.send_request::<_, ProduceResponse>(ApiKey::Produce, 9, &request, REQUEST_TIMEOUT);
             self.responses.push(Box::pin(async move {
                 let response = response.await.map(|response| {
@@ -317,8 +318,7 @@ fn queued_after_backoff() -> BatchStatus {
     BatchStatus::Queued { not_before: Instant::now() + BACKOFF }
 }
 
-fn produce_request(setup: Setup, partition: i32, bytes: &Bytes) -> ProduceRequest {
-    let (name, index) = setup.topic_partition(partition);
+pub fn produce_request((name, index): (&'static str, i32), bytes: &Bytes) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(index).with_records(Some(bytes.clone()));
     let topic =
         TopicProduceData::default().with_name(StrBytes::from_static_str(name).into()).with_partition_data(vec![data]);

@@ -19,7 +19,7 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{BROKERS, RETENTION_MS, Setup, SimulatedCluster};
+use crate::cluster::{RETENTION_MS, Setup, SimulatedCluster};
 use crate::connection::{ConnectionLost, SimulatedConnection};
 use crate::leaders::PartitionLeaders;
 use crate::store::SimulatedStoreFault;
@@ -55,7 +55,7 @@ impl BrokerReader {
     pub async fn tail(cluster: Rc<SimulatedCluster>, broker: i32) {
         let mut reader = BrokerReader::new(cluster.clone(), broker);
         cluster.wait_for_topics().await;
-        while cluster.is_producing.get() {
+        while cluster.is_producing.get() && !cluster.is_removed(broker) {
             if reader.fetch().await.is_err() {
                 sleep(BACKOFF).await;
             }
@@ -90,7 +90,7 @@ impl BrokerReader {
             let ends: Vec<i64> =
                 (0..cluster.setup.partitions()).map(|partition| cluster.history.end_offset(partition)).collect();
             let is_behind = |reader: &BrokerReader| (0..).zip(&ends).any(|(p, end)| reader.position(p) < *end);
-            while cluster.is_producing.get() && is_behind(&reader) {
+            while cluster.is_producing.get() && !cluster.is_removed(broker) && is_behind(&reader) {
                 if reader.fetch().await.is_err() {
                     sleep(BACKOFF).await;
                 }
@@ -273,7 +273,7 @@ impl BrokerReader {
 pub async fn check_end_offsets(cluster: Rc<SimulatedCluster>) {
     cluster.wait_for_topics().await;
     while cluster.is_producing.get() {
-        let broker = rand::rng().random_range(1..=BROKERS);
+        let broker = cluster.random_broker();
         let partition = rand::rng().random_range(0..cluster.setup.partitions());
         let started = Instant::now();
         if let Ok(connection) = SimulatedConnection::open(broker, "lister").await {

@@ -16,7 +16,7 @@ use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::sleep;
 
-use crate::cluster::{BROKERS, REPLICAS, RunningBroker, SimulatedCluster, TOPIC_PARTITIONS, TOPICS};
+use crate::cluster::{REPLICAS, RunningBroker, SimulatedCluster, TOPIC_PARTITIONS, TOPICS};
 use crate::connection::SimulatedConnection;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
@@ -26,13 +26,13 @@ pub async fn reassign_randomly(cluster: &SimulatedCluster) {
     while cluster.is_producing.get() {
         pause(4_000).await;
         let topic = *TOPICS.choose(&mut rand::rng()).expect("there are topics");
-        let mut brokers: Vec<i32> = (1..=BROKERS).collect();
+        let mut brokers: Vec<i32> = cluster.broker_ids().collect();
         brokers.shuffle(&mut rand::rng());
         brokers.truncate(REPLICAS);
-        reassign(topic, Some(&brokers)).await;
+        reassign(cluster, topic, Some(&brokers)).await;
         if rand::rng().random_bool(0.4) {
             pause(1_500).await;
-            reassign(topic, None).await;
+            reassign(cluster, topic, None).await;
         }
     }
 }
@@ -44,8 +44,8 @@ async fn pause(ms_max: u64) {
 
 /// Moves the shard of a topic by moving all its partitions; `None` cancels the move. Ignores errors: [`MoveCounter`]
 /// counts the moves that take place.
-async fn reassign(topic: &'static str, replicas: Option<&[i32]>) {
-    let broker = rand::rng().random_range(1..=BROKERS);
+async fn reassign(cluster: &SimulatedCluster, topic: &'static str, replicas: Option<&[i32]>) {
+    let broker = cluster.random_broker();
     let Ok(connection) = SimulatedConnection::open(broker, "administrator").await else { return };
     let ids: Option<Vec<BrokerId>> = replicas.map(|all| all.iter().map(|id| BrokerId(*id)).collect());
     let partitions = (0..TOPIC_PARTITIONS)

@@ -4,15 +4,19 @@
 #
 #   tests/simulation/run.sh [SEEDS] [FIRST]      default: 20 seeds from 1 on; SECONDS_OF_FAULTS=45, JOBS=2
 #   tests/simulation/run.sh --growth [SEED]      instead, one cluster that grows from 3 to 12 brokers and shrinks back
+#
+# Before the seeds, each deliberate bug of MUTANTS (default: all; may be empty) must cause the violation that is expected
+# of it. SIMULATION_PREBUILT is the absolute path of a binary to use instead of building one.
 set -u
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 seeds=${1:-20} first=${2:-1}
 out=$(mktemp -d)
 began=$SECONDS
 trap 'rm -rf "$out"' EXIT
 
 # Most of the time is spent in Raft: with optimisation a seed takes two thirds of the time.
-binary=$(cargo build --quiet --config profile.dev.package.milepost-raft.opt-level=1 --features simulation \
+binary=${SIMULATION_PREBUILT:-}
+[ -n "$binary" ] || binary=$(cargo build --quiet --config profile.dev.package.milepost-raft.opt-level=1 --features simulation \
     --example simulation --message-format=json-render-diagnostics | sed -n 's/.*"name":"simulation".*"executable":"\([^"]*\)".*/\1/p')
 [ -x "$binary" ] || { echo "the simulation was not built" >&2; exit 1; }
 echo "built after $((SECONDS - began)) s"
@@ -49,10 +53,33 @@ run_seed() {
 export -f run_seed simulate
 export binary out
 
-# Each with a seed that finds it. That of gc needs a complete cycle of garbage collection between the faults.
-for mutant in store:1 producer:1 gc:4; do
-    simulate "${mutant#*:}" --seconds 30 --trace "$out/mutant.log" --mutant "${mutant%:*}" >/dev/null 2>&1 &&
-        echo "the simulation is blind: mutant $mutant passes" >>"$out/failed"
+declare -A expected=(
+    [store]='A5: '
+    [producer]='A2: '
+    [gc]='references deleted objects'
+    [cleaner]='(A3|K1): '
+    [zones]='P1: '
+    [unregistered]='P2: an object of broker'
+)
+
+# Most seeds find a mutant, because it runs with the faults that it needs. The first one that fails decides.
+run_mutant() {
+    local mutant=$1 seed violation
+    for seed in {1..10}; do
+        simulate "$seed" --seconds 15 --trace "$out/mutant.log" --mutant "$mutant" >/dev/null 2>"$out/mutant.err" && continue
+        violation=$(head -n 1 "$out/mutant.err")
+        if [[ $violation =~ ${expected[$mutant]} ]]; then
+            echo "mutant $mutant found by seed $seed: ${violation:0:160}"
+        else
+            echo "mutant $mutant fails with seed $seed for another reason: $(cat "$out/mutant.err")" >>"$out/failed"
+        fi
+        return
+    done
+    echo "the simulation is blind: mutant $mutant passes" >>"$out/failed"
+}
+
+for mutant in ${MUTANTS-${!expected[@]}}; do
+    run_mutant "$mutant"
 done
 
 { grep -o '^[0-9]*' tests/simulation/seeds; seq "$first" $((first + seeds - 1)); } | awk '!seen[$0]++' |

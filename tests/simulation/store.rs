@@ -1,7 +1,7 @@
 //! The object store of all simulated brokers, with injected faults. It is not restarted with the brokers, so a delayed
 //! write takes effect even if the broker that sent it has crashed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -39,6 +39,10 @@ pub enum SimulatedStoreFault {
     SlowGet,
     /// A listing omits a third of the objects, and returns others twice.
     IncompleteList,
+    /// Status 503 for one page of a listing.
+    FailedList,
+    /// A DELETE fails for half of its keys.
+    FailedDelete,
     /// The outcome of a DELETE is unknown, and it takes effect up to 40 seconds later.
     DelayedDelete,
     /// A DELETE takes effect at once, and again up to 40 seconds later.
@@ -52,7 +56,7 @@ pub enum SimulatedStoreFault {
 }
 
 impl SimulatedStoreFault {
-    pub const ALL: [SimulatedStoreFault; 14] = [
+    pub const ALL: [SimulatedStoreFault; 16] = [
         SimulatedStoreFault::SlowDown,
         SimulatedStoreFault::InternalError,
         SimulatedStoreFault::Hang,
@@ -62,6 +66,8 @@ impl SimulatedStoreFault {
         SimulatedStoreFault::RepeatedPut,
         SimulatedStoreFault::SlowGet,
         SimulatedStoreFault::IncompleteList,
+        SimulatedStoreFault::FailedList,
+        SimulatedStoreFault::FailedDelete,
         SimulatedStoreFault::DelayedDelete,
         SimulatedStoreFault::RepeatedDelete,
         SimulatedStoreFault::LostDelete,
@@ -70,8 +76,10 @@ impl SimulatedStoreFault {
     ];
 
     /// Faults of rare requests. They are active during the whole phase with faults.
-    pub const LIFECYCLE: [SimulatedStoreFault; 6] = [
+    pub const LIFECYCLE: [SimulatedStoreFault; 8] = [
         SimulatedStoreFault::IncompleteList,
+        SimulatedStoreFault::FailedList,
+        SimulatedStoreFault::FailedDelete,
         SimulatedStoreFault::DelayedDelete,
         SimulatedStoreFault::RepeatedDelete,
         SimulatedStoreFault::LostDelete,
@@ -90,6 +98,8 @@ impl SimulatedStoreFault {
             SimulatedStoreFault::RepeatedPut => "PUT repeated",
             SimulatedStoreFault::SlowGet => "slow GET",
             SimulatedStoreFault::IncompleteList => "incomplete listing",
+            SimulatedStoreFault::FailedList => "LIST failed",
+            SimulatedStoreFault::FailedDelete => "DELETE failed in part",
             SimulatedStoreFault::DelayedDelete => "DELETE delayed",
             SimulatedStoreFault::RepeatedDelete => "DELETE repeated",
             SimulatedStoreFault::LostDelete => "DELETE lost",
@@ -106,9 +116,10 @@ impl SimulatedStoreFault {
             | SimulatedStoreFault::RepeatedPut
             | SimulatedStoreFault::PutRejectedAfterEffect => request == StoreRequest::Put,
             SimulatedStoreFault::SlowGet => request == StoreRequest::Get,
-            SimulatedStoreFault::IncompleteList => request == StoreRequest::List,
+            SimulatedStoreFault::IncompleteList | SimulatedStoreFault::FailedList => request == StoreRequest::List,
             SimulatedStoreFault::DelayedDelete
             | SimulatedStoreFault::RepeatedDelete
+            | SimulatedStoreFault::FailedDelete
             | SimulatedStoreFault::LostDelete
             | SimulatedStoreFault::PausedCollector => request == StoreRequest::Delete,
             SimulatedStoreFault::WrongDate => request == StoreRequest::Now,
@@ -154,6 +165,8 @@ struct SimulatedStoreState {
     /// Deleted objects that were not checked yet.
     deleted: Vec<ObjectKey>,
     job_steps: Vec<(BrokerId, JobStep)>,
+    record_objects: BTreeSet<ObjectId>,
+    has_owner_conflict: bool,
 }
 
 impl SimulatedStore {
@@ -166,6 +179,8 @@ impl SimulatedStore {
             delayed_deletes: Vec::new(),
             deleted: Vec::new(),
             job_steps: Vec::new(),
+            record_objects: BTreeSet::new(),
+            has_owner_conflict: false,
         };
         Arc::new(SimulatedStore { objects: InMemoryStore::new(), loses_objects, state: Mutex::new(state) })
     }
@@ -174,8 +189,26 @@ impl SimulatedStore {
         self.with_state(|state| state.fault_rates.insert(fault, rate));
     }
 
+    /// Delayed requests take effect ten times sooner, so that the run does not end before them.
     pub fn clear_faults(&self) {
-        self.with_state(|state| state.fault_rates.clear());
+        let now = trace::now();
+        self.with_state(|state| {
+            state.fault_rates.clear();
+            let puts = state.delayed_puts.iter_mut().map(|(due, ..)| due);
+            for due in puts.chain(state.delayed_deletes.iter_mut().map(|(due, _)| due)) {
+                *due = now + due.saturating_sub(now) / 10;
+            }
+        });
+    }
+
+    /// The write-ahead objects and compacted objects that exist.
+    pub fn record_objects(&self) -> BTreeSet<ObjectId> {
+        self.with_state(|state| state.record_objects.clone())
+    }
+
+    /// Whether a broker has tried to report that two clusters use the bucket.
+    pub fn has_owner_conflict(&self) -> bool {
+        self.with_state(|state| state.has_owner_conflict)
     }
 
     pub fn counts(&self) -> BTreeMap<SimulatedStoreFault, u64> {
@@ -200,19 +233,29 @@ impl SimulatedStore {
             }
             Some(SimulatedStoreFault::RepeatedPut) => {
                 self.put_later(key, bytes.clone());
-                self.objects.put_if_absent(key, bytes).await
+                self.put_now(key, bytes).await
             }
             Some(SimulatedStoreFault::LostResponse) => {
-                self.objects.put_if_absent(key, bytes).await?;
+                self.put_now(key, bytes).await?;
                 Err(response_lost())
             }
             Some(SimulatedStoreFault::PutRejectedAfterEffect) => {
-                self.objects.put_if_absent(key, bytes).await?;
+                self.put_now(key, bytes).await?;
                 Err(StorageError::AlreadyExists { key: key.clone() })
             }
-            _ if self.loses_objects && self.with_state(|state| state.rng.random_bool(0.05)) => Ok(()),
-            _ => self.objects.put_if_absent(key, bytes).await,
+            _ if self.loses_objects
+                && object_id(key).is_some()
+                && self.with_state(|state| state.rng.random_bool(0.05)) =>
+            {
+                Ok(())
+            }
+            _ => self.put_now(key, bytes).await,
         }
+    }
+
+    async fn put_now(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
+        self.with_state(|state| state.record_objects.extend(object_id(key)));
+        self.objects.put_if_absent(key, bytes).await
     }
 
     fn put_later(&self, key: &ObjectKey, bytes: ChunkedBytes) {
@@ -226,6 +269,7 @@ impl SimulatedStore {
         for key in keys {
             if self.objects.head(key).await.is_ok() {
                 self.with_state(|state| state.deleted.push(key.clone()));
+                self.with_state(|state| object_id(key).map(|object| state.record_objects.remove(&object)));
             }
         }
         self.objects.delete(keys).await
@@ -254,7 +298,7 @@ impl SimulatedStore {
         });
         sleep(Duration::from_millis(latency_ms)).await;
         match fault {
-            Some(SimulatedStoreFault::SlowDown) => {
+            Some(SimulatedStoreFault::SlowDown | SimulatedStoreFault::FailedList) => {
                 Err(StorageError::Retryable { operation: "any", reason: "503".into() })
             }
             Some(SimulatedStoreFault::InternalError) => {
@@ -275,7 +319,7 @@ impl SimulatedStore {
         let due: Vec<_> = self.with_state(|state| state.delayed_puts.extract_if(.., |(at, ..)| *at <= now).collect());
         for (_, key, bytes) in due {
             // The caller received its response long ago.
-            let result = self.objects.put_if_absent(&key, bytes).await;
+            let result = self.put_now(&key, bytes).await;
             tracing::debug!(%key, ?result, "delayed PUT took effect");
         }
         let due: Vec<_> =
@@ -301,6 +345,7 @@ fn response_lost() -> StorageError {
 #[async_trait]
 impl ObjectStore for SimulatedStore {
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
+        self.with_state(|state| state.has_owner_conflict |= key.as_str().contains("/owner/conflict"));
         let Some(compacted) = object_id(key).filter(|object| object.kind == ObjectKind::Compacted) else {
             return self.put_with_faults(key, bytes).await;
         };
@@ -351,6 +396,10 @@ impl ObjectStore for SimulatedStore {
         match fault {
             Some(SimulatedStoreFault::DelayedDelete) => {
                 return Err(StorageError::OutcomeUnknown { operation: "delete", reason: "response lost".into() });
+            }
+            Some(SimulatedStoreFault::FailedDelete) => {
+                self.delete_now(&keys[..keys.len() / 2]).await?;
+                return Err(StorageError::Retryable { operation: "delete", reason: "503".into() });
             }
             Some(SimulatedStoreFault::LostDelete) => return Ok(()),
             Some(SimulatedStoreFault::PausedCollector) => {

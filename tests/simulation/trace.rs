@@ -37,10 +37,11 @@ impl FormatTime for SimulatedClock {
 }
 
 /// Names of counted events, each with the log message that it is counted by.
-const COUNTED_MESSAGES: [(&str, &str); 5] = [
+const COUNTED_MESSAGES: [(&str, &str); 6] = [
     ("snapshots written", "snapshot written"),
     ("snapshots installed", "installing snapshot from leader"),
     ("compaction jobs", "pointers compacted"),
+    ("cleaning passes", "partition cleaned"),
     ("retention entries", "expired records removed"),
     ("garbage collection cycles", "garbage collection complete"),
 ];
