@@ -82,6 +82,13 @@ pub enum PublishError {
     NotCommitted(Option<RpcResponse>),
 }
 
+impl PublishError {
+    /// Whether the entry may be in the log: it can be applied later in this term, or by the next leader.
+    fn may_still_commit(&self) -> bool {
+        matches!(self, PublishError::NotCommitted(None | Some(RpcResponse::OutcomeUnknown)))
+    }
+}
+
 pub struct ObjectPublisher {
     pub cluster: Cluster,
     pub sequencers: Arc<Sequencers>,
@@ -150,8 +157,7 @@ impl ObjectPublisher {
             Ok(object) => self.replace_pointers(shard, term, level, &object, extents).await,
             Err(e) => Err(e.into()),
         };
-        // Otherwise the entry may be in the log: it can be applied later in this term, or by the next leader.
-        if !matches!(replaced, Err(PublishError::NotCommitted(_))) {
+        if !replaced.as_ref().is_err_and(PublishError::may_still_commit) {
             self.unpublished.remove(shard, object);
         }
         published.replaced = replaced?;
@@ -246,5 +252,13 @@ mod tests {
             |extents, pointers| by_entry(vec![(extent, pointers); extents]).iter().map(Vec::len).collect::<Vec<_>>();
         assert_eq!(lengths(EXTENTS_PER_ENTRY + 1, 1), [EXTENTS_PER_ENTRY, 1]);
         assert_eq!(lengths(3, REPLACED_POINTERS_MAX / 2), [2, 1]);
+    }
+
+    /// Found by the simulation: a leader refused an entry but kept its term, and the object was never deleted.
+    #[test]
+    fn only_an_unknown_outcome_protects_the_object_of_a_failed_job() {
+        let responses = [None, Some(RpcResponse::OutcomeUnknown), Some(RpcResponse::NotLeader { leader: None })];
+        let is_protected = responses.map(|response| PublishError::NotCommitted(response).may_still_commit());
+        assert_eq!(is_protected, [true, true, false]);
     }
 }
