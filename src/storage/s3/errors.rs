@@ -85,8 +85,10 @@ impl ErrorResponse {
             (409, ..) => StorageError::retryable(operation, reason),
             (416, _, Some(key)) => StorageError::OutOfRange { key: key.clone(), start: 0 },
             (429, ..) | (503, "SlowDown", _) => StorageError::retryable(operation, reason),
-            // Returned by MinIO when no space is left.
-            (507, ..) => StorageError::full(operation, reason),
+            // MinIO has no space left, or the bucket has reached its quota in Ceph or MinIO.
+            (507, ..) | (_, "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded", _) => {
+                StorageError::full(operation, reason)
+            }
             (200..300 | 500.., ..) => kind.no_response_error(operation, reason),
             _ => classify_code(operation, code, reason),
         }

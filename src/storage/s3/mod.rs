@@ -174,7 +174,11 @@ impl ObjectStore for S3Store {
         let request = if self.sign_payload { request } else { request.disable_payload_signing() };
         let response = with_time_limit("put", RequestKind::Create, len, request.send()).await?;
         let output = response.map_err(|e| classify("put", Some(key), RequestKind::Create, e))?;
-        check_stored(output.e_tag(), output.checksum_crc32_c(), &crc32c)
+        // The SDK ignores the page of a web server. But a directory bucket always returns the checksum.
+        let stored = output
+            .checksum_crc32_c()
+            .ok_or_else(|| StorageError::outcome_unknown("put", "the response has no checksum"))?;
+        check_stored(output.e_tag(), Some(stored), &crc32c)
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {

@@ -6,7 +6,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::storage::fault::StoreFault;
 use crate::storage::put_idempotent;
+use crate::storage::zonal::testing::test_zones;
 use crate::types::{Partition, ShardId, TopicId};
 
 fn key(text: &str) -> ObjectKey {
@@ -91,6 +93,33 @@ async fn a_put_succeeds_only_with_an_etag_and_without_another_checksum() {
         assert_eq!(put_with_response(uses_sdk, "etag", "AAAAAA==", "").await, Err(true));
     }
     assert_eq!(put_with_response(false, "etag", &sent, "<html>Welcome</html>").await, Err(true));
+}
+
+/// The error of a PUT whose response has an ETag, but no checksum.
+async fn put_error(uses_sdk: bool, status: u16, body: String) -> StorageError {
+    let (listener, store) = store_of_listener(uses_sdk).await;
+    let response = (hyper::StatusCode::from_u16(status).unwrap(), [("etag", "\"1\"")], body);
+    let server = axum::Router::new().fallback(move |_: Bytes| std::future::ready(response.clone()));
+    tokio::spawn(axum::serve(listener, server).into_future());
+    put(&store, "key").await.unwrap_err()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_web_server_is_no_stored_object_of_a_directory_bucket() {
+    let error = put_error(true, 200, "<html>Welcome</html>".into()).await;
+    assert!(matches!(error, StorageError::OutcomeUnknown { .. }), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_at_its_quota_is_full_and_so_is_a_zonal_store_of_such_buckets() {
+    for (status, code) in [(403, "QuotaExceeded"), (400, "XMinioAdminBucketQuotaExceeded")] {
+        let error = put_error(false, status, format!("<Error><Code>{code}</Code></Error>")).await;
+        assert!(matches!(error, StorageError::Full { .. }), "{error:?}");
+    }
+    let zones = test_zones();
+    (0..2).for_each(|bucket| zones.inject_fault(bucket, &StoreFault::Full));
+    let result = zones.router().put_if_absent(&key("key"), Bytes::from_static(b"bytes").into()).await;
+    assert!(matches!(result, Err(StorageError::Full { .. })), "{result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -73,7 +73,7 @@ impl S3 for MemoryBucket {
         let bytes = collect(input.body).await?;
         let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &bytes) as u32;
         let crc32c = BASE64_STANDARD.encode(crc.to_be_bytes());
-        if input.checksum_crc32c.is_some_and(|claimed| claimed != crc32c) {
+        if input.checksum_crc32c.as_ref().is_some_and(|claimed| *claimed != crc32c) {
             return Err(s3_error!(BadDigest));
         }
         let stored = BucketObject { bytes, crc32c, last_modified: SystemTime::now() };
@@ -83,7 +83,7 @@ impl S3 for MemoryBucket {
             return Err(s3_error!(PreconditionFailed));
         }
         objects.insert(input.key, stored);
-        Ok(S3Response::new(PutObjectOutput { e_tag, ..Default::default() }))
+        Ok(S3Response::new(PutObjectOutput { e_tag, checksum_crc32c: input.checksum_crc32c, ..Default::default() }))
     }
 
     async fn get_object(&self, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
