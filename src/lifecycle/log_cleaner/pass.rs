@@ -315,7 +315,8 @@ impl LogFilter {
         bytes_max: usize,
         stats: &mut FilterStats,
     ) -> Result<Option<Bytes>, BatchError> {
-        if !self.keeps_tombstones && self.may_have_been_skipped(batch) {
+        let may_have_been_skipped = self.may_have_been_skipped(batch);
+        if may_have_been_skipped {
             stats.undecodable_batches += 1;
             self.keeps_tombstones = true;
         }
@@ -324,7 +325,7 @@ impl LogFilter {
         let horizon = batch.header().delete_horizon();
         let is_after_horizon = may_expire && horizon.is_some_and(|horizon| horizon <= self.options.now);
         let Ok(retained) = self.retained(batch, is_after_horizon) else {
-            stats.undecodable_batches += 1;
+            stats.undecodable_batches += u64::from(!may_have_been_skipped);
             self.keeps_tombstones = true;
             return Ok(Some(batch.bytes().clone()));
         };
@@ -336,7 +337,8 @@ impl LogFilter {
             new_horizon = horizon.is_none().then(|| self.options.new_delete_horizon());
             stats.add_delete_horizon(horizon.unwrap_or(self.options.new_delete_horizon()));
         }
-        if retained.count == batch.header().count && new_horizon.is_none() {
+        // Later passes recognize a skipped batch only by its size.
+        if may_have_been_skipped || (retained.count == batch.header().count && new_horizon.is_none()) {
             return Ok(Some(batch.bytes().clone()));
         }
         let is_retained = |record: &StoredRecord<'_>| self.is_retained(record, is_after_horizon);

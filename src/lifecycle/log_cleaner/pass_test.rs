@@ -8,7 +8,7 @@ use rand::Rng;
 use super::random_log_test::{INFLATED_BYTES_MAX, RandomLog, batches};
 use super::*;
 use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::batch::{BufList, Codec, HEADER_BYTES, StoredBatch, patch, records};
+use crate::batch::{BatchError, BufList, Codec, HEADER_BYTES, StoredBatch, patch, records};
 use crate::types::{LeaderEpoch, Offset, Producer, Timestamp};
 
 const RETENTION_MS: i64 = 1000;
@@ -402,4 +402,66 @@ fn records_whose_commit_marker_may_be_lost_stay() {
         }
         assert_eq!(log.remaining(), [(0, None), (2, None)][..=usize::from(is_next_committed)]);
     }
+}
+
+#[test]
+fn a_batch_that_an_earlier_pass_has_skipped_is_removed_only_as_a_whole() {
+    let records = [NewRecord::new(b"b", &[0; 2000], 5), NewRecord { value: None, ..NewRecord::new(b"a", b"", 5) }];
+    let skipped = build::batch(&records, &BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() });
+    let mut log = Log::default();
+    log.write("a", Some("1"));
+    (0..2).for_each(|_| log.append(&skipped, 2));
+    for (key, counts) in [("b", &[1, 2, 2, 1][..]), ("a", &[1, 1][..])] {
+        log.write(key, Some("2"));
+        let (bytes, mut out) = (Bytes::from(log.bytes.clone()), BufList::new());
+        let mut mapping = log.mapping(0, 5, log.next_offset, MAP_BYTES);
+        mapping.add(&log.range(&bytes)).unwrap();
+        let mut filter = mapping.into_filter();
+        filter.set_earlier_limit(Some(1000));
+        filter.filter(&log.range(&bytes), &mut out).unwrap();
+        assert_eq!(batches(&out.to_vec().into()).iter().map(|batch| batch.header().count).collect::<Vec<_>>(), counts);
+    }
+}
+
+#[test]
+fn a_pass_fails_if_compressing_a_range_again_would_make_it_far_larger() {
+    // Repeats at a greater distance than the window of the cleaner's encoder.
+    let mut noise = vec![0u8; 3 << 20];
+    RandomLog::new(1).random.fill(&mut noise[..]);
+    let clean = |repeats: usize| {
+        let value = noise.repeat(repeats);
+        let records = [NewRecord::new(b"a", b"old", 5), NewRecord::new(b"a", &value, 5)];
+        let plain = build::batch(&records, &BatchOptions::default());
+        let mut encoder = zstd::Encoder::new(plain[..HEADER_BYTES].to_vec(), 1).unwrap();
+        encoder.long_distance_matching(true).unwrap();
+        encoder.window_log(23).unwrap();
+        std::io::Write::write_all(&mut encoder, &plain[HEADER_BYTES..]).unwrap();
+        let mut batch = encoder.finish().unwrap();
+        let length = batch.len() as u32 - 12;
+        batch[8..12].copy_from_slice(&length.to_be_bytes());
+        batch[22] |= 4;
+        build::write_crc(&mut batch);
+        let bytes = Bytes::from(batch);
+        let range = StoredRange { bytes: &bytes, first_offset: Offset(0), next_offset: Offset(2), aborted: &[] };
+        let plan = CleaningPlan { first_dirty: Offset(0), end: Offset(2), dirty_ratio: 1.0 };
+        let options = PassOptions { now: 0, delete_retention_ms: RETENTION_MS, inflated_bytes_max: usize::MAX };
+        let mut mapping = KeyMapping::new(&plan, options, KeyOffsetMap::new(MAP_BYTES, [3; 16]));
+        mapping.add(&range).unwrap();
+        mapping.into_filter().filter(&range, &mut BufList::new()).map(|stats| stats.bytes_retained >> 20)
+    };
+    assert_eq!(clean(3), Ok(9));
+    let result = clean(14);
+    assert!(matches!(result, Err(CleaningError::Batch(BatchError::TooLarge { .. }))), "{result:?}");
+}
+
+#[test]
+fn a_pass_fails_at_a_marker_that_is_too_large_to_read() {
+    let clean = |value_bytes: usize| {
+        let options = BatchOptions { codec: Codec::Zstd, control: true, ..BatchOptions::default() };
+        let mut log = Log::default();
+        log.append(&build::batch(&[NewRecord::new(&[0, 0, 0, 1], &vec![0; value_bytes], 5)], &options), 1);
+        log.clean(0, 1)
+    };
+    clean(63 << 10).unwrap();
+    assert!(matches!(clean(64 << 10), Err(CleaningError::Batch(BatchError::InflatesTooLarge { .. }))));
 }
