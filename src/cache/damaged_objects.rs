@@ -9,6 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 use tracing::error;
 
+use crate::cache::CacheError;
 use crate::shard::BatchPointer;
 use crate::simulated;
 use crate::storage::ObjectPaths;
@@ -35,13 +36,20 @@ struct Report {
 pub(crate) struct DamagedObjects {
     paths: ObjectPaths,
     places: Mutex<BTreeMap<Place, Report>>,
+    /// Searches for an intact copy in which a bucket has failed, and until when they are not repeated.
+    failed_reads: Mutex<BTreeMap<Place, (Instant, CacheError)>>,
     /// Reads of damaged bytes for which a bucket had an intact copy.
     pub recovered_reads: Counter,
 }
 
 impl DamagedObjects {
     pub(super) fn new(paths: ObjectPaths) -> DamagedObjects {
-        DamagedObjects { paths, places: Mutex::default(), recovered_reads: Counter::default() }
+        DamagedObjects {
+            paths,
+            places: Mutex::default(),
+            failed_reads: Mutex::default(),
+            recovered_reads: Counter::default(),
+        }
     }
 
     /// Reports that the bytes from `start` on are damaged or missing in the store.
@@ -73,6 +81,18 @@ impl DamagedObjects {
     /// The time since the last report of these bytes.
     pub fn report_age(&self, object: ObjectId, start: u64) -> Option<Duration> {
         self.places().get(&(object, Some(start))).map(|report| report.time.elapsed())
+    }
+
+    /// Remembers that the search for an intact copy has failed. That is no report: the failed bucket may have one.
+    pub fn remember_failure(&self, object: ObjectId, start: u64, error: CacheError, valid_for: Duration) {
+        let (mut failed, now) = (self.failed_reads.lock().expect("no holder panics"), Instant::now());
+        failed.retain(|_, (until, _)| now < *until);
+        failed.insert((object, Some(start)), (now + valid_for, error));
+    }
+
+    pub fn recent_failure(&self, object: ObjectId, start: u64) -> Option<CacheError> {
+        let failed = self.failed_reads.lock().expect("no holder panics");
+        failed.get(&(object, Some(start))).filter(|(until, _)| Instant::now() < *until).map(|(_, error)| error.clone())
     }
 
     /// For how long these bytes have been damaged at every read.

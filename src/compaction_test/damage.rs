@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 use super::*;
 use crate::batch::{BatchHeader, records};
 use crate::fetch::{Block, LoadError, load_batches, read_index};
-use crate::lifecycle::{RepairError, plan_repair};
+use crate::lifecycle::{Damage, KnownAborts, RepairError, plan_repair, rebuild};
 use crate::shard::BatchPointer;
 use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
 use crate::storage::zonal::testing::{deadline, test_zones};
@@ -186,8 +186,9 @@ async fn change_bits(seed: u64, format: FormatLevel, changes: usize) -> usize {
         let found = damaged.search(&cache, pointer.max_timestamp).await;
         assert!(found.is_err() || found == log.search(&intact, pointer.max_timestamp).await, "{case}");
         // Compaction continues, but does not make the damage look intact. It may copy it several times.
+        let needs_repair = pointer.level > 0 && matches!(in_batch, None | Some(0..8 | 12..16));
         for _ in 0..random.random_range(0..3) {
-            assert_eq!(damaged.compact_all().await, in_batch.is_some(), "{case}");
+            assert_eq!(damaged.compact_all().await, !needs_repair, "{case}");
         }
         let lost = damaged.repair(&before).await;
         match in_batch {
@@ -335,7 +336,10 @@ async fn damaged_bytes_are_read_again_from_every_bucket() {
     zones.memories[0].put_if_absent(&key, flip(&object, 100, 0).into()).await.unwrap();
     zones.inject_fault(2, &StoreFault::Refused);
     assert_eq!(load().await, Err(LoadError::Refused));
+    let gets = cache.metrics().gets.get();
+    assert_eq!((load().await, cache.metrics().gets.get()), (Err(LoadError::Refused), gets));
     zones.buckets[2].clear_faults();
+    tokio::time::advance(Duration::from_secs(1)).await;
     assert_eq!(load().await, Err(LoadError::Corrupt));
     let gets = cache.metrics().gets.get();
     assert_eq!((load().await, cache.metrics().gets.get()), (Err(LoadError::Corrupt), gets));
@@ -348,4 +352,53 @@ async fn damaged_bytes_are_read_again_from_every_bucket() {
     assert_eq!((load().await, cache.damaged().recovered_reads.get()), (Ok(true), 1), "the damaged part was evicted");
     let cached = cache.get_checked(pointer.object, pointer.byte_range(), |_| panic!("checked twice")).await;
     assert!(cached.unwrap().is_some());
+}
+
+#[test]
+fn records_are_given_up_only_when_no_rollback_is_possible() {
+    let without_loss = Damage { lost: Vec::new(), key: String::new(), is_missing: true };
+    without_loss.check_format(FormatLevel::FIRST).unwrap();
+    let damage = Damage { lost: vec![(Offset(1), Offset(2))], ..without_loss };
+    damage.check_format(FormatLevel::SECOND).unwrap();
+    assert!(damage.check_format(FormatLevel::FIRST).unwrap_err().to_string().contains("`milepost finalize-upgrade`"));
+}
+
+/// An extent of four batches of the same length, its index, and these batches.
+async fn four_batches(format: FormatLevel, timestamp: i64) -> (BatchPointer, Bytes, Vec<Bytes>) {
+    let mut log = Log { format, ..Log::new() };
+    (0..4).for_each(|number| log.produce(0, 0, 0, &[timestamp + number], 3));
+    log.commit().await;
+    let len = log.stored_pointers().iter().map(|pointer| pointer.len as usize).sum::<usize>();
+    log.apply(ShardEntry::FenceBrokers(vec![BrokerFence { broker: BrokerId(0), epoch: BrokerEpoch(2), sequence: 0 }]));
+    assert!(log.compact_all().await);
+    let extent = log.stored_pointers()[0];
+    let mut index = log.object(extent.object).await.slice(..extent.len as usize);
+    let batches = index.split_off(index.len() - len);
+    (extent, index, batches.chunks(len / 4).map(Bytes::copy_from_slice).collect())
+}
+
+fn lost_offsets(extent: BatchPointer, index: &[u8], batches: &[Bytes]) -> Vec<(Offset, Offset)> {
+    let copy = Bytes::from([index, &batches.concat()[..]].concat());
+    let extent = BatchPointer { len: copy.len() as u64, ..extent };
+    rebuild(&extent, &[copy], KnownAborts { aborted: Vec::new(), has_later_ones: true }).lost
+}
+
+#[tokio::test]
+async fn swapped_batches_and_those_of_another_block_are_not_recovered() {
+    for format in [FormatLevel::FIRST, FormatLevel::SECOND] {
+        let (extent, index, mut batches) = four_batches(format, 1_000).await;
+        assert!(lost_offsets(extent, &index, &batches).is_empty());
+        batches.swap(1, 2);
+        assert_eq!(lost_offsets(extent, &index, &batches), [(Offset(0), Offset(3))]);
+        let (_, _, others) = four_batches(format, 2_000).await;
+        assert_eq!(lost_offsets(extent, &index, &others).is_empty(), format.is_first(), "only a checksum differs");
+    }
+}
+
+#[tokio::test]
+async fn batches_in_the_value_of_a_damaged_batch_are_not_recovered() {
+    let (extent, _, batches) = four_batches(FormatLevel::SECOND, 1_000).await;
+    let mut outer = batch(&[NewRecord::value(&batches[..2].concat(), 0)], &BatchOptions::default()).to_vec();
+    outer[..crate::batch::HEADER_BYTES].fill(0);
+    assert_eq!(lost_offsets(extent, &outer, &batches[2..]), [(Offset(0), Offset(1))]);
 }

@@ -49,7 +49,7 @@ impl Block {
     }
 
     /// The checksum from the index of the extent, if that has any.
-    pub(super) fn prefixes_crc32c(&self) -> Option<u32> {
+    pub fn prefixes_crc32c(&self) -> Option<u32> {
         self.1
     }
 }

@@ -9,9 +9,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tracing::warn;
 
 use crate::batch::{BatchError, BatchPrefix, check_crc};
-use crate::cache::{Cache, StoredCopies};
+use crate::cache::{Cache, CacheError, StoredCopies};
 use crate::fetch::assemble::split_batches;
 use crate::fetch::blocks::Block;
 use crate::fetch::read::{LoadError, load_error};
@@ -63,7 +64,19 @@ pub(super) async fn read_again(
     if cache.damaged().report_age(object, range.start).is_some_and(|age| age < READ_AGAIN_INTERVAL) {
         return Err(LoadError::Corrupt);
     }
-    match cache.read_copies(object, range, is_intact).await.map_err(|e| load_error(cache, object, range, e))? {
+    if let Some(error) = cache.damaged().recent_failure(object, range.start) {
+        return Err(if matches!(error, CacheError::Unavailable(_)) {
+            LoadError::Unavailable
+        } else {
+            LoadError::Refused
+        });
+    }
+    let failed = |error: CacheError| {
+        warn!(?object, start = range.start, "damaged bytes were read, and a bucket that may have an intact copy fails");
+        cache.damaged().remember_failure(object, range.start, error.clone(), READ_AGAIN_INTERVAL);
+        load_error(cache, object, range, error)
+    };
+    match cache.read_copies(object, range, is_intact).await.map_err(failed)? {
         StoredCopies::Intact(bytes) => {
             cache.evict_damaged(object, range);
             Ok(bytes)

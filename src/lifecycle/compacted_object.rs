@@ -7,7 +7,7 @@ use crate::cost::ObjectAccess;
 use crate::fetch::{Block, LoadError, check_block, load_batches, load_error, load_index};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
-use crate::lifecycle::salvage::{into_blocks, salvage};
+use crate::lifecycle::salvage::{Piece, into_blocks, salvage};
 use crate::shard::{AbortedTxn, BatchPointer, Extent, ShardState};
 use crate::simulated;
 use crate::storage::ChunkedBytes;
@@ -32,7 +32,8 @@ pub(crate) struct LoadedInput {
 
 /// Loads the batches of all inputs, which were planned from `state`. Reads them in the order of the source objects, because
 /// a write-ahead object has batches of many partitions. Damaged batches are copied, so that they do not hold up their
-/// partition. An input is left out if bytes are missing, which may return, or if an index is damaged.
+/// partition. An input is left out if bytes are missing, which may return, or if only an index, an offset or
+/// a leader epoch is damaged.
 ///
 /// A shared part of the cache stays in memory until the job has ended. So the job shares write-ahead objects only while the
 /// unused bytes in their parts are at most as many as its own bytes. It copies the batches of all other objects.
@@ -173,14 +174,17 @@ async fn copy_pointer(cache: &Cache, pointer: &BatchPointer) -> Result<LoadedPoi
 async fn copy_damaged(cache: &Cache, block: Block) -> Result<Vec<LoadedBlock>, LoadError> {
     let (object, range) = (block.pointer().object, block.pointer().byte_range());
     let copies = cache.read_copies(object, range, |bytes: &Bytes| check_block(&block, bytes).is_ok()).await;
-    let bytes = match copies.map_err(|e| load_error(cache, object, range, e))? {
-        StoredCopies::Intact(bytes) => Some(bytes),
+    let pieces = match copies.map_err(|e| load_error(cache, object, range, e))? {
+        StoredCopies::Intact(bytes) => Some(salvage(&block, &bytes)),
         StoredCopies::Damaged(copies) => {
             let are_equal = copies.len() == cache.copy_count(object) && copies.iter().all(|copy| *copy == copies[0]);
-            copies.into_iter().find(|copy| are_equal && copy.len() as u64 == range.len)
+            let copy = copies.into_iter().find(|copy| are_equal && copy.len() as u64 == range.len);
+            // Without a damaged piece, changed bytes would get new checksums at once. Only `milepost repair` may do that.
+            let has_damage = |pieces: &Vec<Piece>| pieces.iter().any(|piece| matches!(piece, Piece::Damaged { .. }));
+            copy.map(|copy| salvage(&block, &copy)).filter(has_damage)
         }
     };
-    Ok(into_blocks(block.pointer(), salvage(&block, &bytes.ok_or(LoadError::Corrupt)?)))
+    Ok(into_blocks(block.pointer(), pieces.ok_or(LoadError::Corrupt)?))
 }
 
 /// Builds the object and the extents in it. A partition with corrupt batches is left out.

@@ -1,10 +1,10 @@
 //! Builds the replacement of a damaged pointer: its intact batches, and empty ones for the other offsets. Pure.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
-use crate::batch::{BatchHeader, StoredBatch, build, lost_range};
+use crate::batch::{BatchHeader, BatchPrefix, StoredBatch, build, lost_range};
 use crate::fetch::{Block, PlacedBatch, check_block, read_index};
 use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::lifecycle::salvage::{Piece, intact_header, into_blocks, salvage};
@@ -96,14 +96,30 @@ fn combine(pieces: Vec<Piece>, other: Vec<Piece>) -> Vec<Piece> {
     combined
 }
 
+/// The position of the first intact batch from which the lengths lead to the end of the extent. Batches in the value of
+/// a record are followed by the rest of that record instead.
+fn start_of_chain(extent: &BatchPointer, copy: &[u8]) -> Option<usize> {
+    let mut visited = HashSet::new();
+    (0..copy.len()).filter(|start| intact_header(&copy[*start..]).is_some()).find(|start| {
+        let mut position = *start;
+        while let Some(prefix) = copy.get(position..).and_then(|rest| rest.first_chunk())
+            && visited.insert(position)
+        {
+            position += BatchPrefix(*prefix).total_len();
+        }
+        position as u64 == extent.len
+    })
+}
+
 /// Treats everything from the first intact batch on as one block.
 fn salvage_without_index(extent: &BatchPointer, copy: &Bytes) -> Vec<Piece> {
-    // A batch in the value of a record is followed by the rest of that record, not by another batch.
+    // For a copy whose end is missing or damaged too.
     let is_start = |rest: &[u8]| {
         let after = intact_header(rest).map(|header| &rest[header.total_len..]);
         after.is_some_and(|after| after.is_empty() || BatchHeader::peek(after).is_ok())
     };
-    let start = (0..copy.len()).find(|start| is_start(&copy[*start..])).unwrap_or(0);
+    let start =
+        start_of_chain(extent, copy).or_else(|| (0..copy.len()).find(|start| is_start(&copy[*start..]))).unwrap_or(0);
     let block = Block::of_batches(BatchPointer { len: extent.len - start as u64, ..*extent });
     let mut pieces = salvage(&block, &copy.slice(start..));
     if let Some(Piece::Intact(batch)) = pieces.first()

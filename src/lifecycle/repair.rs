@@ -24,7 +24,7 @@ use crate::replica::LocalShards;
 use crate::runtime::spawn_blocking;
 use crate::shard::{BatchPointer, PartitionState, ShardState};
 use crate::storage::{ObjectKey, ObjectStore, StorageError, buckets_of_key, marker};
-use crate::types::{ByteRange, ObjectId, Offset};
+use crate::types::{ByteRange, FormatLevel, ObjectId, Offset};
 
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two searches for the references to damaged bytes.
@@ -40,6 +40,8 @@ pub(crate) enum RepairError {
     Adjacent(LoadError),
     #[error("the records before these are damaged too, and must be repaired first: repeat the command")]
     EarlierDamage,
+    #[error("giving up records needs format level 2: run `milepost finalize-upgrade` first")]
+    NotFinalized,
     #[error("this broker no longer leads the partition: repeat the command")]
     NotLeader,
     #[error("the records have moved, are only seconds old, or follow an open transaction: repeat the command")]
@@ -55,6 +57,14 @@ pub(crate) struct Damage {
     pub lost: Vec<(Offset, Offset)>,
     pub key: String,
     pub is_missing: bool,
+}
+
+impl Damage {
+    /// After a rollback, the log cleaner of release 0.1.0 would drop the batch that marks a lost range. Later passes could
+    /// then remove committed records whose marker was lost. Any topic can become a compacted one.
+    pub fn check_format(&self, format: FormatLevel) -> Result<(), RepairError> {
+        if self.lost.is_empty() || format >= FormatLevel::SECOND { Ok(()) } else { Err(RepairError::NotFinalized) }
+    }
 }
 
 pub(crate) struct Repairer {
@@ -88,6 +98,7 @@ impl Repairer {
         };
         cache.damaged().report_pointer(&pointer, "found by `milepost repair`");
         if accept_loss {
+            plan.damage.check_format(self.publisher.cluster.format_level())?;
             let replacement = vec![plan.replacement.ok_or(RepairError::EarlierDamage)?];
             if self.publisher.publish(shard.id, leadership.term, pointer.level.max(1), replacement).await?.replaced == 0
             {

@@ -1,9 +1,9 @@
 //! Separates the intact batches of a damaged block from the rest. Pure.
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 
 use crate::batch::{BatchHeader, BatchPrefix, HEADER_BYTES, check_crc};
-use crate::fetch::{Block, PlacedBatch, check_block, split_batches};
+use crate::fetch::{Block, PlacedBatch, check_block, prefixes_crc32c, split_batches};
 use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::shard::BatchPointer;
 use crate::storage::ChunkedBytes;
@@ -13,7 +13,7 @@ use crate::types::Offset;
 /// invalid, so no release returns them to a consumer.
 const DAMAGED_TAG: &[u8] = b"\xff\xff\xff\xff\xffdamaged";
 /// After base offset and length.
-const TAG_START: usize = 12;
+const EPOCH_START: usize = 12;
 
 pub(super) enum Piece {
     Intact(PlacedBatch),
@@ -37,10 +37,14 @@ pub(super) fn salvage(block: &Block, bytes: &Bytes) -> Vec<Piece> {
     }
     let headers: Vec<Option<BatchHeader>> = frames.iter().map(|frame| intact_header(frame)).collect();
     let has_invalid_crc = headers.contains(&None);
+    let mut offsets = base_offsets(pointer, &headers);
+    if !has_invalid_crc && !are_original_batches(block, &frames, &offsets) {
+        offsets.fill(None);
+    }
     let mut pieces = Vec::new();
     let mut next = pointer.base_offset;
     let mut damaged: Vec<Bytes> = Vec::new();
-    for ((bytes, header), base_offset) in frames.into_iter().zip(&headers).zip(base_offsets(pointer, &headers)) {
+    for ((bytes, header), base_offset) in frames.into_iter().zip(&headers).zip(offsets) {
         let is_in_order = |(header, base): &(BatchHeader, Offset)| {
             (next..=pointer.last_offset - i64::from(header.last_offset_delta)).contains(base)
         };
@@ -108,6 +112,32 @@ fn base_offsets(pointer: &BatchPointer, headers: &[Option<BatchHeader>]) -> Vec<
     offsets
 }
 
+/// Whether the block had these batches at these offsets. Swapped batches and those of another block have valid CRCs too.
+fn are_original_batches(block: &Block, batches: &[Bytes], offsets: &[Option<Offset>]) -> bool {
+    let (mut prefixes, mut moved) = (Vec::new(), 0);
+    for (batch, offset) in batches.iter().zip(offsets) {
+        let Some(offset) = offset else { return false };
+        let mut prefix = BatchPrefix::of(batch);
+        (&mut prefix.0[..]).put_i64(offset.0);
+        moved += usize::from(!batch.starts_with(&prefix.0));
+        prefixes.push(prefix);
+    }
+    let Some(crc) = block.prefixes_crc32c() else { return moved <= 1 };
+    // Epochs ascend, so a damaged one was between those of the adjacent batches.
+    let last_epoch = block.pointer().leader_epoch.0;
+    let epoch_at =
+        |position: usize| prefixes.get(position).map_or(last_epoch, |prefix| (&prefix.0[EPOCH_START..]).get_i32());
+    let matches_with_other_epoch = |position: usize| {
+        let epochs = position.checked_sub(1).map_or(0, epoch_at).max(0)..=epoch_at(position + 1).min(last_epoch);
+        epochs.filter(|epoch| *epoch != epoch_at(position)).any(|epoch| {
+            let mut changed = prefixes.clone();
+            (&mut changed[position].0[EPOCH_START..]).put_i32(epoch);
+            prefixes_crc32c(&changed) == crc
+        })
+    };
+    prefixes_crc32c(&prefixes) == crc || (0..prefixes.len()).any(matches_with_other_epoch)
+}
+
 /// The input of a new extent, from the pieces of `source`. Damaged bytes are kept, and stay unreadable.
 pub(super) fn into_blocks(source: &BatchPointer, pieces: Vec<Piece>) -> Vec<LoadedBlock> {
     let count = pieces.len();
@@ -135,7 +165,7 @@ fn mark_damaged(bytes: Bytes) -> Bytes {
     }
     let mut marked = Vec::with_capacity(HEADER_BYTES + bytes.len());
     marked.put_i64(0);
-    marked.put_u32((HEADER_BYTES - TAG_START + bytes.len()) as u32);
+    marked.put_u32((HEADER_BYTES - EPOCH_START + bytes.len()) as u32);
     marked.put_slice(DAMAGED_TAG);
     marked.resize(HEADER_BYTES, 0);
     marked.put_slice(&bytes);
@@ -143,5 +173,5 @@ fn mark_damaged(bytes: Bytes) -> Bytes {
 }
 
 pub(super) fn is_marked_damaged(block: &ChunkedBytes) -> bool {
-    block.chunks_from(TAG_START).next().is_some_and(|chunk| chunk.starts_with(DAMAGED_TAG))
+    block.chunks_from(EPOCH_START).next().is_some_and(|chunk| chunk.starts_with(DAMAGED_TAG))
 }
