@@ -1,5 +1,5 @@
 //! The requests of `milepost repair`. Each is a tagged field of a DeleteRecords request without topics. So ACLs and the
-//! audit log apply, no format level is needed, and a broker of an earlier release does nothing.
+//! audit log apply, they can be sent at any format level, and a broker of an earlier release does nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -148,11 +148,33 @@ fn find(view: &RootState, shards: &LocalShards, search: &PointerSearch) -> Repai
             for pointer in stored.filter(|pointer| is_selected || objects.contains(&any_attempt(pointer.object))) {
                 let name =
                     PointerName { topic: topic.clone(), partition: partition.id.index, offset: pointer.base_offset };
-                if search.after.as_ref() < Some(&name) && pointers.insert(name) && pointers.len() > PAGE_POINTERS_MAX {
-                    pointers.pop_last();
-                }
+                add_to_page(&mut pointers, search.after.as_ref(), name);
             }
         }
     }
     RepairResponse::Found { pointers, unsearched }
+}
+
+fn add_to_page(page: &mut BTreeSet<PointerName>, after: Option<&PointerName>, name: PointerName) {
+    if after < Some(&name) && page.insert(name) && page.len() > PAGE_POINTERS_MAX {
+        page.pop_last();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pages_have_each_pointer_once_in_whatever_order_they_are_found() {
+        let name = |n: usize| PointerName { topic: "t".into(), partition: n as i32 % 3, offset: Offset(n as i64) };
+        let mut found = BTreeSet::new();
+        for len in [PAGE_POINTERS_MAX, 5, 0] {
+            let mut page = BTreeSet::new();
+            (0..PAGE_POINTERS_MAX + 5).for_each(|n| add_to_page(&mut page, found.last(), name(n)));
+            assert_eq!(page.len(), len);
+            found.append(&mut page);
+        }
+        assert_eq!(found.len(), PAGE_POINTERS_MAX + 5);
+    }
 }

@@ -5,6 +5,7 @@ use tokio::sync::mpsc;
 
 use crate::cache::Cache;
 use crate::replica::IncomingEntry;
+use crate::simulated;
 
 /// Half of the limit for concurrent GETs, which prefetches share with readers.
 const PREFETCHES_MAX: usize = 8;
@@ -13,10 +14,11 @@ const PREFETCHES_MAX: usize = 8;
 /// readers then find the bytes in the cache or join the fetch. Returns when the last replica has dropped its sender.
 pub async fn prefetch(cache: Arc<Cache>, mut incoming: mpsc::Receiver<IncomingEntry>) {
     let mut running = FuturesUnordered::new();
+    let running_max = simulated::limit("prefetches", PREFETCHES_MAX, 1..=2);
     let mut is_open = true;
     while is_open || !running.is_empty() {
         tokio::select! {
-            next = incoming.recv(), if is_open && running.len() < PREFETCHES_MAX => match next {
+            next = incoming.recv(), if is_open && running.len() < running_max => match next {
                 Some(entry) => {
                     let range = entry.awaited_range();
                     running.extend(range.map(|(object, range)| cache.prefetch(object, range)));

@@ -166,3 +166,19 @@ async fn sessions_are_limited_and_idle_ones_are_closed() {
     assert_eq!(sessions.begin(request(first, 1, &[], &[])).map(drop), Err(ErrorCode::FetchSessionIdNotFound));
     assert_eq!(sessions.lock().cost, 1 + SESSION_COST + TOPIC_COST);
 }
+
+#[test]
+fn a_client_cannot_raise_the_limit_of_a_response() {
+    use crate::fetch::RESPONSE_BYTES_MAX;
+    use crate::fetch::request::FetchParams;
+
+    let limit = |max_bytes: usize| {
+        let fetch = FetchSessions::default().begin(request(0, FINAL_EPOCH, &[0], &[])).unwrap();
+        let request = kafka_protocol::messages::FetchRequest::default().with_max_bytes(max_bytes as i32);
+        FetchParams::new(&request, fetch, None).bytes_max
+    };
+    assert_eq!(
+        [RESPONSE_BYTES_MAX - 1, RESPONSE_BYTES_MAX + 1].map(limit),
+        [RESPONSE_BYTES_MAX - 1, RESPONSE_BYTES_MAX]
+    );
+}

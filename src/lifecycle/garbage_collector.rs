@@ -88,11 +88,12 @@ impl Cycle {
     /// Referenced objects that should have been in the listing. A compacted object is referenced before its upload.
     fn unlisted(&self, previous: &Cycle) -> impl Iterator<Item = ObjectId> {
         let have_uploads_ended = previous.started + UPLOAD_TIME_MAX < self.started;
-        self.referenced.without(&self.listed).filter(move |object| {
+        let unlisted = self.referenced.without(&self.listed).filter(move |object| {
             object.kind == ObjectKind::WriteAhead
                 || previous.listed.contains(object)
                 || have_uploads_ended && previous.referenced.contains(object)
-        })
+        });
+        unlisted.take(MISSING_MAX)
     }
 
     /// Whether an uploaded snapshot can be deleted. Those of the root shard are from earlier versions, and contain
@@ -203,7 +204,7 @@ impl GarbageCollector {
     }
 
     async fn report_missing(&self, cycle: &Cycle, previous: &Cycle, damaged: &DamagedObjects) {
-        let unlisted: Vec<ObjectId> = cycle.unlisted(previous).take(MISSING_MAX).collect();
+        let unlisted: Vec<ObjectId> = cycle.unlisted(previous).collect();
         for object in unlisted {
             let key = self.paths.key(object);
             match retried("head", || self.store.head(&key)).await {
@@ -362,5 +363,14 @@ mod tests {
         assert!(!is_garbage(&cycle(1, 9, &[]), &cycle(2, 9, &[]), compacted, 0.5));
         let previous = Cycle { listed: [compacted].into_iter().collect(), ..cycle(1, 9, &[]) };
         assert!(is_garbage(&previous, &cycle(2, 9, &[]), compacted, 0.5));
+    }
+
+    #[test]
+    fn a_cycle_confirms_only_the_first_missing_objects_until_they_are_repaired() {
+        let objects: Vec<_> = (0..=MISSING_MAX as u64).map(|sequence| object(sequence, 1)).collect();
+        for referenced in [&objects[..], &objects[1..]] {
+            let unlisted: Vec<_> = cycle(2, 9, referenced).unlisted(&cycle(1, 9, &[])).collect();
+            assert_eq!(unlisted, referenced[..MISSING_MAX]);
+        }
     }
 }

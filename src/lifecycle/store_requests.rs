@@ -33,3 +33,19 @@ pub(super) fn list_with_retries<'a>(
         Ok(Some((page.objects, page.next.map(ListStart::Next))))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_fails_after_its_last_attempt() {
+        let mut attempts = 0;
+        let request = || {
+            attempts += 1;
+            std::future::ready(Err::<(), _>(StorageError::retryable("list", "busy")))
+        };
+        assert!(retried("list", request).await.is_err());
+        assert_eq!(attempts, ATTEMPTS_MAX);
+    }
+}

@@ -4,21 +4,25 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, FetchResponse};
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::batch::{Codec, StoredBatch};
+use milepost::batch::build::{BatchOptions, NewRecord, batch, write_crc};
+use milepost::batch::{Codec, HEADER_BYTES, StoredBatch};
 use milepost::broker::BrokerServer;
 use milepost::replica::LocalShard;
 use milepost::rpc;
-use milepost::shard::{CleaningProgress, CompleteCleaning, Extent, PartitionState, ReplacePointers, ShardEntry};
+use milepost::shard::{
+    BatchPointer, BrokerFence, CleaningProgress, CompleteCleaning, Extent, PartitionState, ReplacePointers, ShardEntry,
+};
 use milepost::storage::{self, InMemoryStore, ObjectStore};
-use milepost::types::{ByteRange, ObjectId, Offset, varint};
+use milepost::types::{ByteRange, ObjectId, ObjectKind, Offset, varint};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::configs::{SET, TOPIC_RESOURCE, alter};
+use crate::metrics::read_gauge;
 use crate::support::transactional_client::{BROKER_ARGS, TransactionalClient};
 use crate::support::{
-    T0, TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestTopic, call_shard, start_broker_with_store, wait_until,
+    ReservedPort, T0, TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestTopic, call_shard, start_broker_with_store,
+    wait_until,
 };
 
 /// Compaction within seconds, and a map of three keys.
@@ -117,30 +121,54 @@ impl Log {
         offsets
     }
 
-    /// Does what a pass of release 0.1.0 did: stores all batches with an index without aborted transactions.
-    async fn drop_aborted_transactions(&mut self, first_dirty: i64) {
-        let (shard, partition, batches) = (self.shard(), self.partition(), self.fetch().await);
-        let mut index = BytesMut::new();
-        for number in [0, partition.high_watermark.0 as u64 - 1, batches.len() as u64] {
+    /// The first offsets of the transactions that a consumer is told to skip.
+    async fn aborted(&mut self) -> Vec<i64> {
+        let request = self.topic.fetch_request(12, 0, 1 << 20, 0).with_isolation_level(1);
+        let response: FetchResponse = self.client.request(ApiKey::Fetch, 12, &request).await;
+        response.responses[0].partitions[0].aborted_transactions.iter().flatten().map(|txn| txn.first_offset).collect()
+    }
+
+    fn term(&self) -> u64 {
+        self.shard().group.leadership().borrow().term
+    }
+
+    async fn propose(&self, entry: ShardEntry) {
+        call_shard(&self.broker, rpc::PROPOSE_SHARD_ENTRY, self.shard().id, &entry.encode()).await;
+    }
+
+    async fn set_progress(&self, first_dirty: i64, next_delete_horizon: Option<i64>) {
+        let progress = CleaningProgress { first_dirty: Offset(first_dirty), next_delete_horizon };
+        let (term, slot) = (self.term(), self.partition().slot);
+        self.propose(ShardEntry::CompleteCleaning(CompleteCleaning { term, slot, progress })).await;
+    }
+
+    fn pointers(&self) -> Vec<BatchPointer> {
+        self.partition().pointers.iter().collect()
+    }
+
+    /// Replaces the pointers by an extent with these batches, whose index has no aborted transactions.
+    async fn replace(&self, pointers: &[BatchPointer], batches: &[u8]) {
+        let (first, mut index) = (pointers[0], BytesMut::new());
+        for number in [0, (pointers.last().unwrap().last_offset - first.base_offset) as u64, batches.len() as u64] {
             varint::put(&mut index, number);
         }
         varint::put_signed(&mut index, T0);
-        let bytes = Bytes::from([&(index.len() as u32).to_le_bytes()[..], &index, &batches].concat());
-        let pointers: Vec<_> = partition.pointers.iter().collect();
-        let extents = vec![Extent::replacing(partition.slot, &pointers, ByteRange::new(0, bytes.len() as u64))];
-        let object = ObjectId { sequence: 1000, ..pointers[0].object };
+        let bytes = Bytes::from([&(index.len() as u32).to_le_bytes()[..], &index, batches].concat());
+        let extents = vec![Extent::replacing(self.partition().slot, pointers, ByteRange::new(0, bytes.len() as u64))];
+        let object = ObjectId { sequence: 1000 + first.object.sequence, kind: ObjectKind::Compacted, ..first.object };
         let paths = storage::marker::read(&*self.store, Instant::now() + TEST_TIMEOUT).await.unwrap().paths().unwrap();
         self.store.put_if_absent(&paths.key(object), bytes.into()).await.unwrap();
-        let term = shard.group.leadership().borrow().term;
-        let progress = CleaningProgress { first_dirty: Offset(first_dirty), next_delete_horizon: None };
-        for entry in [
-            ShardEntry::ReplacePointers(ReplacePointers { term, object, level: 1, extents }),
-            ShardEntry::CompleteCleaning(CompleteCleaning { term, slot: partition.slot, progress }),
-        ] {
-            assert_eq!(self.offsets_of("key").await, [4, 5, 6]);
-            call_shard(&self.broker, rpc::PROPOSE_SHARD_ENTRY, shard.id, &entry.encode()).await;
-        }
-        assert_ne!(self.partition().pointers.first(), Some(pointers[0]));
+        self.propose(ShardEntry::ReplacePointers(ReplacePointers { term: self.term(), object, level: 1, extents }))
+            .await;
+        assert!(!self.pointers().contains(&first));
+    }
+
+    /// Does what a pass of release 0.1.0 did.
+    async fn drop_aborted_transactions(&mut self, first_dirty: i64) {
+        let batches = self.fetch().await;
+        self.replace(&self.pointers(), &batches).await;
+        assert_eq!(self.offsets_of("key").await, [4, 5, 6]);
+        self.set_progress(first_dirty, None).await;
     }
 }
 
@@ -153,10 +181,7 @@ async fn an_aborted_transaction_after_a_full_key_map_stays_aborted() {
     let mut log = log.restart().await;
     log.wait_for_cleaning(4).await;
     assert_eq!(log.offsets_of("a").await, [1]);
-    let request = log.topic.fetch_request(12, 0, 1 << 20, 0).with_isolation_level(1);
-    let response: FetchResponse = log.client.request(ApiKey::Fetch, 12, &request).await;
-    let aborted = response.responses[0].partitions[0].aborted_transactions.iter().flatten();
-    assert_eq!(aborted.map(|txn| txn.first_offset).collect::<Vec<_>>(), [6]);
+    assert_eq!(log.aborted().await, [6]);
     log.broker.shut_down().await;
 }
 
@@ -274,5 +299,73 @@ async fn the_maximum_compaction_lag_shortens_the_delay_of_object_compaction() {
     log.write("a a b", T0).await;
     log.wait_for_cleaning(2).await;
     assert_eq!(log.offsets_of("a").await, [1]);
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_aborted_transaction_within_the_minimum_lag_stays_aborted_after_a_pass_for_a_delete_horizon() {
+    let mut log = Log::start(&[], &[COMPACT, ("min.compaction.lag.ms", "3155760000000")]).await;
+    log.produce(NewRecord { value: None, ..NewRecord::new(b"deleted", b"", T0) }, Codec::None).await;
+    log.write_aborted_transaction().await;
+    let mut log = log.restart().await;
+    let extent = log.pointers()[0];
+    assert!(extent.last_offset > Offset(6));
+    log.set_progress(3, Some(1)).await;
+    wait_until("the pass", async || log.partition().cleaning.next_delete_horizon > Some(1)).await;
+    assert_ne!(log.pointers()[0], extent);
+    assert_eq!(log.partition().cleaning.first_dirty, Offset(3));
+    assert_eq!(log.aborted().await, [6]);
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pass_without_progress_counts_as_failed_and_is_repeated_only_after_a_pause() {
+    let port = ReservedPort::new();
+    let listen = format!("--metrics-listen=127.0.0.1:{}", port.number);
+    let name = r#"milepost_lifecycle_jobs_total{kind="cleaning",result="failed"}"#;
+    let failed = async || read_gauge(([127, 0, 0, 1], port.number).into(), name).await as u64;
+    let mut log = Log::start(&[QUICK, &[listen.as_str()]].concat(), &[COMPACT, NEVER_DUE]).await;
+    log.write("a", T0).await;
+    let first = log.fetch().await;
+    log.write("b c", T0).await;
+    log.wait_for_compaction().await;
+    // Offset 1 stays dirty, because no batch follows it.
+    log.replace(&log.pointers(), &first).await;
+    let started = Instant::now();
+    log.set(ALWAYS_DUE).await;
+    wait_until("a failed pass", async || failed().await > 0).await;
+    for _ in 0..2 {
+        log.write("d", T0).await;
+        log.wait_for_compaction().await;
+    }
+    let after = (failed().await, log.partition().cleaning.first_dirty);
+    assert!(after == (1, Offset(1)) || started.elapsed().as_secs() >= 20, "{after:?}");
+    log.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_continues_after_more_empty_extents_than_one_fetch_skips() {
+    const EMPTY: usize = 40;
+    let mut log = Log::start(&[], &[("retention.ms", "-1")]).await;
+    log.write(&["a"; EMPTY + 1].join(" "), T0).await;
+    let pointers = log.pointers();
+    let ObjectId { broker, epoch, sequence, .. } = pointers[EMPTY].object;
+    log.propose(ShardEntry::FenceBrokers(vec![BrokerFence { broker, epoch, sequence }])).await;
+    // A record count of 0, and as many bytes as one query covers.
+    let mut empty = batch(&[NewRecord::value(&vec![0; 1 << 20], T0)], &BatchOptions::default()).to_vec();
+    empty[HEADER_BYTES - 4..].fill(0);
+    write_crc(&mut empty);
+    for pointer in &pointers[..EMPTY] {
+        empty[..8].copy_from_slice(&pointer.base_offset.0.to_be_bytes());
+        log.replace(&[*pointer], &empty).await;
+    }
+    let (mut offset, mut counts) = (0, Vec::new());
+    while offset <= EMPTY as i64 && counts.len() < 4 {
+        let mut records = log.topic.fetch_partition(&mut log.client, 12, offset, 1).await.records.unwrap();
+        let first = StoredBatch::split_from(&mut records).unwrap();
+        counts.push(first.header().count);
+        offset = first.last_offset().0 + 1;
+    }
+    assert!(matches!(counts[..], [0, .., 1]), "{counts:?}");
     log.broker.shut_down().await;
 }
