@@ -25,8 +25,6 @@ pub(crate) const REPAIR_TAG: i32 = 19_792;
 
 /// Limit of the pointers in one response.
 const PAGE_POINTERS_MAX: usize = 10_000;
-/// Limits the memory of a decoded request. Enough for 100,000 objects.
-const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// See [`ObjectId::to_packed`].
 pub(crate) type PackedObjects = BTreeSet<(BrokerId, BrokerEpoch, u64, u16)>;
@@ -83,9 +81,6 @@ pub(in crate::api) async fn repair(context: &RequestContext, version: i16, body:
 
 async fn handle(context: &RequestContext, request: &[u8]) -> Result<RepairResponse, String> {
     authorize(context, Operation::Describe, Resource::Cluster)?;
-    if request.len() > REQUEST_BYTES_MAX {
-        return Err("the request is too large".into());
-    }
     let admin = &context.services.admin;
     let repairer = admin.repairer.clone().ok_or("this broker does not compact objects")?;
     let damaged = repairer.catch_up_cache.damaged();

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::{
-    ApiKey, CreateAclsRequest, CreateAclsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-};
+use kafka_protocol::messages::{ApiKey, CreateAclsRequest, CreateAclsResponse};
 use milepost::broker::BrokerServer;
 use milepost::protocol::ErrorCode;
 use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
@@ -160,21 +158,5 @@ async fn repair_loses_nothing_that_is_still_in_the_cache() {
     assert!(repaired.starts_with("t-0  no record lost  missing"), "{repaired}");
     assert_eq!(test.repair(&["--topic", TOPIC]).await.unwrap(), "no damage found\n");
     assert_eq!(test.fetch(2).await, Ok(2));
-    test.broker.shut_down().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repair_request_above_the_limit_is_refused() {
-    const TAG: i32 = 19_792;
-    let mut test = DamagedTopic::start(Some).await;
-    for (len, expected) in
-        [((4 << 20) + 1, r#"{"Err":"the request is too large"}"#), (4 << 20, r#"{"Ok":{"Reported":[]}}"#)]
-    {
-        let mut json = br#""Reported""#.to_vec();
-        json.resize(len, b' ');
-        let request = DeleteRecordsRequest::default().with_unknown_tagged_field(TAG, json.into());
-        let response: DeleteRecordsResponse = test.client.request(ApiKey::DeleteRecords, 2, &request).await;
-        assert_eq!(response.unknown_tagged_fields[&TAG], expected);
-    }
     test.broker.shut_down().await;
 }
