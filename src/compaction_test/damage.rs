@@ -402,3 +402,10 @@ async fn batches_in_the_value_of_a_damaged_batch_are_not_recovered() {
     outer[..crate::batch::HEADER_BYTES].fill(0);
     assert_eq!(lost_offsets(extent, &outer, &batches[2..]), [(Offset(0), Offset(1))]);
 }
+
+#[tokio::test]
+async fn batches_between_a_damaged_index_and_a_damaged_length_are_recovered() {
+    let (extent, index, mut batches) = four_batches(FormatLevel::SECOND, 1_000).await;
+    batches[2] = flip(&batches[2], 9, 0);
+    assert_eq!(lost_offsets(extent, &flip(&index, 5, 0), &batches), [(Offset(2), Offset(3))]);
+}

@@ -112,7 +112,7 @@ pub(crate) fn encode_index(
 }
 
 /// The position of the first batch in an extent.
-fn index_end(extent: &[u8]) -> Result<usize, MalformedBytes> {
+pub(crate) fn index_end(extent: &[u8]) -> Result<usize, MalformedBytes> {
     let &[low, middle, high, 0 | VERSION_WITH_CHECKSUMS, ..] = extent else { return Err(MalformedBytes) };
     let len = u32::from_le_bytes([low, middle, high, 0]) as usize;
     if len <= INDEX_BYTES_MAX { Ok(4 + len) } else { Err(MalformedBytes) }

@@ -34,8 +34,8 @@ mod wait_for_data;
 
 pub(crate) use assemble::{PlacedBatch, split_batches};
 pub(crate) use blocks::{
-    BLOCK_BYTES, Block, BlockEntry, ExtentIndex, INDEX_BYTES_MAX, encode_index, load_index, locate_blocks, read_index,
-    split_extent,
+    BLOCK_BYTES, Block, BlockEntry, ExtentIndex, INDEX_BYTES_MAX, encode_index, index_end, load_index, locate_blocks,
+    read_index, split_extent,
 };
 pub use handler::FetchService;
 pub(crate) use locate::{PartitionLocation, find_topic, locate_partition};

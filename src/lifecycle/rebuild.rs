@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use bytes::Bytes;
 
 use crate::batch::{BatchHeader, BatchPrefix, StoredBatch, build, lost_range};
-use crate::fetch::{Block, PlacedBatch, check_block, read_index};
+use crate::fetch::{Block, PlacedBatch, check_block, index_end, read_index};
 use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::lifecycle::salvage::{Piece, intact_header, into_blocks, salvage};
 use crate::shard::{AbortedTxn, BatchPointer};
@@ -118,8 +118,15 @@ fn salvage_without_index(extent: &BatchPointer, copy: &Bytes) -> Vec<Piece> {
         let after = intact_header(rest).map(|header| &rest[header.total_len..]);
         after.is_some_and(|after| after.is_empty() || BatchHeader::peek(after).is_ok())
     };
-    let start =
-        start_of_chain(extent, copy).or_else(|| (0..copy.len()).find(|start| is_start(&copy[*start..]))).unwrap_or(0);
+    let is_first = |start: &usize| {
+        copy.get(*start..).and_then(intact_header).is_some_and(|header| header.base_offset == extent.base_offset)
+    };
+    let start = index_end(copy)
+        .ok()
+        .filter(is_first)
+        .or_else(|| start_of_chain(extent, copy))
+        .or_else(|| (0..copy.len()).find(|start| is_start(&copy[*start..])))
+        .unwrap_or(0);
     let block = Block::of_batches(BatchPointer { len: extent.len - start as u64, ..*extent });
     let mut pieces = salvage(&block, &copy.slice(start..));
     if let Some(Piece::Intact(batch)) = pieces.first()
