@@ -19,7 +19,7 @@ SECONDS_LOST=${SECONDS_LOST:-20} RATE=${RATE:-500} VICTIM=${VICTIM:-2}
 NEXT=$((VICTIM % 3 + 1))
 COPIES_SECONDS_MAX=240
 # Small caches, so that reads use the buckets.
-export MILEPOST_CACHE_BYTES=4MiB MILEPOST_STORE_COMPARE_EVERY=10s
+export MILEPOST_CACHE_BYTES=4MiB MILEPOST_OBJECT_BYTES=4MiB MILEPOST_STORE_COMPARE_EVERY=10s
 
 check_recorder() { kill -0 "$TEST_CHILD" 2>/dev/null || fail "the recorder exited: $(tail -n 3 "$TEST_DIR/run.out")"; }
 
