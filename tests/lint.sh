@@ -13,8 +13,11 @@ new_files() { # PATHSPEC…
     git ls-files --others --exclude-standard -- "$@"
 }
 
-git cat-file -e "$RELEASE" || fail "the comparison with the release needs all commits: git fetch --unshallow"
 cargo fmt --all --check
+if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
+    echo "skipped: the other checks compare with earlier commits (git fetch --unshallow)"
+    exit
+fi
 
 if [ "$(cat "$LINTERS/installed" 2>/dev/null)" != "${PACKAGES[*]}" ]; then
     python3 -m venv "$LINTERS"
