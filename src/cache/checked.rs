@@ -68,7 +68,7 @@ impl foyer::Code for CachedBytes {
     }
 }
 
-/// What the buckets have of a range.
+/// The copies of a range in the buckets.
 pub(crate) enum StoredCopies {
     Intact(Bytes),
     /// Every bucket has responded. Has the bytes of those with the object; fewer than requested if it is truncated.

@@ -54,7 +54,7 @@ pub(crate) fn check_block(block: &Block, bytes: &Bytes) -> Result<(), BatchError
     Ok(())
 }
 
-/// Reads a range whose cached bytes are damaged from the buckets. Reports it if no copy is intact.
+/// Reads a range from the buckets again, after its cached bytes failed the check. Reports it if no copy is intact.
 pub(super) async fn read_again(
     cache: &Cache,
     object: ObjectId,

@@ -63,7 +63,7 @@ impl OwnClaims {
         named.filter_map(|(name, claim)| Some((name.to_owned(), claim?.to_string()))).collect()
     }
 
-    /// Whether the claim is older than both own ones, and so decides nothing beside them.
+    /// Whether the claim is older than both own ones, so that it can be deleted.
     pub fn supersedes(self, claim: &Claim) -> bool {
         self.previous.is_some_and(|previous| claim.number < previous.number)
     }

@@ -100,7 +100,7 @@ impl PassError {
 /// others.
 type FailedPartitions = HashMap<Partition, Instant>;
 
-/// What the cleaner remembers between passes.
+/// The state of the cleaner between passes.
 #[derive(Default)]
 struct History {
     failed: FailedPartitions,
