@@ -2,53 +2,89 @@
 //!
 //! ARCHITECTURE.md describes the modules, the order in which they may import each other, and the path of a record
 //! through them.
+//!
+//! A program that embeds a broker needs [`broker::BrokerServer`], [`config::Config`] and, for a store of its own,
+//! [`storage::ObjectStore`]. The modules without documentation here are internal. Their released items keep working.
 
 // foundations; the first two are crates of their own
+#[doc(hidden)]
 pub use milepost_security as security;
+#[doc(hidden)]
 pub use milepost_shard as shard;
 pub use milepost_types as types;
 
+#[doc(hidden)]
 pub mod batch;
 pub mod config;
+#[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
 pub mod protocol;
+#[doc(hidden)]
 pub mod rpc;
+#[doc(hidden)]
 pub mod runtime;
+#[doc(hidden)]
 pub mod server;
 #[cfg(feature = "simulation")]
+#[doc(hidden)]
 pub mod simulated;
 #[cfg(not(feature = "simulation"))]
 mod simulated;
 pub mod storage;
+#[doc(hidden)]
 pub mod tls;
 
 // cluster metadata, and state read from replicas
+#[doc(hidden)]
 pub mod cache;
+#[doc(hidden)]
 pub mod controller;
+#[doc(hidden)]
 pub mod cost;
+#[doc(hidden)]
 pub mod dynamic_config;
+#[doc(hidden)]
 pub mod metadata;
+#[doc(hidden)]
 pub mod quota;
+#[doc(hidden)]
 pub mod replica;
+#[doc(hidden)]
 pub mod zone;
 
 // write path and read path
+#[doc(hidden)]
 pub mod commit;
+#[doc(hidden)]
 pub mod fetch;
+#[doc(hidden)]
 pub mod ingest;
+#[doc(hidden)]
 pub mod lifecycle;
+#[doc(hidden)]
 pub mod produce;
+#[doc(hidden)]
 pub mod upload;
 
 // groups, transactions, and the table of Kafka APIs
+#[doc(hidden)]
 pub mod api;
+#[doc(hidden)]
 pub mod coordinator;
 
 // the process
 pub mod broker;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod console;
+#[doc(hidden)]
 pub mod status;
+
+mod program;
+#[doc(hidden)]
+pub use program::run_program;
 
 #[cfg(test)]
 mod compaction_test;

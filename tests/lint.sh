@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks what needs no build: the format of Rust code, scripts that were added after d2b496a, the golden files of the
-# release, and that every test script has a row in tests/steps.
+# release, the features of dependencies, and that every test script has a row in tests/steps.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . tests/lib/tools.sh
@@ -13,7 +13,15 @@ new_files() { # PATHSPEC…
     git ls-files --others --exclude-standard -- "$@"
 }
 
+features() { cargo tree --quiet --locked --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)//' | sort -u; } # SELECTION…
+
 cargo fmt --all --check
+all_features=$(features --workspace)
+for selection in milepost-{raft,security,shard,types} 'milepost --edges=normal,build'; do
+    # shellcheck disable=SC2086 # several arguments
+    ! features --package $selection | grep -vxF "$all_features" ||
+        fail "for $selection these crates have fewer features than in 'cargo tree --workspace': add the others in src/features"
+done
 if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
     echo "skipped: the other checks compare with earlier commits (git fetch --unshallow)"
     exit

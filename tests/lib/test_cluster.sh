@@ -10,6 +10,8 @@ kafka) . "$(dirname "${BASH_SOURCE[0]}")/../clients/kafka_cluster.sh" ;;
 esac
 
 TEST_DIR=${TEST_DIR:-$(mktemp -d)}
+# Also with PROFILE=release, an edit compiles only what it affects. Published figures need CARGO_INCREMENTAL=0.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-1}
 
 # Checks every live pointer against the object store. Kafka has none.
 audit() { [ "${TARGET:-milepost}" = kafka ] || "$CLUSTER_BIN/milepost" audit --bootstrap "$CLUSTER_BOOTSTRAP"; }

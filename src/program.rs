@@ -1,0 +1,126 @@
+//! The program `milepost`: runs a command, or a broker with its logs and signals.
+
+use std::fs::File;
+use std::io::IsTerminal;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::Parser;
+use nix::sys::stat::{Mode, umask};
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::{Level, error, info, warn};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, Registry, fmt};
+
+use crate::broker::{BrokerServer, WithBrokerId, notify_systemd};
+use crate::cli;
+use crate::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat};
+use crate::console::Readiness;
+use crate::types::with_causes;
+
+/// Log filters of operators name this target, not the module.
+const TARGET: &str = "milepost";
+
+/// Runs the command line of this process.
+///
+/// This is not async and not in `main.rs`: an optimized build compiles a future in the crate that awaits it, so the binary
+/// would compile much of the broker a second time.
+pub fn run_program() -> ExitCode {
+    let runtime = tokio::runtime::Runtime::new().expect("the system has threads");
+    let result = runtime.block_on(run(Cli::parse().command));
+    // Does not wait for blocking tasks. Their results are no longer needed.
+    runtime.shutdown_background();
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(e) => {
+            eprintln!("milepost: {}", with_causes(e.as_ref()));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(command: CliCommand) -> anyhow::Result<()> {
+    match command {
+        CliCommand::Serve(args) => serve(Config::load(*args)?).await,
+        CliCommand::Inspect(command) => cli::inspect::run(command).await,
+        CliCommand::Cluster { cluster, json } => cli::cluster::cluster(cluster, json).await,
+        CliCommand::Health(args) => cli::health::run(&args).await,
+        CliCommand::Topic { name, cluster, json } => cli::topics::describe(&name, cluster, json).await,
+        CliCommand::Topics(command) => cli::topics::run(command).await,
+        CliCommand::Groups(command) => cli::groups::run(command).await,
+        CliCommand::Brokers(BrokersCommand::List(args)) => cli::cluster::list_brokers(&args).await,
+        CliCommand::Brokers(BrokersCommand::Drain { broker, cluster, cancel, json }) => {
+            cli::drain::drain(broker, cluster, cancel, json).await
+        }
+        CliCommand::FinalizeUpgrade(args) => cli::finalize_upgrade::run(args).await,
+        CliCommand::Cost(args) => cli::cost::run(*args).await,
+        CliCommand::Audit { cluster, store, copies } => cli::audit::run(cluster, store, copies).await,
+        CliCommand::Repair { topic, accept_loss, args } => cli::repair::run(topic, accept_loss, args).await,
+        CliCommand::Certificate(command) => cli::certificate::run(command),
+        CliCommand::Config(command) => cli::config::run(command).await,
+        CliCommand::Completions { shell } => cli::config::completions(shell),
+    }
+}
+
+async fn serve(config: Config) -> anyhow::Result<()> {
+    // Other users can read no file of the broker, whoever creates it: the disk cache is written by a library.
+    umask(Mode::S_IRWXG | Mode::S_IRWXO);
+    start_logging(&config)?;
+    for name in &config.ignored_environment {
+        warn!(target: TARGET, name, "unknown setting in environment variable");
+    }
+    info!(target: TARGET, memory_bytes_max = config.memory_bytes_max, cache_bytes = config.cache_bytes, "starting");
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let readiness = Readiness::default();
+    let systemd =
+        std::env::var_os("NOTIFY_SOCKET").map(|socket| tokio::spawn(notify_systemd(socket, readiness.clone())));
+    let exit_delay = config.exit_delay;
+    let starting = BrokerServer::start_with_readiness(readiness, config);
+    let broker = tokio::select! {
+        started = starting => started?,
+        _ = terminate.recv() => return Ok(()),
+        _ = interrupt.recv() => return Ok(()),
+    };
+    let failed = tokio::select! {
+        _ = terminate.recv() => None,
+        _ = interrupt.recv() => None,
+        reason = broker.failed() => Some(reason),
+    };
+    match &failed {
+        Some(reason) => error!(target: TARGET, reason, "broker failed, shutting down"),
+        None => info!(target: TARGET, "stopping"),
+    }
+    broker.shut_down().await;
+    if let Some(systemd) = systemd {
+        systemd.await?;
+    }
+    info!(target: TARGET, "stopped");
+    tokio::time::sleep(exit_delay).await;
+    failed.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
+}
+
+fn start_logging(config: &Config) -> anyhow::Result<()> {
+    let filter = EnvFilter::try_new(&config.log_filter)?;
+    let broker = config.broker_id;
+    let has_colors = std::io::stderr().is_terminal();
+    let stderr = fmt::layer::<Registry>().with_writer(std::io::stderr).with_ansi(has_colors);
+    let format = config.log_format;
+    let stderr = match format {
+        LogFormat::Text => {
+            stderr.event_format(WithBrokerId { broker, format, inner: fmt::format().with_ansi(has_colors) }).boxed()
+        }
+        LogFormat::Json => stderr.json().map_event_format(|inner| WithBrokerId { broker, format, inner }).boxed(),
+    };
+    let mut layers = vec![stderr.with_filter(filter).boxed()];
+    if let Some(path) = &config.audit_log {
+        let file = File::options().create(true).append(true).open(path);
+        let file = file.with_context(|| format!("audit_log {}", path.display()))?;
+        let audit_log = fmt::layer::<Registry>().json().flatten_event(true).with_writer(file);
+        let audit_log = audit_log.map_event_format(|inner| WithBrokerId { broker, format: LogFormat::Json, inner });
+        layers.push(audit_log.with_filter(Targets::new().with_target("milepost::audit", Level::INFO)).boxed());
+    }
+    tracing_subscriber::registry().with(layers).init();
+    Ok(())
+}
