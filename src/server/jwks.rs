@@ -1,14 +1,17 @@
 //! The public keys of the issuer of tokens (JWKS), for clients that authenticate with OAUTHBEARER.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use aws_sdk_s3::config::http::HttpRequest;
-use aws_sdk_s3::primitives::{ByteStream, SdkBody};
-use aws_smithy_http_client::Connector;
-use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
-use aws_smithy_runtime_api::client::http::HttpConnector;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::Request;
+use hyper_rustls::{ConfigBuilderExt, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
@@ -109,7 +112,8 @@ async fn read(jwks_url: &Url, verifier: &TokenVerifier) -> Result<TokenVerifier,
         let path = jwks_url.to_file_path().map_err(|()| io::Error::from(io::ErrorKind::InvalidFilename))?;
         spawn_blocking(move || fs::read(path)).await.map_err(io::Error::from)??
     } else {
-        timeout(TIMEOUT, get(jwks_url)).await.map_err(|_| JwksError::Http("no response in time".to_owned()))??
+        let response = timeout(TIMEOUT, get(jwks_url)).await.unwrap_or_else(|_| Err("no response in time".into()));
+        response.map_err(|error| JwksError::Http(with_causes(&*error)))?
     };
     Ok(verifier.with_keys(&document)?)
 }
@@ -119,24 +123,19 @@ fn is_file(url: &Url) -> bool {
 }
 
 /// Sends a GET request. Certificates are checked with the CAs of the system.
-async fn get(url: &Url) -> Result<Vec<u8>, JwksError> {
-    let mut request = HttpRequest::new(SdkBody::empty());
-    request.set_uri(url.as_str()).map_err(|error| JwksError::Http(with_causes(&error)))?;
-    request.headers_mut().insert("user-agent", concat!("milepost/", env!("CARGO_PKG_VERSION")));
-    let connector = Connector::builder().tls_provider(Provider::Rustls(CryptoMode::Ring)).build();
-    let mut response = connector.call(request).await.map_err(|error| JwksError::Http(with_causes(&error)))?;
+async fn get(url: &Url) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
+    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let tls = tls.with_safe_default_protocol_versions()?;
+    let uses_tls = url.scheme() == "https";
+    let tls = if uses_tls { tls.with_native_roots()? } else { tls.with_root_certificates(RootCertStore::empty()) };
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
+    let client = Client::builder(TokioExecutor::new()).build(connector.https_or_http().enable_http1().build());
+    let request = Request::get(url.as_str()).header("user-agent", concat!("milepost/", env!("CARGO_PKG_VERSION")));
+    let response = client.request(request.body(Empty::<Bytes>::new())?).await?;
     if !response.status().is_success() {
-        return Err(JwksError::Http(format!("HTTP status {}", response.status())));
+        return Err(format!("HTTP status {}", response.status()).into());
     }
-    let mut body = ByteStream::new(response.take_body());
-    let mut document = Vec::new();
-    while let Some(piece) = body.try_next().await.map_err(|error| JwksError::Http(with_causes(&error)))? {
-        document.extend_from_slice(&piece);
-        if document.len() > DOCUMENT_BYTES_MAX {
-            return Err(JwksError::Http("the response is too long".to_owned()));
-        }
-    }
-    Ok(document)
+    Ok(Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?.to_bytes().into())
 }
 
 #[cfg(test)]
@@ -189,6 +188,20 @@ mod tests {
         fs::remove_file(&file).unwrap();
         advance(INTERVAL_MIN).await;
         assert!(!has_key("old").await && has_key("new").await, "the last keys stay in use");
+    }
+
+    #[tokio::test]
+    async fn only_a_successful_response_within_the_limit_is_a_document() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let route = |bytes: usize| axum::routing::get(async move || "x".repeat(bytes));
+        let router = axum::Router::new().route("/keys", route(DOCUMENT_BYTES_MAX));
+        let router = router.route("/long", route(DOCUMENT_BYTES_MAX + 1));
+        tokio::spawn(axum::serve(listener, router).into_future());
+        let request = async |path: &str| get(&server.join(path).unwrap()).await.map_err(|error| error.to_string());
+        assert_eq!(request("/keys").await.unwrap().len(), DOCUMENT_BYTES_MAX);
+        assert_eq!(request("/long").await.unwrap_err(), "length limit exceeded");
+        assert_eq!(request("/other").await.unwrap_err(), "HTTP status 404 Not Found");
     }
 
     #[tokio::test(start_paused = true)]
