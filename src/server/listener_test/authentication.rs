@@ -83,7 +83,8 @@ async fn requests_before_authentication_share_little_memory() {
         clients.push(client);
     }
     let first = called.recv().await.unwrap();
-    called.recv().await.unwrap();
+    // A dropped call would close its connection, and the third request might not have to wait.
+    let _second = called.recv().await.unwrap();
     running.until(|metrics| metrics.memory_waits.load(Relaxed) == 1).await;
     first.respond(b"");
     called.recv().await.unwrap();

@@ -116,7 +116,9 @@ impl TestServer {
 
     /// Yields until the condition is true. If it never is, the test hangs and fails with a timeout.
     async fn until(&self, condition: impl Fn(&ServerMetrics) -> bool) {
+        let began = std::time::Instant::now();
         while !condition(self.server.metrics()) {
+            assert!(began.elapsed().as_secs() < 60, "the metrics never matched");
             tokio::task::yield_now().await;
         }
     }
