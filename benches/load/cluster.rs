@@ -12,7 +12,7 @@ use kafka_protocol::messages::MetadataRequest;
 use milepost_test_support::{s3, usage};
 
 use crate::tls::{self, ClusterTls, TlsPlan};
-use crate::wire::{BenchConnection, BrokerAddress};
+use crate::wire::BrokerAddress;
 
 pub const BROKERS: usize = 3;
 /// Small, so that a measurement can begin when the caches are full. Until then each object takes new memory of the
@@ -180,7 +180,7 @@ impl BrokerProcess {
     }
 
     async fn visible_brokers(&self) -> Result<usize> {
-        let mut connection = BenchConnection::open(&self.address, "ready").await?;
+        let mut connection = self.address.connect("ready").await?;
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
         let metadata = tokio::time::timeout(Duration::from_secs(2), connection.call(9, &request)).await??;
         Ok(metadata.brokers.len())

@@ -12,7 +12,7 @@ use milepost::batch::BatchHeader;
 use milepost::types::Offset;
 
 use crate::frame::read_send_time;
-use crate::wire::{BenchConnection, BrokerAddress};
+use crate::wire::BrokerAddress;
 
 pub const VERSION: i16 = 12;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
@@ -43,7 +43,7 @@ pub struct ConsumerReport {
 }
 
 pub async fn run(plan: ConsumerPlan, epoch: Instant) -> Result<ConsumerReport> {
-    let mut connection = BenchConnection::open(&plan.address, &plan.client_id).await?;
+    let mut connection = plan.address.connect(&plan.client_id).await?;
     let mut offsets = vec![Offset(0); plan.partitions.len()];
     let mut report = ConsumerReport::default();
     loop {

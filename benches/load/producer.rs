@@ -9,11 +9,12 @@ use anyhow::{Result, ensure};
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use milepost::types::Producer as ProducerId;
+use milepost_test_support::kafka::KafkaConnection;
 use tokio::time::sleep_until;
 
 use crate::frame::{BatchShape, ProduceFrame, VERSION};
 use crate::transactions::ProducerTransactions;
-use crate::wire::{BenchConnection, BrokerAddress};
+use crate::wire::BrokerAddress;
 
 /// Maximum number of requests in flight for an idempotent producer, as in Kafka's clients.
 pub const IN_FLIGHT_MAX: usize = 5;
@@ -78,7 +79,7 @@ pub struct ProducerReport {
 
 /// Send times in batches are relative to `epoch`.
 pub async fn run(plan: ProducerPlan, epoch: Instant) -> Result<ProducerReport> {
-    let mut connection = BenchConnection::open(&plan.address, &plan.client_id).await?;
+    let mut connection = plan.address.connect(&plan.client_id).await?;
     let (mut transactions, mut producer) = match &plan.transactions {
         Some((id, duration)) => {
             let (transactions, producer) =
@@ -142,7 +143,7 @@ pub async fn run(plan: ProducerPlan, epoch: Instant) -> Result<ProducerReport> {
     }
 }
 
-async fn init_idempotent_producer(connection: &mut BenchConnection) -> Result<ProducerId> {
+async fn init_idempotent_producer(connection: &mut KafkaConnection) -> Result<ProducerId> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_producer_id((-1).into())

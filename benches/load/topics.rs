@@ -7,9 +7,9 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
+use milepost_test_support::kafka::KafkaConnection;
 
 use crate::cluster::BenchCluster;
-use crate::wire::BenchConnection;
 
 const METADATA_MAX: Duration = Duration::from_secs(30);
 
@@ -21,7 +21,7 @@ pub async fn create(cluster: &BenchCluster, names: &[String], partitions: i32) -
         topic.with_num_partitions(partitions).with_replication_factor(replicas)
     });
     let request = CreateTopicsRequest::default().with_topics(topics.collect()).with_timeout_ms(120_000);
-    let response = BenchConnection::open(&cluster.brokers[0].address, "admin").await?.call(5, &request).await?;
+    let response = cluster.brokers[0].address.connect("admin").await?.call(5, &request).await?;
     for topic in &response.topics {
         ensure!(topic.error_code == 0, "creating {}: error {}", topic.name.as_str(), topic.error_code);
     }
@@ -32,7 +32,7 @@ pub async fn create(cluster: &BenchCluster, names: &[String], partitions: i32) -
 pub async fn wait_served(cluster: &BenchCluster, names: &[String], partitions: i32) -> Result<()> {
     let started = Instant::now();
     for broker in &cluster.brokers {
-        let mut connection = BenchConnection::open(&broker.address, "admin").await?;
+        let mut connection = broker.address.connect("admin").await?;
         while count_led_partitions(&fetch_metadata(&mut connection, names).await?) < names.len() * partitions as usize {
             ensure!(started.elapsed() < METADATA_MAX, "{} has no metadata of the topics", broker.address);
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -41,7 +41,7 @@ pub async fn wait_served(cluster: &BenchCluster, names: &[String], partitions: i
     Ok(())
 }
 
-pub async fn fetch_metadata(connection: &mut BenchConnection, names: &[String]) -> Result<MetadataResponse> {
+pub async fn fetch_metadata(connection: &mut KafkaConnection, names: &[String]) -> Result<MetadataResponse> {
     let topics = names
         .iter()
         .map(|name| MetadataRequestTopic::default().with_name(Some(StrBytes::from_string(name.clone()).into())));

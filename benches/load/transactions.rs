@@ -8,9 +8,10 @@ use kafka_protocol::messages::{EndTxnRequest, FindCoordinatorRequest, InitProduc
 use kafka_protocol::protocol::{Request, StrBytes};
 use milepost::protocol::ErrorCode;
 use milepost::types::Producer;
+use milepost_test_support::kafka::KafkaConnection;
 use tokio::time::sleep;
 
-use crate::wire::{BenchConnection, BrokerAddress};
+use crate::wire::BrokerAddress;
 
 const RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -21,7 +22,7 @@ struct CoordinatorConnection {
     address: BrokerAddress,
     client_id: String,
     id: StrBytes,
-    connection: BenchConnection,
+    connection: KafkaConnection,
 }
 
 pub struct ProducerTransactions {
@@ -39,7 +40,7 @@ impl ProducerTransactions {
     ) -> Result<(ProducerTransactions, Producer)> {
         let id = StrBytes::from_string(id.to_owned());
         let mut coordinator = CoordinatorConnection {
-            connection: BenchConnection::open(address, client_id).await?,
+            connection: address.connect(client_id).await?,
             address: address.clone(),
             client_id: client_id.to_owned(),
             id: id.clone(),
@@ -103,7 +104,7 @@ impl CoordinatorConnection {
         let request = FindCoordinatorRequest::default()
             .with_key_type(TRANSACTIONAL_ID)
             .with_coordinator_keys(vec![self.id.clone()]);
-        let mut connection = BenchConnection::open(&self.address, &self.client_id).await?;
+        let mut connection = self.address.connect(&self.client_id).await?;
         let started = Instant::now();
         loop {
             sleep(RETRY_INTERVAL).await;
@@ -112,7 +113,7 @@ impl CoordinatorConnection {
             if response.error_code == 0 {
                 let socket = format!("{}:{}", response.host.as_str(), response.port);
                 let address = BrokerAddress { socket, ..self.address.clone() };
-                self.connection = BenchConnection::open(&address, &self.client_id).await?;
+                self.connection = address.connect(&self.client_id).await?;
                 return Ok(());
             }
             ensure!(started.elapsed() < RETRY_MAX, "FindCoordinator: error {}", response.error_code);

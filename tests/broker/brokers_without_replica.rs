@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{
     ReservedPort, T0, TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, config, idempotent_options,
-    record_batch, str_bytes, wait_for_metadata, wait_until,
+    record_batch, str_bytes, wait_for_metadata, wait_for_replicas,
 };
 
 const CLIENT_IDS: [&str; 4] = ["app,zone=z0", "app,zone=z1", "app,zone=z2", "app,zone=z3"];
@@ -45,19 +45,9 @@ impl FourBrokers {
         let without_replica =
             view.brokers().find(|b| !voters.contains(&b.node)).expect("three of four brokers have a replica").id.0
                 as usize;
-        for broker in &brokers {
-            wait_for_metadata(broker, |view| view.topic_by_name(TOPIC).is_some_and(|topic| topic.live_partitions == 1))
-                .await;
-        }
+        wait_for_replicas(&brokers).await;
         let brokers = brokers.into_iter().map(Some).collect();
-        let cluster = FourBrokers { brokers, topic, without_replica, _cluster: cluster };
-        // Creating the topic needs only two of the three replicas.
-        wait_until("the same leader epoch on all brokers", async || {
-            let partitions = futures::future::join_all((0..4).map(|by| cluster.partition_metadata(by, by))).await;
-            partitions.iter().all(|partition| partition.leader_epoch == partitions[0].leader_epoch)
-        })
-        .await;
-        cluster
+        FourBrokers { brokers, topic, without_replica, _cluster: cluster }
     }
 
     fn broker(&self, id: usize) -> &BrokerServer {

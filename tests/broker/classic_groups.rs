@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::support::{
     GROUP_KEY, TEST_TIMEOUT, TestClient, TestCluster, coordinator_of, shut_down_all, start_broker_in, str_bytes,
+    wait_for_replicas,
 };
 
 const FAST: &[&str] = &["--group-initial-rebalance-delay=0s", "--offsets-topic-partitions=5"];
@@ -391,7 +392,9 @@ async fn the_next_coordinator_has_all_acknowledged_changes() {
     let mut brokers = cluster.start_all(&[0, 1, 2]).await;
     let mut client = TestClient::connect(&brokers[2]).await;
     client.create_topic("t", 2).await;
+    wait_for_replicas(&brokers).await;
     let first = coordinator_of(&brokers, GROUP_KEY, "g", |_| true).await;
+    wait_for_replicas(&brokers).await;
     for (at, broker) in brokers.iter().enumerate().filter(|(at, _)| *at != first) {
         let mut other = TestClient::connect(broker).await;
         let not_coordinator = ErrorCode::NotCoordinator.code();

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::support::{
     FEW_PARTITIONS, GROUP_KEY, TestClient, TestCluster, call_group_coordinator, coordinator_of, shut_down_all,
-    start_broker_in, str_bytes,
+    start_broker_in, str_bytes, wait_for_replicas,
 };
 
 /// The client state of a member of group `g`.
@@ -276,6 +276,7 @@ async fn no_partition_is_assigned_twice_when_the_coordinator_fails_during_a_revo
     let mut brokers = cluster.start_all(&[0, 1, 2]).await;
     let mut client = TestClient::connect(&brokers[2]).await;
     let topic = client.create_topic("t", 2).await;
+    wait_for_replicas(&brokers).await;
     let mut a = ConsumerMember::new("a");
     let mut b = ConsumerMember::new("b");
     let error_code = |code: &i16| *code;

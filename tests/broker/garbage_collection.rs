@@ -15,7 +15,7 @@ use crate::metrics::read_gauge;
 use crate::reassignments::unregister;
 use crate::support::{
     FAST, ReservedPort, TOPIC, TestClient, TestCluster, TestTopic, config, shut_down_all, start_broker_with_store,
-    wait_for_metadata, wait_until,
+    wait_for_metadata, wait_for_replicas, wait_until,
 };
 
 /// The metrics port of a broker.
@@ -66,6 +66,7 @@ async fn start_all(cluster: &TestCluster, store: &Arc<InMemoryStore>, flags: &[&
         brokers.push(BrokerServer::start_with_store(store.clone(), config(&cluster.data_dir(n), &all)).await.unwrap());
     }
     wait_until("three voters", async || brokers[0].cluster().root().voters().len() == 3).await;
+    wait_for_replicas(&brokers).await;
     brokers
 }
 

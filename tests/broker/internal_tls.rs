@@ -21,7 +21,9 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::support::{TEST_TIMEOUT, TestCluster, config, shut_down_all, wait_for_metadata, wait_until};
+use crate::support::{
+    TEST_TIMEOUT, TestCluster, config, shut_down_all, wait_for_metadata, wait_for_replicas, wait_until,
+};
 
 /// A CA, with certificates for a reader and for brokers 0 to 2.
 struct Certificates(TempDir);
@@ -80,6 +82,7 @@ impl Certificates {
             brokers.push(self.start(cluster, broker, mode).await);
         }
         wait_for_metadata(&brokers[0], |view| view.brokers().filter(|b| b.alive).count() == 3).await;
+        wait_for_replicas(&brokers).await;
         brokers
     }
 }

@@ -24,7 +24,7 @@ use crate::lifecycle::levels;
 use crate::metrics::read_gauge;
 use crate::support::{
     FAST, ReservedPort, TEST_TIMEOUT, TestClient, TestCluster, TestTopic, batches, config, record_batch, shut_down_all,
-    start_broker_with_store, wait_for_metadata, wait_until,
+    start_broker_with_store, wait_for_replicas, wait_until,
 };
 
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -303,9 +303,7 @@ async fn a_reader_whose_object_was_deleted_finds_the_records_in_another_one() {
         }
     });
     let leader = leader.await.expect("the shard has a leader");
-    for broker in &brokers {
-        wait_for_metadata(broker, |view| view.live_topics().next().is_some()).await;
-    }
+    wait_for_replicas(&brokers).await;
     let slow = &stores[1 - leader];
     slow.reads_deleted_objects.store(true, Ordering::Relaxed);
     let mut client = TestClient::connect(&brokers[leader]).await;

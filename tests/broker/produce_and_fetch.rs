@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::support::{
     T0, TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, call_shard, idempotent_options, record_batch,
-    start_broker, start_broker_in, str_bytes,
+    start_broker, start_broker_in, str_bytes, wait_for_replicas,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -218,6 +218,7 @@ async fn too_few_live_replicas_reject_only_acks_all() {
     let mut client = TestClient::connect(&brokers[0]).await;
     // More than the number of replicas means all of them.
     let topic = TestTopic::create_replicated(&mut client, 1, 3, &[("min.insync.replicas", "4")]).await;
+    wait_for_replicas(&brokers).await;
     let one_record = [record_batch(1, &BatchOptions::default())];
     assert_eq!(topic.produce_batches(&mut client, 9, &one_record).await.error_code, 0);
     brokers.pop().unwrap().shut_down().await;

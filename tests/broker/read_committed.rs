@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::{
     TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, call_shard, config, record_batch, shut_down_all,
-    str_bytes, wait_for_metadata,
+    str_bytes, wait_for_replicas,
 };
 
 /// The id that the test uses as the producer's broker.
@@ -57,10 +57,7 @@ impl TransactionTest {
         let without_replica =
             view.brokers().find(|b| !voters.contains(&b.node)).expect("three of four brokers have a replica").id.0
                 as usize;
-        wait_for_metadata(&brokers[without_replica], |view| {
-            view.topic_by_name(TOPIC).is_some_and(|topic| topic.live_partitions == 1)
-        })
-        .await;
+        wait_for_replicas(&brokers).await;
         let store = config(&cluster.data_dir(0), &cluster.flags(0, "z0", &[0])).store;
         let store = storage::open_cluster_store(&store, None).await.unwrap();
         let marker = storage::marker::read(&*store, Instant::now() + TEST_TIMEOUT).await.unwrap();

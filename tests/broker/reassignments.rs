@@ -16,15 +16,16 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{
     TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, shut_down_all, str_bytes, wait_for_metadata,
+    wait_for_replicas,
 };
 
 /// A running cluster with a topic of one partition.
 async fn start_cluster(broker_count: usize, replication_factor: i16) -> (TestCluster, Vec<BrokerServer>, TestTopic) {
     let cluster = TestCluster::new(broker_count);
     let brokers = cluster.start_all(&[0]).await;
-    wait_for_metadata(&brokers[0], |view| view.brokers().filter(|b| b.alive).count() == broker_count).await;
     let mut client = TestClient::connect(&brokers[0]).await;
     let topic = TestTopic::create_replicated(&mut client, 1, replication_factor, &[]).await;
+    wait_for_replicas(&brokers).await;
     (cluster, brokers, topic)
 }
 
@@ -159,7 +160,6 @@ async fn the_only_replica_of_a_shard_can_move_to_another_broker_and_back() {
 async fn the_shard_of_manually_assigned_replicas_is_deleted_with_its_last_topic() {
     let cluster = TestCluster::new(2);
     let mut brokers = cluster.start_all(&[0]).await;
-    wait_for_metadata(&brokers[0], |view| view.brokers().filter(|b| b.alive).count() == 2).await;
     let mut client = TestClient::connect(&brokers[0]).await;
     let assignment = CreatableReplicaAssignment::default().with_broker_ids(vec![0.into(), 1.into()]);
     let topic = CreatableTopic::default()

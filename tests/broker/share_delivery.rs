@@ -11,7 +11,9 @@ use crate::support::share_member::{
     topic_id,
 };
 use crate::support::transactional_client::TransactionalClient;
-use crate::support::{TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestCluster, TestTopic, shut_down_all};
+use crate::support::{
+    TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestCluster, TestTopic, shut_down_all, wait_for_replicas,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_acquired_and_acknowledged_individually() {
@@ -117,6 +119,7 @@ async fn every_broker_serves_members_and_a_new_leader_redelivers_unacknowledged_
     set_group_config(&mut client, "share.auto.offset.reset", "earliest").await;
     let id = topic_id(&mut client).await;
     produce(&mut client, &topic, 9).await;
+    wait_for_replicas(&brokers).await;
     // One member on each broker. One of the brokers leads the shard.
     let mut members = Vec::new();
     for (broker, name) in brokers.iter().zip(["a", "b", "c"]) {

@@ -14,7 +14,7 @@ use milepost::protocol::ErrorCode;
 
 use crate::support::{
     FEW_PARTITIONS, GROUP_KEY, TestClient, TestCluster, call_group_coordinator, coordinator_of, shut_down_all,
-    start_broker_in, str_bytes,
+    start_broker_in, str_bytes, wait_for_replicas,
 };
 
 const GROUP_CONFIG: i8 = 32;
@@ -214,6 +214,7 @@ async fn the_next_coordinator_keeps_the_members_and_their_assignments() {
     let mut brokers = cluster.start_all(&[0, 1, 2]).await;
     let mut client = TestClient::connect(&brokers[2]).await;
     client.create_topic("t", 2).await;
+    wait_for_replicas(&brokers).await;
     let code = |response: &ShareGroupHeartbeatResponse| response.error_code;
     let call = async |client: &mut TestClient, brokers: &[BrokerServer], request: ShareGroupHeartbeatRequest| {
         call_group_coordinator(brokers, client, async |client| send_heartbeat(client, &request).await, code).await

@@ -15,9 +15,6 @@ async fn a_stopping_broker_sends_its_clients_to_the_others_and_serves_their_retr
     let mut brokers = cluster.start_all(&[0, 1, 2]).await;
     let stopping = brokers.remove(0);
     let id = stopping.cluster().broker_id();
-    for broker in brokers.iter().chain([&stopping]) {
-        wait_for_metadata(broker, |view| view.brokers().filter(|broker| broker.alive).count() == 3).await;
-    }
     let mut client = TestClient::connect(&stopping).await;
     let topic = TestTopic::create_replicated(&mut client, 1, 3, &[]).await;
     assert_eq!(topic.produce_records(&mut client, 2).await.error_code, 0);

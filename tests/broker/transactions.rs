@@ -21,7 +21,7 @@ use crate::support::transactional_client::{
 };
 use crate::support::{
     TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestCluster, call_shard, coordinator_of, shut_down_all,
-    start_broker, start_broker_in, str_bytes, wait_for_metadata,
+    start_broker, start_broker_in, str_bytes, wait_for_replicas,
 };
 
 /// The response to an entry that was applied.
@@ -232,6 +232,7 @@ async fn the_next_coordinator_ends_acknowledged_transactions() {
     let cluster = TestCluster::new(3);
     let mut brokers = cluster.start_all(&[0, 1, 2]).await;
     TestClient::connect(&brokers[2]).await.create_topic(TOPIC, 1).await;
+    wait_for_replicas(&brokers).await;
     let (first, producer) = call_coordinator(&brokers, async |client| client.init(5, "x", None).await).await;
     let mut other = TestClient::connect(&brokers[(first + 1) % 3]).await;
     let wrong_broker = other.end(5, "x", new_producer(77, 0), true).await;
@@ -262,9 +263,10 @@ async fn a_broker_forwards_add_partitions_to_the_coordinator() {
     let cluster = TestCluster::new(3);
     let brokers = cluster.start_all(&[0, 1, 2]).await;
     TestClient::connect(&brokers[2]).await.create_topic(TOPIC, 1).await;
+    wait_for_replicas(&brokers).await;
     let (coordinator, producer) = call_coordinator(&brokers, async |client| client.init(4, "x", None).await).await;
     let other = &brokers[(coordinator + 1) % 3];
-    wait_for_metadata(other, |view| view.topic_by_name(TOPIC).is_some_and(|topic| topic.is_live())).await;
+    wait_for_replicas(&brokers).await;
     assert_eq!(TestClient::connect(other).await.add_partition(3, "x", producer, TOPIC).await, 0);
     call_coordinator(&brokers, async |client| client.end(3, "x", producer, false).await).await;
     shut_down_all(brokers).await;

@@ -6,11 +6,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::{Decodable, Encodable, Request};
 use milepost::runtime::net::TcpStream;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use milepost_test_support::kafka::{KafkaConnection, RequestId, encode_body};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -83,23 +84,16 @@ impl SimulatedConnection {
         request_timeout: Duration,
     ) -> impl Future<Output = Result<Resp, ConnectionLost>> + use<Req, Resp>
     where
-        Req: Encodable + HeaderVersion,
-        Resp: Decodable + HeaderVersion,
+        Req: Encodable,
+        Resp: Decodable,
     {
         let correlation_id = self.next_correlation_id.get();
         self.next_correlation_id.set(correlation_id + 1);
-        let header = RequestHeader::default()
-            .with_request_api_key(api as i16)
-            .with_request_api_version(version)
-            .with_correlation_id(correlation_id)
-            .with_client_id(Some(StrBytes::from_string(self.client_id.clone())));
-        let mut frame = BytesMut::from(&[0; 4][..]);
-        header.encode(&mut frame, Req::header_version(version)).expect("valid header");
-        request.encode(&mut frame, version).expect("valid request");
-        let length = (frame.len() - 4) as u32;
-        frame[..4].copy_from_slice(&length.to_be_bytes());
+        let id = RequestId { api, version, correlation_id };
+        let body = encode_body(request, version).expect("valid request");
+        let frame = id.frame(&self.client_id, &body).expect("valid header");
         let (sender, receiver) = oneshot::channel();
-        if !self.is_closed() && self.requests.send(frame.freeze()).is_ok() {
+        if !self.is_closed() && self.requests.send(frame).is_ok() {
             self.state.in_flight.borrow_mut().push_back(sender);
         }
         let state = self.state.clone();
@@ -108,10 +102,8 @@ impl SimulatedConnection {
                 state.close();
                 return Err(ConnectionLost);
             };
-            let mut response = received.map_err(|_| ConnectionLost)?;
-            let header =
-                ResponseHeader::decode(&mut response, Resp::header_version(version)).map_err(|_| ConnectionLost)?;
-            assert_eq!(header.correlation_id, correlation_id, "responses arrive in order");
+            let frame = received.map_err(|_| ConnectionLost)?;
+            let mut response = id.response_body(frame).expect("responses arrive in order");
             Ok(Resp::decode(&mut response, version).expect("the broker sends valid responses"))
         }
     }
@@ -129,7 +121,8 @@ async fn exchange_frames(
     mut requests: mpsc::UnboundedReceiver<Bytes>,
     state: &PipelineState,
 ) -> std::io::Result<()> {
-    let (mut reader, mut writer) = stream.into_split();
+    let (reader, mut writer) = stream.into_split();
+    let mut reader = KafkaConnection::new(reader, "");
     let writing = async {
         while let Some(frame) = requests.recv().await {
             writer.write_all(&frame).await?;
@@ -138,13 +131,11 @@ async fn exchange_frames(
     };
     let reading = async {
         loop {
-            let length = reader.read_u32().await?;
-            let mut response = vec![0; length as usize];
-            reader.read_exact(&mut response).await?;
+            let response = reader.receive().await?;
             let sender = state.in_flight.borrow_mut().pop_front();
             if let Some(sender) = sender {
                 // Ignore the error: after a timeout the receiver was dropped and the connection is closed.
-                let _ = sender.send(Bytes::from(response));
+                let _ = sender.send(response);
             }
         }
     };

@@ -10,7 +10,6 @@ use crate::cluster::{BenchCluster, ClusterPlan};
 use crate::scenarios::LoadOptions;
 use crate::statistics::ms;
 use crate::topics;
-use crate::wire::BenchConnection;
 
 /// Cost of 10,000 partitions in 1, 10 and 1000 topics.
 ///
@@ -38,7 +37,7 @@ pub async fn partitions(options: &LoadOptions) -> Result<()> {
         for broker in &cluster.brokers {
             rss.push(usage::resident_bytes(broker.pid())? as f64 / 1e6);
         }
-        let mut connection = BenchConnection::open(&cluster.brokers[1].address, "admin").await?;
+        let mut connection = cluster.brokers[1].address.connect("admin").await?;
         let requested = Instant::now();
         connection.call(9, &MetadataRequest::default().with_topics(None)).await?;
         let format_values = |values: &[f64]| values.iter().map(|v| format!("{v:.1}")).collect::<Vec<_>>().join(", ");

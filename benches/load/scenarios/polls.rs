@@ -9,7 +9,6 @@ use crate::cluster::BenchCluster;
 use crate::consumer::{ReadUntil, VERSION, fetch_request};
 use crate::scenarios::{LoadOptions, consumer_plan, start};
 use crate::statistics::median;
-use crate::wire::BenchConnection;
 
 pub const PARTITIONS: i32 = 100;
 const POLLS: i32 = 20_000;
@@ -32,7 +31,7 @@ pub async fn polls(options: &LoadOptions) -> Result<()> {
 /// The CPU time of one broker. The topic must be empty and have [`PARTITIONS`] partitions.
 pub async fn micros_per_poll(cluster: &BenchCluster, broker: usize, has_session: bool) -> Result<f64> {
     let plan = consumer_plan(cluster, broker, (0..PARTITIONS).collect(), ReadUntil::Bytes(0));
-    let mut connection = BenchConnection::open(&plan.address, &plan.client_id).await?;
+    let mut connection = plan.address.connect(&plan.client_id).await?;
     let mut request = fetch_request(&plan, &[Offset(0); PARTITIONS as usize]);
     let cpu = cluster.brokers[broker].cpu()?;
     for epoch in 0..POLLS {

@@ -1,12 +1,11 @@
 use std::net::SocketAddr;
 
-use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use milepost::broker::BrokerServer;
 use milepost::protocol::decode;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use milepost_test_support::kafka::{ByteStream, KafkaConnection, encode_body};
 use tokio::net::TcpStream;
 use uuid::Uuid;
 
@@ -14,17 +13,8 @@ use uuid::Uuid;
 pub const GROUP_KEY: i8 = 0;
 pub const TRANSACTION_KEY: i8 = 1;
 
-/// A connection to a broker, with or without TLS.
-pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
-
-impl<C: AsyncRead + AsyncWrite + Unpin + Send + Sync> Connection for C {}
-
 /// A Kafka client with one connection.
-pub struct TestClient {
-    stream: Box<dyn Connection>,
-    correlation_id: i32,
-    client_id: StrBytes,
-}
+pub struct TestClient(KafkaConnection);
 
 impl TestClient {
     pub async fn connect(broker: &BrokerServer) -> TestClient {
@@ -37,13 +27,13 @@ impl TestClient {
 
     pub async fn connect_to(address: SocketAddr, client_id: &'static str) -> TestClient {
         let stream = TcpStream::connect(address).await.unwrap();
-        // Otherwise each request waits 40 ms for the delayed ACK of its length.
+        // Otherwise a pipelined request waits 40 ms for the delayed ACK of the one before.
         stream.set_nodelay(true).unwrap();
         Self::with_connection(stream, client_id)
     }
 
-    pub fn with_connection(connection: impl Connection + 'static, client_id: &'static str) -> TestClient {
-        TestClient { stream: Box::new(connection), correlation_id: 0, client_id: str_bytes(client_id) }
+    pub fn with_connection(connection: impl ByteStream + 'static, client_id: &'static str) -> TestClient {
+        TestClient(KafkaConnection::new(Box::new(connection), client_id))
     }
 
     pub async fn request<A: Decodable + 'static>(&mut self, key: ApiKey, version: i16, request: &impl Encodable) -> A {
@@ -52,39 +42,25 @@ impl TestClient {
     }
 
     pub async fn send(&mut self, key: ApiKey, version: i16, request: &impl Encodable) {
-        self.correlation_id += 1;
-        let header = RequestHeader::default()
-            .with_request_api_key(key as i16)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(self.client_id.clone()));
-        let mut frame = BytesMut::new();
-        header.encode(&mut frame, key.request_header_version(version)).unwrap();
-        request.encode(&mut frame, version).unwrap();
-        self.send_frame(&frame).await;
+        self.0.send_request(key, version, &encode_body(request, version).unwrap()).await.unwrap();
     }
 
     /// Sends a frame with its length.
     pub async fn send_frame(&mut self, frame: &[u8]) {
-        self.stream.write_u32(frame.len() as u32).await.unwrap();
-        self.stream.write_all(frame).await.unwrap();
-        self.stream.flush().await.unwrap();
+        self.0.send(&[&(frame.len() as u32).to_be_bytes(), frame].concat()).await.unwrap();
     }
 
     /// # Panics
     /// If the broker has closed the connection, or sends another response.
     pub async fn receive<A: Decodable + 'static>(&mut self, key: ApiKey, version: i16) -> A {
-        let len = self.stream.read_u32().await.unwrap();
-        let mut response = vec![0; len as usize];
-        self.stream.read_exact(&mut response).await.unwrap();
-        let mut response = Bytes::from(response);
+        let mut response = self.0.receive().await.unwrap();
         ResponseHeader::decode(&mut response, key.response_header_version(version)).unwrap();
         decode(version, response).unwrap()
     }
 
     /// True if the broker closes the connection without another response.
     pub async fn is_closed(&mut self) -> bool {
-        matches!(self.stream.read_u8().await, Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof)
+        matches!(self.0.receive().await, Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof)
     }
 
     /// Creates a topic with the default replication factor, and returns its id.

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -6,13 +7,14 @@ use milepost::broker::{BrokerServer, StartError};
 use milepost::commit::with_shard;
 use milepost::metadata::RootState;
 use milepost::protocol::ErrorCode;
+use milepost::replica::LocalShard;
 use milepost::rpc::RpcResponse;
 use milepost::types::{BrokerId, ShardId};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
-use crate::support::{GROUP_KEY, TEST_TIMEOUT, TestClient, config};
+use crate::support::{GROUP_KEY, TEST_TIMEOUT, TestClient, config, wait_until};
 
 /// Brokers of one cluster in this process, each in its own zone unless started otherwise.
 pub struct TestCluster {
@@ -55,12 +57,16 @@ impl TestCluster {
         self.start_in(&self.data_dir(broker), broker, seeds).await.unwrap()
     }
 
-    /// Starts all brokers one after the other, with these brokers as seeds.
+    /// Starts all brokers one after the other, with these brokers as seeds. Returns when each sees all others alive.
     pub async fn start_all(&self, seeds: &[usize]) -> Vec<BrokerServer> {
         let mut brokers = Vec::new();
         for broker in 0..self.ports.len() {
             brokers.push(self.start(broker, seeds).await);
         }
+        for broker in &brokers {
+            wait_for_metadata(broker, |view| view.brokers().filter(|b| b.alive).count() == brokers.len()).await;
+        }
+        wait_for_replicas(&brokers).await;
         brokers
     }
 }
@@ -90,6 +96,30 @@ pub async fn wait_for_metadata(broker: &BrokerServer, matches: impl Fn(&RootStat
         }
     };
     timeout(TEST_TIMEOUT, matched).await.expect("the metadata never matched");
+}
+
+/// Waits until all replicas on these brokers have applied what any of them has applied now, and have a leader.
+///
+/// A response proves only that a majority has a change. Call this before reading the change at another broker.
+pub async fn wait_for_replicas(brokers: &[BrokerServer]) {
+    let root = brokers.iter().map(|broker| broker.cluster().root().applied().borrow().index).max().unwrap();
+    let mut shards = BTreeMap::new();
+    for shard in brokers.iter().flat_map(|broker| broker.shards().all()) {
+        let index: &mut u64 = shards.entry(shard.id).or_default();
+        *index = shard.replica().applied().0.max(shard.group.applied().borrow().index).max(*index);
+    }
+    for broker in brokers {
+        let cluster = broker.cluster();
+        cluster.root().wait_applied(root, TEST_TIMEOUT).await.expect("a replica of the root shard is behind");
+        wait_until("a controller", async || cluster.controller().is_some()).await;
+        for (&id, &index) in &shards {
+            let is_voter = || cluster.view().shard(id).is_some_and(|shard| shard.voters.contains(&cluster.node_id()));
+            let is_current =
+                |shard: &LocalShard| shard.group.applied().borrow().index >= index && shard.leader().is_some();
+            let is_done = async || !is_voter() || broker.shards().get(id).is_some_and(|shard| is_current(&shard));
+            wait_until("a replica to catch up", is_done).await;
+        }
+    }
 }
 
 /// Repeats FindCoordinator until the coordinator is one of these brokers and `condition` holds for its id. Returns its

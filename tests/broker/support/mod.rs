@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 pub use client::{GROUP_KEY, TRANSACTION_KEY, TestClient, str_bytes};
 pub use cluster::{
     ReservedPort, TestCluster, call_group_coordinator, call_shard, coordinator_of, shut_down_all, wait_for_metadata,
+    wait_for_replicas,
 };
 pub use topic::{T0, TOPIC, TestTopic, batches, idempotent_options, record_batch};
 

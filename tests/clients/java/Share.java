@@ -43,6 +43,10 @@ public class Share {
             var earliest = new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
             var group = new ConfigResource(ConfigResource.Type.GROUP, topic);
             admin.incrementalAlterConfigs(Map.of(group, List.of(earliest))).all().get();
+            // Another broker may apply the change a moment later.
+            while (!admin.describeConfigs(List.of(group)).all().get().get(group).get("share.auto.offset.reset").value().equals("earliest")) {
+                Thread.sleep(20);
+            }
         }
         int[] counts = new int[2];
         Thread[] members = {member(common, topic, counts, 0), member(common, topic, counts, 1)};

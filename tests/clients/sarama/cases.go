@@ -37,6 +37,19 @@ func expect(label string, got, due any) error {
 	return nil
 }
 
+// eventually repeats a read after a change: another broker may respond, and apply the change a moment later.
+func eventually(label string, due any, read func() (any, error)) error {
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+		got, err := read()
+		if err != nil {
+			return err
+		}
+		if err = expect(label, got, due); err == nil || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
 func topics(c *cluster) error {
 	name, err := c.topic("topics", 3, nil)
 	if err != nil {
@@ -50,11 +63,14 @@ func topics(c *cluster) error {
 		if err := c.admin.CreatePartitions(name, 5, nil, false); err != nil {
 			return err
 		}
-		described, err := c.admin.DescribeTopics([]string{name})
+		err := eventually("partitions", 5, func() (any, error) {
+			described, err := c.admin.DescribeTopics([]string{name})
+			if err != nil {
+				return nil, err
+			}
+			return len(described[0].Partitions), nil
+		})
 		if err != nil {
-			return err
-		}
-		if err := expect("partitions", len(described[0].Partitions), 5); err != nil {
 			return err
 		}
 	}
@@ -248,11 +264,7 @@ func deleted(c *cluster) error {
 	if err := c.admin.DeleteRecords(topic, map[int32]int64{0: 4}); err != nil {
 		return err
 	}
-	oldest, err := c.client.GetOffset(topic, 0, sarama.OffsetOldest)
-	if err != nil {
-		return err
-	}
-	return expect("oldest", oldest, 4)
+	return eventually("oldest", 4, func() (any, error) { return c.client.GetOffset(topic, 0, sarama.OffsetOldest) })
 }
 
 func settings(c *cluster) error {
@@ -270,24 +282,16 @@ func settings(c *cluster) error {
 	}
 	names := []string{"max.message.bytes", "min.insync.replicas", "retention.ms"}
 	resource := sarama.ConfigResource{Type: sarama.TopicResource, Name: topic, ConfigNames: names}
-	// Another broker may respond, and apply the change a moment later.
 	due := "[max.message.bytes=2000000 min.insync.replicas=2 retention.ms=604800000]"
-	deadline := time.Now().Add(10 * time.Second)
-	for {
+	return eventually("settings", due, func() (any, error) {
 		entries, err := c.admin.DescribeConfig(resource)
-		if err != nil {
-			return err
-		}
 		var described []string
 		for _, entry := range entries {
 			described = append(described, entry.Name+"="+entry.Value)
 		}
 		slices.Sort(described)
-		if err = expect("settings", described, due); err == nil || time.Now().After(deadline) {
-			return err
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+		return described, err
+	})
 }
 
 // The same as Kafka without an authorizer.

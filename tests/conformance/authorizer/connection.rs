@@ -3,12 +3,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::Request;
 use milepost::api::find_api;
 use milepost::protocol::decode;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use milepost_test_support::kafka::{KafkaConnection, encode_body};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
@@ -43,29 +43,23 @@ impl EncodedRequest {
         R::Response: Debug + 'static,
     {
         let api = ApiKey::try_from(R::KEY).expect("the key of a request");
-        let mut body = BytesMut::new();
-        request.encode(&mut body, version).unwrap_or_else(|e| panic!("{api:?}: {e}"));
         EncodedRequest {
             api,
             version,
-            body: body.freeze(),
+            body: encode_body(request, version).unwrap_or_else(|e| panic!("{api:?}: {e}")),
             describe: |version, body| Ok(format!("{:?}", decode::<R::Response>(version, body)?)),
         }
     }
 }
 
-pub struct Connection {
-    stream: TcpStream,
-}
+pub struct Connection(KafkaConnection<TcpStream>);
 
 impl Connection {
     /// Connects from a loopback address, which the broker sees as the host of the client.
     pub async fn open(host: IpAddr, broker: SocketAddr) -> Result<Connection> {
         let socket = TcpSocket::new_v4()?;
         socket.bind(SocketAddr::new(host, 0))?;
-        // Otherwise each request waits 40 ms for the delayed ACK of its length.
-        socket.set_nodelay(true)?;
-        Ok(Connection { stream: socket.connect(broker).await? })
+        Ok(Connection(KafkaConnection::new(socket.connect(broker).await?, "authorizer")))
     }
 
     pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response>
@@ -83,25 +77,7 @@ impl Connection {
 
     /// Returns the body of the response.
     async fn exchange(&mut self, request: &EncodedRequest) -> Result<Bytes> {
-        let EncodedRequest { api, version, body, .. } = request;
-        let header = RequestHeader::default()
-            .with_request_api_key(*api as i16)
-            .with_request_api_version(*version)
-            .with_client_id(Some(StrBytes::from_static_str("authorizer")));
-        let mut frame = BytesMut::new();
-        header.encode(&mut frame, api.request_header_version(*version))?;
-        frame.extend_from_slice(body);
-        self.stream.write_u32(frame.len() as u32).await?;
-        self.stream.write_all(&frame).await?;
-        let response = async {
-            let len = self.stream.read_u32().await?;
-            let mut response = vec![0; len as usize];
-            self.stream.read_exact(&mut response).await?;
-            anyhow::Ok(Bytes::from(response))
-        };
-        let response = timeout(RESPONSE_TIMEOUT, response).await.context("no response")?;
-        let mut response = response.context("the broker has closed the connection")?;
-        ResponseHeader::decode(&mut response, api.response_header_version(*version))?;
-        Ok(response)
+        let response = self.0.exchange(request.api, request.version, &request.body);
+        timeout(RESPONSE_TIMEOUT, response).await.context("no response")?
     }
 }

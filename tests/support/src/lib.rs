@@ -2,5 +2,6 @@
 
 pub mod fuzz;
 pub mod golden;
+pub mod kafka;
 pub mod s3;
 pub mod usage;
