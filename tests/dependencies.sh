@@ -5,13 +5,14 @@
 # database. `cargo deny fetch db` gets or updates one.
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-VERSION=0.19.0 TOOLS=${CARGO_TARGET_DIR:-$PWD/target}/cargo-deny
-PATH=$TOOLS/bin:$PATH
+. tests/lib/tools.sh
+VERSION=0.19.0
 
-# Building it takes several minutes.
-command -v cargo-deny >/dev/null ||
-    micromamba create -y -q -p "$TOOLS" -c conda-forge "cargo-deny=$VERSION" >/dev/null ||
-    cargo install --quiet --locked --debug --root "$TOOLS" "cargo-deny@$VERSION"
+if ! conda_program cargo-deny cargo-deny "$VERSION"; then
+    # Building it takes several minutes.
+    install_once "cargo-deny-$VERSION" cargo install --quiet --locked --debug "cargo-deny@$VERSION" --root
+    PATH=$PATH:$TOOLS_DIR/cargo-deny-$VERSION/bin
+fi
 
 checks=(licenses sources bans)
 if compgen -G "${CARGO_HOME:-$HOME/.cargo}/advisory-dbs/*/crates" >/dev/null; then

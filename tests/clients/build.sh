@@ -10,15 +10,27 @@ RDKAFKA_ZONE_LOAD=$RDKAFKA_CASES_TARGET/debug/zone-load
 
 . "$RDKAFKA_CASES_DIR/../../lib/tools.sh"
 
-# Links the build of conda-forge. Without micromamba or pkg-config, the same version is compiled, which takes minutes.
+# The wheel confluent-kafka contains the librdkafka of its version. The library does not depend on the version of Python.
+unpack_librdkafka() { # VERSION DIRECTORY
+    python3 -m venv "$2/venv" &&
+        "$2/venv/bin/pip" install --quiet --disable-pip-version-check --no-deps --only-binary :all: --python-version 3.12 \
+            --target "$2/wheel" "confluent-kafka==$1" &&
+        mv "$2/wheel/confluent_kafka.libs" "$2/lib" && rm -rf "$2/venv" "$2/wheel" &&
+        ln -sr "$2"/lib/librdkafka-*.so* "$2/lib/librdkafka.so"
+}
+
+# Links the library of the wheel. If there is none for this system, the same version is compiled, which takes minutes.
 rdkafka_cargo() ( # COMMAND
-    local version=2.12.1 features=()
-    local libraries=$TOOLS_DIR/librdkafka-$version/lib
-    if command -v pkg-config >/dev/null && install_conda librdkafka "$version"; then
-        export PKG_CONFIG_PATH=$libraries/pkgconfig CARGO_ENCODED_RUSTFLAGS=-Clink-arg=-Wl,-rpath,$libraries
-        features=(--no-default-features --features rdkafka/dynamic-linking)
+    local version=2.12.1 options=()
+    local libraries=$TOOLS_DIR/confluent-kafka-$version/lib
+    if install_once "confluent-kafka-$version" unpack_librdkafka "$version"; then
+        export CARGO_ENCODED_RUSTFLAGS=-L$libraries$'\x1f'-Clink-arg=-Wl,-rpath,$libraries
+        # Replaces the build script of rdkafka-sys, which would need pkg-config.
+        options=(--no-default-features --config "target.$(rustc --print host-tuple).rdkafka.rustc-link-lib=['rdkafka']")
+    else
+        echo "no prebuilt librdkafka: compiling it" >&2
     fi
-    cd "$RDKAFKA_CASES_DIR" && CARGO_TARGET_DIR=$RDKAFKA_CASES_TARGET cargo "$1" --quiet --locked "${features[@]}"
+    cd "$RDKAFKA_CASES_DIR" && CARGO_TARGET_DIR=$RDKAFKA_CASES_TARGET cargo "$1" --quiet --locked "${options[@]}"
 )
 
 build_rdkafka_cases() { rdkafka_cargo build; }

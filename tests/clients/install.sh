@@ -3,6 +3,8 @@
 STOCK_DIR=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 STOCK_BUILD=${CARGO_TARGET_DIR:-$(cd "$STOCK_DIR/../.." && pwd)/target}/clients
 
+. "$STOCK_DIR/../lib/tools.sh"
+
 install_python() {
     local stamp=$STOCK_BUILD/python/installed
     [ "$stamp" -nt "$STOCK_DIR/python/requirements.txt" ] && return
@@ -29,10 +31,4 @@ install_go() { # NAME is a directory next to this file
     (cd "$STOCK_DIR/$1" && go build -o "$STOCK_BUILD/$1" .)
 }
 
-install_kcat() { command -v kcat >/dev/null || install_debian kcat; }
-
-# Waits for other tests that install packages: apt-get fails if it is already running.
-install_debian() { # PACKAGE…
-    DEBIAN_FRONTEND=noninteractive flock --close /var/lib/apt \
-        sh -c 'apt-get update -q && apt-get install -y -q --no-install-recommends "$@"' - "$@" >/dev/null
-}
+install_kcat() { debian_program kcat kcat; }

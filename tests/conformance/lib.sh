@@ -124,15 +124,17 @@ end() {
 # Copies the source of a crate from the registry to $CONFORMANCE_BUILD/NAME.
 crate_source() { # NAME VERSION
     local copy=$CONFORMANCE_BUILD/$1 fetch=$CONFORMANCE_BUILD/fetch-$1 manifest
-    [ -e "$copy/.fetched-$2" ] && return
+    [ -e "$copy/.copied-$2" ] && return
     rm -rf "$fetch" "$copy" && mkdir -p "$fetch/src" && touch "$fetch/src/lib.rs"
     printf '[workspace]\n[package]\nname = "fetch"\nversion = "0.0.0"\n[dependencies]\n%s = "=%s"\n' "$1" "$2" >"$fetch/Cargo.toml"
     manifest=$(cargo metadata --quiet --format-version 1 --manifest-path "$fetch/Cargo.toml" |
         python3 -c 'import json, sys
 print(next(p["manifest_path"] for p in json.load(sys.stdin)["packages"] if p["name"] == sys.argv[1]))' "$1") || return
     cp -r "$(dirname "$manifest")" "$copy" && chmod -R u+w "$copy" && rm -rf "$fetch" || return
+    # With this file rustup would download the crate's own toolchain.
+    rm -f "$copy"/rust-toolchain{,.toml}
     # Without its own workspace cargo would look for the crate in ours.
-    printf '\n[workspace]\n' >>"$copy/Cargo.toml" && touch "$copy/.fetched-$2"
+    printf '\n[workspace]\n' >>"$copy/Cargo.toml" && touch "$copy/.copied-$2"
 }
 
 # Builds the integration tests of a crate and prints the paths of the binaries. Both Rust suites share a target
@@ -142,7 +144,7 @@ crate_tests() { # NAME TEST…
     local name=$1 test args=()
     shift
     for test in "$@"; do args+=(--test "$test"); done
-    (cd "$CONFORMANCE_BUILD/$name" && RUSTUP_TOOLCHAIN=${RUSTUP_TOOLCHAIN:-stable} CARGO_TARGET_DIR=$CONFORMANCE_BUILD/cargo \
+    (cd "$CONFORMANCE_BUILD/$name" && CARGO_TARGET_DIR=$CONFORMANCE_BUILD/cargo \
         CFLAGS='-O0 -g0' CXXFLAGS='-O0 -g0' cargo test --no-run "${args[@]}" 2>&1) |
         tee "$CONFORMANCE_BUILD/$name.build.log" | sed -n 's/^ *Executable .*(\(.*\))$/\1/p'
     return "${PIPESTATUS[0]}"

@@ -21,7 +21,10 @@ prepare() {
     crate_source rdkafka-sys 4.10.0+2.12.1 || return
     [ -x "$SOURCE/tests/test-runner" ] && return
     # Three tests need rapidjson to read statistics and skip themselves without it.
-    [ -e /usr/include/rapidjson/document.h ] || install_debian rapidjson-dev || return
+    if ! c++ -E -x c++ - <<<'#include <rapidjson/document.h>' >/dev/null 2>&1; then
+        install_debian rapidjson-dev || { echo "install the headers of rapidjson" >&2 && return 1; }
+        local -x CPATH=$TOOLS_DIR/rapidjson-dev/usr/include${CPATH:+:$CPATH}
+    fi
     # Not optimised: the tests are built once and run for seconds.
     (cd "$SOURCE" && ./configure --disable-curl && make -j"${JOBS:-2}" libs &&
         make -j"${JOBS:-2}" -C tests CPPFLAGS='-fPIC -I../src -I../../src' build) \

@@ -5,7 +5,7 @@ set -u
 export TEST_SECONDS_MAX=${TEST_SECONDS_MAX:-120}
 
 # The version of rsasl in its lock file does not compile with current versions of Rust.
-newer_rsasl() { (cd "$CONFORMANCE_BUILD/rskafka" && RUSTUP_TOOLCHAIN=${RUSTUP_TOOLCHAIN:-stable} cargo update --quiet -p rsasl); }
+newer_rsasl() { (cd "$CONFORMANCE_BUILD/rskafka" && cargo update --quiet -p rsasl --precise 2.3.1); }
 
 { crate_source rskafka 0.6.0 && newer_rsasl && programs=$(crate_tests rskafka client consumer produce_consume producer); } ||
     fail "building rskafka's tests"

@@ -13,6 +13,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 install_browser() {
     local there=$STOCK_BUILD/console
     if ! command -v chromium >/dev/null; then
+        [ "$EUID" -eq 0 ] && command -v apt-get >/dev/null || fail "chromium is not on PATH: install it, and the font Inter"
         apt-get update -q >/dev/null && DEBIAN_FRONTEND=noninteractive apt-get install -y -q chromium fonts-inter >/dev/null || return
     fi
     mkdir -p "$there" && cp "$here"/*.js "$there/" || return

@@ -8,10 +8,7 @@
 COPY=$TEST_DIR/copy
 LOAD_PIDS=()
 
-install_prometheus() {
-    command -v prometheus >/dev/null && command -v promtool >/dev/null && return
-    install_debian prometheus
-}
+install_prometheus() { debian_program prometheus prometheus && debian_program promtool prometheus; }
 
 prepare_monitoring() {
     install_prometheus && install_python && cluster_build || fail "installing the tools"

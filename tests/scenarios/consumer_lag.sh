@@ -19,7 +19,7 @@ check() {
 }
 
 install_python && install_java || fail "installing the clients"
-command -v promtool >/dev/null || install_debian prometheus || fail "installing promtool"
+debian_program promtool prometheus || fail "installing promtool"
 
 cluster_start "$TEST_DIR/fresh" 3 || fail "starting the cluster"
 check records || fail "lag in records"
