@@ -1,20 +1,21 @@
 #!/usr/bin/env bash
 # Builds the packages for the architecture of this machine, a Debian system. Needs no Docker daemon.
 #
-#   packaging/build.sh [--binary PATH] [--out DIR] [--revision N] [PACKAGE…]
+#   packaging/build.sh [--pgo | --binary PATH] [--out DIR] [--revision N] [PACKAGE…]
 #
 # PACKAGE is tar, deb, rpm, image, chart or debug; by default all are built. Without --binary, build_broker.sh builds the
-# broker, which takes a long time. DIR (target/packages) gets the packages instead of earlier ones. The version is that in
-# Cargo.toml. N (1) distinguishes deb and rpm packages of one version.
+# broker; with --pgo it uses profile-guided optimization, which takes three builds. DIR (target/packages) gets the packages
+# instead of earlier ones. The version is that in Cargo.toml. N (1) distinguishes deb and rpm packages of one version.
 set -euo pipefail
 umask 022
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/install_tools.sh"
 
-binary='' out=$TARGET_DIR/packages revision=1 packages=()
+binary='' out=$TARGET_DIR/packages revision=1 packages=() pgo=''
 while [ $# -gt 0 ]; do
     case $1 in
     --binary) binary=$(realpath "$2") && shift ;;
+    --pgo) pgo=--pgo ;;
     --out) out=$(realpath -m "$2") && shift ;;
     --revision) revision=$2 && shift ;;
     tar | deb | rpm | image | chart | debug) packages+=("$1") ;;
@@ -22,6 +23,7 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
+[ -z "$pgo" ] || [ -z "$binary" ] || { echo '--pgo builds a broker, so it cannot be used with --binary' >&2 && exit 2; }
 [ ${#packages[@]} -gt 0 ] || packages=(tar deb rpm image chart debug)
 
 manifest() { sed -n "s/^$1 = \"\(.*\)\"$/\1/p" "$ROOT/Cargo.toml" | head -n 1; }
@@ -145,7 +147,7 @@ build_debug() {
 install_build_tools
 if [ -z "$binary" ]; then
     commit=$(git -C "$ROOT" describe --always --dirty --abbrev=12 --exclude '*')
-    binary=$(MILEPOST_BUILD_COMMIT=$commit "$HERE/build_broker.sh")
+    binary=$(MILEPOST_BUILD_COMMIT=$commit "$HERE/build_broker.sh" ${pgo:+"$pgo"})
 fi
 found=$("$binary" --version)
 [[ $found == "milepost $VERSION "* ]] || { echo "$binary is $found, but Cargo.toml has $VERSION" >&2 && exit 1; }

@@ -1,11 +1,21 @@
 #!/usr/bin/env bash
-# Builds the broker of the packages with profile-guided optimization, and prints its path. Allow two hours on two cores.
+# Builds the broker of the packages with the profile `dist`, and prints its path.
 #
-# A first build counts its branches and calls while the load benchmark runs. The second build is optimized for these counts.
+#   packaging/build_broker.sh [--pgo]
+#
+# --pgo adds profile-guided optimization; allow two hours on two cores. A first build counts its branches and calls while
+# the load benchmark runs. The second build is optimized for these counts.
 set -euo pipefail
+[[ $* == '' || $* == --pgo ]] || { sed -n '2,7s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
 . "$(dirname "${BASH_SOURCE[0]}")/install_tools.sh"
 TARGET_DIR=$(realpath -m "$TARGET_DIR")
 cd "$ROOT"
+if [ "${1:-}" != --pgo ]; then
+    cargo build --locked --profile dist --bin milepost --target-dir "$TARGET_DIR"
+    echo "$TARGET_DIR/dist/milepost"
+    exit
+fi
+
 HOST=$(rustc --print host-tuple)
 LLVM_VERSION=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 PROFILES=$TARGET_DIR/profiles
