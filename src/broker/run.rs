@@ -32,7 +32,7 @@ use crate::lifecycle::{
     Compactor, CostBudget, LogCleaner, ObjectPublisher, Repairer, RetentionLookups, advance_settled_watermarks,
     apply_retention_with, concurrent_jobs, expire_damage_reports,
 };
-use crate::metadata::Cluster;
+use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
 use crate::produce::ProduceService;
 use crate::quota::Quotas;
 use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, ShardReplica, StateCopies};
@@ -113,6 +113,8 @@ impl BrokerServer {
         store: Option<Arc<dyn ObjectStore>>,
         readiness: Readiness,
     ) -> Result<BrokerServer, StartError> {
+        // Before the probe, which writes to the store: that may be a part of a data directory that must stay as it is.
+        DirectoryIdentity::load(&config.data_dir).map_err(JoinError::from)?;
         let http = open_http(&config, &readiness).await?;
         let report_wait = |reason: String| readiness.set(ReadinessState::Joining(reason));
         report_wait("waiting for the object store".to_owned());

@@ -182,8 +182,8 @@ settings! {
     /// Memory of the whole process, which is divided among the read cache and all buffers [default: the limit of the
     /// control group; without one 2.9GiB, or 3/4 of a smaller machine]
     memory: ByteSize,
-    /// Memory for requests in progress. Responses use up to 3/8 as much in addition, decoding up to 768MiB for short
-    /// times [default: a share of memory]
+    /// Memory for requests in progress. Responses, decoding, rebalances and recompression use up to about twice as
+    /// much in addition [default: a share of memory]
     memory_bytes_max: ByteSize,
     /// Memory of the read cache [default: a share of memory]
     cache_bytes: ByteSize,

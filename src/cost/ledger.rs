@@ -124,6 +124,14 @@ impl CostLedger {
         }
     }
 
+    /// The bytes exchanged with all clients, including packet headers.
+    pub(crate) fn client_wire_bytes(&self) -> WireBytes {
+        self.state().client_wire_bytes.values().fold(WireBytes::default(), |sum, wire| WireBytes {
+            received: sum.received + wire.received,
+            sent: sum.sent + wire.sent,
+        })
+    }
+
     /// The referenced bytes of each account in the shards that this broker leads. At most ten seconds old.
     pub fn stored_bytes(&self) -> BTreeMap<String, u64> {
         let state = self.state();

@@ -341,8 +341,8 @@ impl FetchService {
         Some(zone.to_owned())
     }
 
-    /// Returns a live replica in the reader's rack if this broker is not there (KIP-392). It is the broker that
-    /// Metadata responses name to clients of that zone as the partition's leader.
+    /// Returns a live replica in the reader's rack if this broker is not there (KIP-392). The partitions are assigned
+    /// in turn to the voters in that zone, so it may not be the serving broker.
     fn preferred_replica(&self, params: &FetchParams, location: &PartitionLocation) -> Option<BrokerId> {
         let reader_zone = params.other_zone.as_ref()?;
         let view = self.cluster.view();

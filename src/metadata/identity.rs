@@ -40,6 +40,16 @@ struct LevelField {
     format_level: FormatLevel,
 }
 
+const BEFORE_LEVELS: &str = "this data directory was written by a build without format levels, such as commit 586fbfd, \
+    and this release cannot open it. It is intact: keep it and its bucket, and see \"Data of 586fbfd\" in docs/upgrades.md";
+
+/// Builds without format levels wrote all other fields.
+fn is_before_levels(json: &[u8]) -> bool {
+    let Ok(mut fields) = serde_json::from_slice::<serde_json::Map<_, _>>(json) else { return false };
+    fields.insert("format_level".to_owned(), FormatLevel::FIRST.0.into()).is_none()
+        && serde_json::from_value::<DirectoryIdentity>(fields.into()).is_ok()
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error("{}: {cause}", path.display())]
@@ -56,7 +66,8 @@ impl DirectoryIdentity {
     }
 
     /// # Errors
-    /// The file cannot be read, or the data directory belongs to a newer release. Nothing in it may be opened then.
+    /// The file cannot be read, or the data directory has formats that this release does not support. Nothing in it
+    /// may be opened then.
     pub fn load(data_dir: &Path) -> Result<Option<DirectoryIdentity>, IdentityError> {
         let path = identity_path(data_dir);
         let bytes = match fs::read(&path) {
@@ -64,6 +75,9 @@ impl DirectoryIdentity {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(cause) => return Err(IdentityError::Io { path, cause }),
         };
+        if is_before_levels(&bytes) {
+            return Err(IdentityError::Io { path, cause: io::Error::new(io::ErrorKind::Unsupported, BEFORE_LEVELS) });
+        }
         let damaged = |e: serde_json::Error| IdentityError::Damaged { path: path.clone(), reason: e.to_string() };
         let LevelField { format_level } = serde_json::from_slice(&bytes).map_err(damaged)?;
         check_readable(format_level).map_err(IdentityError::UnsupportedLevel)?;

@@ -205,7 +205,11 @@ async fn read_bucket(bucket: &BucketRef<'_>, deadline: Instant) -> Result<Cluste
     let corrupt = |e: serde_json::Error| StorageError::corrupt(&key, e);
     let FormatField { format } = serde_json::from_slice(&json).map_err(corrupt)?;
     if format != FORMAT {
-        let reason = format!("the store has format {format}, this version supports {FORMAT}");
+        let mut reason = format!("the store has format {format}, this version supports {FORMAT}");
+        if format < FORMAT {
+            reason += ". It was written by a build without format levels, such as commit 586fbfd: keep it, and see \
+                       \"Data of 586fbfd\" in docs/upgrades.md";
+        }
         return Err(bucket.annotate_error(StorageError::refused("marker", reason)));
     }
     let marker: ClusterMarker = serde_json::from_slice(&json).map_err(corrupt)?;

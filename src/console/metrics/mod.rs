@@ -1,5 +1,6 @@
 //! `/metrics`: the metrics of this broker. docs/metrics.md lists them.
 
+mod aliases;
 mod process;
 mod requests;
 mod resources;
@@ -122,7 +123,8 @@ impl Collector for MetricSources {
         self.encode_hedges(&mut encoder)?;
         self.encode_lifecycle(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
-        self.encode_peers(&mut encoder)
+        self.encode_peers(&mut encoder)?;
+        self.encode_aliases(&mut encoder)
     }
 }
 
