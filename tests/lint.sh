@@ -39,6 +39,11 @@ new_files '*.py' ':!tests' | xargs -r "$LINTERS/bin/mypy" --strict --cache-dir /
 # Reports and the names of commands may grow. All other files have formats that every later release must read.
 git diff --no-renames --name-only --diff-filter=MD --exit-code "$RELEASE" -- tests/golden \
     ':!tests/golden/cli' ':!tests/golden/config' ':!tests/golden/console' ':!*/inspection.hex' || fail "golden files of the release have changed"
+# What was recorded from a release stays as it was added.
+for file in tests/golden/releases/*/*; do
+    added=$(git log -1 --no-renames --diff-filter=A --format=%H -- "$file")
+    [ -z "$added" ] || git diff --quiet "$added" -- "$file" || fail "$file has changed since it was recorded"
+done
 
 while read -r script; do
     [[ $(head -c 2 "$script") != '#!' ]] || grep -qF " $script" tests/steps || fail "$script has no row in tests/steps"

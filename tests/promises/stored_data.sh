@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# What each release has stored opens whole: as it is, after the format level was raised, and after more writes and a restart.
+#
+#   tests/promises/stored_data.sh                     checks every tests/golden/releases/*/data.tar.gz
+#   tests/promises/stored_data.sh RELEASE BINARY      records that archive with a release, and what it read from it
+set -u
+HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+# shellcheck source=../lib/test_cluster.sh
+. "$HERE/../lib/test_cluster.sh"
+. "$HERE/../clients/install.sh"
+RELEASES=$HERE/../golden/releases CLUSTER_STORES=directory
+
+client() { # COMMAND [FILE]
+    "$STOCK_BUILD/python/bin/python" "$HERE/stored_data.py" "$CLUSTER_BOOTSTRAP" "$SASL" "${CLUSTER_METRICS[1]}" "$@" ||
+        fail "stored_data.py $*"
+}
+
+# Nothing may expire, however old the archive is.
+start() { # DIRECTORY
+    SASL=127.0.0.1:$(python3 "$CLUSTER_ROOT/examples/free_ports.py" 9501)
+    CLUSTER_LISTENERS[1]=,SASL_PLAINTEXT://$SASL
+    CLUSTER_ARGS[1]="--sasl-enabled-mechanisms SCRAM-SHA-256,SCRAM-SHA-512 --authorizer acl --super-users User:ANONYMOUS
+        --offsets-retention 100years --transactional-id-expiration 100years --group-initial-rebalance-delay 0s ${2:-}"
+    cluster_start "$1" 1 || fail "starting the broker"
+}
+
+record() { # RELEASE BINARY
+    CLUSTER_BINARY[1]=$2
+    start "$TEST_DIR/$1" "--compaction-delay-max 1s --gc-interval 1s"
+    client write-old
+    cluster_stop
+    # The newest records stay in write-ahead objects, and the newest entries are in no snapshot.
+    start "$TEST_DIR/$1"
+    client write-new
+    mkdir -p "$RELEASES/$1" && client record "$RELEASES/$1/content.json"
+    "$2" topics describe orders --bootstrap "$CLUSTER_BOOTSTRAP"
+    cluster_kill_broker 1
+    tar -C "$CLUSTER_DIR" --owner 0 --group 0 --numeric-owner -czvf "$RELEASES/$1/data.tar.gz" broker-1 store
+}
+
+check() { # RELEASE
+    local content=$RELEASES/$1/content.json
+    mkdir "$TEST_DIR/$1"
+    tar -C "$TEST_DIR/$1" --no-same-owner -xzf "$RELEASES/$1/data.tar.gz" || fail "unpacking the data of $1"
+    start "$TEST_DIR/$1"
+    client compare "$content"
+    audit || fail "audit"
+    "$CLUSTER_BIN/milepost" finalize-upgrade --bootstrap "$CLUSTER_BOOTSTRAP" || fail "raising the format level"
+    cluster_stop
+    start "$TEST_DIR/$1" "--compaction-delay-max 1s --gc-interval 1s"
+    client compare-compacted "$content"
+    client resume "$content"
+    cluster_stop
+    start "$TEST_DIR/$1"
+    client compare-resumed "$content"
+    audit || fail "audit after compaction"
+    cluster_stop
+    echo "the data of $1 is whole"
+}
+
+install_python || fail "installing the clients"
+if [ $# -gt 0 ]; then
+    record "$1" "$2"
+else
+    for content in "$RELEASES"/*/content.json; do check "$(basename "$(dirname "$content")")"; done
+fi
