@@ -17,7 +17,7 @@ use crate::cli::table::{print_report, table};
 use crate::config::{
     Cli, ClusterArgs, Config, ConfigCommand, ListenerConfig, ReferenceFormat, ServeArgs, man_page, markdown_reference,
 };
-use crate::metadata::read_initial_credentials;
+use crate::metadata::{DirectoryIdentity, IdentityError, read_initial_credentials};
 use crate::server::Jwks;
 use crate::status::{SettingsReport, settings_report};
 use crate::storage;
@@ -113,6 +113,12 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
         None => {}
     }
     check_directory(&config.data_dir).context("data_dir")?;
+    // Other errors are left to the broker: the user of this command may not be allowed to read the directory.
+    if let Err(IdentityError::Io { cause, .. }) = DirectoryIdentity::load(&config.data_dir)
+        && cause.kind() == ErrorKind::Unsupported
+    {
+        return Err(cause).context("data_dir");
+    }
     if let Some(disk) = &config.cache_disk {
         check_directory(&disk.dir).context("cache_disk_dir")?;
     }

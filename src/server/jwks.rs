@@ -126,8 +126,10 @@ fn is_file(url: &Url) -> bool {
 async fn get(url: &Url) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
     let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let tls = tls.with_safe_default_protocol_versions()?;
-    let uses_tls = url.scheme() == "https";
-    let tls = if uses_tls { tls.with_native_roots()? } else { tls.with_root_certificates(RootCertStore::empty()) };
+    let tls = match url.scheme() {
+        "https" => spawn_blocking(|| tls.with_native_roots()).await.map_err(io::Error::from)??,
+        _ => tls.with_root_certificates(RootCertStore::empty()),
+    };
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
     let client = Client::builder(TokioExecutor::new()).build(connector.https_or_http().enable_http1().build());
     let request = Request::get(url.as_str()).header("user-agent", concat!("milepost/", env!("CARGO_PKG_VERSION")));

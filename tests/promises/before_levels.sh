@@ -23,5 +23,6 @@ mkdir "$OLD"
 tar -C "$OLD" --no-same-owner -xzf "$HERE/../golden/releases/586fbfd/data.tar.gz" || fail "unpacking the data"
 ports=(--listen 127.0.0.1:0 --internal-listen 127.0.0.1:0)
 refused serve "${ports[@]}" --data-dir "$OLD"
+refused config check --probe-store --data-dir "$OLD"
 refused serve "${ports[@]}" --data-dir "$OLD" --store "file://$TEST_DIR/new-bucket"
 refused serve "${ports[@]}" --data-dir "$TEST_DIR/new" --store "file://$OLD/objects"
