@@ -63,7 +63,7 @@ change_to() { # MODE
 
 # Whether a broker responds to the first bytes of a request without TLS, although their version is unknown.
 accepts_plain() { # BROKER
-    (exec 3<>"/dev/tcp/${CLUSTER_INTERNAL[$1]/:/\/}" && printf 'MPRT\0\0\0' >&3 && head -c 4 <&3 | grep -q MPRT)
+    (exec 3<>"/dev/tcp/${CLUSTER_INTERNAL[$1]/:/\/}" && printf 'MPRT\0\0\0\0\0' >&3 && head -c 4 <&3 | grep -q MPRT)
 }
 
 build_rdkafka_cases || fail "building the clients"
