@@ -190,7 +190,8 @@ def main():
     args = parser.parse_args()
     if args.in_namespaces:
         return follow(args.page, args.in_namespaces)
-    subprocess.run(["bash", "-c", ". tests/clients/install.sh && install_kcat"], cwd=ROOT, check=True)
+    install = '. tests/clients/install.sh && install_kcat && printf %s "$PATH"'
+    os.environ["PATH"] = subprocess.check_output(["bash", "-c", install], cwd=ROOT, text=True)
     with tempfile.TemporaryDirectory() as directory:
         clone = Path(directory) / "milepost"
         subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
