@@ -49,10 +49,22 @@ def new_consumer(cluster, group):
                      "auto.offset.reset": "earliest", "enable.partition.eof": True, "isolation.level": "read_committed"})
 
 
+def wait_for_coordinator(consumer, topic):
+    """A new Kafka cluster creates its offsets topic on first use, which can take longer than librdkafka retries."""
+    deadline = time.monotonic() + 120
+    while True:
+        try:
+            return consumer.committed([TopicPartition(topic, 0)], 60)
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_COORDINATOR or time.monotonic() > deadline:
+                raise
+
+
 def read(cluster, topic, group="unused", commit=False):
     """The records of each partition, from the offset of the group on, without their offsets."""
     consumer = new_consumer(cluster, group)
     records = {partition: [] for partition in range(TOPICS[topic][0])}
+    wait_for_coordinator(consumer, topic)
     consumer.assign([TopicPartition(topic, partition) for partition in records])
     remaining = set(records)
     while remaining:
