@@ -336,6 +336,7 @@ components:
                   diverged_shards: *integers
                   throttled_shards: *integer
                   damaged_objects: *integer
+                  bucket_conflict: *boolean
                   certificate_seconds_left: *optional_integer
         shards:
           type: array
