@@ -68,12 +68,16 @@ async fn deprecated_names_count_the_same_as_the_current_ones() {
         assert!(value > 0.0, "{old}");
         assert_eq!(value, read(current).await, "{old}");
     }
-    let response = read_metrics(address).await;
+    // The traffic of connections is collected periodically.
     for (old, direction) in [("client_bytes_in_total", "received"), ("client_bytes_out_total", "sent")] {
-        let is_current = |line: &&str| line.starts_with("milepost_client_bytes_total{") && line.contains(direction);
-        let values = response.lines().filter(is_current).map(|line| line.rsplit(' ').next().unwrap().parse::<f64>());
-        let (value, current) = (read(old).await, values.sum::<Result<f64, _>>().unwrap());
-        assert!(value > 0.0 && value == current, "{old} is {value}, not {current}");
+        let is_counted = async || {
+            let response = read_metrics(address).await;
+            let is_current = |line: &&str| line.starts_with("milepost_client_bytes_total{") && line.contains(direction);
+            let value_of = |line: &str| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap();
+            let current: f64 = response.lines().filter(is_current).map(value_of).sum();
+            current > 0.0 && read(old).await == current
+        };
+        wait_until(old, is_counted).await;
     }
     broker.shut_down().await;
 }
