@@ -10,6 +10,7 @@ kafka) . "$(dirname "${BASH_SOURCE[0]}")/../clients/kafka_cluster.sh" ;;
 esac
 
 TEST_DIR=${TEST_DIR:-$(mktemp -d)}
+mkdir -p "$TEST_DIR"
 # Also with PROFILE=release, an edit compiles only what it affects. Published figures need CARGO_INCREMENTAL=0.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-1}
 
