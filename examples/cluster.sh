@@ -103,6 +103,8 @@ cluster_start_store() {
 cluster_launch_store() {
     local n=$1 waited=0
     local log=$CLUSTER_DIR/logs/s3-$n.log
+    # The new process may truncate it only after the first grep.
+    : >"$log"
     # shellcheck disable=SC2086 # several arguments
     "$CLUSTER_BIN/examples/s3_server" --listen "127.0.0.1:${CLUSTER_S3_PORTS[n]}" --access-key "$AWS_ACCESS_KEY_ID" \
         --secret-key "$AWS_SECRET_ACCESS_KEY" --bucket milepost ${CLUSTER_S3_ARGS:-} >"$log" 2>&1 &
