@@ -3,8 +3,9 @@
 #
 #   run.sh BOOTSTRAP [SUITE…]       suites: rdkafka confluent kafka-python kcat java franz kafkajs kafka-go sarama
 #
-# BROKERS=N is the number of brokers (1); ZONES=az1=HOST:PORT,… adds cases with zones. Prints one line per suite at the
-# end; logs are in target/clients/logs. Exits with 1 if a case failed or a suite did not finish.
+# BROKERS=N is the number of brokers (1); ZONES=az1=HOST:PORT,… adds cases with zones. JOBS=3 suites run at the same time,
+# because they mostly wait. Prints one line per suite at the end; logs are in target/clients/logs. Exits with 1 if a case
+# failed or a suite did not finish.
 set -u
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/build.sh"
@@ -27,16 +28,24 @@ suite() {
     esac
 }
 
-[ $# -gt 0 ] || set -- rdkafka confluent kafka-python kcat java franz kafkajs kafka-go sarama
+# The longest ones first.
+[ $# -gt 0 ] || set -- java rdkafka sarama confluent kafka-python franz kcat kafkajs kafka-go
+# Two suites share this installation.
+[[ " $* " != *" confluent "* ]] || install_python || exit
+for name in "$@"; do
+    while [ "$(jobs -pr | wc -l)" -ge "${JOBS:-3}" ]; do sleep 0.2; done
+    rm -f "$BUILD/logs/$name.passed"
+    { suite "$name" >"$BUILD/logs/$name.log" 2>&1 && touch "$BUILD/logs/$name.passed"; } &
+done
+wait
+
 failed=0 lines=()
 for name in "$@"; do
     log=$BUILD/logs/$name.log
     echo "--- $name"
-    suite "$name" >"$log" 2>&1
-    code=$?
     grep -E '^(ok|FAILED) ' "$log"
     line=$(grep -E ': [0-9]+ passed, [0-9]+ failed$' "$log" | tail -n 1)
-    if [ "$code" -ne 0 ]; then
+    if [ ! -e "$BUILD/logs/$name.passed" ]; then
         failed=1
         tail -n 40 "$log" | cut -c1-400
     fi
