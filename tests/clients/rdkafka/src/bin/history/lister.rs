@@ -18,8 +18,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn run(workload: &Arc<Workload>, zone: &str) -> Result<()> {
     let open = |isolation| Reader::open(workload, zone, Role::Lister, isolation);
     let (stable, all) = (open(Isolation::Committed)?, open(Isolation::Uncommitted)?);
-    while !workload.stop.load(Ordering::Relaxed) {
-        for key in workload.keys_written() {
+    let is_running = || !workload.stop.load(Ordering::Relaxed);
+    while is_running() {
+        // While its broker is dead, each request of a lister takes the whole timeout.
+        for key in workload.keys_written().into_iter().take_while(|_| is_running()) {
             stable.list(key, REQUEST_TIMEOUT);
             all.list(key, REQUEST_TIMEOUT);
             thread::sleep(PAUSE);
