@@ -117,8 +117,8 @@ impl AuditChecker {
                 None => new += 1,
                 // A replica that is slightly behind may have a shorter pointer.
                 Some(other) if other.object == pointer.object && other.start == pointer.start => {}
-                // Or it has not applied the result of a compaction job yet.
-                Some(other) if other.level != pointer.level => new += 1,
+                // Or it has not applied the result of a compaction job yet. Cleaning and erasure keep the level.
+                Some(other) if other.level > 0 || pointer.level > 0 => new += 1,
                 Some(other) => self
                     .report_fault(format!("shard {shard} {:?}: replicas differ: {other:?}, {pointer:?}", partition.id)),
             }
