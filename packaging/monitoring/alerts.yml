@@ -182,6 +182,16 @@ groups:
           summary: No garbage collection has been completed for {{ $value | humanizeDuration }}.
           runbook: docs/runbooks.md#milepostgarbagecollectionlate
 
+      # A pass first waits for object compaction. With the default interval it then has a day.
+      - alert: MilepostErasureLate
+        expr: |
+          milepost_erasure_age_seconds > 1.15 * milepost_erase_interval_seconds + 2 * milepost_compaction_delay_max_seconds
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: Records that were deleted {{ $value | humanizeDuration }} ago may still be in the bucket.
+          runbook: docs/runbooks.md#mileposterasurelate
+
       - alert: MilepostBucketConflict
         expr: max by (namespace, job) (milepost_bucket_conflict) > 0
         labels: {severity: page}

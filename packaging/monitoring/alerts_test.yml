@@ -306,6 +306,25 @@ tests:
               summary: Broker b cannot clean a partition of a compacted topic.
               runbook: docs/runbooks.md#milepostlogcleaningfails
 
+  - name: erasure is late on a broker whose passes do not end
+    interval: 1m
+    input_series:
+      - {series: 'milepost_erase_interval_seconds{job="m",instance="a"}', values: 3600x180}
+      - {series: 'milepost_compaction_delay_max_seconds{job="m",instance="a"}', values: 600x180}
+      - {series: 'milepost_erasure_age_seconds{job="m",instance="a"}', values: 0+60x180}
+      - {series: 'milepost_erase_interval_seconds{job="m",instance="disabled"}', values: 0x180}
+      - {series: 'milepost_compaction_delay_max_seconds{job="m",instance="disabled"}', values: 600x180}
+      - {series: 'milepost_erasure_age_seconds{job="m",instance="disabled"}', values: 0x180}
+    alert_rule_test:
+      - {eval_time: 145m, alertname: MilepostErasureLate, exp_alerts: []}
+      - eval_time: 155m
+        alertname: MilepostErasureLate
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: Records that were deleted 2h 35m 0s ago may still be in the bucket.
+              runbook: docs/runbooks.md#mileposterasurelate
+
   - name: the latest garbage collection of any broker counts
     interval: 1m
     input_series:

@@ -430,7 +430,9 @@ fn start_compaction(
     let retention =
         apply_retention_with(cluster.clone(), shards.clone(), sequencers, store.clone(), configs, metrics, lookups);
     background.push(tokio::spawn(retention));
-    background.extend([tokio::spawn(compactor.run()), tokio::spawn(cleaner.run_with_map(config.cleaner_map_bytes))]);
+    let erasure_metrics = services.lifecycle_metrics.garbage_collection.erasure.clone();
+    background.push(tokio::spawn(compactor.run_erasing(config.erase_interval, erasure_metrics)));
+    background.push(tokio::spawn(cleaner.run_with_map(config.cleaner_map_bytes)));
     background.push(tokio::spawn(expire_damage_reports(cache.damaged().clone(), shards.clone())));
     Repairer { shards: shards.clone(), publisher, catch_up_cache: cache.for_catch_up(), turn: Default::default() }
 }

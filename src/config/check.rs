@@ -103,6 +103,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         cleaner_map_bytes: settings.cleaner_map_bytes.map_or(64 * MIB, |size| size.0),
         lifecycle_cost_percent: settings.lifecycle_cost_percent.unwrap_or(100.0),
         gc_interval: duration(settings.gc_interval, Duration::from_secs(3600)),
+        erase_interval: duration(settings.erase_interval, Duration::from_secs(7 * 24 * 3600)),
         offsets_retention: duration(settings.offsets_retention, Duration::from_secs(7 * 24 * 3600)),
         offsets_topic_partitions: settings.offsets_topic_partitions.unwrap_or(50),
         transaction_max_timeout: duration(settings.transaction_max_timeout, Duration::from_secs(900)),
@@ -307,6 +308,8 @@ fn check_numbers(config: &Config) -> Result<(), ConfigError> {
         "must be at least a second",
     )?;
     require(config.gc_interval >= Duration::from_secs(1), "gc_interval", "must be at least a second")?;
+    let has_erase_interval = config.erase_interval.is_zero() || config.erase_interval >= Duration::from_secs(1);
+    require(has_erase_interval, "erase_interval", "must be 0s, or at least a second")?;
     require(!config.connections_max_idle.is_zero(), "connections_max_idle", "must be more than 0")?;
     require((1..=100_000).contains(&config.num_partitions), "num_partitions", "must be from 1 to 100000")?;
     require(

@@ -136,6 +136,7 @@ const VALUES: &[SettingValue] = &[
     ("prices_file", "/dev/null", "\"/dev/null\""),
     ("cost_plan_dollars_per_month", "900", "900.0"),
     ("gc_interval", "30min", "\"30min\""),
+    ("erase_interval", "2days", "\"2days\""),
     ("offsets_retention", "2days", "\"2days\""),
     ("offsets_topic_partitions", "10", "10"),
     ("transaction_max_timeout", "1h", "\"1h\""),

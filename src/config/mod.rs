@@ -121,6 +121,7 @@ pub struct Config {
     pub compaction_delay_max: Duration,
     pub lifecycle_cost_percent: f64,
     pub cleaner_map_bytes: usize,
+    pub erase_interval: Duration,
     pub offsets_retention: Duration,
     pub offsets_topic_partitions: i32,
     pub transaction_max_timeout: Duration,

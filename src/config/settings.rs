@@ -153,6 +153,8 @@ settings! {
     /// Time between two garbage collection cycles. An unreferenced object is deleted after one to two of them
     /// [default: 1h]
     gc_interval: HumanDuration,
+    /// Time between two passes that remove deleted records from objects with live ones; 0s for none [default: 7days]
+    erase_interval: HumanDuration,
     /// Size of compacted objects [default: 32MiB]
     compacted_object_bytes: ByteSize,
     /// Records are compacted after this time at the latest [default: 10min]

@@ -32,7 +32,7 @@ use crate::types::{Offset, Partition, ShardId, Slot, Timestamp, TopicId, with_ca
 
 /// The limit for the decompressed records of a batch. It must not be a config: a batch that one pass has skipped and a
 /// later one decodes would outlive the tombstones of its keys. This is the default of `max.decompressed.message.bytes`.
-const INFLATED_BYTES_MAX: usize = i32::MAX as usize - 8;
+pub(super) const INFLATED_BYTES_MAX: usize = i32::MAX as usize - 8;
 
 /// A partition whose cleaning has failed is left out for this many pauses.
 const FAILED_BACKOFFS: u32 = 20;
@@ -77,10 +77,15 @@ impl TopicCleaning {
             },
             delete_retention_ms: number("delete.retention.ms"),
             extent_time_max: extent_time_max(RetentionPolicy::of(topic, resolver).as_ref()),
-            earlier_limit: Some(number("max.decompressed.message.bytes") as usize)
-                .filter(|limit| *limit < INFLATED_BYTES_MAX),
+            earlier_limit: earlier_limit(topic, resolver),
         })
     }
+}
+
+/// See [`TopicCleaning::earlier_limit`].
+pub(super) fn earlier_limit(topic: &Topic, resolver: ConfigResolver<'_>) -> Option<usize> {
+    let limit = resolver.topic_number(&topic.configs, "max.decompressed.message.bytes") as usize;
+    (limit < INFLATED_BYTES_MAX).then_some(limit)
 }
 
 /// A partition that is due.

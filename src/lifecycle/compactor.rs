@@ -17,7 +17,8 @@ use crate::lifecycle::compaction_planner::{
     CompactionJob, PlannerInput, cleaning_lag_max, has_waiting_pointers, next_jobs, shortest_delay,
 };
 use crate::lifecycle::cost_budget::{CostBudget, POINTERS_REGARDLESS_OF_COST};
-use crate::lifecycle::metrics::CompactionMetrics;
+use crate::lifecycle::eraser::Eraser;
+use crate::lifecycle::metrics::{CompactionMetrics, ErasureMetrics};
 use crate::lifecycle::publisher::{ObjectPublisher, PublishError, Published};
 use crate::lifecycle::retention::{RetentionPolicies, RetentionPolicy};
 use crate::lifecycle::salvage::is_marked_damaged;
@@ -76,10 +77,18 @@ struct ShardProgress {
     unreadable_extents: Unreadable,
     ignores_budget: bool,
     is_throttled: bool,
+    /// A pass of erasure waits for the jobs of level 1, so they are due regardless of their size and cost.
+    delays_erasure: bool,
 }
 
 impl Compactor {
     pub async fn run(self) {
+        self.run_erasing(Duration::ZERO, Arc::default()).await;
+    }
+
+    /// The same, with a pass of erasure over each shard per interval.
+    pub(crate) async fn run_erasing(self, erase_interval: Duration, erasure_metrics: Arc<ErasureMetrics>) {
+        let mut eraser = Eraser::new(&self, erase_interval, erasure_metrics);
         let mut progress: HashMap<ShardId, ShardProgress> = HashMap::new();
         let mut policies = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), RetentionPolicy::of);
         let mut lags = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), cleaning_lag_max);
@@ -90,9 +99,10 @@ impl Compactor {
                 self.shards.all().into_iter().filter(|shard| shard.group.leadership().borrow().is_ready).collect();
             progress.retain(|id, _| led.iter().any(|shard| shard.id == *id));
             let mut jobs = Vec::new();
-            for shard in led {
+            for shard in &led {
                 let progress = progress.entry(shard.id).or_default();
-                let Some((of_shard, state)) = self.plan(&shard, progress, &policies, lags.get()).await else {
+                progress.delays_erasure = eraser.waits_for(shard.id);
+                let Some((of_shard, state)) = self.plan(shard, progress, &policies, lags.get()).await else {
                     continue;
                 };
                 jobs.extend(of_shard.into_iter().map(|job| (shard.clone(), job, state.clone())));
@@ -110,7 +120,8 @@ impl Compactor {
                     self.run_and_report(&shard, job, &state, unreadable).await;
                 })
                 .await;
-            if !has_jobs {
+            let has_erasure = eraser.take_turn(&led, has_jobs).await;
+            if !has_jobs && !has_erasure {
                 // The measured time may include a pause of the process.
                 sleep((planning_time * PLANNING_SHARE).min(self.delay_max).max(TICK)).await;
             }
@@ -127,6 +138,7 @@ impl Compactor {
     ) -> Option<(Vec<CompactionJob>, ShardState)> {
         let state = shard.replica().read(ShardState::clone);
         let waited = progress.waiting_since.map(|since| since.elapsed()).unwrap_or_default();
+        let waited = if progress.delays_erasure { self.delay_max } else { waited };
         let (object_bytes, delay_max, policies) = (self.object_bytes, self.delay_max, policies.clone());
         let unreadable = self.unreadable_partitions(&self.unreadable, shard.id);
         let unreadable_extents = self.unreadable_partitions(&progress.unreadable_extents, shard.id);
@@ -157,7 +169,7 @@ impl Compactor {
             warn!(shard = shard.id.0, pointers, "too many batch pointers: object compaction ignores its cost budget");
         }
         if !self.budget.allows_jobs(pointers) {
-            jobs.clear();
+            jobs.retain(|job| job.level == 1 && progress.delays_erasure);
         }
         let takes_waiting = jobs.iter().any(|job| job.level == 1);
         progress.waiting_since = match progress.waiting_since {
@@ -218,7 +230,24 @@ impl Compactor {
         let level = job.level;
         let mut unreadable: HashSet<Slot> = job.inputs.iter().map(|input| input.slot).collect();
         self.budget.spend(&job);
-        let mut loaded = load_inputs(&self.catch_up_cache, &self.publisher.object_access, state, job.inputs).await;
+        let loaded = load_inputs(&self.catch_up_cache, &self.publisher.object_access, state, job.inputs).await;
+        let published = self.publish(shard, term, level, loaded).await?;
+        unreadable.retain(|slot| !published.slots.contains(slot));
+        let is_complete = unreadable.is_empty();
+        let now = Instant::now();
+        let unreadable = unreadable.into_iter().map(|slot| ((shard.id, slot), now));
+        left_out.lock().expect("no holder panics").extend(unreadable);
+        Ok(is_complete)
+    }
+
+    /// Leaves out the inputs with new damage.
+    pub(super) async fn publish(
+        &self,
+        shard: &LocalShard,
+        term: u64,
+        level: u8,
+        mut loaded: Vec<LoadedInput>,
+    ) -> Result<Published, PublishError> {
         loaded.retain(|input| !self.has_new_damage(input));
         let damaged = damaged_offsets(&loaded);
         let published = self.publisher.publish(shard.id, term, level, loaded).await?;
@@ -229,19 +258,14 @@ impl Compactor {
                 self.catch_up_cache.damaged().report_pointer(&extent, "object compaction has copied damaged batches");
             }
         }
-        unreadable.retain(|slot| !published.slots.contains(slot));
-        let is_complete = unreadable.is_empty();
-        let now = Instant::now();
-        let unreadable = unreadable.into_iter().map(|slot| ((shard.id, slot), now));
-        left_out.lock().expect("no holder panics").extend(unreadable);
-        let Published { bytes, pointers, replaced, slots } = published;
-        let extents = slots.len() as u64;
+        let Published { bytes, pointers, replaced, .. } = published;
+        let extents = published.slots.len() as u64;
         self.metrics.bytes_written.fetch_add(bytes, Ordering::Relaxed);
         self.metrics.extents_written.fetch_add(replaced, Ordering::Relaxed);
         self.metrics.extents_unused.fetch_add(extents - replaced, Ordering::Relaxed);
         self.metrics.pointers_replaced.fetch_add(pointers, Ordering::Relaxed);
         debug!(shard = shard.id.0, level, pointers, extents, bytes, "pointers compacted");
-        Ok(is_complete)
+        Ok(published)
     }
 }
 

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::runtime::now_ms;
+use crate::types::Timestamp;
+
 /// The work of retention, object compaction, log cleaning and garbage collection on this broker.
 #[derive(Debug, Clone, Default)]
 pub struct LifecycleMetrics {
@@ -65,6 +68,7 @@ pub struct GarbageCollectorMetrics {
     pub requests: AtomicU64,
     /// Two copies of the cluster have used the bucket.
     pub(crate) has_conflict: AtomicBool,
+    pub(crate) erasure: Arc<ErasureMetrics>,
     last_complete: Mutex<Option<Instant>>,
 }
 
@@ -76,5 +80,25 @@ impl GarbageCollectorMetrics {
     /// The time since the last complete cycle of this broker.
     pub fn cycle_age(&self) -> Option<Duration> {
         self.last_complete.lock().expect("no holder panics").map(|completed| completed.elapsed())
+    }
+}
+
+/// Of the shards that this broker leads.
+#[derive(Debug, Default)]
+pub(crate) struct ErasureMetrics {
+    pub passes: AtomicU64,
+    pub failed_passes: AtomicU64,
+    erased_before: Mutex<Option<Timestamp>>,
+}
+
+impl ErasureMetrics {
+    pub(super) fn set_erased_before(&self, time: Option<Timestamp>) {
+        *self.erased_before.lock().expect("no holder panics") = time;
+    }
+
+    /// The longest time since the start of a shard's last complete pass, or of its first interval. It also grows while the eraser hangs.
+    pub fn age(&self) -> Duration {
+        let erased_before = *self.erased_before.lock().expect("no holder panics");
+        Duration::from_millis(erased_before.map_or(0, |time| now_ms().saturating_sub(time).max(0) as u64))
     }
 }

@@ -1,4 +1,4 @@
-//! The lifecycle of stored records: retention, object compaction, log cleaning, and garbage collection of objects.
+//! The lifecycle of stored records: retention, object compaction, log cleaning, erasure, and garbage collection of objects.
 //!
 //! - **In**: applied shard states, topic configs, listings of the object store.
 //! - **Out**: new log start offsets; compacted objects that replace the pointers into many small ones; deleted objects.
@@ -15,6 +15,7 @@
 //! shard leader:  retention ─▶ log start offsets
 //!                object compaction: many small ranges ─▶ one object ─▶ extents
 //!                log cleaning: extents ─▶ extents without outdated records
+//!                erasure: objects with deleted and live records ─▶ objects with the live ones
 //! ```
 
 mod claim;
@@ -24,6 +25,8 @@ mod compacted_object;
 mod compaction_planner;
 mod compactor;
 mod cost_budget;
+mod eraser;
+mod erasure_plan;
 mod extent_builder;
 mod garbage_collector;
 #[cfg(test)]
@@ -45,6 +48,7 @@ mod store_clock;
 mod store_requests;
 mod sweep;
 mod topic_configs;
+mod trim;
 
 pub use cleaner::LogCleaner;
 #[cfg(test)]

@@ -6,6 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::cleaning::CompleteCleaning;
 use crate::entry_kind;
+use crate::erasure::AdvanceErasure;
 use crate::group::{GroupEntry, GroupExpirationBatch, OffsetCommitBatch};
 use crate::object_append::ObjectAppend;
 use crate::object_compaction::ReplacePointers;
@@ -61,6 +62,7 @@ pub enum ShardEntry {
         term: u64,
         clock_ms: u64,
     },
+    AdvanceErasure(AdvanceErasure),
     /// Changes only the format level of the state.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -134,6 +136,7 @@ impl ShardEntry {
             }
             ShardEntry::ReplacePointers(entry) => entry.put(&mut out),
             ShardEntry::CompleteCleaning(entry) => entry.put(&mut out),
+            ShardEntry::AdvanceErasure(entry) => entry.put(&mut out),
             ShardEntry::ExpireProducers { before, slots } => {
                 entry_kind::put(&mut out, entry_kind::EXPIRE_PRODUCERS);
                 varint::put_signed(&mut out, *before);
@@ -217,6 +220,7 @@ impl ShardEntry {
                 ShardEntry::FenceBrokers((0..r.count(3)?).map(|_| BrokerFence::read(&mut r)).collect::<Result<_, _>>()?)
             }
             entry_kind::COMPLETE_CLEANING => ShardEntry::CompleteCleaning(CompleteCleaning::read(&mut r)?),
+            entry_kind::ADVANCE_ERASURE => ShardEntry::AdvanceErasure(AdvanceErasure::read(&mut r)?),
             entry_kind::REPLACE_POINTERS => ShardEntry::ReplacePointers(ReplacePointers::read(&mut r)?),
             entry_kind::EXPIRE_PRODUCERS => ShardEntry::ExpireProducers {
                 before: r.signed()?,

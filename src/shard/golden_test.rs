@@ -355,6 +355,31 @@ fn snapshots_keep_their_bytes() {
 }
 
 #[test]
+fn the_progress_of_erasure_keeps_its_bytes_in_entries_and_snapshots() {
+    let object = ObjectId { broker: BrokerId(6), sequence: 300, kind: ObjectKind::Compacted, ..ObjectId::default() };
+    let mut bytes = BytesMut::new();
+    for position in [
+        ErasurePosition::WriteAhead,
+        ErasurePosition::Partition(Slot(300)),
+        ErasurePosition::Object(object),
+        ErasurePosition::End,
+    ] {
+        let progress = ErasureProgress { erased_before: TIME - 1, started: TIME, has_failed: true, position };
+        let entry = ShardEntry::AdvanceErasure(AdvanceErasure { term: TERM, progress }).encode();
+        assert!((0..entry.len()).all(|len| ShardEntry::decode(&entry[..len]).is_err()));
+        let mut state = ShardState::default();
+        for (term, applied) in [(TERM + 1, None), (TERM, Some(progress))] {
+            state.apply(term, &entry).unwrap();
+            assert_eq!(state.erasure(), applied);
+            assert_eq!(ShardState::from_snapshot(&state.to_snapshot()).unwrap(), state);
+        }
+        varint::put_bytes(&mut bytes, &entry);
+        varint::put_bytes(&mut bytes, &state.to_snapshot());
+    }
+    golden::check("shard/erasure", &bytes);
+}
+
+#[test]
 fn commit_results_keep_their_bytes() {
     let rejections = [
         Rejection::UnknownPartition,

@@ -18,6 +18,7 @@ mod cleaning;
 mod commit_result;
 pub mod entry;
 mod entry_kind;
+mod erasure;
 pub mod group;
 pub mod invariants;
 mod log_start;
@@ -51,6 +52,8 @@ mod transactions_test;
 pub use cleaning::{CleaningProgress, CompleteCleaning};
 pub use commit_result::{CommitResult, EntryOutcome, Rejection, ReleasedBatch};
 pub use entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, ShardEntryError};
+#[doc(hidden)]
+pub use erasure::{AdvanceErasure, ErasurePosition, ErasureProgress};
 pub use milepost_types::Slot;
 pub use object_append::{BatchMetadata, BatchTransaction, ObjectAppend, PartitionBatches, ProducerSequence};
 pub use object_chain::OBJECTS_REMEMBERED_MAX;

@@ -60,7 +60,7 @@ impl BatchPointer {
 }
 
 /// Encodes an object id as four numbers.
-mod packed_object {
+pub(crate) mod packed_object {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     use milepost_types::ObjectId;

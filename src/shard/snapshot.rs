@@ -11,6 +11,7 @@ use crate::ShardState;
 
 const VERSIONS: FormatVersions = FormatVersions(&[
     (6, FormatLevel::FIRST),
+    (7, FormatLevel::SECOND),
     #[cfg(feature = "test-format-level")]
     (255, FormatLevel::TEST),
 ]);

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::commit_result::{CommitResult, EntryOutcome, Rejection, ReleasedBatch};
 use crate::entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, ShardEntryError};
+use crate::erasure::ErasureProgress;
 use crate::group::StoredGroups;
 use crate::invariants;
 use crate::object_append::{BatchMetadata, ObjectAppend, PartitionBatches, ProducerSequence};
@@ -43,6 +44,8 @@ pub struct ShardState {
     /// Not in snapshots of the first level. The fields of later levels follow it.
     #[serde(default, skip_serializing_if = "FormatLevel::is_first")]
     format_level: FormatLevel,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    erasure: Option<ErasureProgress>,
     /// Derived from `partitions`, also after a restore.
     #[serde(skip)]
     slots: PartitionSlots,
@@ -100,6 +103,7 @@ impl ShardState {
             }
             ShardEntry::ReplacePointers(entry) if entry.term == term => self.replace_pointers(&entry, &mut effect),
             ShardEntry::CompleteCleaning(entry) if entry.term == term => self.complete_cleaning(entry),
+            ShardEntry::AdvanceErasure(entry) if entry.term == term => self.erasure = Some(entry.progress),
             ShardEntry::Transactions(entries) if entries.iter().all(|entry| entry.term == term) => {
                 for entry in entries.into_iter().filter(|entry| self.partitions.contains_key(&entry.slot)) {
                     self.groups.advance_clock(entry.clock_ms);
@@ -123,6 +127,7 @@ impl ShardState {
             | ShardEntry::SharePartitions(_)
             | ShardEntry::ReplacePointers(_)
             | ShardEntry::CompleteCleaning(_)
+            | ShardEntry::AdvanceErasure(_)
             | ShardEntry::AdvanceClock { .. } => {
                 effect.outcome = Some(EntryOutcome::Fenced);
             }
@@ -143,6 +148,11 @@ impl ShardState {
     /// cluster, it is the same on all replicas that applied the same log.
     pub fn format_level(&self) -> FormatLevel {
         self.format_level
+    }
+
+    #[doc(hidden)]
+    pub fn erasure(&self) -> Option<ErasureProgress> {
+        self.erasure
     }
 
     pub fn partition(&self, id: &Partition) -> Option<&Arc<PartitionState>> {

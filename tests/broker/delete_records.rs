@@ -8,7 +8,11 @@ use milepost::protocol::ErrorCode;
 
 use crate::support::{T0, TOPIC, TestClient, TestTopic, batches, start_broker_in, str_bytes};
 
-async fn delete(client: &mut TestClient, version: i16, partitions: &[(i32, i64)]) -> Vec<DeleteRecordsPartitionResult> {
+pub async fn delete(
+    client: &mut TestClient,
+    version: i16,
+    partitions: &[(i32, i64)],
+) -> Vec<DeleteRecordsPartitionResult> {
     let partitions = partitions
         .iter()
         .map(|(index, offset)| DeleteRecordsPartition::default().with_partition_index(*index).with_offset(*offset));

@@ -18,6 +18,7 @@ mod credentials;
 mod damaged_objects;
 mod delegation_tokens;
 mod delete_records;
+mod erasure;
 mod fetch_sessions;
 mod garbage_collection;
 mod inactive_configs;

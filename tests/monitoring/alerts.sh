@@ -183,11 +183,11 @@ missing_objects() {
     start_other_cluster directory
     for n in 1 2 3; do
         cluster_kill_broker "$n"
-        CLUSTER_ARGS[n]="--compaction-delay-max 5s"
+        CLUSTER_ARGS[n]="--compaction-delay-max 5s --erase-interval 30s"
     done
     rm -r "$CLUSTER_DIR"/store/*/wal
     restart_brokers 1 2 3
-    fires MilepostObjectsDamaged MilepostCompactionStalled
+    fires MilepostObjectsDamaged MilepostCompactionStalled MilepostErasureLate
     "$CLUSTER_BIN/milepost" repair --bootstrap "$CLUSTER_BOOTSTRAP" --accept-loss --topic=events-az{1,2,3} >/dev/null ||
         fail "the repair"
 }

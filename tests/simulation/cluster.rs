@@ -325,6 +325,7 @@ impl SimulatedCluster {
             config.compaction_delay_max = Duration::from_millis(500);
             config.compacted_object_bytes = 32 * 1024;
             config.gc_interval = Duration::from_secs(1);
+            config.erase_interval = Duration::from_secs(3);
         }
         config
     }

@@ -8,11 +8,12 @@
 //! | P4 | no pointer into a write-ahead object remains |
 //! | P5 | the compacted topic is clean |
 //! | P6 | the store has no records without a reference |
+//! | P7 | no extent follows bytes of its object that have no reference |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use milepost::metadata::Cluster;
-use milepost::shard::{PartitionState, ShardState};
+use milepost::shard::{BatchPointer, PartitionState, ShardState};
 use milepost::types::ROOT_SHARD;
 
 use crate::cluster::{EXPIRING_TOPIC, SimulatedCluster};
@@ -32,12 +33,19 @@ pub fn unfinished_work<'a>(cluster: &SimulatedCluster, states: impl Iterator<Ite
             let remaining = work_in_partition(topic, state, partition);
             work.extend(remaining.map(|remaining| format!("{remaining} in slot {} of {topic}", partition.slot.0)));
         }
+        work.extend(unerased_extent(state).map(|extent| format!("P7: deleted bytes are before {extent:?}")));
         state.referenced_objects(|object| {
             garbage.remove(&object);
         });
     }
     work.extend(garbage.first().map(|first| format!("P6: {} objects are garbage, such as {first:?}", garbage.len())));
     work
+}
+
+fn unerased_extent(state: &ShardState) -> Option<BatchPointer> {
+    let extents = || state.partitions().flat_map(|partition| partition.pointers.iter()).filter(|p| p.level > 0);
+    let ends: HashSet<_> = extents().map(|extent| (extent.object, extent.byte_range().end())).collect();
+    extents().find(|extent| extent.start > 0 && !ends.contains(&(extent.object, extent.start)))
 }
 
 fn shards_in_few_zones(metadata: &Cluster) -> Vec<String> {

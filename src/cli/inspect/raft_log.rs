@@ -181,6 +181,7 @@ fn describe(entry: ShardEntry) -> (&'static str, Value) {
                 "next_delete_horizon": entry.progress.next_delete_horizon,
             }),
         ),
+        ShardEntry::AdvanceErasure(entry) => ("advance_erasure", json!(entry.progress)),
         ShardEntry::ReplacePointers(entry) => ("replace_pointers", describe_extents(&entry)),
         ShardEntry::ExpireProducers { before, slots } => {
             ("expire_producers", json!({ "before": before, "slots": slots }))

@@ -261,6 +261,8 @@ impl MetricSources {
             ([("kind", "cleaning"), ("result", "failed")], cleaning.failed_passes.load(Relaxed)),
             ([("kind", "garbage_collection"), ("result", "complete")], garbage_collection.cycles.load(Relaxed)),
             ([("kind", "garbage_collection"), ("result", "failed")], garbage_collection.failed_cycles.load(Relaxed)),
+            ([("kind", "erasure"), ("result", "complete")], garbage_collection.erasure.passes.load(Relaxed)),
+            ([("kind", "erasure"), ("result", "failed")], garbage_collection.erasure.failed_passes.load(Relaxed)),
         ];
         encode_counter_family(encoder, "lifecycle_jobs", "Jobs on stored records", &jobs)?;
         let counters = [
@@ -301,6 +303,12 @@ impl MetricSources {
                 "bucket_conflict",
                 "1 if two copies of the cluster have used the bucket",
                 garbage_collection.has_conflict.load(Relaxed).into(),
+            ),
+            ("erase_interval_seconds", "The setting erase_interval", self.config.erase_interval.as_secs_f64()),
+            (
+                "erasure_age_seconds",
+                "Longest time since the start of the last complete erasure of a led shard",
+                garbage_collection.erasure.age().as_secs_f64(),
             ),
             ("gc_interval_seconds", "The setting gc_interval", self.config.gc_interval.as_secs_f64()),
             ("gc_cycle_age_seconds", "Time since the last complete garbage collection by this broker", age),

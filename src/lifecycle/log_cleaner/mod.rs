@@ -36,6 +36,7 @@ mod random_log_test;
 mod untrusted_bytes_test;
 
 pub use key_offset_map::{KeyOffsetMap, MAP_BYTES_DEFAULT, MapFull};
+pub(super) use pass::GROWTH_BYTES_MAX;
 pub use pass::{FilterStats, KeyMapping, LogFilter, MappingStatus, PassOptions, StoredRange};
 pub use plan::{CleaningPlan, CleaningPolicy, HORIZON_DELAY_MS, LogRange, PartitionLog, plan};
 pub(crate) use repair::AbortRepair;

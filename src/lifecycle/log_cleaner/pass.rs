@@ -11,7 +11,7 @@ use crate::types::{Offset, Timestamp};
 
 /// A cleaned range may have twice its size, plus this. A producer may have compressed its records much better than the
 /// cleaner does.
-const GROWTH_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub(crate) const GROWTH_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Settings of one pass over a partition.
 #[derive(Debug, Clone, Copy)]

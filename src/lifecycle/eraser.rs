@@ -1,0 +1,342 @@
+//! Rewrites the objects in which live records keep deleted ones, so that garbage collection can delete them.
+//!
+//! Once per interval the leader of a shard runs a pass with three phases ([`ErasurePosition`]):
+//! 1. It waits until object compaction has replaced the current pointers into write-ahead objects.
+//! 2. It rewrites each extent with records below the log start offset.
+//! 3. It rewrites each compacted object with a section that no partition references.
+//!
+//! The order matters. After the second phase no job can copy an older deleted record to an object that the third has
+//! passed. For the same reason the steps of a pass run between the rounds of the [`Compactor`], when no job is under way.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::stream::{self, StreamExt};
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use crate::batch::BatchError;
+use crate::fetch::{LoadError, load_batches, load_index};
+use crate::lifecycle::cleaner::earlier_limit;
+use crate::lifecycle::compacted_object::{LoadedInput, load_inputs};
+use crate::lifecycle::compaction_planner::CompactionInput;
+use crate::lifecycle::compactor::Compactor;
+use crate::lifecycle::erasure_plan::{self as plan, LiveExtent};
+use crate::lifecycle::metrics::ErasureMetrics;
+use crate::lifecycle::publisher::PublishError;
+use crate::lifecycle::store_requests::retried;
+use crate::lifecycle::topic_configs::TopicConfigs;
+use crate::lifecycle::trim::{self, LogStart};
+use crate::replica::LocalShard;
+use crate::runtime::{now_ms, spawn_blocking};
+use crate::shard::{AdvanceErasure, ErasurePosition, ErasureProgress, ShardEntry, ShardState};
+use crate::simulated::limit;
+use crate::storage::StorageError;
+use crate::types::{FormatLevel, ObjectId, Offset, ShardId, Slot, TopicId, with_causes};
+
+/// Object compaction continues after the first step that ends later than this.
+const TURN: Duration = Duration::from_secs(1);
+/// While object compaction has jobs, it gets this many times as long as the last turn.
+const COMPACTION_SHARE: u32 = 4;
+/// Partitions or objects that one step checks.
+const STEP_CHECKS_MAX: usize = 256;
+/// After this many attempts a step skips what has failed.
+const ATTEMPTS_MAX: u32 = 3;
+/// The first phase waits this long, in addition to twice `compaction_delay_max`: the default limit of a transaction.
+const WAIT_SECONDS_MAX: usize = 900;
+
+#[derive(Debug, thiserror::Error)]
+enum EraseError {
+    #[error("an extent cannot be loaded: {0:?}")]
+    Load(LoadError),
+    #[error("the footer of an object cannot be read")]
+    Footer(#[from] StorageError),
+    #[error("the batch at the log start offset cannot be decoded")]
+    Batch(#[from] BatchError),
+    #[error(transparent)]
+    Publish(#[from] PublishError),
+    #[error("extents are damaged or missing, or have changed in the meantime")]
+    NotReplaced,
+    #[error("the task failed")]
+    Task(#[from] tokio::task::JoinError),
+}
+
+pub(super) struct Eraser<'a> {
+    compactor: &'a Compactor,
+    /// Zero disables erasure.
+    interval: Duration,
+    metrics: Arc<ErasureMetrics>,
+    passes: HashMap<ShardId, Pass>,
+    /// Counts steps, so that the shards take turns.
+    steps: usize,
+    /// Until then only an idle compactor gives erasure a turn.
+    next_turn: Instant,
+    earlier_limits: TopicConfigs<usize>,
+}
+
+/// What the leader of one term knows about a running pass, in addition to its replicated progress.
+#[derive(Default)]
+struct Pass {
+    term: u64,
+    /// The offsets that the first phase waits for, and since when.
+    write_ahead: Option<(Vec<(Slot, Offset)>, Instant)>,
+    /// The objects of the third phase. It would not end if it included later ones.
+    objects: Option<Arc<[ObjectId]>>,
+    failed_attempts: u32,
+}
+
+impl<'a> Eraser<'a> {
+    pub fn new(compactor: &'a Compactor, interval: Duration, metrics: Arc<ErasureMetrics>) -> Eraser<'a> {
+        let earlier_limits =
+            TopicConfigs::new(compactor.cluster.clone(), compactor.static_configs.clone(), earlier_limit);
+        Eraser {
+            compactor,
+            interval,
+            metrics,
+            passes: HashMap::new(),
+            steps: 0,
+            next_turn: Instant::now(),
+            earlier_limits,
+        }
+    }
+
+    /// Whether a pass waits for object compaction, which must then ignore its budget.
+    pub fn waits_for(&self, shard: ShardId) -> bool {
+        self.passes.get(&shard).is_some_and(|pass| pass.write_ahead.is_some())
+    }
+
+    /// Continues the passes of the shards that this broker leads. Returns whether more work can follow at once.
+    pub async fn take_turn(&mut self, led: &[Arc<LocalShard>], is_compacting: bool) -> bool {
+        if self.interval.is_zero() || self.compactor.cluster.format_level() < FormatLevel::SECOND {
+            return false;
+        }
+        self.passes.retain(|id, _| led.iter().any(|shard| shard.id == *id));
+        let progress = led.iter().filter_map(|shard| shard.replica().read(ShardState::erasure));
+        self.metrics.set_erased_before(progress.map(|progress| progress.erased_before).min());
+        let (started, mut paused) = (Instant::now(), HashSet::new());
+        if is_compacting && started < self.next_turn {
+            return false;
+        }
+        while paused.len() < led.len() && started.elapsed() < TURN {
+            self.steps += 1;
+            let shard = &led[self.steps % led.len()];
+            if !paused.contains(&shard.id) && !self.step(shard).await {
+                paused.insert(shard.id);
+            }
+        }
+        self.next_turn = Instant::now() + started.elapsed() * COMPACTION_SHARE;
+        paused.len() < led.len()
+    }
+
+    /// Returns whether the progress of the shard has changed.
+    async fn step(&mut self, shard: &LocalShard) -> bool {
+        let leadership = *shard.group.leadership().borrow();
+        let (term, pass) = (leadership.term, self.passes.remove(&shard.id));
+        if !leadership.is_ready {
+            return false;
+        }
+        let mut pass = pass.filter(|pass| pass.term == term).unwrap_or(Pass { term, ..Pass::default() });
+        let (state, now) = (shard.replica().read(ShardState::clone), now_ms());
+        let last = state.erasure();
+        let next = match last {
+            // The first interval begins with the first records, or with format level 2.
+            None => state.partitions().any(|partition| !partition.pointers.is_empty()).then_some(ErasureProgress {
+                erased_before: now,
+                started: now,
+                has_failed: false,
+                position: ErasurePosition::End,
+            }),
+            Some(last) if last.position == ErasurePosition::End => plan::next_pass(last, now, self.interval),
+            Some(last) => {
+                let step =
+                    Step { compactor: self.compactor, shard, term, state, earlier_limits: self.earlier_limits.get() };
+                let next = step.run(last, &mut pass).await;
+                if next.is_none_or(|next| next.position != ErasurePosition::End) {
+                    self.passes.insert(shard.id, pass);
+                }
+                next
+            }
+        };
+        let Some(progress) = next else { return false };
+        let entry = ShardEntry::AdvanceErasure(AdvanceErasure { term, progress });
+        if let Err(e) = self.compactor.publisher.propose(shard.id, entry).await {
+            debug!(shard = shard.id.0, error = with_causes(&e), "the progress of erasure was not saved");
+            return false;
+        }
+        if last.is_some() && progress.position == ErasurePosition::End {
+            let passes = if progress.has_failed { &self.metrics.failed_passes } else { &self.metrics.passes };
+            passes.fetch_add(1, Relaxed);
+        }
+        true
+    }
+}
+
+/// A part of a pass that is planned from one state.
+struct Step<'a> {
+    compactor: &'a Compactor,
+    shard: &'a LocalShard,
+    term: u64,
+    state: ShardState,
+    earlier_limits: Arc<HashMap<TopicId, usize>>,
+}
+
+impl Step<'_> {
+    /// `None` if the step must be repeated.
+    async fn run(&self, last: ErasureProgress, pass: &mut Pass) -> Option<ErasureProgress> {
+        let (position, is_complete) = match last.position {
+            ErasurePosition::WriteAhead => {
+                let is_compacted = self.wait_for_compaction(pass)?;
+                return Some(plan::advance(last, ErasurePosition::Partition(Slot(0)), !is_compacted));
+            }
+            ErasurePosition::Partition(from) => self.trim_partitions(from).await,
+            ErasurePosition::Object(from) => self.release_objects(from, pass).await,
+            ErasurePosition::End => return None,
+        };
+        pass.failed_attempts = if is_complete { 0 } else { (pass.failed_attempts + 1) % ATTEMPTS_MAX };
+        (pass.failed_attempts == 0).then(|| plan::advance(last, position, !is_complete))
+    }
+
+    /// `None` while the pass waits. Then whether all pointers were replaced.
+    fn wait_for_compaction(&self, pass: &mut Pass) -> Option<bool> {
+        let state = &self.state;
+        let (ends, since) = pass.write_ahead.get_or_insert_with(|| (plan::write_ahead_ends(state), Instant::now()));
+        ends.retain(|(slot, end)| plan::has_write_ahead_below(state, *slot, *end));
+        let wait = Duration::from_secs(limit("erasure_wait_seconds", WAIT_SECONDS_MAX, 1..=10) as u64);
+        let partitions = ends.len();
+        if partitions > 0 {
+            if since.elapsed() < wait.saturating_add(self.compactor.delay_max.saturating_mul(2)) {
+                return None;
+            }
+            warn!(shard = self.shard.id.0, partitions, "erasure failed: records are still in write-ahead objects");
+        }
+        pass.write_ahead = None;
+        Some(partitions == 0)
+    }
+
+    /// Returns the next position, and whether all work before it has succeeded.
+    async fn trim_partitions(&self, from: Slot) -> (ErasurePosition, bool) {
+        let extents = plan::partly_deleted_extents(&self.state, from).take(checks_max());
+        let extents: Vec<Vec<LiveExtent>> = extents.map(|extent| vec![extent]).collect();
+        let checks = extents.iter().map(|extents| self.has_deleted_records(extents[0])).collect();
+        let (checked, is_complete) = self.check_and_rewrite(&extents, checks).await;
+        let next = extents[..checked].last().map(|last| ErasurePosition::Partition(Slot(last[0].slot.0 + 1)));
+        (next.unwrap_or(ErasurePosition::Object(ObjectId::default())), is_complete)
+    }
+
+    /// Returns the same as [`Self::trim_partitions`].
+    async fn release_objects(&self, from: ObjectId, pass: &mut Pass) -> (ErasurePosition, bool) {
+        let (state, known) = (self.state.clone(), pass.objects.clone());
+        let select = move || {
+            let objects = known.unwrap_or_else(|| plan::compacted_objects(&state).into());
+            let first = objects.partition_point(|object| *object < from);
+            let end = objects.len().min(first + checks_max());
+            (plan::extents_in(&state, &objects[first..end]), objects.get(end).copied(), objects)
+        };
+        let Ok((extents, after, objects)) = spawn_blocking(select).await else {
+            return (ErasurePosition::End, false);
+        };
+        pass.objects = Some(objects);
+        let checks = extents.iter().map(|extents| self.has_unreferenced_bytes(extents)).collect();
+        let (checked, is_complete) = self.check_and_rewrite(&extents, checks).await;
+        let next = extents.get(checked).map(|extents| extents[0].pointer.object).or(after);
+        (next.map_or(ErasurePosition::End, ErasurePosition::Object), is_complete)
+    }
+
+    /// Awaits the check of each item, until the turn ends or as many objects need a rewrite as the memory allows. Returns
+    /// the number of items that are done, and whether none of them has failed. An item whose check fails gets a step of its
+    /// own, so that an outage of the store neither blocks object compaction nor skips many items.
+    async fn check_and_rewrite(
+        &self,
+        items: &[Vec<LiveExtent>],
+        checks: Vec<impl Future<Output = Result<bool, EraseError>>>,
+    ) -> (usize, bool) {
+        let (started, jobs_max) = (Instant::now(), self.compactor.jobs_max);
+        let mut results = stream::iter(checks).buffered(jobs_max);
+        let (mut checked, mut is_complete) = (0, true);
+        let (mut found, mut objects) = (Vec::new(), HashSet::new());
+        while let Some(result) = results.next().await {
+            let extents = &items[checked];
+            match result {
+                Ok(false) => {}
+                Ok(true) if objects.insert(extents[0].pointer.object) && objects.len() > jobs_max => break,
+                Ok(true) => found.extend(extents),
+                Err(_) if checked > 0 => break,
+                Err(e) => {
+                    self.report(extents, &e);
+                    return (1, false);
+                }
+            }
+            checked += 1;
+            if started.elapsed() >= TURN {
+                break;
+            }
+        }
+        // Checks that are no longer polled could hold permits of the cache.
+        drop(results);
+        let by_object = plan::by_object(found.into_iter());
+        let rewrites: Vec<_> = by_object.iter().map(|extents| self.rewrite(extents)).collect();
+        for (extents, result) in by_object.iter().zip(join_all(rewrites).await) {
+            is_complete &= result.inspect_err(|e| self.report(extents, e)).is_ok();
+        }
+        (checked, is_complete)
+    }
+
+    async fn has_deleted_records(&self, extent: LiveExtent) -> Result<bool, EraseError> {
+        let cache = &self.compactor.catch_up_cache;
+        let index = load_index(cache, &extent.pointer).await.map_err(EraseError::Load)?;
+        let Some(block) = index.blocks.first().filter(|block| block.pointer().last_offset >= extent.log_start) else {
+            return Ok(true);
+        };
+        let bytes = load_batches(cache, block).await.map_err(EraseError::Load)?.to_bytes();
+        let start = self.log_start(&extent);
+        Ok(spawn_blocking(move || trim::has_deleted_records(bytes, start)).await??)
+    }
+
+    fn log_start(&self, extent: &LiveExtent) -> LogStart {
+        let cleaned = self.state.partition_in_slot(extent.slot).filter(|found| found.cleaning.first_dirty > Offset(0));
+        let inflated_bytes_max = cleaned.and_then(|partition| self.earlier_limits.get(&partition.id.topic).copied());
+        LogStart { offset: extent.log_start, inflated_bytes_max }
+    }
+
+    /// Not through the cache, which would fetch megabytes of records with the footer.
+    async fn has_unreferenced_bytes(&self, extents: &[LiveExtent]) -> Result<bool, EraseError> {
+        let Some(range) = plan::footer_range(extents) else { return Ok(true) };
+        let publisher = &self.compactor.publisher;
+        let key = publisher.paths.key(extents[0].pointer.object);
+        match retried("get", || publisher.store.get_range(&key, range)).await {
+            Err(StorageError::OutOfRange { .. }) => Ok(true),
+            bytes => Ok(!plan::is_footer(range, &bytes?)),
+        }
+    }
+
+    /// Copies extents of one object to a new one of the same level, without the records below their log start offsets.
+    async fn rewrite(&self, extents: &[LiveExtent]) -> Result<(), EraseError> {
+        let Compactor { catch_up_cache, publisher, .. } = self.compactor;
+        let input = |extent: &LiveExtent| CompactionInput { slot: extent.slot, pointers: vec![extent.pointer] };
+        let inputs = extents.iter().map(input).collect();
+        let mut loaded = load_inputs(catch_up_cache, &publisher.object_access, &self.state, inputs).await;
+        let log_starts: HashMap<Slot, LogStart> =
+            extents.iter().map(|extent| (extent.slot, self.log_start(extent))).collect();
+        let trim_all = move || {
+            let trim = |input: &mut LoadedInput| trim::trim(input, log_starts[&input.input.slot]);
+            (loaded.iter_mut().map(trim).fold(Ok(()), Result::and), loaded)
+        };
+        let (trimmed, loaded) = spawn_blocking(trim_all).await?;
+        let published = self.compactor.publish(self.shard, self.term, extents[0].pointer.level, loaded).await?;
+        trimmed?;
+        if published.replaced == extents.len() as u64 { Ok(()) } else { Err(EraseError::NotReplaced) }
+    }
+
+    fn report(&self, extents: &[LiveExtent], error: &EraseError) {
+        let key = self.compactor.publisher.paths.key(extents[0].pointer.object);
+        let partition = self.state.partition_in_slot(extents[0].slot).map(|partition| partition.id);
+        warn!(shard = self.shard.id.0, ?partition, %key, error = with_causes(error), "erasure failed, retrying later");
+    }
+}
+
+fn checks_max() -> usize {
+    limit("erasure_checks", STEP_CHECKS_MAX, 1..=3)
+}
