@@ -35,6 +35,8 @@ const TICK: Duration = Duration::from_secs(1);
 const PLANNING_SHARE: u32 = 20;
 /// If no jobs for extents are due, they are planned again after this part of `compaction_delay_max`.
 const EXTENTS_DELAY_FRACTION: u32 = 10;
+/// While erasure waits, small jobs are due after this part of `compaction_delay_max`.
+const ERASURE_DELAY_FRACTION: u32 = 10;
 /// Damaged batches are copied only after this many times `compaction_delay_max`. Until then the store may return the
 /// right bytes again, or an operator may restore the object.
 const DAMAGE_DELAYS: u32 = 6;
@@ -77,7 +79,7 @@ struct ShardProgress {
     unreadable_extents: Unreadable,
     ignores_budget: bool,
     is_throttled: bool,
-    /// A pass of erasure waits for the jobs of level 1, so they are due regardless of their size and cost.
+    /// A pass of erasure waits for the jobs of level 1, so they are due sooner, and regardless of the budget.
     delays_erasure: bool,
 }
 
@@ -138,7 +140,7 @@ impl Compactor {
     ) -> Option<(Vec<CompactionJob>, ShardState)> {
         let state = shard.replica().read(ShardState::clone);
         let waited = progress.waiting_since.map(|since| since.elapsed()).unwrap_or_default();
-        let waited = if progress.delays_erasure { self.delay_max } else { waited };
+        let waited = if progress.delays_erasure { waited * ERASURE_DELAY_FRACTION } else { waited };
         let (object_bytes, delay_max, policies) = (self.object_bytes, self.delay_max, policies.clone());
         let unreadable = self.unreadable_partitions(&self.unreadable, shard.id);
         let unreadable_extents = self.unreadable_partitions(&progress.unreadable_extents, shard.id);

@@ -32,10 +32,10 @@ use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::lifecycle::trim::{self, LogStart};
 use crate::replica::LocalShard;
 use crate::runtime::{now_ms, spawn_blocking};
-use crate::shard::{AdvanceErasure, ErasurePosition, ErasureProgress, ShardEntry, ShardState};
+use crate::shard::{AdvanceErasure, ErasurePosition, ErasureProgress, PartitionState, ShardEntry, ShardState};
 use crate::simulated::limit;
 use crate::storage::StorageError;
-use crate::types::{FormatLevel, ObjectId, Offset, ShardId, Slot, TopicId, with_causes};
+use crate::types::{FormatLevel, ObjectId, Offset, Partition, ShardId, Slot, TopicId, with_causes};
 
 /// Object compaction continues after the first step that ends later than this.
 const TURN: Duration = Duration::from_secs(1);
@@ -54,8 +54,8 @@ enum EraseError {
     Load(LoadError),
     #[error("the footer of an object cannot be read")]
     Footer(#[from] StorageError),
-    #[error("the batch at the log start offset cannot be decoded")]
-    Batch(#[from] BatchError),
+    #[error("the batch at the log start offset of {0:?} cannot be decoded")]
+    Batch(Partition, #[source] BatchError),
     #[error(transparent)]
     Publish(#[from] PublishError),
     #[error("extents are damaged or missing, or have changed in the meantime")]
@@ -292,12 +292,18 @@ impl Step<'_> {
         };
         let bytes = load_batches(cache, block).await.map_err(EraseError::Load)?.to_bytes();
         let start = self.log_start(&extent);
-        Ok(spawn_blocking(move || trim::has_deleted_records(bytes, start)).await??)
+        let found = spawn_blocking(move || trim::has_deleted_records(bytes, start)).await?;
+        found.map_err(|e| EraseError::Batch(self.partition(&extent).id, e))
+    }
+
+    fn partition(&self, extent: &LiveExtent) -> &PartitionState {
+        self.state.partition_in_slot(extent.slot).expect("the extent is from this state")
     }
 
     fn log_start(&self, extent: &LiveExtent) -> LogStart {
-        let cleaned = self.state.partition_in_slot(extent.slot).filter(|found| found.cleaning.first_dirty > Offset(0));
-        let inflated_bytes_max = cleaned.and_then(|partition| self.earlier_limits.get(&partition.id.topic).copied());
+        let partition = self.partition(extent);
+        let was_cleaned = extent.pointer.base_offset < partition.cleaning.first_dirty;
+        let inflated_bytes_max = self.earlier_limits.get(&partition.id.topic).copied().filter(|_| was_cleaned);
         LogStart { offset: extent.log_start, inflated_bytes_max }
     }
 
@@ -321,7 +327,9 @@ impl Step<'_> {
         let log_starts: HashMap<Slot, LogStart> =
             extents.iter().map(|extent| (extent.slot, self.log_start(extent))).collect();
         let trim_all = move || {
-            let trim = |input: &mut LoadedInput| trim::trim(input, log_starts[&input.input.slot]);
+            let trim = |input: &mut LoadedInput| {
+                trim::trim(input, log_starts[&input.input.slot]).map_err(|e| EraseError::Batch(input.partition, e))
+            };
             (loaded.iter_mut().map(trim).fold(Ok(()), Result::and), loaded)
         };
         let (trimmed, loaded) = spawn_blocking(trim_all).await?;
@@ -332,8 +340,7 @@ impl Step<'_> {
 
     fn report(&self, extents: &[LiveExtent], error: &EraseError) {
         let key = self.compactor.publisher.paths.key(extents[0].pointer.object);
-        let partition = self.state.partition_in_slot(extents[0].slot).map(|partition| partition.id);
-        warn!(shard = self.shard.id.0, ?partition, %key, error = with_causes(error), "erasure failed, retrying later");
+        warn!(shard = self.shard.id.0, %key, error = with_causes(error), "erasure failed, retrying later");
     }
 }
 
