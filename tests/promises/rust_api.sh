@@ -13,7 +13,8 @@ list_items() ( # SOURCE
     rm -f "$CARGO_TARGET_DIR"/doc/milepost*.json
     RUSTDOC=$WORK/rustdoc cargo doc --quiet --workspace --lib --no-deps
     cd "$CARGO_TARGET_DIR/doc"
-    "$WORK/debug/rust-api" "${CRATES[@]/%/.json}" | sort -u
+    # Programs cannot name this trait on stable Rust.
+    "$WORK/debug/rust-api" "${CRATES[@]/%/.json}" | grep -v 'core::marker::Freeze for ' | sort -u
 )
 
 mkdir -p "$WORK"
