@@ -64,7 +64,7 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
 }
 
 async fn serve(config: Config) -> anyhow::Result<()> {
-    // Other users can read no file of the broker, whoever creates it: the disk cache is written by a library.
+    // Makes all files private, including those of the disk cache, which a library creates.
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     start_logging(&config)?;
     for name in &config.ignored_environment {

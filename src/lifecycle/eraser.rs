@@ -6,7 +6,7 @@
 //! 3. It rewrites each compacted object with a section that no partition references.
 //!
 //! The order matters. After the second phase no job can copy an older deleted record to an object that the third has
-//! passed. For the same reason the steps of a pass run between the rounds of the [`Compactor`], when no job is under way.
+//! passed. For the same reason the steps of a pass run between the rounds of the [`Compactor`], when no job is running.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ const TURN: Duration = Duration::from_secs(1);
 const COMPACTION_SHARE: u32 = 4;
 /// Partitions or objects that one step checks.
 const STEP_CHECKS_MAX: usize = 256;
-/// After this many attempts a step skips what has failed.
+/// After this many attempts a step skips the failed partitions or objects.
 const ATTEMPTS_MAX: u32 = 3;
 /// The first phase waits this long, in addition to twice `compaction_delay_max`: the default limit of a transaction.
 const WAIT_SECONDS_MAX: usize = 900;
@@ -77,7 +77,7 @@ pub(super) struct Eraser<'a> {
     earlier_limits: TopicConfigs<usize>,
 }
 
-/// What the leader of one term knows about a running pass, in addition to its replicated progress.
+/// The state of a running pass that is not replicated. It is valid for one Raft term.
 #[derive(Default)]
 struct Pass {
     term: u64,
@@ -108,7 +108,7 @@ impl<'a> Eraser<'a> {
         self.passes.get(&shard).is_some_and(|pass| pass.write_ahead.is_some())
     }
 
-    /// Continues the passes of the shards that this broker leads. Returns whether more work can follow at once.
+    /// Continues the passes of the shards that this broker leads. Returns true if the turn ended with work left.
     pub async fn take_turn(&mut self, led: &[Arc<LocalShard>], is_compacting: bool) -> bool {
         if self.interval.is_zero() || self.compactor.cluster.format_level() < FormatLevel::SECOND {
             return false;
@@ -246,8 +246,8 @@ impl Step<'_> {
     }
 
     /// Awaits the check of each item, until the turn ends or as many objects need a rewrite as the memory allows. Returns
-    /// the number of items that are done, and whether none of them has failed. An item whose check fails gets a step of its
-    /// own, so that an outage of the store neither blocks object compaction nor skips many items.
+    /// the number of processed items, and whether all succeeded. A failed check ends the step, and is retried
+    /// alone, so that an outage of the store neither blocks object compaction nor skips many items.
     async fn check_and_rewrite(
         &self,
         items: &[Vec<LiveExtent>],

@@ -8,7 +8,7 @@ use crate::shard::{BatchPointer, ErasurePosition, ErasureProgress, PartitionStat
 use crate::storage::layout::Footer;
 use crate::types::{ByteRange, ObjectId, Offset, Slot, Timestamp};
 
-/// A pass that has skipped something is repeated after a part of the interval. It doubles from the first to the second.
+/// The backoff after a failed pass grows from the first to the second of these fractions of the interval.
 const RETRY_FRACTIONS: (u32, u32) = (16, 4);
 
 /// More than the footer of an object needs for its own fields, and for each section with its topic id.

@@ -96,7 +96,8 @@ impl ErasureMetrics {
         *self.erased_before.lock().expect("no holder panics") = time;
     }
 
-    /// The longest time since the start of a shard's last complete pass, or of its first interval. It also grows while the eraser hangs.
+    /// The longest time since the start of a shard's last complete pass, or of its first interval. It also grows
+    /// while the eraser hangs.
     pub fn age(&self) -> Duration {
         let erased_before = *self.erased_before.lock().expect("no holder panics");
         Duration::from_millis(erased_before.map_or(0, |time| now_ms().saturating_sub(time).max(0) as u64))

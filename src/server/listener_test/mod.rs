@@ -114,7 +114,7 @@ impl TestServer {
         TcpStream::connect(self.address).await.unwrap()
     }
 
-    /// Yields until the condition is true. If it never is, the test hangs and fails with a timeout.
+    /// Yields until the condition is true. Panics after a minute.
     async fn until(&self, condition: impl Fn(&ServerMetrics) -> bool) {
         let began = std::time::Instant::now();
         while !condition(self.server.metrics()) {

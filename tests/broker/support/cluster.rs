@@ -98,7 +98,7 @@ pub async fn wait_for_metadata(broker: &BrokerServer, matches: impl Fn(&RootStat
     timeout(TEST_TIMEOUT, matched).await.expect("the metadata never matched");
 }
 
-/// Waits until all replicas on these brokers have applied what any of them has applied now, and have a leader.
+/// Waits until every replica on these brokers has a leader, and has reached its shard's current highest applied index.
 ///
 /// A response proves only that a majority has a change. Call this before reading the change at another broker.
 pub async fn wait_for_replicas(brokers: &[BrokerServer]) {
