@@ -104,6 +104,11 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         lifecycle_cost_percent: settings.lifecycle_cost_percent.unwrap_or(100.0),
         gc_interval: duration(settings.gc_interval, Duration::from_secs(3600)),
         erase_interval: duration(settings.erase_interval, Duration::from_secs(7 * 24 * 3600)),
+        archive_interval: duration(settings.archive_interval, Duration::from_secs(1)),
+        restore_window: duration(settings.restore_window.or(settings.gc_interval), Duration::from_secs(3600)),
+        archive_key_file: settings.archive_key_file,
+        auto_restore: settings.auto_restore.unwrap_or(false),
+        deleted_topic_retention: duration(settings.deleted_topic_retention, Duration::from_secs(24 * 3600)),
         offsets_retention: duration(settings.offsets_retention, Duration::from_secs(7 * 24 * 3600)),
         offsets_topic_partitions: settings.offsets_topic_partitions.unwrap_or(50),
         transaction_max_timeout: duration(settings.transaction_max_timeout, Duration::from_secs(900)),
@@ -310,6 +315,8 @@ fn check_numbers(config: &Config) -> Result<(), ConfigError> {
     require(config.gc_interval >= Duration::from_secs(1), "gc_interval", "must be at least a second")?;
     let has_erase_interval = config.erase_interval.is_zero() || config.erase_interval >= Duration::from_secs(1);
     require(has_erase_interval, "erase_interval", "must be 0s, or at least a second")?;
+    let archive_intervals = Duration::from_millis(10)..=Duration::from_secs(3600);
+    require(archive_intervals.contains(&config.archive_interval), "archive_interval", "must be from 10ms to 1h")?;
     require(!config.connections_max_idle.is_zero(), "connections_max_idle", "must be more than 0")?;
     require((1..=100_000).contains(&config.num_partitions), "num_partitions", "must be from 1 to 100000")?;
     require(

@@ -127,6 +127,7 @@ fn computed_defaults(config: &Config, has_named_listeners: bool, machine: Machin
         store: config.store.regional.clone().map(|url| vec![StoreUrl { zone: None, url }]),
         puts_per_second: config.puts_per_second,
         puts_burst: Some(config.puts_burst),
+        restore_window: Some(super::HumanDuration(config.restore_window)),
         memory: machine.memory.map(ByteSize),
         memory_bytes_max: Some(ByteSize(config.memory_bytes_max)),
         cache_bytes: Some(ByteSize(config.cache_bytes)),

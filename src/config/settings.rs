@@ -155,6 +155,17 @@ settings! {
     gc_interval: HumanDuration,
     /// Time between two passes that remove deleted records from objects with live ones; 0s for none [default: 7days]
     erase_interval: HumanDuration,
+    /// Longest time until a change is written to the log archive, from which a cluster is restored [default: 1s]
+    archive_interval: HumanDuration,
+    /// How far back a restore can go at least. Deleted objects stay that long [default: that of gc_interval]
+    restore_window: HumanDuration,
+    /// File with keys for the users in the log archive, 64 hex digits per line. The first encrypts, all decrypt. Without
+    /// it, users are not restored [default: none]
+    archive_key_file: PathBuf,
+    /// Restore the cluster without an operator when too many data directories are lost [default: false]
+    auto_restore: bool,
+    /// How long a deleted topic can be undeleted; 0s to remove it immediately [default: 1day]
+    deleted_topic_retention: HumanDuration,
     /// Size of compacted objects [default: 32MiB]
     compacted_object_bytes: ByteSize,
     /// Records are compacted after this time at the latest [default: 10min]

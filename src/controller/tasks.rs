@@ -301,6 +301,8 @@ impl ControllerTerm {
     }
 
     async fn delete_partitions(&self, topic: &Topic) -> Result<(), LeaderError> {
+        // No restore point may have a topic without its partitions.
+        self.cluster.wait_for_archive(&[]).await;
         // Groups may have committed offsets for the topic.
         let view = self.cluster.view();
         let offsets = view.topic_by_name(CONSUMER_OFFSETS).into_iter().flat_map(|topic| &topic.placement);
@@ -336,6 +338,11 @@ impl ControllerTerm {
             })
         };
         self.send_entries(topic, create).await?;
+        // A restore finds records only for partitions that the archive has.
+        let shards = Vec::from_iter(BTreeSet::from_iter(topic.placement.iter().copied()));
+        timeout(STEP_TIMEOUT, self.cluster.wait_for_archive(&shards))
+            .await
+            .map_err(|_| LeaderError::Rejected("the log archive is behind".into()))?;
         let partitions = topic.placement.len() as i32;
         self.propose(RootEntry::SetLivePartitions { topic: topic.id, partitions }).await;
         Ok(())

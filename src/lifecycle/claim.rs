@@ -3,11 +3,10 @@
 use std::fmt;
 
 use crate::metadata::{ConfigResourceId, Configs, RootEntry, RootState};
-use crate::types::BrokerId;
 
 /// The claims are configs of a broker that does not exist. Clients cannot read or change them, and all releases
 /// replicate them, so a cluster is protected before its format level is raised.
-const RESOURCE: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN));
+const RESOURCE: ConfigResourceId = crate::metadata::CLAIMS;
 const CURRENT: &str = "milepost.claim";
 const PREVIOUS: &str = "milepost.claim.previous";
 
@@ -21,7 +20,7 @@ pub(super) struct Claim {
 
 impl Claim {
     pub fn parse(text: &str) -> Option<Claim> {
-        let (number, token) = text.split_once('-').filter(|(number, _)| number.len() == 12)?;
+        let (number, token) = text.split_once('-').filter(|(number, _)| (12..20).contains(&number.len()))?;
         let claim = Claim { number: number.parse().ok()?, token: u64::from_str_radix(token, 16).ok()? };
         (claim.to_string() == text).then_some(claim)
     }

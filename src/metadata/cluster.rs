@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use milepost_raft::{NodeId, PeerIdentity, ProposeError, RaftGroup, RaftNode};
 
+use crate::metadata::Incarnation;
 use crate::metadata::addresses::AddressBook;
+use crate::metadata::archive_wait::RoundRequests;
 use crate::metadata::register::check_broker_id;
 use crate::metadata::{RootEntry, RootRejection, RootResponse, RootState, RootStateMachine};
 use crate::rpc::{self, LeaderError, RpcResponse};
@@ -18,7 +20,7 @@ const PRODUCER_ID_BLOCK: i64 = 1000;
 /// Added to the numbers that the root shard issues. Kafka counts from 0, and a running producer keeps its id when it is
 /// switched to this cluster. If a local producer had the same id, batches would be dropped as duplicates. Kafka reaches
 /// this id after 8 years with 1,000 new producers per second. It takes 6 bytes in an entry, and is exact in JavaScript.
-const PRODUCER_ID_BASE: i64 = 1 << 38;
+pub(super) const PRODUCER_ID_BASE: i64 = 1 << 38;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MetadataError {
@@ -49,6 +51,7 @@ struct Inner {
     producer_ids: Mutex<Range<i64>>,
     /// Held while a new block of producer ids is allocated.
     refill: tokio::sync::Mutex<()>,
+    round_requests: RoundRequests,
 }
 
 impl Cluster {
@@ -68,6 +71,7 @@ impl Cluster {
             is_deregistered: AtomicBool::new(false),
             producer_ids: Mutex::new(0..0),
             refill: tokio::sync::Mutex::new(()),
+            round_requests: RoundRequests::default(),
         };
         Cluster { inner: Arc::new(inner) }
     }
@@ -120,6 +124,14 @@ impl Cluster {
 
     pub fn root(&self) -> &RaftGroup<RootStateMachine> {
         &self.inner.root
+    }
+
+    pub(super) fn round_requests(&self) -> &RoundRequests {
+        &self.inner.round_requests
+    }
+
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        Incarnation::of_node(self.node_id())
     }
 
     pub(crate) fn addresses(&self) -> &AddressBook {
@@ -194,6 +206,12 @@ impl Cluster {
 
     /// Handles [`rpc::PROPOSE_ROOT_ENTRY`].
     pub async fn handle_root_entry(&self, caller: PeerIdentity, entry: Bytes) -> RpcResponse {
+        // A rejection would end a broker that has an outdated seed.
+        if let Ok(RootEntry::RegisterBroker(registration)) = RootEntry::decode(&entry)
+            && Incarnation::of_node(registration.node) != self.incarnation()
+        {
+            return RpcResponse::NotLeader { leader: None };
+        }
         if caller != PeerIdentity::Unverified
             && let Ok(RootEntry::RegisterBroker(registration)) = RootEntry::decode(&entry)
             && let Err(rejected) = check_broker_id(caller, registration.broker)

@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use milepost_raft::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::metadata::ArchiveHead;
 use crate::metadata::SliceRange;
 use crate::security::{AclBinding, ClusterSecret, ScramChange};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, TopicId};
@@ -107,6 +108,12 @@ pub enum RootEntry {
     /// Issues no more broker epochs below this one, because a copy of the cluster has used them in object keys.
     #[serde(rename = "skip_epochs")]
     SkipBrokerEpochs { below: BrokerEpoch },
+    /// Ends a round of the log archive.
+    #[serde(rename = "archive")]
+    AdvanceArchive(ArchiveHead),
+    /// Sets the first voters of restored shards, beginning with the preferred leader.
+    #[serde(rename = "place")]
+    PlaceRestoredShards { shards: Vec<(ShardId, Vec<NodeId>)> },
     /// Is only counted.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -373,7 +380,9 @@ impl RootEntry {
             | RootEntry::AlterScramCredentials { .. }
             | RootEntry::SetServing { .. }
             | RootEntry::SetLoads { .. } => FormatLevel::FIRST,
-            RootEntry::SkipBrokerEpochs { .. } => FormatLevel::SECOND,
+            RootEntry::SkipBrokerEpochs { .. }
+            | RootEntry::AdvanceArchive(_)
+            | RootEntry::PlaceRestoredShards { .. } => FormatLevel::SECOND,
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => FormatLevel::TEST,
         }

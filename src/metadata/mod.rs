@@ -15,11 +15,13 @@
 //! ```
 
 mod addresses;
+mod archive_wait;
 mod cluster;
 pub mod entry;
 mod features;
 mod format_level;
 mod identity;
+mod incarnation;
 mod initial_credentials;
 mod internal_topics;
 mod join;
@@ -41,13 +43,18 @@ pub use features::{
 };
 pub use format_level::{FORMAT_LEVELS, RELEASE, record_format_level};
 pub use identity::{DirectoryIdentity, IdentityError};
+pub(crate) use incarnation::Incarnation;
 pub use initial_credentials::{InitialCredentialsError, read_initial_credentials};
 pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
+pub(crate) use state::recovery::{
+    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RoundId, Secrets, SegmentId,
+};
 pub use state::{
     ANY_ZONE, BrokerRegistration, DRAIN_CONFIG, REBALANCE_CONFIG, RootState, SERVING_BROKERS_CONFIG, SLICES, Shard,
     SliceRange, TIMESTAMP_TYPE_CONFIG, Topic, slice_of, to_ranges,
 };
 pub use state_machine::RootStateMachine;
+pub(crate) use state_machine::write_state;

@@ -1,4 +1,5 @@
 use std::io::{self, BufReader, Read, Write};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use crate::types::{FormatLevel, FormatVersions};
 
 const SNAPSHOT_VERSIONS: FormatVersions = FormatVersions(&[
     (6, FormatLevel::FIRST),
+    (7, FormatLevel::SECOND),
     #[cfg(feature = "test-format-level")]
     (255, FormatLevel::TEST),
 ]);
@@ -18,11 +20,19 @@ const SNAPSHOT_VERSIONS: FormatVersions = FormatVersions(&[
 #[derive(Default)]
 pub struct RootStateMachine {
     state: RwLock<Arc<RootState>>,
+    /// Of the last entry in the state. Written under its lock.
+    index: AtomicU64,
 }
 
 impl RootStateMachine {
     pub fn view(&self) -> Arc<RootState> {
         self.state.read().expect("no writer panics").clone()
+    }
+
+    /// The applied index, and the state at this index.
+    pub(crate) fn applied(&self) -> (u64, Arc<RootState>) {
+        let state = self.state.read().expect("no writer panics");
+        (self.index.load(Relaxed), state.clone())
     }
 
     /// # Errors
@@ -44,7 +54,7 @@ impl RootStateMachine {
     }
 }
 
-fn write_state(state: &RootState, out: &mut dyn Write) -> io::Result<()> {
+pub(crate) fn write_state(state: &RootState, out: &mut dyn Write) -> io::Result<()> {
     out.write_all(&[SNAPSHOT_VERSIONS.at(state.format_level())])?;
     rmp_serde::encode::write(out, state).map_err(io::Error::other)
 }
@@ -58,10 +68,11 @@ fn check_format_level(state: &RootState) -> Result<(), StateMachineError> {
 impl StateMachine for RootStateMachine {
     type Response = RootResponse;
 
-    fn apply(&self, _at: LogPosition, payload: Bytes) -> Result<RootResponse, StateMachineError> {
+    fn apply(&self, at: LogPosition, payload: Bytes) -> Result<RootResponse, StateMachineError> {
         let entry = RootEntry::decode(&payload).map_err(|e| StateMachineError(e.to_string()))?;
         let mut state = self.state.write().expect("no writer panics");
         let response = Arc::make_mut(&mut state).apply(entry);
+        self.index.store(at.index, Relaxed);
         check_format_level(&state)?;
         Ok(response)
     }
@@ -76,10 +87,12 @@ impl StateMachine for RootStateMachine {
         Some(Box::new(move |out| write_state(&state.without_secrets(), out)))
     }
 
-    fn restore(&self, _at: LogPosition, snapshot: &mut dyn Read) -> Result<(), StateMachineError> {
+    fn restore(&self, at: LogPosition, snapshot: &mut dyn Read) -> Result<(), StateMachineError> {
         let state = Self::read_snapshot(snapshot)?;
         check_format_level(&state)?;
-        *self.state.write().expect("no writer panics") = Arc::new(state);
+        let mut current = self.state.write().expect("no writer panics");
+        *current = Arc::new(state);
+        self.index.store(at.index, Relaxed);
         Ok(())
     }
 }

@@ -118,6 +118,16 @@ request_kinds! {
     /// Verifies that partitions are part of a transaction, or adds them. Returns the transaction's number for each.
     /// Sent to the transaction coordinator.
     VERIFY_TRANSACTION = 31, "verify_transaction", Brokers;
+    /// Makes the controller begin a round of the log archive. Returns its id immediately.
+    ARCHIVE_ROUND = 32, "archive_round", Brokers, FormatLevel::SECOND;
+    /// Returns the transactions of a coordinator that are prepared to commit.
+    PREPARED_COMMITS = 33, "prepared_commits", Brokers, FormatLevel::SECOND;
+    /// Returns the entries of a shard after an index. Any replica that is up to date responds.
+    ARCHIVE_ENTRIES = 34, "archive_entries", Brokers, FormatLevel::SECOND;
+    /// Makes a replica write its state to the log archive. Repeated until it returns the checkpoint.
+    ARCHIVE_CHECKPOINT = 35, "archive_checkpoint", Brokers, FormatLevel::SECOND;
+    /// Returns the progress of the log archive. Any broker responds; only the controller knows all of it.
+    ARCHIVE_STATUS = 36, "archive_status", BrokersAndReaders, FormatLevel::SECOND;
     /// Acquires, acknowledges and releases records for members of share groups.
     SHARE_GROUP = 46, "share_group", Brokers;
     /// Returns its body.

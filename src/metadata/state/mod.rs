@@ -17,6 +17,7 @@ use crate::types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, 
 mod configs;
 mod features;
 mod moves;
+pub(super) mod recovery;
 mod registration;
 mod serving;
 mod topics;
@@ -75,6 +76,9 @@ pub struct RootState {
     quotas_version: u64,
     acls: AclStore,
     scram_credentials: ScramStore,
+    /// Not in snapshots of the first level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recovery: Option<recovery::Recovery>,
     /// The number of applied [`RootEntry::Test`]. Not in snapshots of lower levels.
     #[cfg(feature = "test-format-level")]
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -222,6 +226,8 @@ impl RootState {
                 self.epoch_next = self.epoch_next.max(below);
                 RootResponse::Done
             }
+            RootEntry::AdvanceArchive(head) => self.advance_archive(head),
+            RootEntry::PlaceRestoredShards { shards } => self.place_restored_shards(shards),
             RootEntry::SetServing { zone, shards } => self.set_serving(&zone, shards),
             RootEntry::SetLoads { shards } => {
                 for (id, load) in shards {
@@ -233,6 +239,8 @@ impl RootState {
             }
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => {
+                // Fields are stored by position.
+                self.recovery.get_or_insert_default();
                 self.test_entries += 1;
                 RootResponse::Done
             }

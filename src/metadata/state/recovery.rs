@@ -1,0 +1,228 @@
+//! The progress of the log archive, and the cluster metadata of a restored cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{RootState, Shard};
+use crate::metadata::cluster::PRODUCER_ID_BASE;
+use crate::metadata::{ConfigResourceId, Configs, Incarnation, RootResponse};
+use crate::security::ScramStore;
+use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestamp};
+
+/// Config of all brokers: the log archive is written, and commits wait for it.
+pub(crate) const ARCHIVE_CONFIG: &str = "milepost.archive.enable";
+
+/// The configs of this broker, which does not exist, are the claims of the bucket.
+pub(crate) const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN));
+
+/// The fields of the state that need format level 2.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recovery {
+    archive: Option<ArchiveHead>,
+    restored: BTreeMap<ShardId, RestoredShard>,
+}
+
+/// Names a segment of the log archive. A segment has all that was acknowledged with any lower one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct SegmentId {
+    /// Of the root shard; 0 for the segment that a restore writes.
+    pub term: u64,
+    /// No entry of the segment is later. Increases within a term.
+    pub time: Timestamp,
+    /// One more than that of the previous segment.
+    pub number: u64,
+}
+
+/// Names a round of the archiver.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct RoundId {
+    pub term: u64,
+    pub number: u64,
+}
+
+/// The end of the log archive.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveHead {
+    pub(crate) segment: SegmentId,
+    /// The oldest restore point.
+    pub(crate) horizon: SegmentId,
+    pub(crate) phase: ArchivePhase,
+    /// Everything that was committed before this round began is archived, except in the `absent` shards.
+    pub(crate) round: RoundId,
+    pub(crate) absent: BTreeSet<ShardId>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ArchivePhase {
+    /// No round has reached all shards yet.
+    #[default]
+    #[serde(rename = "s")]
+    Starting,
+    #[serde(rename = "r")]
+    Restorable,
+    /// The archive was switched off.
+    #[serde(rename = "e")]
+    Ended,
+}
+
+/// A state of a shard in the log archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    /// The last entry that the state contains.
+    pub index: u64,
+    /// Later entries are in no segment below this id.
+    pub started: SegmentId,
+    pub unique: u64,
+    pub parts: u32,
+    pub bytes: u64,
+}
+
+/// How the Raft group of a shard began after a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RestoredShard {
+    pub checkpoint: Checkpoint,
+    /// The voters before the restore, beginning with the preferred leader.
+    pub former_brokers: Vec<BrokerId>,
+    /// The nodes that begin with the checkpoint. Empty until the shard is placed.
+    pub voters: Vec<NodeId>,
+}
+
+/// The parts of the state that reach the bucket only encrypted.
+#[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Secrets {
+    users: ScramStore,
+    configs: Vec<(ConfigResourceId, Configs)>,
+}
+
+impl RootState {
+    pub(crate) fn is_archive_enabled(&self) -> bool {
+        let value = self.configs(&ConfigResourceId::AllBrokers).and_then(|configs| configs.get(ARCHIVE_CONFIG));
+        self.format_level() >= FormatLevel::SECOND
+            && value.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false"))
+    }
+
+    pub(crate) fn archive_head(&self) -> Option<&ArchiveHead> {
+        self.recovery.as_ref()?.archive.as_ref()
+    }
+
+    /// The shards that the archive has: those with partitions.
+    pub(crate) fn archived_shards(&self) -> Vec<ShardId> {
+        self.shards().filter(|shard| shard.partition_count > 0).map(|shard| shard.id).collect()
+    }
+
+    pub(crate) fn restored_shard(&self, id: ShardId) -> Option<&RestoredShard> {
+        self.recovery.as_ref()?.restored.get(&id)
+    }
+
+    /// The restored shards that have no voters yet.
+    pub(crate) fn unplaced_shards(&self) -> impl Iterator<Item = (&Shard, &RestoredShard)> {
+        let unplaced = self.shards().filter(|shard| shard.voters.is_empty());
+        unplaced.filter_map(|shard| Some((&**shard, self.restored_shard(shard.id)?)))
+    }
+
+    pub(super) fn advance_archive(&mut self, head: ArchiveHead) -> RootResponse {
+        self.recovery.get_or_insert_default().archive = Some(head);
+        RootResponse::Done
+    }
+
+    pub(super) fn place_restored_shards(&mut self, placement: Vec<(ShardId, Vec<NodeId>)>) -> RootResponse {
+        for (id, voters) in placement {
+            if voters.iter().all(|node| self.broker_by_node(*node).is_some())
+                && let Some(leader) = voters.first()
+                && let Some(restored) = self.recovery.get_or_insert_default().restored.get_mut(&id)
+                && let Some(shard) = self.shards.get_mut(&id).filter(|shard| shard.voters.is_empty())
+            {
+                let shard = Arc::make_mut(shard);
+                shard.preferred_leader = *leader;
+                shard.voters = voters.clone();
+                restored.voters = voters;
+            }
+        }
+        RootResponse::Done
+    }
+
+    /// Removes the users, and the broker configs with these names. Drops the claims, which no other incarnation needs.
+    pub(crate) fn take_secrets(&mut self, is_secret: impl Fn(&str) -> bool) -> Secrets {
+        self.configs.remove(&CLAIMS);
+        let mut secrets = Secrets { users: std::mem::take(&mut self.scram_credentials), configs: Vec::new() };
+        for (resource, configs) in self.configs.clone() {
+            let is_broker = matches!(resource, ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers);
+            if is_broker && configs.keys().any(|name| is_secret(name)) {
+                let (secret, plain) = Configs::clone(&configs).into_iter().partition(|(name, _)| is_secret(name));
+                self.configs.insert(resource.clone(), Arc::new(plain));
+                secrets.configs.push((resource, secret));
+            }
+        }
+        secrets
+    }
+
+    pub(crate) fn add_secrets(&mut self, secrets: Secrets) {
+        self.scram_credentials = secrets.users;
+        for (resource, configs) in secrets.configs {
+            Arc::make_mut(self.configs.entry(resource).or_default()).extend(configs);
+        }
+        self.rebuild_indexes();
+    }
+
+    /// For a restore to an earlier time: revoked access stays revoked, and leader epochs do not go back.
+    pub(crate) fn keep_from_newer(&mut self, newer: &RootState) {
+        self.acls = newer.acls.clone();
+        self.scram_credentials = newer.scram_credentials.clone();
+        self.epoch_floor = self.epoch_floor.max(newer.epoch_floor);
+        self.features_epoch = self.features_epoch.max(newer.features_epoch + 1);
+    }
+
+    /// Moves all counters above those of earlier incarnations. Raft terms restart, so leader epochs get a new base above
+    /// `terms` terms, which is returned.
+    pub(crate) fn begin_incarnation(&mut self, incarnation: Incarnation, terms: u64) -> LeaderEpoch {
+        self.node_next = incarnation.first_node();
+        self.epoch_next = incarnation.first_epoch();
+        self.producer_id_next = incarnation.first_producer_number();
+        let base = self.epoch_floor.in_term(terms);
+        self.epoch_floor = base;
+        for id in self.topics.keys().copied().collect::<Vec<_>>() {
+            self.change_topic(id, |topic| topic.epoch_base = base);
+        }
+        base
+    }
+
+    pub(crate) fn issue_producer_id(&mut self) -> i64 {
+        self.producer_id_next += 1;
+        PRODUCER_ID_BASE + self.producer_id_next - 1
+    }
+
+    /// Removes all brokers, and leaves the shards with these checkpoints to be placed.
+    pub(crate) fn complete_restore(&mut self, segment: SegmentId, checkpoints: &BTreeMap<ShardId, Checkpoint>) {
+        self.shards.retain(|id, _| checkpoints.contains_key(id));
+        let restored = self.shards.values().map(|shard| {
+            let former_brokers = self.former_brokers(shard);
+            (shard.id, RestoredShard { checkpoint: checkpoints[&shard.id], former_brokers, voters: Vec::new() })
+        });
+        self.recovery.get_or_insert_default().restored = restored.collect();
+        for shard in self.shards.values_mut().map(Arc::make_mut) {
+            shard.voters.clear();
+            // Without initial voters, no node initializes an empty group.
+            shard.initial_voters.clear();
+            shard.moving_from.clear();
+            shard.possible_voters.clear();
+            shard.serving.clear();
+            shard.load.clear();
+        }
+        self.brokers.clear();
+        self.directories.clear();
+        self.rebuild_indexes();
+        let phase = ArchivePhase::Restorable;
+        self.advance_archive(ArchiveHead { segment, horizon: segment, phase, ..ArchiveHead::default() });
+    }
+
+    fn former_brokers(&self, shard: &Shard) -> Vec<BrokerId> {
+        if let Some(unplaced) = self.restored_shard(shard.id).filter(|_| shard.voters.is_empty()) {
+            return unplaced.former_brokers.clone();
+        }
+        let mut voters = shard.voters.clone();
+        voters.sort_by_key(|node| *node != shard.preferred_leader);
+        voters.iter().filter_map(|node| Some(self.broker_by_node(*node)?.id)).collect()
+    }
+}
