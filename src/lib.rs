@@ -36,6 +36,7 @@ pub mod storage;
 pub mod tls;
 
 // cluster metadata, and state read from replicas
+mod archive;
 #[doc(hidden)]
 pub mod cache;
 #[doc(hidden)]
@@ -79,6 +80,8 @@ pub mod broker;
 pub mod cli;
 #[doc(hidden)]
 pub mod console;
+#[doc(hidden)]
+pub mod restore;
 #[doc(hidden)]
 pub mod status;
 

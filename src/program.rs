@@ -57,6 +57,7 @@ async fn run(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Cost(args) => cli::cost::run(*args).await,
         CliCommand::Audit { cluster, store, copies } => cli::audit::run(cluster, store, copies).await,
         CliCommand::Repair { topic, accept_loss, args } => cli::repair::run(topic, accept_loss, args).await,
+        CliCommand::Restore(args) => cli::restore::run(*args).await,
         CliCommand::Certificate(command) => cli::certificate::run(command),
         CliCommand::Config(command) => cli::config::run(command).await,
         CliCommand::Completions { shell } => cli::config::completions(shell),

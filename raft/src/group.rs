@@ -269,6 +269,13 @@ impl<S: StateMachine> RaftGroup<S> {
         Ok(StateCopy { position, ranges: Arc::new(ranges) })
     }
 
+    /// The payloads after index `after` and up to `upto`, which must be applied, until they have `bytes_max`; and the last
+    /// index that was read. `None` if a snapshot has replaced some of them.
+    #[doc(hidden)]
+    pub fn applied_entries(&self, after: u64, upto: u64, bytes_max: usize) -> Option<(Vec<(LogPosition, Bytes)>, u64)> {
+        self.replica.log().payloads(after, upto, bytes_max)
+    }
+
     /// Members that had another checksum than the rest of the group when this node compared them.
     pub fn divergences(&self) -> Vec<Divergence> {
         self.replica.divergences()

@@ -1,3 +1,5 @@
+mod seed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;

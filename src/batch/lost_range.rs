@@ -1,4 +1,4 @@
-//! The empty batch that takes the offsets of lost records after `milepost repair`.
+//! The empty batches that take the offsets of lost records after `milepost repair`, and those of a gap after a restore.
 
 use bytes::Bytes;
 
@@ -10,7 +10,19 @@ const LOST_SEQUENCE: i32 = -2;
 
 /// A batch without records that covers `last_offset_delta + 1` offsets.
 pub(crate) fn lost_range(last_offset_delta: i32) -> Bytes {
-    let mut bytes = batch(&[], &BatchOptions { base_sequence: LOST_SEQUENCE, ..BatchOptions::default() }).to_vec();
+    empty_batch(last_offset_delta, LOST_SEQUENCE)
+}
+
+/// Batches without records that cover this many offsets.
+pub(crate) fn offset_gap(offsets: i64) -> Vec<Bytes> {
+    // Clients add 1 to the last offset delta, in 32 bits.
+    const BATCH_OFFSETS_MAX: i64 = 1 << 30;
+    let starts = (0..offsets).step_by(BATCH_OFFSETS_MAX as usize);
+    starts.map(|start| empty_batch((offsets - start).min(BATCH_OFFSETS_MAX) as i32 - 1, header::NO_SEQUENCE)).collect()
+}
+
+fn empty_batch(last_offset_delta: i32, base_sequence: i32) -> Bytes {
+    let mut bytes = batch(&[], &BatchOptions { base_sequence, ..BatchOptions::default() }).to_vec();
     bytes[header::ATTRIBUTES.end..header::BASE_TIMESTAMP.start].copy_from_slice(&last_offset_delta.to_be_bytes());
     write_crc(&mut bytes);
     bytes.into()

@@ -43,7 +43,7 @@ pub use buf_list::BufList;
 pub use header::{
     Attributes, BatchHeader, BatchPrefix, CRC_START, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, TimestampType,
 };
-pub(crate) use lost_range::lost_range;
+pub(crate) use lost_range::{lost_range, offset_gap};
 pub use recompress::Compression;
 pub use stored::{FilteredRecords, StoredBatch, StoredRecord, StoredRecords};
 pub(crate) use streamed::{RECORD_HEAD_BYTES_MAX, StreamedRecords};

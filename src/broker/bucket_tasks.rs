@@ -36,5 +36,5 @@ pub(super) fn collect_garbage(context: &BrokerContext, services: &ShardServices,
         interval: context.config.gc_interval,
         metrics: services.lifecycle_metrics.garbage_collection.clone(),
     };
-    tokio::spawn(collector.run_reporting(Some(cache.damaged().clone())))
+    tokio::spawn(collector.run_reporting(Some(cache.damaged().clone()), context.config.restore_window))
 }

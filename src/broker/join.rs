@@ -5,17 +5,20 @@ use milepost_raft::{NodeError, NodeIdentity, RaftConfig, RaftNode};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
+use crate::archive::{ArchiveBucket, ArchiveKeys};
 use crate::broker::StartError;
+use crate::broker::incarnation::{resolve_identity, unless_superseded};
 use crate::broker::listeners::{ClientListeners, resolve};
+use crate::broker::seeding::seed_root;
 use crate::broker::service::RpcService;
 use crate::broker::snapshots::ObjectSnapshotStore;
 use crate::config::{Config, HostPort};
 use crate::metadata::{
-    Bootstrap, BrokerStart, Cluster, DirectoryIdentity, JoinError, RegistrationError, RegistrationRequest, ReportWait,
-    RootStateMachine, raft_dir,
+    Bootstrap, BrokerStart, Cluster, DirectoryIdentity, Incarnation, JoinError, RegistrationError, RegistrationRequest,
+    ReportWait, RootStateMachine, raft_dir,
 };
 use crate::storage::zonal::{CopyRepair, RepairShare};
-use crate::storage::{ObjectPaths, ObjectStore};
+use crate::storage::{FencedStore, ObjectPaths, ObjectStore};
 use crate::tls::monitored_internal_tls;
 use crate::types::ROOT_SHARD;
 
@@ -25,6 +28,8 @@ pub(super) struct JoinedCluster {
     /// Responds to other brokers as soon as its handlers are set.
     pub rpc: Arc<RpcService>,
     pub paths: ObjectPaths,
+    pub store: Arc<FencedStore>,
+    pub archive: ArchiveBucket,
     /// Repairs missing copies of objects, if each zone has its own bucket.
     pub repair: Option<JoinHandle<()>>,
 }
@@ -37,6 +42,7 @@ pub(super) async fn join_cluster(
     config: &Config,
     store: &Arc<dyn ObjectStore>,
     clients: &ClientListeners,
+    keys: &ArchiveKeys,
     report_wait: ReportWait<'_>,
 ) -> Result<JoinedCluster, StartError> {
     let listen = resolve("internal_listen", &config.internal_listen).await?;
@@ -47,7 +53,7 @@ pub(super) async fn join_cluster(
         warn!(address = %listen, "the internal port accepts every caller: set internal_tls");
     }
     let registration = clients.registration(config);
-    let mut seeds: Vec<String> = config.seeds.iter().map(HostPort::to_string).collect();
+    let seeds: Vec<String> = config.seeds.iter().map(HostPort::to_string).collect();
     let bootstrap = Bootstrap {
         store: &**store,
         store_url: &config.store.to_string(),
@@ -60,29 +66,45 @@ pub(super) async fn join_cluster(
         report_wait,
     };
     report_wait("looking for the cluster in the object store and at the seeds".to_owned());
-    let (mut identity, marker) = bootstrap.resolve_identity().await?;
+    let (mut identity, marker) = Box::pin(resolve_identity(&bootstrap, store, config)).await?;
+    let mut seeds = seeds.clone();
     // A seed may not have joined yet.
     if !seeds.contains(&marker.address) {
         seeds.push(marker.address.clone());
     }
+    let incarnation = Incarnation(identity.incarnation);
+    let marker = match incarnation {
+        Incarnation::FIRST => marker,
+        _ => bootstrap.read_marker().await?.ok_or(JoinError::NoMarker { found: marker.cluster_id })?,
+    };
     let paths = marker.paths()?;
-    let repair = store
-        .class_router()
-        .map(|classes| CopyRepair::new(classes.clone(), paths.clone(), marker, config.store_compare_every));
-
+    let store = Arc::new(FencedStore::new(store.clone(), paths.of_incarnation(incarnation.0).fence_key()));
+    let archive = ArchiveBucket::new(store.clone(), &paths, incarnation);
+    let repair = store.class_router().map(|classes| {
+        CopyRepair::new(classes.clone(), paths.clone(), marker, config.store_compare_every)
+            .with_archive(archive.paths.archive_prefix())
+    });
     let root = Arc::new(RootStateMachine::default());
-    let rpc = Arc::new(RpcService::new(root.clone()));
+    let rpc = Arc::new(RpcService::new(root.clone(), incarnation, store.clone()));
     let snapshots = Arc::new(ObjectSnapshotStore { store: store.clone(), paths: paths.clone() });
     let raft_config = RaftConfig { tls, ..raft_config(config, listen, &registration, &identity) };
     let node = NodeIdentity { cluster_id: identity.cluster_id.clone(), node_id: identity.node_id };
     report_wait("reading the Raft log".to_owned());
     let raft = RaftNode::start(raft_config, node, snapshots, rpc.clone()).await?;
+    if identity.founder
+        && !identity.started
+        && incarnation > Incarnation::FIRST
+        && let Err(e) = seed_root(&raft, &archive, keys).await
+    {
+        raft.shutdown().await;
+        return Err(e);
+    }
     // This must be on disk before the node votes or accepts entries. No group is open yet.
     identity.record_start(&config.data_dir).map_err(JoinError::from)?;
     let initial_credentials = config.initial_credentials_file.as_deref();
     let start = BrokerStart { identity: &identity, registration, seeds: &seeds, initial_credentials, report_wait };
     report_wait("registering with the controller".to_owned());
-    let cluster = match register(&raft, root, start).await {
+    let cluster = match unless_superseded(&archive, register(&raft, root, start)).await {
         Ok(cluster) => cluster,
         Err(e) => {
             // This node may lead the root shard already, so it transfers leadership first.
@@ -95,7 +117,7 @@ pub(super) async fn join_cluster(
     };
     info!(node = identity.node_id.0, epoch = cluster.epoch().0, cluster = identity.cluster_id, "broker registered");
     let repair = repair.map(|repair| tokio::spawn(repair.run(repair_share(cluster.clone()))));
-    Ok(JoinedCluster { cluster, rpc, paths, repair })
+    Ok(JoinedCluster { cluster, rpc, paths, store, archive, repair })
 }
 
 fn raft_config(

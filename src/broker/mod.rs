@@ -10,6 +10,8 @@
 //! |---|---|
 //! | `run.rs` | the order in which everything starts and stops |
 //! | `join.rs` | creates or joins the cluster, and registers this start of the broker |
+//! | `incarnation.rs`, `seeding.rs` | joins a restored cluster, and begins its Raft groups with their checkpoints |
+//! | `recovery.rs` | what the log archive and a restore mean for a running broker |
 //! | `controlled_shutdown.rs` | moves leadership and clients to other brokers before a shutdown |
 //! | `service.rs` | passes the requests of other brokers to their handlers |
 //! | `shard_services.rs` | the services of each shard that this broker leads |
@@ -20,10 +22,13 @@ mod bucket_tasks;
 mod client_socket;
 mod controlled_shutdown;
 mod error;
+mod incarnation;
 mod join;
 mod listeners;
 mod log_format;
+mod recovery;
 mod run;
+mod seeding;
 mod service;
 mod shard_services;
 mod snapshots;

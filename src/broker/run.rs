@@ -9,11 +9,13 @@ use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
+use crate::archive::Archive;
 use crate::broker::StartError;
 use crate::broker::bucket_tasks::{claim_bucket, collect_garbage};
 use crate::broker::controlled_shutdown::move_leadership_and_clients;
 use crate::broker::join::{JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
+use crate::broker::recovery::Recovery;
 use crate::broker::service::{RpcHandlers, RpcService};
 use crate::broker::shard_services::ShardServices;
 use crate::broker::write_path::{PUT_TIMEOUT, WritePath};
@@ -60,6 +62,7 @@ pub(super) struct BrokerContext {
     pub shards: Arc<LocalShards>,
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
+    pub recovery: Recovery,
     pub served_bytes: Arc<ServedBytes>,
     pub cost: Arc<CostLedger>,
     pub readiness: Readiness,
@@ -80,6 +83,7 @@ pub struct BrokerServer {
     readiness: Readiness,
     http: Option<HttpServer>,
     cache_metrics: CacheMetrics,
+    recovery: Recovery,
 }
 
 impl BrokerServer {
@@ -115,6 +119,7 @@ impl BrokerServer {
     ) -> Result<BrokerServer, StartError> {
         // Before the probe, which writes to the store: that may be a part of a data directory that must stay as it is.
         DirectoryIdentity::load(&config.data_dir).map_err(JoinError::from)?;
+        let keys = Recovery::read_keys(&config)?;
         let http = open_http(&config, &readiness).await?;
         let report_wait = |reason: String| readiness.set(ReadinessState::Joining(reason));
         report_wait("waiting for the object store".to_owned());
@@ -125,13 +130,16 @@ impl BrokerServer {
         storage::probe_at_start(&*store, Instant::now() + PROBE_TIMEOUT).await?;
         // Before joining, so that a start changes nothing in the cluster if another process listens at an address.
         let clients = ClientListeners::bind(&config).await?;
-        let JoinedCluster { cluster, rpc, paths, repair } =
-            join_cluster(&config, &store, &clients, &report_wait).await?;
+        let JoinedCluster { cluster, rpc, paths, store, archive, repair } =
+            join_cluster(&config, &store, &clients, &keys, &report_wait).await?;
+        let shards: Arc<LocalShards> = Arc::default();
+        let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));
         let context = BrokerContext {
             cost: Arc::new(CostLedger::new(&config, store.clone())),
             config,
             cluster,
-            shards: Arc::default(),
+            shards,
+            recovery: Recovery { archive, store: store.clone() },
             store,
             paths,
             served_bytes: Arc::default(),
@@ -148,11 +156,12 @@ impl BrokerServer {
         clients: ClientListeners,
         http: Option<HttpServer>,
     ) -> Result<BrokerServer, StartError> {
-        let BrokerContext { config, cluster, shards, store, served_bytes, cost, readiness, .. } = &context;
+        let BrokerContext { config, cluster, shards, store, served_bytes, cost, readiness, recovery, .. } = &context;
         let shard_services = ShardServices::new(&context);
         let in_flight = Arc::new(InFlightBarrier::default());
         let settled = Arc::new(SettledTracker::default());
         rpc.set_handlers(RpcHandlers {
+            archive: recovery.archive.clone(),
             cluster: cluster.clone(),
             shards: shards.clone(),
             shard_services: shard_services.clone(),
@@ -164,9 +173,12 @@ impl BrokerServer {
             settings: config.settings.clone(),
         });
         let (incoming, entries) = mpsc::channel(INCOMING_QUEUE);
-        let mut background = start_shard_tasks(&context, &shard_services, incoming);
-        background.extend(repair);
-        let claiming = claim_bucket(&context, &shard_services).await;
+        let (stop, stopping) = watch::channel(false);
+        let mut background = Vec::from_iter(repair);
+        background.push(tokio::spawn(recovery.clone().run(stop.clone(), readiness.clone())));
+        stop_on_error(recovery.begin_shards(&context).await, cluster, &shard_services, &background).await?;
+        background.extend(start_shard_tasks(&context, &shard_services, incoming));
+        let claiming = recovery.unless_superseded(claim_bucket(&context, &shard_services)).await;
         background.push(stop_on_error(claiming, cluster, &shard_services, &background).await?);
 
         let cache = stop_on_error(open_cache(&context).await, cluster, &shard_services, &background).await?;
@@ -203,9 +215,8 @@ impl BrokerServer {
             admin,
         };
         background.push(start_console(sources, rpc, http.as_ref()));
-        let (stop, stopping) = watch::channel(false);
         let address = clients.addresses[0];
-        let listeners = accept_clients(&context, clients, server.clone(), stopping).await;
+        let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
         info!(%address, "accepting clients");
         Ok(BrokerServer {
@@ -222,6 +233,7 @@ impl BrokerServer {
             readiness: readiness.clone(),
             http,
             cache_metrics,
+            recovery: recovery.clone(),
         })
     }
 
@@ -236,6 +248,7 @@ impl BrokerServer {
     pub async fn failed(&self) -> String {
         tokio::select! {
             reason = self.cluster.node().wait_for_failure() => format!("a replica has failed: {reason}"),
+            reason = self.recovery.superseded() => reason.to_owned(),
             () = self.lanes.fenced() => "fenced by a newer epoch of this broker: it was replaced".to_owned(),
         }
     }
@@ -258,6 +271,7 @@ impl BrokerServer {
     /// disconnected after their pending responses, and uploads finish.
     pub async fn shut_down(self) {
         self.readiness.set(ReadinessState::Stopping);
+        self.recovery.archive_before_stop(&self.cluster).await;
         move_leadership_and_clients(&self.cluster, self.server).await;
         self.shard_services.stop_coordinators();
         let _ = self.stop.send(true);
@@ -291,6 +305,7 @@ fn start_shard_tasks(
     vec![
         tokio::spawn(context.readiness.clone().monitor(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::run_controller(cluster.clone(), shards.clone())),
+        tokio::spawn(context.recovery.archive.clone().run()),
         tokio::spawn(crate::controller::measure_shard_loads(cluster.clone())),
         tokio::spawn(advance_settled_watermarks(cluster.clone(), shards.clone(), settle_interval)),
         tokio::spawn(crate::metadata::record_format_level(cluster.clone(), config.data_dir.clone())),

@@ -5,6 +5,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use milepost_raft::{Caller, PeerIdentity, Service};
 
+use crate::archive::Archive;
 use crate::broker::shard_services::ShardServices;
 use crate::cache::Cache;
 use crate::commit::{InFlightBarrier, SettledTracker, handle_slots_request, split_shard};
@@ -15,15 +16,18 @@ use crate::coordinator::transaction::handle_verify;
 use crate::cost::CostLedger;
 use crate::ingest::PutShare;
 use crate::lifecycle::{handle_referenced_objects, handle_settled_watermark};
-use crate::metadata::{Cluster, RELEASE, RootStateMachine};
+use crate::metadata::{Cluster, Incarnation, RELEASE, RootStateMachine};
 use crate::replica::{LocalShards, StateCopies, handle_follow_request, handle_read_index, handle_replica_query};
 use crate::rpc::{self, RpcResponse};
 use crate::status;
+use crate::storage::FencedStore;
 use crate::types::{BrokerId, ROOT_SHARD, ShardId};
 
 /// Handles requests of other brokers. Until this broker is registered, it responds with [`RpcResponse::NotLeader`].
 pub(super) struct RpcService {
     root: Arc<RootStateMachine>,
+    incarnation: Incarnation,
+    store: Arc<FencedStore>,
     handlers: OnceLock<RpcHandlers>,
     cache: OnceLock<Arc<Cache>>,
     put_share: OnceLock<PutShare>,
@@ -31,6 +35,7 @@ pub(super) struct RpcService {
 }
 
 pub(super) struct RpcHandlers {
+    pub archive: Arc<Archive>,
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
     pub shard_services: ShardServices,
@@ -44,8 +49,10 @@ pub(super) struct RpcHandlers {
 }
 
 impl RpcService {
-    pub fn new(root: Arc<RootStateMachine>) -> RpcService {
+    pub fn new(root: Arc<RootStateMachine>, incarnation: Incarnation, store: Arc<FencedStore>) -> RpcService {
         RpcService {
+            incarnation,
+            store,
             root,
             handlers: OnceLock::new(),
             cache: OnceLock::new(),
@@ -98,6 +105,11 @@ impl Service for RpcService {
         }
         let Some(handlers) = self.handlers.get() else { return ready(NOT_LEADER.encode()).boxed() };
         match kind {
+            // Brokers of the next incarnation may have this one as a seed.
+            rpc::JOIN | rpc::FIND_ROOT_LEADER if self.store.is_fenced() => ready(NOT_LEADER.encode()).boxed(),
+            rpc::ARCHIVE_ROUND..=rpc::ARCHIVE_STATUS => {
+                handlers.archive.clone().handle_request(kind, body).map(|response| response.encode()).boxed()
+            }
             rpc::READ_OBJECT => {
                 let cache = self.cache.get().cloned();
                 async move {
@@ -166,6 +178,9 @@ impl Service for RpcService {
 
     /// A broker cannot use a node id that the root shard has issued to another one.
     fn accepts(&self, caller: Caller) -> bool {
+        if caller.node.0 != 0 && Incarnation::of_node(caller.node) != self.incarnation {
+            return false;
+        }
         let PeerIdentity::Member(broker) = caller.identity else { return true };
         self.root.view().broker_by_node(caller.node).is_none_or(|owner| owner.id == BrokerId(broker))
     }

@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
 
+use crate::archive::ArchiveKeys;
 use crate::cli::snapshot::read_cluster;
 use crate::cli::table::{print_report, table};
 use crate::config::{
@@ -112,6 +113,7 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
         Some(file) => drop(read_initial_credentials(file)?),
         None => {}
     }
+    ArchiveKeys::read(config.archive_key_file.as_deref()).map_err(anyhow::Error::msg)?;
     check_directory(&config.data_dir).context("data_dir")?;
     // Other errors are left to the broker: the user of this command may not be allowed to read the directory.
     if let Err(IdentityError::Io { cause, .. }) = DirectoryIdentity::load(&config.data_dir)

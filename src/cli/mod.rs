@@ -15,6 +15,7 @@ pub mod inspect;
 pub(crate) mod kafka_client;
 pub mod repair;
 mod reset_offsets;
+pub(crate) mod restore;
 pub(crate) mod snapshot;
 pub(crate) mod table;
 mod topic_changes;

@@ -80,6 +80,8 @@ pub enum CliCommand {
         #[command(flatten)]
         args: ChangeArgs,
     },
+    /// Restore a cluster from its bucket, or check that it can be
+    Restore(Box<super::RestoreArgs>),
     /// Create certificates for TLS between brokers
     #[command(subcommand)]
     Certificate(CertificateCommand),

@@ -21,6 +21,7 @@ mod machine;
 mod memory;
 mod prices;
 mod reference;
+mod restore_args;
 mod settings;
 mod text;
 mod tokens;
@@ -48,6 +49,7 @@ pub use listener_values::{ListenerAddress, ListenerValue, SecurityProtocol, SslC
 pub use listeners::{ClientCertificates, ListenerConfig, ListenerSaslConfig, ListenerSettings, ListenerTlsConfig};
 pub use prices::{Prices, StorePrices};
 pub use reference::{man_page, markdown_reference};
+pub(crate) use restore_args::RestoreArgs;
 pub use settings::{PartialConfig, ServeArgs};
 pub use tokens::TokenConfig;
 pub use values::{

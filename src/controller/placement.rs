@@ -108,7 +108,12 @@ fn replaced_voters(view: &RootState, shard: &Shard) -> Option<Vec<NodeId>> {
 }
 
 /// Adds candidates until there are `count` nodes: each time the first one of the zones with the fewest chosen nodes.
-fn add_in_distinct_zones(view: &RootState, chosen: &mut Vec<NodeId>, candidates: &[&BrokerRegistration], count: usize) {
+pub(super) fn add_in_distinct_zones(
+    view: &RootState,
+    chosen: &mut Vec<NodeId>,
+    candidates: &[&BrokerRegistration],
+    count: usize,
+) {
     while chosen.len() < count {
         let others = candidates.iter().filter(|broker| !chosen.contains(&broker.node));
         let Some(next) = others.min_by_key(|broker| view.nodes_in_zone(chosen, &broker.zone)) else { return };

@@ -29,11 +29,17 @@ impl<R, P> PendingResponses<R, P> {
         self.pending.get_mut(&request_id).map(|(_, partial)| partial)
     }
 
+    /// Leaves the response to the caller.
+    pub(crate) fn take(&mut self, request_id: u64) -> Option<(oneshot::Sender<R>, P)> {
+        let pending = self.pending.remove(&request_id);
+        shrink_if_sparse(&mut self.pending);
+        pending
+    }
+
     /// Does nothing if the caller no longer waits.
     pub fn respond(&mut self, request_id: u64, response: R) {
-        if let Some((respond_to, _)) = self.pending.remove(&request_id) {
+        if let Some((respond_to, _)) = self.take(request_id) {
             let _ = respond_to.send(response);
-            shrink_if_sparse(&mut self.pending);
         }
     }
 }

@@ -27,7 +27,6 @@ use crate::lifecycle::compactor::Compactor;
 use crate::lifecycle::erasure_plan::{self as plan, LiveExtent};
 use crate::lifecycle::metrics::ErasureMetrics;
 use crate::lifecycle::publisher::PublishError;
-use crate::lifecycle::store_requests::retried;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::lifecycle::trim::{self, LogStart};
 use crate::replica::LocalShard;
@@ -35,6 +34,7 @@ use crate::runtime::{now_ms, spawn_blocking};
 use crate::shard::{AdvanceErasure, ErasurePosition, ErasureProgress, PartitionState, ShardEntry, ShardState};
 use crate::simulated::limit;
 use crate::storage::StorageError;
+use crate::storage::store_requests::retried;
 use crate::types::{FormatLevel, ObjectId, Offset, Partition, ShardId, Slot, TopicId, with_causes};
 
 /// Object compaction continues after the first step that ends later than this.

@@ -9,6 +9,7 @@
 //!
 //! Readers may still use old pointers, so an object is deleted only if it had no reference in the previous cycle either.
 //! The references may be those of an old or copied cluster, so each cycle claims the bucket first (`ownership.rs`).
+//! An object also stays while a restore point needs it (`restore_window.rs`).
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -19,20 +20,22 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
+use crate::archive::ArchiveBucket;
 use crate::cache::DamagedObjects;
 use crate::commit::with_shard;
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
 use crate::lifecycle::ownership::{BucketOwnership, OwnershipError};
 use crate::lifecycle::publisher::UnpublishedObjects;
 use crate::lifecycle::referenced_objects::ReferencedObjects;
+use crate::lifecycle::restore_window::RestoreWindow;
 use crate::lifecycle::settled_watermarks::SettledWatermarks;
-use crate::lifecycle::store_requests::retried;
 use crate::lifecycle::sweep::Sweep;
-use crate::metadata::Cluster;
+use crate::metadata::{Cluster, SegmentId};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::runtime::spawn_blocking;
 use crate::shard::ShardState;
+use crate::storage::store_requests::retried;
 use crate::storage::{ListedObject, ObjectName, ObjectPaths, ObjectStore, StorageError};
 use crate::types::varint::{self, MalformedBytes, VarintReader};
 use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, ShardId, with_causes};
@@ -51,7 +54,9 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(3 * 3600);
 
 /// Why a cycle has ended early. Nothing is lost: objects stay until a later cycle.
 #[derive(Debug, thiserror::Error)]
-enum CycleError {
+pub(super) enum CycleError {
+    #[error("the log archive is behind, and a restore may need the objects")]
+    Archive,
     #[error("object store")]
     Store(#[from] StorageError),
     #[error(transparent)]
@@ -66,14 +71,17 @@ enum CycleError {
 }
 
 /// The result of the reference collection of one cycle.
-struct Cycle {
+#[derive(Clone)]
+pub(super) struct Cycle {
     /// The store's time before the references were collected.
-    started: SystemTime,
-    settled: BTreeMap<BrokerId, (BrokerEpoch, u64)>,
-    referenced: ReferencedObjects,
-    referenced_bytes: u64,
+    pub started: SystemTime,
+    pub settled: BTreeMap<BrokerId, (BrokerEpoch, u64)>,
+    pub referenced: ReferencedObjects,
+    pub referenced_bytes: u64,
     /// The objects that the cycle has listed after that.
-    listed: ReferencedObjects,
+    pub listed: ReferencedObjects,
+    /// From this segment on, no restore point needs the objects without references.
+    pub archived: SegmentId,
 }
 
 impl Cycle {
@@ -124,11 +132,16 @@ impl GarbageCollector {
     /// Runs on every broker; works only while this broker leads the root shard. A new leader has no previous cycle, and
     /// deletes nothing in its first one.
     pub async fn run(self) {
-        self.run_reporting(None).await;
+        self.run_reporting(None, Duration::ZERO).await;
     }
 
     /// As [`Self::run`]. Referenced objects that the store lacks are reported to `damaged`.
-    pub(crate) async fn run_reporting(self, damaged: Option<Arc<DamagedObjects>>) {
+    pub(crate) async fn run_reporting(self, damaged: Option<Arc<DamagedObjects>>, restore_window: Duration) {
+        let window = RestoreWindow {
+            cluster: self.cluster.clone(),
+            bucket: ArchiveBucket::new(self.store.clone(), &self.paths, self.cluster.incarnation()),
+            length: Some(restore_window).filter(|length| *length > self.interval),
+        };
         let mut previous: Option<Cycle> = None;
         let mut next = Instant::now();
         loop {
@@ -140,12 +153,13 @@ impl GarbageCollector {
             if Instant::now() < next {
                 continue;
             }
-            let result = match self.begin_cycle(previous.as_ref()).await {
-                Ok(mut cycle) => {
-                    let result = self.sweep(&mut cycle, previous.as_ref()).await;
+            let result = match self.begin_cycle(previous.as_ref(), &window).await {
+                Ok((mut cycle, horizon)) => {
+                    let result = self.sweep(&mut cycle, previous.as_ref(), horizon.as_ref()).await;
                     if let (Ok(()), Some(previous), Some(damaged)) = (&result, &previous, &damaged) {
                         self.report_missing(&cycle, previous, damaged).await;
                     }
+                    let result = if previous.is_some() { result.and(window.prune().await) } else { result };
                     // After the cycle, because readers use this time to finish, however long the cycle took.
                     (previous, next) = (Some(cycle), Instant::now() + self.interval);
                     result
@@ -173,22 +187,36 @@ impl GarbageCollector {
         self.cluster.root().leadership().borrow().is_ready
     }
 
-    async fn begin_cycle(&self, previous: Option<&Cycle>) -> Result<Cycle, CycleError> {
-        let cycle = self.collect_references(previous).await?;
+    /// Also returns the cycle of the horizon, if there is one.
+    async fn begin_cycle(
+        &self,
+        previous: Option<&Cycle>,
+        window: &RestoreWindow,
+    ) -> Result<(Cycle, Option<Cycle>), CycleError> {
+        let mut cycle = self.collect_references(previous).await?;
         if previous.is_some() {
             BucketOwnership::new(self.cluster.clone(), self.store.clone(), self.paths.clone())
                 .claim_to_delete()
                 .await?;
         }
-        Ok(cycle)
+        let horizon = window.advance(&mut cycle, previous).await?;
+        Ok((cycle, horizon))
     }
 
     /// Deletes as much garbage as it can, and then returns the first error.
-    async fn sweep(&self, cycle: &mut Cycle, previous: Option<&Cycle>) -> Result<(), CycleError> {
+    async fn sweep(
+        &self,
+        cycle: &mut Cycle,
+        previous: Option<&Cycle>,
+        horizon: Option<&Cycle>,
+    ) -> Result<(), CycleError> {
         // After a long pause another broker may lead. Its own cycles delete the rest.
         let is_garbage = |name, listed: &ListedObject| match (name, previous.filter(|_| self.is_controller())) {
             (_, None) => false,
-            (ObjectName::Batches(object), Some(previous)) => cycle.is_garbage(previous, &object, listed),
+            (ObjectName::Batches(object), Some(previous)) => {
+                cycle.is_garbage(previous, &object, listed)
+                    && horizon.is_some_and(|horizon| horizon.is_unreferenced(&object, listed))
+            }
             (ObjectName::Snapshot { shard, .. }, Some(_)) => cycle.is_old_snapshot(shard, listed),
         };
         let mut sweep = Sweep::run(&*self.store, &self.paths, &self.metrics, &is_garbage).await;
@@ -249,7 +277,14 @@ impl GarbageCollector {
             r.finish().map_err(malformed)?;
         }
         let settled = watermarks.collected().clone();
-        Ok(Cycle { started, settled, referenced, referenced_bytes, listed: ReferencedObjects::default() })
+        Ok(Cycle {
+            started,
+            settled,
+            referenced,
+            referenced_bytes,
+            listed: ReferencedObjects::default(),
+            archived: SegmentId::default(),
+        })
     }
 }
 
@@ -296,6 +331,7 @@ mod tests {
     /// A cycle that began after `hours` and found these references. The objects below `settled` were settled.
     fn cycle(hours: u32, settled: u64, referenced: &[ObjectId]) -> Cycle {
         Cycle {
+            archived: SegmentId::default(),
             referenced_bytes: 0,
             listed: ReferencedObjects::default(),
             started: SystemTime::UNIX_EPOCH + HOUR * hours,

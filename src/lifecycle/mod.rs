@@ -38,6 +38,7 @@ mod publisher;
 mod rebuild;
 mod referenced_objects;
 mod repair;
+mod restore_window;
 mod retention;
 mod retention_lookups;
 mod salvage;
@@ -45,7 +46,6 @@ mod settled_watermarks;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod store_clock;
-mod store_requests;
 mod sweep;
 mod topic_configs;
 mod trim;

@@ -21,8 +21,8 @@ use tracing::{error, warn};
 
 use crate::lifecycle::claim::{Claim, OwnClaims};
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
-use crate::lifecycle::store_requests::{list_with_retries, retried};
 use crate::metadata::{Cluster, MetadataError, RootEntry, RootRejection};
+use crate::storage::store_requests::{list_with_retries, retried};
 use crate::storage::{ObjectPaths, ObjectStore, StorageError, buckets, put_idempotent};
 use crate::types::{BrokerEpoch, FormatLevel, with_causes};
 
@@ -74,6 +74,7 @@ pub(crate) struct BucketOwnership {
 
 impl BucketOwnership {
     pub(crate) fn new(cluster: Cluster, store: Arc<dyn ObjectStore>, paths: ObjectPaths) -> BucketOwnership {
+        let paths = paths.of_incarnation(cluster.incarnation().0);
         BucketOwnership { cluster, store, paths, stored: None }
     }
 

@@ -10,8 +10,8 @@ use tracing::info;
 
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
 use crate::lifecycle::referenced_objects::ReferencedObjects;
-use crate::lifecycle::store_requests::{list_with_retries, retried};
 use crate::simulated::limit;
+use crate::storage::store_requests::{list_with_retries, retried};
 use crate::storage::{BucketRef, ListedObject, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, buckets};
 use crate::types::ObjectId;
 

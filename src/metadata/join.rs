@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use uuid::Uuid;
 
+use crate::metadata::Incarnation;
 use crate::metadata::identity::{DirectoryIdentity, IdentityError};
 use crate::metadata::initial_credentials::read_initial_credentials;
 use crate::metadata::register::call_root_leader;
@@ -62,7 +63,7 @@ pub enum JoinError {
     NoMarker { found: String },
     #[error(
         "the bucket belongs to cluster {cluster_id} and this data_dir is empty: name brokers of that cluster in \
-         `seeds` to join it, or use another prefix for a new cluster"
+         `seeds` to join it, run `milepost restore` if its disks are lost, or use another prefix for a new cluster"
     )]
     NoSeeds { cluster_id: String },
     #[error(
@@ -186,7 +187,7 @@ impl Bootstrap<'_> {
         }
     }
 
-    async fn read_marker(&self) -> Result<Option<ClusterMarker>, JoinError> {
+    pub(crate) async fn read_marker(&self) -> Result<Option<ClusterMarker>, JoinError> {
         match marker::read(self.store, Instant::now() + STORE_TIMEOUT).await {
             Ok(marker) => Ok(Some(marker)),
             Err(storage::StorageError::NotFound { .. }) => Ok(None),
@@ -296,13 +297,14 @@ impl Bootstrap<'_> {
         self.join(marker).await
     }
 
-    async fn join(&self, marker: ClusterMarker) -> Result<(DirectoryIdentity, ClusterMarker), JoinError> {
+    pub(crate) async fn join(&self, marker: ClusterMarker) -> Result<(DirectoryIdentity, ClusterMarker), JoinError> {
         self.expect_configured("the bucket", &marker.cluster_id)?;
         let mut seeds: Vec<&String> =
             self.seeds.iter().filter(|seed| **seed != self.registration.internal_address).collect();
-        // Without seeds, the broker was meant to create a cluster of its own.
+        // Without seeds, the broker was meant to create a cluster of its own. After a restore, any broker may be first.
+        let may_join = !self.seeds.is_empty() || marker.incarnation > marker::INCARNATION_FIRST;
         let is_creator = marker.address == self.registration.internal_address;
-        if !self.seeds.is_empty() && !is_creator && !seeds.contains(&&marker.address) {
+        if may_join && !is_creator && !seeds.contains(&&marker.address) {
             seeds.push(&marker.address);
         }
         if seeds.is_empty() {
@@ -343,6 +345,9 @@ impl Bootstrap<'_> {
             let is_logged = attempt.is_multiple_of(ATTEMPTS_PER_WARNING);
             for seed in seeds {
                 let failure = match send_join(&client, seed, body.clone()).await {
+                    Ok(node) if Incarnation::of_node(node).0 != marker.incarnation => {
+                        JoinFailure::Unavailable("it belongs to another incarnation of the cluster".into())
+                    }
                     Ok(node) => {
                         info!(node = node.0, seed, "joined cluster");
                         return Ok(node);
@@ -378,15 +383,13 @@ impl Bootstrap<'_> {
             warn!(
                 cluster = marker.cluster_id,
                 created_by = marker.address,
-                marker = paths::marker_key().as_str(),
                 store = self.store_url,
                 "no broker of the cluster responds: start the one that created it, with the same address, or name \
-                 running brokers in `seeds`. If the disks of all its brokers are lost and so are its records, delete \
-                 the marker from the store"
+                 running brokers in `seeds`. If the disks of its brokers are lost, run `milepost restore`"
             );
         }
         match self.read_marker().await {
-            Ok(found) if found.as_ref() != Some(marker) => {
+            Ok(found) if marker.incarnation == marker::INCARNATION_FIRST && found.as_ref() != Some(marker) => {
                 Err(JoinError::MarkerReplaced { cluster_id: marker.cluster_id.clone() })
             }
             // The store may be unavailable for some time.

@@ -333,7 +333,9 @@ impl RegistrationAttempt<'_> {
         if self.root.state_machine().view().brokers().next().is_some() {
             return Ok(true);
         }
-        if let Some(file) = self.initial_credentials {
+        let has_restored_users =
+            self.identity.incarnation > 1 && !self.root.state_machine().view().scram_credentials().is_empty();
+        if let Some(file) = self.initial_credentials.filter(|_| !has_restored_users) {
             let changes = read_initial_credentials(file)?;
             let entry = RootEntry::AlterScramCredentials { changes, secret: Some(ClusterSecret::random()) };
             if propose_here(self.root, entry).await.is_err() {

@@ -124,7 +124,7 @@ request_kinds! {
     PREPARED_COMMITS = 33, "prepared_commits", Brokers, FormatLevel::SECOND;
     /// Returns the entries of a shard after an index. Any replica that is up to date responds.
     ARCHIVE_ENTRIES = 34, "archive_entries", Brokers, FormatLevel::SECOND;
-    /// Makes a replica write its state to the log archive. Repeated until it returns the checkpoint.
+    /// Makes a replica write its state to the log archive. Returns the checkpoint.
     ARCHIVE_CHECKPOINT = 35, "archive_checkpoint", Brokers, FormatLevel::SECOND;
     /// Returns the progress of the log archive. Any broker responds; only the controller knows all of it.
     ARCHIVE_STATUS = 36, "archive_status", BrokersAndReaders, FormatLevel::SECOND;

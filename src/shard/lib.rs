@@ -64,6 +64,8 @@ pub use pointer_log::PointerLog;
 pub use pointer_page::{put_pointers, read_pointers};
 pub use producer::{OpenTransaction, ProducerMemory, ProducerState};
 pub use snapshot::SnapshotError;
+#[doc(hidden)]
+pub use state::restore::{OffsetGap, RestoredPartition, ShardRestore, TailBatch};
 pub use state::{ApplyEffect, ShardState};
 pub use transaction_index::AbortedTxn;
 pub use txn_markers::{ANY_TRANSACTION, TxnMarkerTarget, WriteTxnMarkers};

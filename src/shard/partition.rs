@@ -1,3 +1,6 @@
+#[path = "restore_partition.rs"]
+mod restore;
+
 use std::sync::Arc;
 
 use imbl::OrdMap;

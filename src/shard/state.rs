@@ -1,3 +1,6 @@
+#[path = "restore.rs"]
+pub(crate) mod restore;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -44,6 +44,11 @@ impl StorageError {
         matches!(self, StorageError::Retryable { .. } | StorageError::OutcomeUnknown { .. } | StorageError::Full { .. })
     }
 
+    /// Whether the object is missing or has wrong bytes.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, StorageError::NotFound { .. } | StorageError::Corrupt { .. } | StorageError::OutOfRange { .. })
+    }
+
     pub(crate) fn retryable(operation: &'static str, reason: impl ToString) -> Self {
         StorageError::Retryable { operation, reason: reason.to_string() }
     }

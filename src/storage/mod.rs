@@ -25,12 +25,14 @@ use crate::types::ByteRange;
 
 mod chunked_bytes;
 mod class_router;
+pub(crate) mod contested;
 mod counted;
 mod crc;
 mod directory;
 mod durable;
 mod error;
 pub mod fault;
+mod fence;
 mod hedge_policy;
 mod hedger;
 mod inspect;
@@ -43,6 +45,7 @@ mod probe;
 mod put_idempotent;
 pub(crate) mod retry;
 pub mod s3;
+pub(crate) mod store_requests;
 pub mod zonal;
 
 #[cfg(test)]
@@ -58,6 +61,7 @@ pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
 pub use directory::DirectoryStore;
 pub use durable::Durable;
 pub use error::StorageError;
+pub(crate) use fence::{FENCE_WAIT, FencedStore};
 pub use hedge_policy::HedgeConfig;
 pub use hedger::{HedgeMetrics, Hedger};
 pub use inspect::{Inspection, inspect};

@@ -7,12 +7,14 @@
 //! <cluster id>-<incarnation>/data/<hash>/<broker>-<broker_epoch>/<sequence>.<attempt>
 //! <cluster id>-<incarnation>/snap/<shard>/<log index>-<unique>.<part>
 //! <cluster id>-<incarnation>/owner/[conflict-]<number>-<unique>   claims of the bucket
+//! <cluster id>-<incarnation>/archive/…                        the log archive (`archive/bucket.rs`)
+//! <cluster id>-<incarnation>/{restored,founder,fence}         its restore, its first broker, and its end
 //! probe/<unique>/<n>                                          start-up check, deleted after it
 //! ```
 //! All keys are relative to the bucket, prefix or directory that the store was opened with. `wal` and `data` (compacted)
 //! objects are in the regional store, `zonal` ones in the buckets of the zones, so the key determines the location.
-//! `<incarnation>` is
-//! incremented when a cluster is restored into its bucket. `<hash>` is two hex digits of a checksum of the following
+//! `<incarnation>` is incremented when a cluster is restored into its bucket. Records and snapshots stay below the first
+//! one, because their keys are unique without it. `<hash>` is two hex digits of a checksum of the following
 //! segments: it spreads the writes of one broker over stores that partition their load by key range. Numbers are
 //! decimal, `<unique>` is sixteen hex digits. Any other spelling is not a valid key.
 
@@ -27,6 +29,7 @@ const ZONAL: &str = "zonal";
 const COMPACTED: &str = "data";
 const SNAPSHOT: &str = "snap";
 const OWNER: &str = "owner";
+const ARCHIVE: &str = "archive";
 
 /// The key of an object: segments separated by `/`, none empty or starting with a dot.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -187,6 +190,39 @@ impl ObjectPaths {
 
     pub(crate) fn owner_key(&self, name: &str) -> ObjectKey {
         ObjectKey(format!("{}{name}", self.owner_prefix().0).into())
+    }
+
+    /// The keys of the same cluster in another incarnation.
+    pub(crate) fn of_incarnation(&self, incarnation: u32) -> ObjectPaths {
+        let (cluster_id, _) = self.cluster_prefix.rsplit_once('-').expect("the prefix ends with an incarnation");
+        ObjectPaths { cluster_prefix: format!("{cluster_id}-{incarnation}").into() }
+    }
+
+    pub(crate) fn archive_prefix(&self) -> KeyPrefix {
+        self.below(ARCHIVE)
+    }
+
+    pub(crate) fn archive_key(&self, name: impl fmt::Display) -> ObjectKey {
+        self.named(&format!("{ARCHIVE}/{name}"))
+    }
+
+    /// Exists when a restore has ended this incarnation.
+    pub(crate) fn fence_key(&self) -> ObjectKey {
+        self.named("fence")
+    }
+
+    /// Exists when a restore has published this incarnation.
+    pub(crate) fn restored_key(&self) -> ObjectKey {
+        self.named("restored")
+    }
+
+    /// The cluster marker of a restored incarnation.
+    pub(crate) fn founder_key(&self) -> ObjectKey {
+        self.named("founder")
+    }
+
+    fn named(&self, name: &str) -> ObjectKey {
+        ObjectKey(format!("{}/{name}", self.cluster_prefix).into())
     }
 
     fn below(&self, kind: &str) -> KeyPrefix {

@@ -7,6 +7,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
@@ -15,9 +16,11 @@ use super::record::LogRecord;
 use super::recovery::GroupLogState;
 use super::writer::{LogChange, LogWrite, SharedLog};
 use crate::GroupId;
+use crate::LogPosition;
 use crate::apply::ErasedStateMachine;
 use crate::codec::payload_bytes;
 use crate::sync::lock;
+use crate::types::position;
 use crate::types::{EntryPayload, LogEntry, LogId, TypeConfig, Vote};
 
 /// An append request to a follower contains about this many payload bytes, or a single larger entry.
@@ -95,6 +98,28 @@ impl GroupLog {
             bytes > bytes_max
         };
         state.entries.range(..snapshot_end).rev().find(exceeds_limit).map(|entry| entry.log_id.index)
+    }
+
+    /// See [`crate::RaftGroup::applied_entries`].
+    pub(crate) fn payloads(&self, after: u64, upto: u64, bytes_max: usize) -> Option<(Vec<(LogPosition, Bytes)>, u64)> {
+        let state = self.state();
+        let is_missing =
+            state.purged.is_some_and(|id| id.index > after) || state.last().is_none_or(|id| id.index < upto);
+        if after < upto && is_missing {
+            return None;
+        }
+        let (mut payloads, mut bytes, mut end) = (Vec::new(), 0, after);
+        for entry in state.entries.range(state.offset(after.saturating_add(1))..) {
+            if entry.log_id.index > upto || bytes >= bytes_max {
+                break;
+            }
+            end = entry.log_id.index;
+            if let EntryPayload::Normal(payload) = &entry.payload {
+                bytes += payload.0.len();
+                payloads.push((position(&entry.log_id), payload.0.clone()));
+            }
+        }
+        Some((payloads, end))
     }
 
     pub(crate) fn purged(&self) -> Option<LogId> {

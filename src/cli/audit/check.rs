@@ -4,7 +4,7 @@ use std::sync::Arc;
 use anyhow::bail;
 use bytes::Bytes;
 
-use crate::batch::{BatchRules, check_crc, validate};
+use crate::batch::{BatchHeader, BatchRules, check_crc, offset_gap, validate};
 use crate::fetch::{split_batches, split_extent};
 use crate::metadata::RootState;
 use crate::shard::{BatchPointer, CONTROL_BATCH_BYTES, PartitionState, ShardState, invariants};
@@ -168,6 +168,10 @@ impl AuditChecker {
         self.bytes += pointer.len;
         if pointer.level > 0 {
             self.records += check_extent(pointer, &object.slice(start..end))?;
+            return Ok(());
+        }
+        let is_gap = BatchHeader::peek(&object[start..end]).is_ok_and(|header| header.count == 0);
+        if is_gap && object[start..end] == offset_gap(pointer.last_offset - pointer.base_offset + 1).concat() {
             return Ok(());
         }
         let rules = BatchRules { message_bytes_max: usize::MAX, ..BatchRules::default() };

@@ -1,9 +1,12 @@
+use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use crate::commit::TxnMarkerClient;
@@ -11,15 +14,18 @@ use crate::coordinator::transaction::coordinators::{TransactionCoordinatorReques
 use crate::coordinator::transaction::markers::write_markers;
 use crate::coordinator::transaction::state_machine::{
     AppliedTransactions, CoordinatorTime, IncomingTransactionRequest, PreparedTransaction, TransactionCommand,
-    TransactionResponse, TransactionStateManager,
+    TransactionRequest, TransactionResponse, TransactionStateManager,
 };
 use crate::coordinator::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
+use crate::metadata::Cluster;
 use crate::protocol::ErrorCode;
 use crate::replica::LocalShard;
 use crate::runtime::now_ms;
-use crate::shard::transaction::{TransactionChange, TransactionEntry, TransactionMetadata};
+use crate::shard::transaction::{TransactionChange, TransactionEntry, TransactionMetadata, TransactionState};
 use crate::shard::{ShardEntry, Slot};
+use crate::simulated::has_mutant;
 use crate::types::LeaderEpoch;
+use crate::types::ShardId;
 
 /// Proposals in flight of one coordinator. Less than the queue length of a sequencer.
 const PROPOSALS_MAX: usize = 1024;
@@ -34,9 +40,12 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(600);
 /// A marker write usually takes one round trip and one sync of the shard's log. After this time, it no longer counts
 /// for `TransactionStateConfig::marker_writes_max`.
 const MARKER_DELAY_MAX: Duration = Duration::from_secs(1);
+/// A commit that is not archived in this time gets CONCURRENT_TRANSACTIONS, and the producer repeats its request.
+const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The coordinator of a shard's transactional ids, in one term. The next coordinator writes unfinished markers again.
 pub struct TransactionCoordinator {
+    cluster: Cluster,
     shard: Arc<LocalShard>,
     marker_client: Arc<TxnMarkerClient>,
     term: u64,
@@ -45,7 +54,10 @@ pub struct TransactionCoordinator {
     clock_saved_at: Instant,
     /// The last id that the current sweep has checked.
     sweep_position: Option<(Slot, String)>,
-    responses: PendingResponses<TransactionResponse>,
+    /// With the transactional id, if the request is a commit.
+    responses: PendingResponses<TransactionResponse, Option<(Slot, String)>>,
+    /// The responses to prepared commits, until their marker writes start.
+    unarchived: HashMap<String, (oneshot::Sender<TransactionResponse>, TransactionResponse)>,
     marker_writes: FuturesUnordered<BoxFuture<'static, MarkerWrite>>,
 }
 
@@ -81,14 +93,54 @@ impl TransactionCoordinator {
             clock_saved_at: Instant::now(),
             sweep_position: None,
             responses: PendingResponses::default(),
+            unarchived: HashMap::new(),
+            cluster: service.cluster.clone(),
             marker_writes: FuturesUnordered::new(),
         }
     }
 
-    fn start_marker_write(&self, slot: Slot, id: String, transaction: PreparedTransaction) {
+    fn respond(&mut self, request_id: u64, response: TransactionResponse) {
+        let Some((respond_to, commit)) = self.responses.take(request_id) else { return };
+        if let (TransactionResponse::Producer(_), Some((slot, id))) = (&response, commit)
+            && self.shard.get(slot, &id).is_some_and(|transaction| transaction.state == TransactionState::PrepareCommit)
+            && self.cluster.view().is_archive_enabled()
+        {
+            self.unarchived.insert(id, (respond_to, response));
+        } else {
+            let _ = respond_to.send(response);
+        }
+    }
+
+    /// A restore aborts a transaction that is not in the commit list of the archive. So neither the producer nor a consumer
+    /// may see a commit before.
+    fn archive_commit(&mut self, id: &str, transaction: &PreparedTransaction) -> impl Future<Output = ()> + use<> {
+        let cluster = self.cluster.clone();
+        let response = self.unarchived.remove(id);
+        let shards: Vec<ShardId> =
+            transaction.partitions.iter().map(|(_, shard)| *shard).chain([self.shard.id]).collect();
+        let must_wait = transaction.commit && !has_mutant("commit_wait");
+        async move {
+            let mut archiving = pin!(cluster.wait_for_archive(&shards));
+            let is_archived = !must_wait || timeout(ARCHIVE_WAIT_MAX, &mut archiving).await.is_ok();
+            if let Some((respond_to, response)) = response {
+                let retry = TransactionResponse::Failed(ErrorCode::ConcurrentTransactions);
+                let _ = respond_to.send(if is_archived { response } else { retry });
+            }
+            if !is_archived {
+                archiving.await;
+            }
+        }
+    }
+
+    fn start_marker_write(&mut self, slot: Slot, id: String, transaction: PreparedTransaction) {
         let client = self.marker_client.clone();
         let coordinator_epoch = self.coordinator_epoch(slot);
-        let mut write = async move { write_markers(&client, transaction, coordinator_epoch).await }.boxed();
+        let archiving = self.archive_commit(&id, &transaction);
+        let mut write = async move {
+            archiving.await;
+            write_markers(&client, transaction, coordinator_epoch).await
+        }
+        .boxed();
         let write = async move {
             let is_finished = timeout(MARKER_DELAY_MAX, &mut write).await.is_ok();
             if is_finished { MarkerWrite::Finished { id } } else { MarkerWrite::Delayed { id, rest: write } }
@@ -124,7 +176,8 @@ impl Coordinator for TransactionCoordinator {
             let _ = respond_to.send(TransactionResponse::Failed(ErrorCode::NotCoordinator));
             return;
         };
-        let request_id = self.responses.add(respond_to, ());
+        let is_commit = matches!(&request, TransactionRequest::End(end) if end.commit);
+        let request_id = self.responses.add(respond_to, is_commit.then(|| (slot, id.clone())));
         let request = IncomingTransactionRequest { slot, id, request_id, request };
         self.manager.handle_request(self.now(), request, &self.shard);
     }
@@ -139,7 +192,7 @@ impl Coordinator for TransactionCoordinator {
         let mut removals: Vec<TransactionEntry> = Vec::new();
         for command in self.manager.take_commands() {
             match command {
-                TransactionCommand::Respond(request_id, response) => self.responses.respond(request_id, response),
+                TransactionCommand::Respond(request_id, response) => self.respond(request_id, response),
                 TransactionCommand::Propose { slot, id, revision, change } => {
                     let entry = TransactionEntry {
                         slot,

@@ -18,7 +18,7 @@ pub type TransactionCoordinators = CoordinatorRuntime<TransactionCoordinatorServ
 
 /// The dependencies of a [`TransactionCoordinator`].
 pub struct TransactionCoordinatorService {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     pub(super) marker_client: Arc<TxnMarkerClient>,
     pub(super) config: TransactionConfig,
 }

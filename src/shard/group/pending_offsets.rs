@@ -8,7 +8,7 @@ use crate::commit_result::Rejection;
 use crate::group::{CommittedOffset, PartitionOffsets};
 use crate::producer::{ProducerMemory, map_entry_bytes};
 use crate::txn_markers::{EndedTransactions, WriteTxnMarkers};
-use milepost_types::{Partition, Producer, Timestamp, TopicId};
+use milepost_types::{LeaderEpoch, Partition, Producer, Timestamp, TopicId};
 
 /// The pending offsets of one slot, by producer id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +110,13 @@ impl PendingOffsets {
         state.last_timestamp = state.last_timestamp.max(marker.append_time);
         let offsets = std::mem::take(&mut state.offsets);
         Ok(if marker.commit { offsets } else { Vec::new() })
+    }
+
+    /// Producer, number and last coordinator epoch of each open transaction.
+    pub fn open(&self) -> impl Iterator<Item = (Producer, u64, Option<LeaderEpoch>)> {
+        self.producers.iter().filter_map(|(id, state)| {
+            Some((Producer { id: *id, epoch: state.epoch }, state.open?, state.ended_transactions.coordinator_epoch))
+        })
     }
 
     pub fn remove_group(&mut self, group_id: &str) {

@@ -12,7 +12,7 @@ use crate::group::{
 };
 use crate::producer::ProducerMemory;
 use crate::txn_markers::WriteTxnMarkers;
-use milepost_types::{LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId, arc_map};
+use milepost_types::{LeaderEpoch, Offset, Partition, Producer, Slot, Timestamp, TopicId, arc_map};
 
 /// All groups of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -356,6 +356,34 @@ impl StoredGroups {
         for groups in self.slots.values_mut().filter(|groups| groups.by_id.values().any(has_offsets)) {
             for group in Arc::make_mut(groups).by_id.values_mut().filter(|group| has_offsets(group)) {
                 Arc::make_mut(group).offsets.retain(|partition, _| partition.topic != topic);
+            }
+        }
+    }
+
+    pub(crate) fn open_transactions(&self) -> impl Iterator<Item = (Slot, Producer, u64, Option<LeaderEpoch>)> {
+        self.slots.iter().flat_map(|(slot, groups)| {
+            groups.pending.open().map(|(producer, txn_no, epoch)| (*slot, producer, txn_no, epoch))
+        })
+    }
+
+    /// Makes all members join again after a restore.
+    pub(crate) fn remove_members(&mut self) {
+        let groups = self.slots.values_mut().flat_map(|groups| Arc::make_mut(groups).by_id.values_mut());
+        for group in groups.filter(|group| group.has_members()).map(Arc::make_mut) {
+            // Otherwise old offsets, which only the members have kept, could expire before these return.
+            group.offsets.values_mut().for_each(|committed| committed.committed_at_ms = self.clock_ms);
+            match &mut group.kind {
+                GroupKind::Simple => {}
+                GroupKind::Classic(classic) => {
+                    **classic = StoredClassicGroup {
+                        generation: classic.generation.saturating_add(1),
+                        protocol_type: classic.protocol_type.clone(),
+                        saved_at_ms: self.clock_ms,
+                        ..StoredClassicGroup::default()
+                    };
+                }
+                GroupKind::Consumer(consumer) => consumer.members.clear(),
+                GroupKind::Share(share) => share.members.clear(),
             }
         }
     }

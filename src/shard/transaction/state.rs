@@ -247,6 +247,15 @@ impl TransactionalIds {
         true
     }
 
+    /// Fences all producers in a restore. The next epoch would not do: a producer may have it from a lost entry.
+    pub(crate) fn replace_producers(&mut self, now_ms: u64, mut new_producer_id: impl FnMut() -> i64) {
+        for metadata in self.slots.values_mut().flat_map(|ids| Arc::make_mut(ids).by_id.values_mut()) {
+            let new = TransactionMetadata::new(Producer { id: new_producer_id(), epoch: 0 });
+            let TransactionMetadata { revision, timeout_ms, .. } = **metadata;
+            *metadata = Arc::new(TransactionMetadata { revision, timeout_ms, changed_ms: now_ms, ..new });
+        }
+    }
+
     pub(crate) fn remove_slot(&mut self, slot: Slot) {
         self.slots.remove(&slot);
     }

@@ -69,6 +69,7 @@ struct CompareError {
 pub struct CopyRepair {
     router: ClassRouter,
     paths: ObjectPaths,
+    archive: Option<KeyPrefix>,
     marker: ClusterMarker,
     /// Time between the starts of two comparisons.
     interval: Duration,
@@ -78,7 +79,12 @@ pub struct CopyRepair {
 
 impl CopyRepair {
     pub fn new(router: ClassRouter, paths: ObjectPaths, marker: ClusterMarker, interval: Duration) -> CopyRepair {
-        CopyRepair { router, paths, marker, interval, recovered: Notify::new() }
+        CopyRepair { archive: None, router, paths, marker, interval, recovered: Notify::new() }
+    }
+
+    /// Also compares the copies of the log archive.
+    pub(crate) fn with_archive(self, archive: KeyPrefix) -> CopyRepair {
+        CopyRepair { archive: Some(archive), ..self }
     }
 
     /// Runs until it is dropped. Calls `share` before each range, because the set of live brokers changes.
@@ -157,7 +163,7 @@ impl CopyRepair {
         }
         let mut copies = 0;
         let mut ranges = 0;
-        for (number, range) in self.paths.zonal_prefixes().enumerate() {
+        for (number, range) in self.paths.zonal_prefixes().chain(self.archive.clone()).enumerate() {
             let mut delay = RETRY_DELAY_INITIAL;
             while share().contains(number) {
                 match self.compare_range(&range, &buckets).await {

@@ -1,0 +1,42 @@
+//! Begins a group with a given state instead of an empty one.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::RaftNode;
+use crate::apply::{CapturedState, write_snapshot};
+use crate::snapshot::LatestSnapshot;
+use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
+use crate::{GroupId, NodeError, NodeId, WriteSnapshot};
+
+impl RaftNode {
+    /// The log index of the state that [`RaftNode::seed_group`] writes.
+    #[doc(hidden)]
+    pub const SEED_INDEX: u64 = 1;
+
+    /// Takes the place of [`crate::RaftGroup::initialize`], before the group is opened: writes a snapshot with the first
+    /// voters. Each of them must use the same voters and the same state. A node without it gets the state from a leader.
+    /// Does nothing if the node has data of the group.
+    ///
+    /// # Errors
+    /// [`NodeError::Io`]: the call can be repeated.
+    #[doc(hidden)]
+    pub async fn seed_group(
+        &self,
+        id: GroupId,
+        voters: BTreeSet<NodeId>,
+        write: WriteSnapshot,
+    ) -> Result<(), NodeError> {
+        if self.groups_on_disk().contains(&id) {
+            return Ok(());
+        }
+        let writing = async {
+            let membership = Membership::new(vec![voters.clone()], voters).map_err(io::Error::other)?;
+            let last_membership = StoredMembership::new(Some(log_id(0, 0)), membership);
+            let meta = SnapshotMeta { last_log_id: Some(log_id(0, Self::SEED_INDEX)), last_membership };
+            let state = CapturedState { meta, log_checksum: 0, write };
+            write_snapshot(id, self.inner.snapshot_dir.clone(), LatestSnapshot::default(), state).await
+        };
+        writing.await.map(drop).map_err(NodeError::io(format!("writing the first state of group {id}")))
+    }
+}

@@ -1,0 +1,256 @@
+//! Reads and writes the objects of the archive of one incarnation.
+//!
+//! ```text
+//! archive/log/<term>-<time>-<number>                         segment
+//! archive/state/<shard>/<term>-<time>-<number>.<unique>.<part>   part of a checkpoint
+//! archive/gc/<time>                                          cycle of the garbage collector
+//! archive/lost/<node>                                        a data directory that is lost
+//!
+//! object = version u8 | content | CRC-32C of the key, the version and the content (little-endian)
+//! ```
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::archive::{Segment, encode};
+use crate::metadata::{Checkpoint, Incarnation, SegmentId};
+use crate::simulated::limit;
+use crate::storage::marker::ClusterMarker;
+use crate::storage::store_requests::{retried, visit_listed};
+use crate::storage::{
+    ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c, contested, crc32c,
+    put_idempotent,
+};
+use crate::types::{NodeId, ShardId, Timestamp};
+
+const VERSION: u8 = 1;
+const PUT_TIMEOUT: Duration = Duration::from_secs(30);
+const PART_BYTES: usize = 16 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ArchiveObject {
+    Segment(SegmentId),
+    CheckpointPart { shard: ShardId, started: SegmentId, unique: u64, part: u32 },
+    Cycle(Timestamp),
+    LostNode(NodeId),
+}
+
+impl fmt::Display for SegmentId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", self.term, self.time, self.number)
+    }
+}
+
+impl fmt::Display for ArchiveObject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ArchiveObject::Segment(id) => write!(f, "log/{id}"),
+            ArchiveObject::CheckpointPart { shard, started, unique, part } => {
+                write!(f, "state/{shard}/{started}.{unique:016x}.{part}")
+            }
+            ArchiveObject::Cycle(time) => write!(f, "gc/{time}"),
+            ArchiveObject::LostNode(node) => write!(f, "lost/{node}"),
+        }
+    }
+}
+
+impl ArchiveObject {
+    pub(crate) fn parse(name: &str) -> Option<ArchiveObject> {
+        let id = |term: &str, time: &str, number: &str| {
+            Some(SegmentId { term: term.parse().ok()?, time: time.parse().ok()?, number: number.parse().ok()? })
+        };
+        let object = match *name.split(['/', '-', '.']).collect::<Vec<_>>() {
+            ["log", term, time, number] => ArchiveObject::Segment(id(term, time, number)?),
+            ["state", shard, term, time, number, unique, part] => ArchiveObject::CheckpointPart {
+                shard: shard.parse().ok()?,
+                started: id(term, time, number)?,
+                unique: u64::from_str_radix(unique, 16).ok()?,
+                part: part.parse().ok()?,
+            },
+            ["gc", time] => ArchiveObject::Cycle(time.parse().ok()?),
+            ["lost", node] => ArchiveObject::LostNode(node.parse().ok()?),
+            _ => return None,
+        };
+        (object.to_string() == name).then_some(object)
+    }
+
+    pub(super) fn part(shard: ShardId, checkpoint: &Checkpoint, part: u32) -> ArchiveObject {
+        ArchiveObject::CheckpointPart { shard, started: checkpoint.started, unique: checkpoint.unique, part }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct ArchiveBucket {
+    pub store: Arc<dyn ObjectStore>,
+    pub paths: ObjectPaths,
+    pub incarnation: Incarnation,
+}
+
+impl ArchiveBucket {
+    /// `paths` are those of any incarnation.
+    pub fn new(store: Arc<dyn ObjectStore>, paths: &ObjectPaths, incarnation: Incarnation) -> ArchiveBucket {
+        ArchiveBucket { store, paths: paths.of_incarnation(incarnation.0), incarnation }
+    }
+
+    /// The latest incarnation that a restore has published, or else the first.
+    pub async fn newest(store: Arc<dyn ObjectStore>, paths: &ObjectPaths) -> Result<ArchiveBucket, StorageError> {
+        let mut bucket = ArchiveBucket::new(store, paths, Incarnation::FIRST);
+        while bucket.next().first_segment().await?.is_some() {
+            bucket = bucket.next();
+        }
+        Ok(bucket)
+    }
+
+    pub fn next(&self) -> ArchiveBucket {
+        ArchiveBucket::new(self.store.clone(), &self.paths, self.incarnation.next())
+    }
+
+    pub async fn is_fenced(&self) -> Result<bool, StorageError> {
+        contested::exists(&*self.store, &self.paths.fence_key()).await
+    }
+
+    pub async fn fence(&self) -> Result<(), StorageError> {
+        contested::decide(&*self.store, &self.paths.fence_key(), Bytes::from_static(b"milepost\n")).await.map(drop)
+    }
+
+    /// The segment with which a restore has begun this incarnation.
+    pub async fn first_segment(&self) -> Result<Option<SegmentId>, StorageError> {
+        let key = self.paths.restored_key();
+        contested::decided(&*self.store, &key).await?.map(|bytes| decode(&key, &unframe(&key, bytes)?)).transpose()
+    }
+
+    /// Begins this incarnation with a stored segment. Returns false if another restore was faster.
+    pub async fn publish(&self, segment: SegmentId) -> Result<bool, StorageError> {
+        let key = self.paths.restored_key();
+        let own = frame(&key, &encode(&segment));
+        Ok(contested::decide(&*self.store, &key, own.clone()).await? == own)
+    }
+
+    /// Names the first broker of a restored incarnation.
+    pub async fn founder(&self) -> Result<Option<ClusterMarker>, StorageError> {
+        let key = self.paths.founder_key();
+        contested::decided(&*self.store, &key).await?.map(|bytes| decode(&key, &unframe(&key, bytes)?)).transpose()
+    }
+
+    /// Returns the marker of the broker that was first.
+    pub async fn claim_as_founder(&self, own: &ClusterMarker) -> Result<ClusterMarker, StorageError> {
+        let key = self.paths.founder_key();
+        decode(&key, &unframe(&key, contested::decide(&*self.store, &key, frame(&key, &encode(own))).await?)?)
+    }
+
+    pub fn key(&self, object: ArchiveObject) -> ObjectKey {
+        self.paths.archive_key(object)
+    }
+
+    pub async fn put(&self, object: ArchiveObject, content: &[u8]) -> Result<(), StorageError> {
+        let key = self.key(object);
+        put_idempotent(&*self.store, &key, frame(&key, content), Instant::now() + PUT_TIMEOUT).await
+    }
+
+    /// Reads the copies in other zones if the first is damaged.
+    pub async fn get(&self, object: ArchiveObject) -> Result<Bytes, StorageError> {
+        let key = self.key(object);
+        let mut content = unframe(&key, retried("get", || self.store.get(&key)).await?);
+        for bucket in buckets_of_key(&*self.store, &key) {
+            if content.is_err()
+                && let Ok(copy) = retried("get", || bucket.store.get(&key)).await
+            {
+                content = unframe(&key, copy);
+            }
+        }
+        content
+    }
+
+    pub async fn put_segment(&self, segment: &Segment) -> Result<(), StorageError> {
+        self.put(ArchiveObject::Segment(segment.manifest.id), &encode(segment)).await
+    }
+
+    pub async fn segment(&self, id: SegmentId) -> Result<Segment, StorageError> {
+        let object = ArchiveObject::Segment(id);
+        decode(&self.key(object), &self.get(object).await?)
+    }
+
+    /// Adds the next bytes of a state to its checkpoint.
+    pub async fn extend_checkpoint(
+        &self,
+        shard: ShardId,
+        checkpoint: &mut Checkpoint,
+        bytes: &[u8],
+    ) -> Result<(), StorageError> {
+        for part in bytes.chunks(part_bytes()) {
+            self.put(ArchiveObject::part(shard, checkpoint, checkpoint.parts), part).await?;
+            checkpoint.parts += 1;
+            checkpoint.bytes += part.len() as u64;
+        }
+        Ok(())
+    }
+
+    pub async fn checkpoint(&self, shard: ShardId, checkpoint: &Checkpoint) -> Result<Vec<u8>, StorageError> {
+        let mut state = Vec::new();
+        for part in 0..checkpoint.parts {
+            state.extend_from_slice(&self.get(ArchiveObject::part(shard, checkpoint, part)).await?);
+        }
+        Ok(state)
+    }
+
+    pub async fn list(&self) -> Result<BTreeSet<ArchiveObject>, StorageError> {
+        let prefix = self.paths.archive_prefix();
+        let mut objects = BTreeSet::new();
+        visit_listed(&*self.store, &prefix, |listed| {
+            objects.extend(listed.key.as_str().strip_prefix(prefix.as_str()).and_then(ArchiveObject::parse));
+        })
+        .await?;
+        Ok(objects)
+    }
+
+    /// Deletes as much as it can, and then returns the first error.
+    pub async fn delete(&self, objects: &BTreeSet<ArchiveObject>) -> Result<(), StorageError> {
+        let keys: Vec<ObjectKey> = objects.iter().map(|object| self.key(*object)).collect();
+        let mut result = Ok(());
+        for keys in keys.chunks(PAGE_KEYS_MAX) {
+            result = result.and(retried("delete", || self.store.delete(keys)).await);
+        }
+        result
+    }
+}
+
+impl Checkpoint {
+    /// A checkpoint without parts yet.
+    pub(crate) fn new(index: u64, started: SegmentId) -> Checkpoint {
+        Checkpoint { index, started, unique: rand::random(), parts: 0, bytes: 0 }
+    }
+}
+
+pub(super) fn part_bytes() -> usize {
+    limit("checkpoint part bytes", PART_BYTES, 2000..=20_000)
+}
+
+fn checksum(key: &ObjectKey, bytes: &[u8]) -> [u8; 4] {
+    concat_crc32c([key.as_str().as_bytes(), bytes].map(|part| (crc32c(part), part.len() as u64))).to_le_bytes()
+}
+
+fn frame(key: &ObjectKey, content: &[u8]) -> Bytes {
+    let mut object = Vec::with_capacity(content.len() + 5);
+    object.push(VERSION);
+    object.extend_from_slice(content);
+    object.extend(checksum(key, &object));
+    object.into()
+}
+
+fn unframe(key: &ObjectKey, object: Bytes) -> Result<Bytes, StorageError> {
+    match object.split_last_chunk().filter(|(bytes, crc)| checksum(key, bytes) == **crc) {
+        Some(([VERSION, content @ ..], _)) => Ok(object.slice_ref(content)),
+        Some(_) => Err(StorageError::refused("get", format!("{key} was written by a later release: use that one"))),
+        None => Err(StorageError::corrupt(key, "wrong checksum")),
+    }
+}
+
+fn decode<T: DeserializeOwned>(key: &ObjectKey, content: &[u8]) -> Result<T, StorageError> {
+    rmp_serde::from_slice(content).map_err(|e| StorageError::corrupt(key, e))
+}

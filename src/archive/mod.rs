@@ -1,0 +1,169 @@
+//! The log archive: a copy of the Raft logs of all shards in the bucket, from which a cluster can be restored.
+//!
+//! - **In**: applied entries of all shards; requests of brokers that wait ([`Cluster::wait_for_archive`]).
+//! - **Out**: a chain of [`Segment`]s and checkpoints; after each segment a root entry that names it.
+//! - **Promises**: each segment from the horizon on is a restore point with atomic transactions (`commit_list.rs`). A round
+//!   without a change writes nothing. An unavailable shard delays only the requests that need it.
+//! - **Never**: contains record bytes, or credentials that are not encrypted; keeps a Raft log from being purged.
+//! - **Limits**: one round at a time, with a limited number of bytes. A failed round keeps nothing in memory.
+//!
+//! ```text
+//! coordinators ─ 1. prepared commits ─▶            ─ 4. PUT segment ────▶ bucket ◀─ checkpoints ─ replicas
+//! replicas     ─ 2. new entries ──────▶  archiver
+//! root shard   ─ 3. new entries ──────▶            ─ 5. AdvanceArchive ─▶ root shard ─▶ waiting requests
+//! ```
+
+mod archiver;
+mod bucket;
+mod checkpoints;
+mod commit_list;
+mod prune;
+mod root_state;
+mod segment;
+mod shard_reader;
+mod source;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+pub(crate) use bucket::{ArchiveBucket, ArchiveObject};
+pub(crate) use prune::prune;
+pub(crate) use root_state::{ArchiveKeys, ArchivedRoot};
+pub(crate) use segment::{ArchivedEntry, Manifest, Segment, ShardLog};
+
+use crate::config::Config;
+use crate::metadata::{Cluster, RoundId, SegmentId};
+use crate::replica::LocalShards;
+use crate::rpc::{self, RpcResponse};
+use crate::types::{NodeId, ShardId};
+
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A broker's part in the archive: the archiver while it is the controller, and a source of entries at all times.
+pub(crate) struct Archive {
+    cluster: Cluster,
+    shards: Arc<LocalShards>,
+    pub bucket: ArchiveBucket,
+    keys: ArchiveKeys,
+    config: Config,
+    shared: Mutex<Shared>,
+    requested: Notify,
+}
+
+/// What the archiver shares with the handlers of requests.
+#[derive(Default)]
+struct Shared {
+    rounds_begun: u64,
+    is_requested: bool,
+    maintenance: Maintenance,
+    /// The start of the last round that has reached all shards, or of the term. `None` without an archiver.
+    complete_at: Option<Instant>,
+    status: ArchiveStatus,
+}
+
+/// What the garbage collector requests with a round.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Maintenance {
+    pub horizon: SegmentId,
+    /// An object that this segment needs is missing, so all shards need later checkpoints.
+    pub damaged: Option<SegmentId>,
+}
+
+/// The response to [`rpc::ARCHIVE_STATUS`]. The restore points are in the cluster metadata.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ArchiveStatus {
+    pub node: NodeId,
+    /// The other fields are only valid on the controller.
+    pub is_controller: bool,
+    /// How long a round that reaches all shards is overdue.
+    pub lag_ms: u64,
+    pub absent: BTreeSet<ShardId>,
+    /// Why the last round has failed.
+    pub error: Option<String>,
+    /// There are users or hidden configs, but no key.
+    pub omits_secrets: bool,
+    // Totals of this process.
+    pub segments: u64,
+    pub checkpoints: u64,
+    pub failures: u64,
+}
+
+impl Archive {
+    pub fn new(
+        cluster: Cluster,
+        shards: Arc<LocalShards>,
+        bucket: ArchiveBucket,
+        keys: ArchiveKeys,
+        config: Config,
+    ) -> Archive {
+        Archive { cluster, shards, bucket, keys, config, shared: Mutex::default(), requested: Notify::new() }
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().expect("no holder panics")
+    }
+
+    pub fn status(&self) -> ArchiveStatus {
+        let shared = self.shared();
+        let lag = shared.complete_at.map(|at| at.elapsed().saturating_sub(self.config.archive_interval));
+        let lag_ms = lag.unwrap_or_default().as_millis() as u64;
+        ArchiveStatus { node: self.cluster.node_id(), is_controller: lag.is_some(), lag_ms, ..shared.status.clone() }
+    }
+
+    /// Handles the requests of this module.
+    pub async fn handle_request(self: Arc<Self>, kind: u8, body: Bytes) -> RpcResponse {
+        let response = match kind {
+            rpc::ARCHIVE_ROUND => self.request_round(&body),
+            rpc::PREPARED_COMMITS => self.prepared_commits(&body).await,
+            rpc::ARCHIVE_ENTRIES => self.entries(&body).await,
+            rpc::ARCHIVE_CHECKPOINT => self.write_checkpoint(&body).await,
+            _ => {
+                let status = ArchiveStatus { is_controller: self.confirm_leadership().await, ..self.status() };
+                Ok(rmp_serde::to_vec_named(&status).expect("writing to memory does not fail").into())
+            }
+        };
+        response.map_or_else(|failure| failure, RpcResponse::Done)
+    }
+
+    fn request_round(&self, body: &[u8]) -> Result<Bytes, RpcResponse> {
+        let leadership = *self.cluster.root().leadership().borrow();
+        if !leadership.is_ready {
+            return Err(RpcResponse::NotLeader { leader: leadership.leader });
+        }
+        let mut shared = self.shared();
+        if !body.is_empty() {
+            let Maintenance { horizon, damaged } = source::decode(body)?;
+            let earlier = shared.maintenance;
+            shared.maintenance =
+                Maintenance { horizon: horizon.max(earlier.horizon), damaged: damaged.max(earlier.damaged) };
+        }
+        shared.is_requested = true;
+        self.requested.notify_one();
+        Ok(encode(&RoundId { term: leadership.term, number: shared.rounds_begun + 1 }))
+    }
+
+    /// Whether this broker leads the root shard, and has applied all that was committed there before the call.
+    async fn confirm_leadership(&self) -> bool {
+        let root = self.cluster.root();
+        let Ok(Ok(index)) = timeout(READ_INDEX_TIMEOUT, root.read_index()).await else { return false };
+        root.wait_applied(index, READ_INDEX_TIMEOUT).await.is_ok()
+    }
+}
+
+impl Maintenance {
+    /// Passes this to the archiver of this broker. The cluster metadata shows the effect.
+    pub async fn request(self, cluster: &Cluster) {
+        let _ = cluster.node().call(cluster.node_id(), rpc::ARCHIVE_ROUND, encode(&self), READ_INDEX_TIMEOUT).await;
+    }
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec(value).expect("writing to memory does not fail").into()
+}

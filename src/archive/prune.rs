@@ -1,0 +1,63 @@
+//! Deletes the objects of the archive that no restore point from the horizon on needs, and detects missing ones.
+
+use std::collections::BTreeSet;
+
+use tracing::warn;
+
+use crate::archive::{ArchiveBucket, ArchiveObject, Maintenance, Manifest};
+use crate::metadata::{ArchivePhase, Cluster, Incarnation};
+use crate::storage::StorageError;
+
+/// The horizon is stored before it is in the cluster metadata, so this is safe on a former or fenced controller too.
+pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket) -> Result<(), StorageError> {
+    let Some(head) = cluster.view().archive_head().cloned() else { return Ok(()) };
+    let mut objects = bucket.list().await?;
+    let oldest = if head.phase == ArchivePhase::Ended {
+        Manifest { id: head.segment, ..Manifest::default() }
+    } else {
+        let is_intact = match bucket.segment(head.segment).await {
+            Err(error) if !error.is_damage() => return Err(error),
+            newest => newest.is_ok_and(|newest| has_all_objects(&newest.manifest, &objects)),
+        };
+        if !is_intact {
+            warn!(segment = %head.segment, "objects of the log archive are missing, writing new checkpoints");
+            Maintenance { damaged: Some(head.segment), ..Maintenance::default() }.request(cluster).await;
+        }
+        bucket.segment(head.horizon).await?.manifest
+    };
+    objects.retain(|object| is_outdated(*object, &oldest));
+    bucket.delete(&objects).await?;
+    // From now on, the records of earlier incarnations' restore points may be deleted.
+    if oldest.id.term > 0 {
+        for earlier in Incarnation::FIRST.0..bucket.incarnation.0 {
+            let earlier = ArchiveBucket::new(bucket.store.clone(), &bucket.paths, Incarnation(earlier));
+            earlier.delete(&earlier.list().await?).await?;
+        }
+    }
+    Ok(())
+}
+
+fn is_outdated(object: ArchiveObject, oldest: &Manifest) -> bool {
+    match object {
+        ArchiveObject::Segment(id) => id < oldest.needs_from(),
+        // An upload that has started before the horizon may be a part of later segments only.
+        ArchiveObject::CheckpointPart { shard, started, .. } => match oldest.shards.get(&shard) {
+            Some(log) => log.checkpoint.is_some_and(|checkpoint| started < checkpoint.started),
+            None => started < oldest.id,
+        },
+        ArchiveObject::Cycle(_) | ArchiveObject::LostNode(_) => false,
+    }
+}
+
+fn has_all_objects(manifest: &Manifest, listed: &BTreeSet<ArchiveObject>) -> bool {
+    let from = manifest.needs_from();
+    let numbers: BTreeSet<u64> = listed
+        .iter()
+        .filter_map(|object| if let ArchiveObject::Segment(id) = object { Some(id.number) } else { None })
+        .collect();
+    let mut checkpoints = manifest.shards.iter().filter_map(|(shard, log)| Some((*shard, log.checkpoint?)));
+    (from.number..=manifest.id.number).all(|number| numbers.contains(&number))
+        && checkpoints.all(|(shard, checkpoint)| {
+            (0..checkpoint.parts).all(|part| listed.contains(&ArchiveObject::part(shard, &checkpoint, part)))
+        })
+}

@@ -1,0 +1,140 @@
+//! Checkpoints of the root shard. Users and hidden broker configs are encrypted with AES-256-GCM, or left out without a key.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use crate::archive::{ArchiveBucket, ArchiveObject, Manifest, encode};
+use crate::dynamic_config::{ConfigType, broker};
+use crate::metadata::{Checkpoint, RootState, RootStateMachine, Secrets, write_state};
+use crate::runtime::spawn_blocking;
+use crate::storage::StorageError;
+use crate::tls::is_readable_by_others;
+use crate::types::ROOT_SHARD;
+
+const KEY_BYTES: usize = 32;
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// The content of `archive_key_file`. The first key encrypts, all decrypt.
+#[derive(Clone, Default)]
+pub(crate) struct ArchiveKeys(Vec<[u8; KEY_BYTES]>);
+
+impl ArchiveKeys {
+    /// # Errors
+    /// The reason contains no part of the file.
+    pub fn read(file: Option<&Path>) -> Result<ArchiveKeys, String> {
+        let Some(file) = file else { return Ok(ArchiveKeys::default()) };
+        let keys = match std::fs::metadata(file) {
+            Ok(metadata) if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX => Err("is no file of keys".into()),
+            _ if is_readable_by_others(file) => Err("other users can read it: run `chmod o-rwx` on it".into()),
+            _ => std::fs::read(file).map_err(|e| e.to_string()).and_then(|bytes| ArchiveKeys::parse(&bytes)),
+        };
+        keys.map_err(|reason| format!("archive_key_file {}: {reason}", file.display()))
+    }
+
+    pub(crate) fn parse(bytes: &[u8]) -> Result<ArchiveKeys, String> {
+        // Without zeros and byte order marks, hex digits are the same in UTF-8 and in UTF-16, which PowerShell writes.
+        let text = String::from_utf8_lossy(bytes).replace(['\0', '\u{feff}', '\u{fffd}'], "").replace("\r\n", "\n");
+        let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default().trim());
+        let keys = (1..).zip(lines).filter(|(_, line)| !line.is_empty()).map(|(number, line)| {
+            parse_key(line).ok_or_else(|| format!("line {number} is not 64 hex digits, as from `openssl rand -hex 32`"))
+        });
+        let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
+        if keys.is_empty() { Err("contains no key".into()) } else { Ok(ArchiveKeys(keys)) }
+    }
+
+    pub(super) fn id(&self) -> Option<u64> {
+        digest(&SHA256, self.0.first()?).as_ref().first_chunk().copied().map(u64::from_le_bytes)
+    }
+
+    fn ciphers(&self) -> impl Iterator<Item = LessSafeKey> {
+        self.0.iter().map(|key| LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("the length is fixed")))
+    }
+
+    /// Returns a random nonce, followed by the encrypted bytes.
+    fn encrypt(&self, plain: Bytes) -> Option<ByteBuf> {
+        let (nonce, mut bytes): ([u8; NONCE_LEN], _) = (rand::random(), plain.to_vec());
+        let sealed = self.ciphers().next()?.seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::empty(),
+            &mut bytes,
+        );
+        sealed.expect("the metadata is shorter than 64 GiB");
+        Some([&nonce[..], &bytes].concat().into())
+    }
+
+    fn decrypt(&self, encrypted: &[u8]) -> Option<Secrets> {
+        let (nonce, encrypted) = encrypted.split_first_chunk()?;
+        self.ciphers().find_map(|cipher| {
+            let mut bytes = encrypted.to_vec();
+            let plain = cipher.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut bytes).ok()?;
+            rmp_serde::from_slice(plain).ok()
+        })
+    }
+}
+
+fn parse_key(line: &str) -> Option<[u8; KEY_BYTES]> {
+    let digits: Vec<u32> = line.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
+    (digits.len() == 2 * KEY_BYTES).then(|| std::array::from_fn(|at| (digits[2 * at] * 16 + digits[2 * at + 1]) as u8))
+}
+
+#[derive(Serialize, Deserialize)]
+struct RootCheckpoint {
+    snapshot: ByteBuf,
+    encrypted_secrets: Option<ByteBuf>,
+}
+
+pub(crate) struct ArchivedRoot {
+    pub state: RootState,
+    /// No key decrypts the secrets, so the state has none.
+    pub lacks_key: bool,
+}
+
+/// The configs whose values DescribeConfigs does not return.
+fn is_hidden(name: &str) -> bool {
+    broker::find(name).is_none_or(|(config, _)| config.kind == ConfigType::Unknown)
+}
+
+impl ArchiveBucket {
+    /// Stores the state as this checkpoint, and adds that to the manifest.
+    pub async fn put_root(
+        &self,
+        mut state: RootState,
+        keys: &ArchiveKeys,
+        mut checkpoint: Checkpoint,
+        manifest: &mut Manifest,
+    ) -> Result<(), StorageError> {
+        let secrets = Some(state.take_secrets(is_hidden)).filter(|secrets| *secrets != Secrets::default());
+        let encrypted_secrets = secrets.as_ref().and_then(|secrets| keys.encrypt(encode(secrets)));
+        let encoding = spawn_blocking(move || {
+            let mut snapshot = Vec::new();
+            write_state(&state, &mut snapshot).expect("writing to memory does not fail");
+            encode(&RootCheckpoint { snapshot: snapshot.into(), encrypted_secrets })
+        });
+        let bytes = encoding.await.map_err(|e| StorageError::retryable("put", e))?;
+        self.extend_checkpoint(ROOT_SHARD, &mut checkpoint, &bytes).await?;
+        manifest.shards.entry(ROOT_SHARD).or_default().set_checkpoint(checkpoint);
+        manifest.key_id = keys.id();
+        manifest.omits_secrets = secrets.is_some() && keys.id().is_none();
+        Ok(())
+    }
+
+    /// The checkpoint of the root shard, without later entries.
+    pub async fn root(&self, manifest: &Manifest, keys: &ArchiveKeys) -> Result<ArchivedRoot, StorageError> {
+        let corrupt = |reason: String| StorageError::corrupt(&self.key(ArchiveObject::Segment(manifest.id)), reason);
+        let checkpoint = manifest.shards.get(&ROOT_SHARD).and_then(|log| log.checkpoint);
+        let bytes =
+            self.checkpoint(ROOT_SHARD, &checkpoint.ok_or_else(|| corrupt("no cluster metadata".into()))?).await?;
+        let stored: RootCheckpoint = rmp_serde::from_slice(&bytes).map_err(|e| corrupt(e.to_string()))?;
+        let mut state =
+            RootStateMachine::read_snapshot(&stored.snapshot[..]).map_err(|e| StorageError::refused("restore", e))?;
+        let secrets = stored.encrypted_secrets.map_or(Some(Secrets::default()), |encrypted| keys.decrypt(&encrypted));
+        let lacks_key = secrets.is_none();
+        state.add_secrets(secrets.unwrap_or_default());
+        Ok(ArchivedRoot { state, lacks_key })
+    }
+}

@@ -1,0 +1,72 @@
+//! What the log archive and a restore mean for a running broker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::{error, info};
+
+use crate::archive::{Archive, ArchiveKeys};
+use crate::broker::StartError;
+use crate::broker::incarnation::{SUPERSEDED, superseded, unless_superseded};
+use crate::broker::run::BrokerContext;
+use crate::broker::seeding::seed_shards;
+use crate::config::Config;
+use crate::console::{Readiness, ReadinessState};
+use crate::controller::place_restored_shards;
+use crate::metadata::Cluster;
+use crate::storage::{FencedStore, StorageError};
+
+const LAST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(super) struct Recovery {
+    pub archive: Arc<Archive>,
+    pub store: Arc<FencedStore>,
+}
+
+impl Recovery {
+    pub fn read_keys(config: &Config) -> Result<ArchiveKeys, StorageError> {
+        ArchiveKeys::read(config.archive_key_file.as_deref()).map_err(|reason| StorageError::refused("start", reason))
+    }
+
+    /// Closes the client ports when there is a fence. The replicas stay open, because the restore reads them.
+    pub async fn run(self, stop_clients: watch::Sender<bool>, readiness: Readiness) {
+        self.store.renew_until_fenced().await;
+        error!("a restore has fenced this cluster: clients are disconnected, and the broker exits when it has ended");
+        readiness.set(ReadinessState::Stopping);
+        stop_clients.send_replace(true);
+    }
+
+    /// Returns the reason to exit, when a restore no longer needs this broker.
+    pub async fn superseded(&self) -> &'static str {
+        self.store.fenced().await;
+        superseded(&self.archive.bucket).await;
+        SUPERSEDED
+    }
+
+    pub async fn unless_superseded<T>(
+        &self,
+        step: impl Future<Output = Result<T, StartError>>,
+    ) -> Result<T, StartError> {
+        unless_superseded(&self.archive.bucket, step).await
+    }
+
+    /// Returns immediately, except at the first start after a restore.
+    pub async fn begin_shards(&self, context: &BrokerContext) -> Result<(), StartError> {
+        let report_wait = |reason| context.readiness.set(ReadinessState::Joining(reason));
+        self.unless_superseded(async {
+            place_restored_shards(&context.cluster, &report_wait).await;
+            seed_shards(&context.cluster, &self.archive.bucket).await
+        })
+        .await
+    }
+
+    /// The other brokers may stop too, and their disks may not return.
+    pub async fn archive_before_stop(&self, cluster: &Cluster) {
+        if !self.store.is_fenced() && timeout(LAST_ROUND_TIMEOUT, cluster.wait_for_archive(&[])).await.is_err() {
+            info!("the latest entries may not be in the log archive");
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The flags of `milepost restore`.
+
+use clap::{ArgGroup, Args, value_parser};
+
+use crate::config::{PointInTime, ServeArgs};
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("mode").required(true).args(["verify", "execute"]))]
+pub struct RestoreArgs {
+    /// Only report what a restore would do, also while the cluster runs. Exits with 1 if anything would be lost
+    #[arg(long)]
+    pub(crate) verify: bool,
+    /// Fence the cluster, and restore it. Its brokers then need empty data directories
+    #[arg(long)]
+    pub(crate) execute: bool,
+    /// Give up all that was written after this time: in UTC (2026-03-01T08:00:00Z), or before now (90min)
+    #[arg(long)]
+    pub(crate) to: Option<PointInTime>,
+    /// Restore although the cluster still has a controller
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Restore although the bucket is a copy or is damaged, or the key is wrong
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+    /// Take the bucket for a copy, and skip this many offsets in each partition [default for a copy: 1073741824]
+    #[arg(long, value_parser = value_parser!(u64).range(..=1 << 36))]
+    pub(crate) offset_gap: Option<u64>,
+    /// Also read all records, and check their checksums
+    #[arg(long)]
+    pub(crate) deep: bool,
+    /// Print JSON, with the offset gap of each partition
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten, next_help_heading = "Settings")]
+    pub(crate) settings: ServeArgs,
+}

@@ -1,0 +1,115 @@
+//! Keeps the objects that restore points need.
+//!
+//! After a cycle of garbage collection has its references, it waits for a segment with all shards. No restore point from
+//! there on needs an object that the cycle has found unreferenced. When the cycle is older than `restore_window`, that segment
+//! becomes the **horizon**, first in the archive. Only then are these objects deleted. So a fenced cluster, which cannot write
+//! the archive, deletes nothing that its restore needs, however late its requests arrive.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::BytesMut;
+use serde_bytes::ByteBuf;
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::archive::{self, ArchiveBucket, ArchiveObject, Maintenance};
+use crate::lifecycle::garbage_collector::{Cycle, CycleError};
+use crate::lifecycle::referenced_objects::ReferencedObjects;
+use crate::metadata::{ArchiveHead, ArchivePhase, Cluster};
+use crate::simulated::has_mutant;
+use crate::storage::StorageError;
+use crate::types::varint::VarintReader;
+
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) struct RestoreWindow {
+    pub cluster: Cluster,
+    pub bucket: ArchiveBucket,
+    /// `None` if the previous cycle is old enough. Otherwise cycles are stored, because controllers may change more often.
+    pub length: Option<Duration>,
+}
+
+impl RestoreWindow {
+    /// Archives the state that the cycle has seen, and advances the horizon. Returns the cycle of the horizon.
+    pub async fn advance(&self, cycle: &mut Cycle, previous: Option<&Cycle>) -> Result<Option<Cycle>, CycleError> {
+        if has_mutant("horizon") {
+            return Ok(previous.cloned());
+        }
+        let stored = match self.length.filter(|_| self.cluster.view().is_archive_enabled()) {
+            Some(length) => Some(self.newest_before(cycle.started.checked_sub(length).unwrap_or(UNIX_EPOCH)).await?),
+            None => None,
+        };
+        let is_stored = stored.is_some();
+        let oldest = stored.unwrap_or_else(|| previous.cloned());
+        let horizon = oldest.as_ref().map(|oldest| oldest.archived).unwrap_or_default();
+        Maintenance { horizon, damaged: None }.request(&self.cluster).await;
+        let Some(head) = self.archive_all().await? else { return Ok(oldest) };
+        if head.horizon < horizon {
+            return Err(CycleError::Archive);
+        }
+        cycle.archived = head.segment;
+        if is_stored {
+            match self.bucket.put(object_of(cycle.started), &encode(cycle)).await {
+                // The clock of a store may count whole seconds.
+                Err(StorageError::AlreadyExists { .. }) => {}
+                result => result?,
+            }
+        }
+        Ok(oldest)
+    }
+
+    /// `None` if there is no restore point to keep objects for.
+    async fn archive_all(&self) -> Result<Option<ArchiveHead>, CycleError> {
+        let before = self.cluster.view();
+        let waiting = timeout(ARCHIVE_TIMEOUT, self.cluster.wait_for_archive(&before.archived_shards())).await;
+        let after = self.cluster.view();
+        match after.archive_head().filter(|head| head.phase != ArchivePhase::Ended) {
+            None if !after.is_archive_enabled() => Ok(None),
+            Some(head) if waiting.is_ok() && before.is_archive_enabled() && after.is_archive_enabled() => {
+                Ok(Some(head.clone()))
+            }
+            _ => Err(CycleError::Archive),
+        }
+    }
+
+    /// Reads the newest stored cycle that has started by this time, and deletes the earlier ones.
+    async fn newest_before(&self, time: SystemTime) -> Result<Option<Cycle>, CycleError> {
+        let listed = self.bucket.list().await?;
+        let mut old: BTreeSet<ArchiveObject> = listed.range(object_of(UNIX_EPOCH)..=object_of(time)).copied().collect();
+        let Some(newest) = old.pop_last() else { return Ok(None) };
+        if let Err(error) = self.bucket.delete(&old).await {
+            warn!(%error, "old cycles of garbage collection not deleted");
+        }
+        let bytes = self.bucket.get(newest).await;
+        match bytes.and_then(|bytes| decode(&bytes).ok_or(StorageError::corrupt(&self.bucket.key(newest), "malformed")))
+        {
+            Err(error) if error.is_damage() => {
+                warn!(%error, "garbage stays until the next stored cycle is old enough");
+                Ok(None)
+            }
+            cycle => Ok(Some(cycle?)),
+        }
+    }
+
+    pub async fn prune(&self) -> Result<(), CycleError> {
+        Ok(archive::prune(&self.cluster, &self.bucket).await?)
+    }
+}
+
+fn object_of(started: SystemTime) -> ArchiveObject {
+    ArchiveObject::Cycle(started.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64)
+}
+
+pub(super) fn encode(cycle: &Cycle) -> Vec<u8> {
+    let mut referenced = BytesMut::new();
+    cycle.referenced.put(&mut referenced);
+    let fields = (cycle.started, cycle.archived, &cycle.settled, ByteBuf::from(referenced));
+    rmp_serde::to_vec(&fields).expect("writing to memory does not fail")
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Option<Cycle> {
+    let (started, archived, settled, referenced): (_, _, _, ByteBuf) = rmp_serde::from_slice(bytes).ok()?;
+    let referenced = ReferencedObjects::read(&mut VarintReader::new(&referenced)).ok()?;
+    Some(Cycle { started, archived, settled, referenced, referenced_bytes: 0, listed: ReferencedObjects::default() })
+}

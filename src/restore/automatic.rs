@@ -1,0 +1,75 @@
+//! Restores a cluster without an operator, when its brokers return with empty disks (`auto_restore`).
+//!
+//! Only a broker can report that its own data directory is lost. So a failure of the network starts nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use crate::archive::ArchiveObject;
+use crate::config::Config;
+use crate::metadata::{Incarnation, RootState};
+use crate::restore::{Restore, RestoreError, RestoreOptions, run};
+use crate::storage::ObjectStore;
+use crate::types::{NodeId, with_causes};
+
+const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs while a broker with an empty data directory tries to join. Returns when the incarnation has been restored.
+pub(crate) async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Config, incarnation: Incarnation) {
+    let options = RestoreOptions { execute: true, force: true, incarnation: Some(incarnation.0), ..Default::default() };
+    let progress = |step: String| debug!(step, "restoring");
+    sleep(JOIN_TIME_MAX).await;
+    loop {
+        let restoring = async {
+            let restore = Restore::open(store.clone(), config, &options, &progress).await?;
+            if restore.bucket.incarnation == incarnation && !restore.report_lost_directory().await? {
+                return Ok(None);
+            }
+            warn!("too many data directories are lost, restoring the cluster from its bucket");
+            run(store.clone(), config, &options, &progress).await.map(Some)
+        };
+        match Box::pin(restoring).await {
+            Ok(Some(report)) => {
+                return warn!(incarnation = report.restored_as, report.tail_records, "cluster restored");
+            }
+            Ok(None) => {}
+            Err(error) => warn!(error = with_causes(&error), "automatic restore failed, retrying"),
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+impl Restore<'_> {
+    /// Returns whether the cluster cannot continue without the directories that have been reported.
+    async fn report_lost_directory(&self) -> Result<bool, RestoreError> {
+        let segments = self.segments().await?;
+        let Some(newest) = segments.last() else { return Ok(false) };
+        let address = self.config.internal_advertise.to_string();
+        if newest.term == 0 && self.bucket.founder().await?.is_none_or(|founder| founder.address != address) {
+            return Ok(false);
+        }
+        let mut point = self.load_point(*newest, &segments).await?;
+        let root = self.load_root(&mut point).await?.state;
+        if let Some(former) = root.broker(self.config.broker_id).filter(|broker| broker.internal_address == address) {
+            self.bucket.put(ArchiveObject::LostNode(former.node), &[]).await?;
+        }
+        let listed = self.bucket.list().await?;
+        let is_lost = |node| root.broker_by_node(node).is_none() || listed.contains(&ArchiveObject::LostNode(node));
+        Ok(has_lost_majority(&root, &point.manifest.root_voters, is_lost))
+    }
+}
+
+fn has_lost_majority(root: &RootState, root_voters: &BTreeSet<NodeId>, is_lost: impl Fn(NodeId) -> bool) -> bool {
+    let shards = root.shards().filter(|shard| shard.partition_count > 0 && !shard.voters.is_empty());
+    let of_shards = shards.flat_map(|shard| {
+        let current = shard.voters.iter().copied().collect();
+        shard.possible_voters.iter().cloned().chain([current]).map(|voters| (voters, shard.voters.len()))
+    });
+    let mut all = of_shards.chain([(root_voters.clone(), root_voters.len())]);
+    all.any(|(voters, count)| voters.into_iter().filter(|node| !is_lost(*node)).count() * 2 <= count)
+}

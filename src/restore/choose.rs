@@ -1,0 +1,117 @@
+//! Chooses the restore point: the newest one, unless the operator names a time or the archive is not whole.
+
+use std::collections::BTreeSet;
+
+use crate::archive::Manifest;
+use crate::metadata::{ArchivePhase, SegmentId};
+use crate::restore::brokers::FormerBrokers;
+use crate::restore::rebuild::{Plan, Rebuilt};
+use crate::restore::{Restore, RestoreError, format_time, refuse};
+use crate::runtime::now_ms;
+use crate::types::Timestamp;
+
+impl Restore<'_> {
+    /// Rebuilds the cluster at the chosen point. With `survivors`, which may be none, it also stores the checkpoints.
+    pub(super) async fn choose(
+        &self,
+        segments: &BTreeSet<SegmentId>,
+        survivors: Option<&FormerBrokers>,
+    ) -> Result<Rebuilt, RestoreError> {
+        let (newest, mut losses) = self.newest_manifest(segments).await?;
+        let candidates = Vec::from_iter(segments.range(newest.horizon.min(newest.id)..=newest.id).rev().copied());
+        let earlier = self.options.to.map(|time| point_at(time, &candidates)).transpose()?;
+        let is_copy = newest.store != self.config.store.to_string() || self.options.offset_gap.is_some();
+        if is_copy {
+            losses.push(format!(
+                "the store is taken for a copy of {}, and its newest objects may be missing",
+                newest.store
+            ));
+        }
+        match newest.phase {
+            ArchivePhase::Restorable => {}
+            ArchivePhase::Starting => losses.push("the archive has not reached all shards since it began".into()),
+            ArchivePhase::Ended => {
+                losses.push(format!("the archive was switched off at {}", format_time(newest.id.time)))
+            }
+        }
+        // After the segments, so that it has all that they reference.
+        let listing = &self.list_objects().await?;
+        let dry = Plan { segments, listing, is_exact: false, survivors: None, newer: None };
+        let latest = Plan { survivors: survivors.filter(|_| earlier.is_none()), ..dry };
+        let mut rebuilt = None;
+        if losses.is_empty() {
+            match self.rebuild(newest.id, Plan { is_exact: true, ..latest }).await {
+                Err(error) if error.is_damage() => losses.push(format!("the archive is damaged: {error}")),
+                result => rebuilt = Some(result?),
+            }
+        }
+        let mut rebuilt = match rebuilt {
+            Some(rebuilt) => rebuilt,
+            None => match self.search(&candidates, dry, is_copy).await? {
+                Some(id) => self.rebuild(id, latest).await?,
+                None => return refuse(format!("no restore point can be read: {}", losses.join("; "))),
+            },
+        };
+        if let Some(id) = earlier {
+            rebuilt = self.rebuild(id, Plan { survivors, newer: Some(&rebuilt), ..dry }).await?;
+        }
+        rebuilt.report.losses.splice(..0, losses);
+        rebuilt.report.oldest_time_ms = newest.horizon.time;
+        Ok(rebuilt)
+    }
+
+    /// Also returns a loss if newer segments are damaged.
+    async fn newest_manifest(&self, segments: &BTreeSet<SegmentId>) -> Result<(Manifest, Vec<String>), RestoreError> {
+        let mut damage = None;
+        for id in segments.iter().rev() {
+            match self.bucket.segment(*id).await {
+                Err(error) if error.is_damage() => damage = damage.or(Some(format!("the archive is damaged: {error}"))),
+                segment => return Ok((segment?.manifest, Vec::from_iter(damage))),
+            }
+        }
+        refuse(damage.unwrap_or_else(|| {
+            format!(
+                "cluster {} has no log archive. That needs format level 2 and milepost.archive.enable",
+                self.cluster_id
+            )
+        }))
+    }
+
+    /// The newest point that can be read. In a copy, one with all its objects is preferred.
+    ///
+    /// Each attempt loads the whole cluster. So the steps grow by a quarter, and the last one is then bisected.
+    async fn search(
+        &self,
+        newest_first: &[SegmentId],
+        plan: Plan<'_>,
+        is_copy: bool,
+    ) -> Result<Option<SegmentId>, RestoreError> {
+        let mut readable = None;
+        // No point before `low` was usable, and that at `high` is.
+        let (mut low, mut high) = (0, newest_first.len());
+        while low < high {
+            let position = if high == newest_first.len() { (low + low / 4).min(high - 1) } else { (low + high) / 2 };
+            let id = newest_first[position];
+            let is_usable = match self.rebuild(id, plan).await {
+                Err(error) if error.is_damage() => false,
+                rebuilt => {
+                    let Rebuilt { phase, report, .. } = rebuilt?;
+                    readable = readable.max(Some((phase == ArchivePhase::Restorable, id)));
+                    phase == ArchivePhase::Restorable && (!is_copy || report.objects_missing == 0)
+                }
+            };
+            if is_usable { high = position } else { low = position + 1 }
+        }
+        Ok(newest_first.get(high).copied().or(readable.map(|(_, id)| id)))
+    }
+}
+
+fn point_at(time: Timestamp, newest_first: &[SegmentId]) -> Result<SegmentId, RestoreError> {
+    let requested = format_time(time);
+    if time > now_ms() {
+        return refuse(format!("{requested} is in the future: times are in UTC"));
+    }
+    let oldest = format_time(newest_first.last().map_or(0, |id| id.time));
+    let found = newest_first.iter().find(|id| id.time <= time);
+    found.map_or_else(|| refuse(format!("{requested} is before the oldest restore point, {oldest}")), |id| Ok(*id))
+}

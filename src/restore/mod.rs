@@ -1,0 +1,193 @@
+//! Restores a cluster from its bucket, as a new incarnation. See `docs/recovery.md`.
+//!
+//! - **In**: the log archive, the write-ahead objects that it does not have yet, and the replicas of brokers that still run.
+//! - **Out**: a [`RestoreReport`]; a fence; a checkpoint of each shard, and the first segment of the next incarnation.
+//! - **Promises**: no acknowledged record is lost, and no offset belongs to two records, unless the report has a loss.
+//!   Nothing is written before the whole restore has succeeded in memory. It can be repeated after any interruption, and
+//!   of several at the same time one takes effect.
+//! - **Never**: copies or deletes a record.
+//! - **Limits**: memory holds one shard, the entries after all checkpoints, and the listing of the bucket.
+//!
+//! ```text
+//! verify ─▶ fence ─▶ wait ─▶ list ─▶ choose a point ─▶ for each shard: load, find the tail, extend, store ─▶ publish
+//! ```
+
+mod automatic;
+mod brokers;
+mod choose;
+mod objects;
+mod point;
+mod rebuild;
+mod report;
+mod tail;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+pub(crate) use automatic::restore_when_lost;
+pub(crate) use report::format_time;
+pub use report::{PartitionGap, RestoreReport};
+
+use crate::archive::{ArchiveBucket, ArchiveKeys};
+use crate::config::Config;
+use crate::metadata::Incarnation;
+use crate::restore::brokers::FormerBrokers;
+use crate::restore::rebuild::Rebuilt;
+use crate::storage::{FENCE_WAIT, ObjectPaths, ObjectStore, StorageError, marker};
+use crate::types::Timestamp;
+
+const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
+const VERIFICATIONS_MAX: usize = 3;
+
+/// See `milepost restore --help`.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreOptions {
+    pub execute: bool,
+    pub force: bool,
+    pub accept_loss: bool,
+    pub deep: bool,
+    pub to: Option<Timestamp>,
+    pub offset_gap: Option<u64>,
+    /// Replaces the wait for the fence. Only safe if no broker runs.
+    pub fence_wait: Option<Duration>,
+    /// Does nothing if this incarnation has been restored already.
+    pub incarnation: Option<u32>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error("object store")]
+    Store(#[from] StorageError),
+    /// With the cause, and what the operator can do.
+    #[error("{0}")]
+    Refused(String),
+    #[error("the cluster is fenced but not restored yet, so repeat the command")]
+    Unfinished(#[source] Box<RestoreError>),
+}
+
+/// One run of a restore.
+struct Restore<'a> {
+    /// Of the incarnation that is restored.
+    bucket: ArchiveBucket,
+    /// Of the objects with records.
+    paths: ObjectPaths,
+    cluster_id: String,
+    keys: ArchiveKeys,
+    config: &'a Config,
+    options: &'a RestoreOptions,
+    progress: &'a (dyn Fn(String) + Sync),
+}
+
+/// Verifies that the cluster in the store can be restored, and with `execute` restores it. `progress` gets the current
+/// step, many times a second.
+///
+/// # Errors
+/// The bucket is unchanged, except after [`RestoreError::Unfinished`].
+pub async fn run(
+    store: Arc<dyn ObjectStore>,
+    config: &Config,
+    options: &RestoreOptions,
+    progress: &(dyn Fn(String) + Sync),
+) -> Result<RestoreReport, RestoreError> {
+    let restore = Restore::open(store, config, options, progress).await?;
+    if options.execute && restore.is_done().await? {
+        let Incarnation(newest) = restore.bucket.incarnation;
+        let done = RestoreReport { incarnation: newest - 1, restored_as: Some(newest), ..RestoreReport::default() };
+        return Ok(RestoreReport { cluster_id: restore.cluster_id, was_restored_before: true, ..done });
+    }
+    let verified = Box::pin(restore.verify()).await?;
+    if !options.execute {
+        return Ok(verified.report);
+    }
+    restore.expect_accepted(&verified.report)?;
+    let brokers = FormerBrokers::new(&restore, verified.addresses.clone()).await?;
+    drop(verified);
+    if !options.force && !restore.bucket.is_fenced().await? {
+        restore.expect_stopped(&brokers).await?;
+    }
+    match restore.bucket.fence().await {
+        Ok(()) => Box::pin(restore.execute(&brokers)).await.map_err(|e| RestoreError::Unfinished(e.into())),
+        Err(e) if e.is_transient() => Err(RestoreError::Unfinished(Box::new(e.into()))),
+        Err(e) => Err(e.into()),
+    }
+}
+
+impl<'a> Restore<'a> {
+    async fn open(
+        store: Arc<dyn ObjectStore>,
+        config: &'a Config,
+        options: &'a RestoreOptions,
+        progress: &'a (dyn Fn(String) + Sync),
+    ) -> Result<Restore<'a>, RestoreError> {
+        let keys = ArchiveKeys::read(config.archive_key_file.as_deref()).map_err(RestoreError::Refused)?;
+        let marker = match marker::read(&*store, Instant::now() + MARKER_TIMEOUT).await {
+            Err(StorageError::NotFound { key }) => {
+                return refuse(format!(
+                    "{} contains no cluster (no {key}): check the bucket and the prefix",
+                    config.store
+                ));
+            }
+            marker => marker?,
+        };
+        if let Some(expected) = config.cluster_id.as_ref().filter(|id| **id != marker.cluster_id) {
+            return refuse(format!(
+                "cluster_id is {expected}, but the bucket belongs to cluster {}",
+                marker.cluster_id
+            ));
+        }
+        let paths = marker.paths()?;
+        let bucket = ArchiveBucket::newest(store, &paths).await?;
+        Ok(Restore { bucket, paths, cluster_id: marker.cluster_id, keys, config, options, progress })
+    }
+
+    /// Whether an earlier run has published an incarnation that no broker has used yet.
+    async fn is_done(&self) -> Result<bool, StorageError> {
+        let bucket = &self.bucket;
+        Ok(self.options.incarnation.is_some_and(|source| source < bucket.incarnation.0)
+            || bucket.incarnation > Incarnation::FIRST
+                && bucket.founder().await?.is_none()
+                && !bucket.is_fenced().await?)
+    }
+
+    /// A cluster that runs may delete what this is reading. Its later segments do not need that.
+    async fn verify(&self) -> Result<Rebuilt, RestoreError> {
+        let mut segments = self.segments().await?;
+        for _ in 1..VERIFICATIONS_MAX {
+            let result = self.choose(&segments, None).await;
+            if result.as_ref().is_ok_and(|rebuilt| rebuilt.report.losses.is_empty()) {
+                return result;
+            }
+            if std::mem::replace(&mut segments, self.segments().await?) == segments {
+                return result;
+            }
+        }
+        self.choose(&segments, None).await
+    }
+
+    fn expect_accepted(&self, report: &RestoreReport) -> Result<(), RestoreError> {
+        if report.losses.is_empty() || self.options.accept_loss {
+            return Ok(());
+        }
+        refuse(format!("data would be lost, which needs --accept-loss: {}", report.losses.join("; ")))
+    }
+
+    async fn execute(&self, brokers: &FormerBrokers) -> Result<RestoreReport, RestoreError> {
+        let wait = self.options.fence_wait.unwrap_or(FENCE_WAIT);
+        (self.progress)(format!("fenced incarnation {}, waiting {} s", self.bucket.incarnation.0, wait.as_secs()));
+        sleep(wait).await;
+        let next = self.bucket.next();
+        let rebuilt = self.choose(&self.segments().await?, Some(&brokers.survivors().await)).await?;
+        let Rebuilt { mut report, first_segment, .. } = rebuilt;
+        self.expect_accepted(&report)?;
+        next.put_segment(&first_segment).await?;
+        report.was_restored_before = !next.publish(first_segment.manifest.id).await?;
+        report.restored_as = Some(next.incarnation.0);
+        Ok(report)
+    }
+}
+
+fn refuse<T>(reason: String) -> Result<T, RestoreError> {
+    Err(RestoreError::Refused(reason))
+}

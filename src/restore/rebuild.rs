@@ -1,0 +1,287 @@
+//! Builds the first state of the next incarnation from one restore point, a shard at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use milepost_raft::RaftNode;
+use tokio::time::Instant;
+
+use crate::archive::{ArchiveObject, Manifest, Segment, ShardLog};
+use crate::batch::offset_gap;
+use crate::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
+use crate::restore::brokers::FormerBrokers;
+use crate::restore::objects::{Listing, References};
+use crate::restore::point::RestorePoint;
+use crate::restore::tail::{Tail, TailReader};
+use crate::restore::{PartitionGap, Restore, RestoreReport};
+use crate::runtime::now_ms;
+use crate::shard::{OffsetGap, RestoredPartition, ShardRestore, ShardState, invariants};
+use crate::simulated::limit;
+use crate::storage::layout::{ObjectBuilder, SectionContents};
+use crate::storage::{Durable, StorageError};
+use crate::types::{LeaderEpoch, ObjectId, Offset, Partition, ShardId};
+
+/// Elections that a shard may have had after its last archived entry.
+const UNARCHIVED_TERMS: u64 = 1 << 16;
+/// Offsets that a partition may have assigned to records of which the bucket has no trace.
+const OFFSET_GAP: u64 = 1 << 30;
+const GAPS_PER_OBJECT: usize = 50_000;
+const PUT_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy)]
+pub(super) struct Plan<'a> {
+    pub segments: &'a BTreeSet<SegmentId>,
+    pub listing: &'a Listing,
+    /// The point and its tail have all that was acknowledged.
+    pub is_exact: bool,
+    /// Set when the cluster is fenced. The result is then stored.
+    pub survivors: Option<&'a FormerBrokers>,
+    /// For a restore to an earlier time: the latest state, whose offsets and leader epochs clients have seen.
+    pub newer: Option<&'a Rebuilt>,
+}
+
+#[derive(Default)]
+pub(super) struct Rebuilt {
+    pub report: RestoreReport,
+    pub phase: ArchivePhase,
+    /// The internal addresses of the former brokers.
+    pub addresses: BTreeSet<String>,
+    /// Of the next incarnation.
+    pub first_segment: Segment,
+    root: RootState,
+    lacks_key: bool,
+    /// For each partition, the first offset that the former cluster has not assigned.
+    ends: BTreeMap<Partition, Offset>,
+}
+
+struct Rebuilder<'a> {
+    restore: &'a Restore<'a>,
+    plan: Plan<'a>,
+    point: RestorePoint,
+    tails: TailReader<'a>,
+    epoch_base: LeaderEpoch,
+    commits: BTreeSet<(i64, u64)>,
+    open_transactions: BTreeSet<(i64, u64)>,
+    references: References,
+    result: Rebuilt,
+}
+
+impl Restore<'_> {
+    pub(super) async fn rebuild(&self, id: SegmentId, plan: Plan<'_>) -> Result<Rebuilt, StorageError> {
+        let mut point = self.load_point(id, plan.segments).await?;
+        let archived = self.load_root(&mut point).await?;
+        let (mut root, manifest) = (archived.state, &point.manifest);
+        let mut addresses: BTreeSet<String> = root.brokers().map(|broker| broker.internal_address.clone()).collect();
+        let mut report = RestoreReport { segment: id.to_string(), time_ms: id.time, ..RestoreReport::default() };
+        let mut result = Rebuilt { lacks_key: archived.lacks_key, phase: manifest.phase, ..Rebuilt::default() };
+        let mut omits_secrets = manifest.omits_secrets;
+        if let Some(newer) = plan.newer {
+            root.keep_from_newer(&newer.root);
+            addresses.clone_from(&newer.addresses);
+            result.lacks_key |= newer.lacks_key;
+            report.warnings.clone_from(&newer.report.warnings);
+            omits_secrets = false;
+        }
+        if result.lacks_key {
+            report.add_loss("no key in archive_key_file decrypts the users and the hidden broker configs".into());
+        }
+        if omits_secrets {
+            let warning =
+                "the cluster had no archive_key_file, so its users are not restored: set initial_credentials_file";
+            report.warnings.push(warning.into());
+        }
+        if manifest.phase != ArchivePhase::Restorable {
+            report.add_loss("this restore point may lack shards, and parts of transactions".into());
+        }
+        let terms = manifest.shards.values().map(|log| log.term).max().unwrap_or(0).saturating_add(UNARCHIVED_TERMS);
+        let rebuilder = Rebuilder {
+            restore: self,
+            plan,
+            tails: TailReader::new(self, plan.listing),
+            epoch_base: root.begin_incarnation(self.bucket.incarnation.next(), terms),
+            commits: manifest.commits.iter().map(|commit| (commit.producer_id, commit.txn_no)).collect(),
+            point,
+            open_transactions: BTreeSet::new(),
+            references: References::default(),
+            result: Rebuilt { report, addresses, root, ..result },
+        };
+        Box::pin(rebuilder.run()).await
+    }
+}
+
+impl Rebuilder<'_> {
+    async fn run(mut self) -> Result<Rebuilt, StorageError> {
+        let Restore { config, keys, progress, .. } = self.restore;
+        let next = self.restore.bucket.next();
+        // The number is random, so that two restores at the same time use different keys.
+        let id = SegmentId { term: 0, time: now_ms(), number: rand::random::<u16>().into() };
+        let shards = partitions_by_shard(&self.result.root);
+        let mut checkpoints = BTreeMap::new();
+        for (shard, partitions) in &shards {
+            progress(format!("rebuilding shards: {} of {}", checkpoints.len() + 1, shards.len()));
+            let state = self.rebuild_shard(*shard, partitions).await?;
+            let mut checkpoint = Checkpoint::new(RaftNode::SEED_INDEX, id);
+            if self.plan.survivors.is_some() {
+                next.extend_checkpoint(*shard, &mut checkpoint, &state.to_snapshot()).await?;
+            }
+            checkpoints.insert(*shard, checkpoint);
+        }
+        self.complete_report();
+        self.result.root.complete_restore(id, &checkpoints);
+        let log = |checkpoint: Checkpoint| ShardLog {
+            index: checkpoint.index,
+            checkpoint: Some(checkpoint),
+            ..ShardLog::default()
+        };
+        let manifest = &mut self.result.first_segment.manifest;
+        *manifest = Manifest {
+            id,
+            horizon: id,
+            phase: ArchivePhase::Restorable,
+            store: config.store.to_string(),
+            root_voters: BTreeSet::from([next.incarnation.first_node()]),
+            shards: checkpoints.into_iter().map(|(shard, checkpoint)| (shard, log(checkpoint))).collect(),
+            ..Manifest::default()
+        };
+        if self.plan.survivors.is_some() {
+            next.put_root(self.result.root.clone(), keys, Checkpoint::new(RaftNode::SEED_INDEX, id), manifest).await?;
+        }
+        Ok(self.result)
+    }
+
+    async fn rebuild_shard(
+        &mut self,
+        shard: ShardId,
+        partitions: &BTreeMap<Partition, RestoredPartition>,
+    ) -> Result<ShardState, StorageError> {
+        let (restore, plan) = (self.restore, self.plan);
+        let archived = self.point.manifest.shards.get(&shard).map_or(0, |log| log.index);
+        let surviving = match plan.survivors.filter(|_| plan.is_exact) {
+            Some(survivors) => survivors.state_after(shard, archived).await,
+            None => None,
+        };
+        self.result.report.shards_from_brokers += usize::from(surviving.is_some());
+        let mut state = match surviving {
+            Some(state) => state,
+            None => restore.load_shard(&mut self.point, shard).await?,
+        };
+        state.set_partitions(partitions);
+        let is_deep = restore.options.deep && plan.survivors.is_none();
+        restore.check_references(&state, plan.listing, is_deep, &mut self.references).await?;
+        let tail = if plan.newer.is_some() { Tail::default() } else { self.tails.read(shard, &state).await? };
+        for object in &tail.unreadable {
+            self.result.report.add_loss(format!("{} of the tail is missing or damaged", restore.paths.key(*object)));
+        }
+        let is_exact = plan.is_exact && tail.unreadable.is_empty();
+        let gaps = self.gap_lengths(&state, &tail, is_exact);
+        let gaps = self.store_gaps(shard, &gaps).await?;
+        self.open_transactions.extend(state.open_transactions());
+        let changes = ShardRestore {
+            time: now_ms(),
+            epoch_base: self.epoch_base,
+            broker_epoch: restore.bucket.incarnation.next().first_epoch(),
+            commits: &self.commits,
+            is_exact,
+            gaps,
+            tails: tail.batches,
+        };
+        let appended = state.restore(&changes, || self.result.root.issue_producer_id());
+        if !invariants::hold(&state) {
+            let segment = restore.bucket.key(ArchiveObject::Segment(self.point.manifest.id));
+            return Err(StorageError::corrupt(&segment, format!("the state of shard {shard} is invalid")));
+        }
+        let report = &mut self.result.report;
+        report.tail_records += appended.iter().sum::<u64>();
+        report.tail_partitions += appended.len();
+        report.groups += state.groups().len();
+        Ok(state)
+    }
+
+    /// The partitions that need a gap, in the order of their ids.
+    fn gap_lengths(&mut self, state: &ShardState, tail: &Tail, is_exact: bool) -> Vec<(Partition, i64)> {
+        let unknown = if is_exact { 0 } else { self.restore.options.offset_gap.unwrap_or(OFFSET_GAP) as i64 };
+        let Rebuilt { root, report, ends, .. } = &mut self.result;
+        let mut gaps = Vec::new();
+        for partition in state.partitions() {
+            let (id, start) = (partition.id, partition.high_watermark);
+            let Some(topic) = root.topic(id.topic).filter(|topic| !is_internal(&topic.name)) else { continue };
+            let known = partition.unarchived_offsets(tail.batches.get(&id).map_or(&[], Vec::as_slice));
+            let newer = self.plan.newer.and_then(|newer| newer.ends.get(&id)).filter(|end| **end >= start);
+            let end = newer.copied().unwrap_or(start + known + unknown);
+            // The partitions of a deleted topic may have been removed, and created again by this restore.
+            if !topic.deleting || start > Offset(0) {
+                ends.insert(id, end);
+            }
+            if end > start {
+                gaps.push((id, end - start));
+                let topic = topic.name.clone();
+                report.gaps.push(PartitionGap { topic, partition: id.index, first_offset: start.0, end_offset: end.0 });
+            }
+        }
+        gaps.sort_unstable();
+        gaps
+    }
+
+    /// Writes the empty batches of the gaps as write-ahead objects.
+    async fn store_gaps(
+        &self,
+        shard: ShardId,
+        lengths: &[(Partition, i64)],
+    ) -> Result<BTreeMap<Partition, OffsetGap>, StorageError> {
+        let Restore { bucket, paths, .. } = self.restore;
+        let mut gaps = BTreeMap::new();
+        for lengths in lengths.chunks(limit("gaps per object", GAPS_PER_OBJECT, 1..=3)) {
+            let (epoch, sequence) = (bucket.incarnation.next().restore_epoch(), rand::random::<u64>() >> 16);
+            let object = ObjectId { epoch, sequence, attempt: 1, ..ObjectId::default() };
+            let mut builder = ObjectBuilder::new();
+            for &(partition, offsets) in lengths {
+                let (slices, start) = (offset_gap(offsets), builder.bytes());
+                let batch_count = slices.len() as u32;
+                let section = SectionContents {
+                    shard,
+                    partition,
+                    slices,
+                    crc32c: None,
+                    batch_count,
+                    record_count: 0,
+                    min_timestamp: -1,
+                    max_timestamp: -1,
+                };
+                builder.push(section).map_err(|e| StorageError::refused("restore", e))?;
+                gaps.insert(partition, OffsetGap { object, range: (start..builder.bytes()).into(), offsets });
+            }
+            if self.plan.survivors.is_some() {
+                Durable::put(&*bucket.store, paths, object, builder.finish().0, Instant::now() + PUT_TIMEOUT).await?;
+            }
+        }
+        Ok(gaps)
+    }
+
+    fn complete_report(&mut self) {
+        let Rebuilt { report, root, .. } = &mut self.result;
+        report.cluster_id.clone_from(&self.restore.cluster_id);
+        report.incarnation = self.restore.bucket.incarnation.0;
+        report.topics = root.topics().filter(|topic| !topic.deleting && !is_internal(&topic.name)).count();
+        (report.acls, report.users) = (root.acls().len(), root.scram_credentials().users().count());
+        (report.objects_referenced, report.objects_missing) =
+            (self.references.all.len(), self.references.missing.len());
+        report.transactions_committed = self.open_transactions.intersection(&self.commits).count();
+        report.transactions_aborted = self.open_transactions.len() - report.transactions_committed;
+        for object in &self.references.missing {
+            report
+                .add_loss(format!("{} is missing or damaged (see `milepost repair`)", self.restore.paths.key(*object)));
+        }
+    }
+}
+
+fn partitions_by_shard(root: &RootState) -> BTreeMap<ShardId, BTreeMap<Partition, RestoredPartition>> {
+    let mut shards: BTreeMap<ShardId, BTreeMap<_, _>> = BTreeMap::new();
+    for topic in root.topics() {
+        let log_append_time = root.uses_append_time(topic);
+        let restored = RestoredPartition { log_append_time, timestamp_type_revision: topic.append_time_version };
+        for (index, shard) in (0..).zip(&topic.placement) {
+            shards.entry(*shard).or_default().insert(Partition { topic: topic.id, index }, restored);
+        }
+    }
+    shards
+}

@@ -1,0 +1,97 @@
+//! What a restore has found, as text and as JSON.
+
+use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::Serialize;
+
+use crate::types::Timestamp;
+
+const LOSSES_MAX: usize = 20;
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct RestoreReport {
+    pub cluster_id: String,
+    /// The incarnation that was read.
+    pub incarnation: u32,
+    pub restored_as: Option<u32>,
+    /// Another run has published that incarnation, so the other fields do not describe it.
+    pub was_restored_before: bool,
+    pub segment: String,
+    pub time_ms: Timestamp,
+    pub oldest_time_ms: Timestamp,
+    pub topics: usize,
+    pub groups: usize,
+    pub acls: usize,
+    pub users: usize,
+    pub objects_referenced: usize,
+    /// Also those that are too short or damaged.
+    pub objects_missing: usize,
+    pub tail_records: u64,
+    pub tail_partitions: usize,
+    pub transactions_committed: usize,
+    pub transactions_aborted: usize,
+    /// Shards that a broker had a later state of than the archive.
+    pub shards_from_brokers: usize,
+    pub gaps: Vec<PartitionGap>,
+    /// The first of the reasons why acknowledged data may be missing.
+    pub losses: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Offsets without records, from the first to before the end.
+#[derive(Debug, Clone, Serialize)]
+pub struct PartitionGap {
+    pub topic: String,
+    pub partition: i32,
+    pub first_offset: i64,
+    pub end_offset: i64,
+}
+
+impl RestoreReport {
+    pub(super) fn add_loss(&mut self, loss: String) {
+        if self.losses.len() < LOSSES_MAX && !self.losses.contains(&loss) {
+            self.losses.push(loss);
+        }
+    }
+}
+
+pub(crate) fn format_time(time: Timestamp) -> String {
+    /// The end of the year 9999.
+    const TIME_MAX: Timestamp = 253_402_300_799_000;
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time.clamp(0, TIME_MAX) as u64)).to_string()
+}
+
+impl fmt::Display for RestoreReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RestoreReport { cluster_id, incarnation, segment, topics, groups, acls, users, .. } = self;
+        if self.was_restored_before {
+            writeln!(f, "cluster {cluster_id}, incarnation {incarnation}: another run has restored it already")?;
+        } else {
+            let verdict = if self.losses.is_empty() { "can be restored" } else { "can be restored with losses" };
+            writeln!(f, "cluster {cluster_id}, incarnation {incarnation}: {verdict}")?;
+            let (time, oldest) = (format_time(self.time_ms), format_time(self.oldest_time_ms));
+            writeln!(f, "archive       segment {segment} of {time}; oldest restore point {oldest}")?;
+            writeln!(f, "metadata      {topics} topics, {groups} groups, {acls} ACLs, {users} users")?;
+            writeln!(f, "objects       {} referenced, {} missing", self.objects_referenced, self.objects_missing)?;
+            writeln!(
+                f,
+                "tail          {} records in {} partitions get new offsets",
+                self.tail_records, self.tail_partitions
+            )?;
+            writeln!(
+                f,
+                "transactions  {} to commit, {} to abort",
+                self.transactions_committed, self.transactions_aborted
+            )?;
+            if self.shards_from_brokers > 0 {
+                writeln!(f, "survivors     {} shards are taken from running brokers", self.shards_from_brokers)?;
+            }
+            self.warnings.iter().try_for_each(|warning| writeln!(f, "warning       {warning}"))?;
+            self.losses.iter().try_for_each(|loss| writeln!(f, "loss          {loss}"))?;
+        }
+        self.restored_as.map_or(Ok(()), |next| {
+            writeln!(f, "restored as incarnation {next}: start the brokers with empty data directories")
+        })
+    }
+}

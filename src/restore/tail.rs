@@ -1,0 +1,153 @@
+//! Finds the tail of a shard: the batches in write-ahead objects that its archived state does not have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::UNIX_EPOCH;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+
+use crate::batch::{BatchRules, validate};
+use crate::restore::Restore;
+use crate::restore::objects::{CONCURRENT_READS, Listing, slice};
+use crate::shard::{BatchMetadata, ShardState, TailBatch};
+use crate::storage::StorageError;
+use crate::storage::layout::{Footer, LayoutError};
+use crate::types::{ByteRange, ObjectId, ObjectKind, Partition, ShardId};
+use crate::upload::producer_sequence;
+
+/// Enough for the footer of 2,000 partitions.
+const FOOTER_READ_BYTES: usize = 64 << 10;
+
+#[derive(Default)]
+pub(super) struct Tail {
+    pub batches: BTreeMap<Partition, Vec<TailBatch>>,
+    /// These may have more batches of the shard.
+    pub unreadable: Vec<ObjectId>,
+}
+
+pub(super) struct TailReader<'a> {
+    restore: &'a Restore<'a>,
+    listing: &'a Listing,
+    /// The attempts of each write-ahead object of the incarnation. They have equal bytes.
+    objects: Vec<Vec<ObjectId>>,
+    /// From the footers that were read. An idle shard has to consider all objects that are not settled.
+    shards_of: BTreeMap<ObjectId, BTreeSet<ShardId>>,
+}
+
+/// The batches of one shard in an object, and all shards that it has batches of.
+type ObjectBatches = (Vec<(Partition, Vec<TailBatch>)>, BTreeSet<ShardId>);
+
+impl<'a> TailReader<'a> {
+    /// Keeps the order of each broker, and merges brokers by the time of the store.
+    pub fn new(restore: &'a Restore<'a>, listing: &'a Listing) -> TailReader<'a> {
+        let incarnation = restore.bucket.incarnation;
+        let epochs = incarnation.first_epoch()..incarnation.next().restore_epoch();
+        let ids = listing.keys().copied().filter(|id| id.kind == ObjectKind::WriteAhead && epochs.contains(&id.epoch));
+        let mut objects = Vec::new();
+        for of_broker in ids.collect::<Vec<_>>().chunk_by(|a, b| a.broker == b.broker) {
+            let mut time = UNIX_EPOCH;
+            for attempts in of_broker.chunk_by(|a, b| (a.epoch, a.sequence) == (b.epoch, b.sequence)) {
+                time = time.max(attempts.iter().map(|id| listing[id].time).min().unwrap_or(time));
+                objects.push((time, attempts.to_vec()));
+            }
+        }
+        objects.sort();
+        let objects = objects.into_iter().map(|(_, attempts)| attempts).collect();
+        TailReader { restore, listing, objects, shards_of: BTreeMap::new() }
+    }
+
+    pub async fn read(&mut self, shard: ShardId, state: &ShardState) -> Result<Tail, StorageError> {
+        let (restore, listing) = (self.restore, self.listing);
+        let mut tail = Tail::default();
+        for (partition, object, range) in held_batches(state) {
+            match restore.read_intact(object, range, |bytes| parse_batches(object, range.start, bytes)).await? {
+                Some(batches) => tail.batches.entry(partition).or_default().extend(batches),
+                None => tail.unreadable.push(object),
+            }
+        }
+        let may_have_batches =
+            |id| state.may_append(id) && self.shards_of.get(&id).is_none_or(|all| all.contains(&shard));
+        let candidates: Vec<Vec<ObjectId>> =
+            self.objects.iter().filter(|ids| may_have_batches(ids[0])).cloned().collect();
+        let mut left = candidates.len();
+        let reads = stream::iter(candidates).map(|attempts| async move {
+            for &id in &attempts {
+                if let Some(batches) = read_object(restore, id, listing[&id].len, shard).await? {
+                    return Ok((attempts[0], Some(batches)));
+                }
+            }
+            Ok::<_, StorageError>((attempts[0], None))
+        });
+        let mut reads = reads.buffered(2 * CONCURRENT_READS);
+        while let Some(read) = reads.next().await {
+            left -= 1;
+            (restore.progress)(format!("reading the tail: {left} objects left in shard {shard}"));
+            match read? {
+                (id, Some((sections, shards))) => {
+                    self.shards_of.insert(id, shards);
+                    sections
+                        .into_iter()
+                        .for_each(|(partition, batches)| tail.batches.entry(partition).or_default().extend(batches));
+                }
+                (id, None) => tail.unreadable.push(id),
+            }
+        }
+        Ok(tail)
+    }
+}
+
+fn held_batches(state: &ShardState) -> Vec<(Partition, ObjectId, ByteRange)> {
+    let held = state.partitions().flat_map(|partition| {
+        let held = partition.producers().flat_map(|(_, producer)| &producer.held_batches);
+        held.map(|held| (partition.id, held.object_id(), ByteRange::new(held.start, held.len.into())))
+    });
+    held.collect()
+}
+
+async fn read_footer(restore: &Restore<'_>, id: ObjectId, len: u64) -> Result<Option<Footer>, StorageError> {
+    let mut bytes = crate::simulated::limit("footer read bytes", FOOTER_READ_BYTES, 1..=100) as u64;
+    loop {
+        let parse = |end: Bytes| match Footer::parse(&end, len) {
+            Err(LayoutError::TailTooShort { tail_bytes }) => Some(Err(tail_bytes)),
+            footer => footer.ok().map(Ok),
+        };
+        match restore.read_intact(id, (len.saturating_sub(bytes)..len).into(), parse).await?.transpose() {
+            Ok(footer) => return Ok(footer),
+            Err(needed) => bytes = needed,
+        }
+    }
+}
+
+async fn read_object(
+    restore: &Restore<'_>,
+    id: ObjectId,
+    len: u64,
+    shard: ShardId,
+) -> Result<Option<ObjectBatches>, StorageError> {
+    let Some(Footer { mut sections, .. }) = read_footer(restore, id, len).await? else { return Ok(None) };
+    let shards = sections.iter().map(|section| section.shard).collect();
+    sections.retain(|section| section.shard == shard);
+    let (Some(first), Some(last)) = (sections.first(), sections.last()) else { return Ok(Some((Vec::new(), shards))) };
+    let range = ByteRange::from(first.range.start..last.range.end());
+    let parse = |bytes: Bytes| {
+        let parse_section = |at: ByteRange| parse_batches(id, at.start, slice(&bytes, range.start, at));
+        sections.iter().map(|section| Some((section.partition, parse_section(section.range)?))).collect()
+    };
+    Ok(restore.read_intact(id, range, parse).await?.map(|batches| (batches, shards)))
+}
+
+fn parse_batches(object: ObjectId, mut end: u64, bytes: Bytes) -> Option<Vec<TailBatch>> {
+    let batches = validate(bytes, &BatchRules { message_bytes_max: usize::MAX, ..BatchRules::default() }).ok()?;
+    let batches = batches.iter().map(|batch| {
+        let (header, start) = (batch.header(), end);
+        end += batch.bytes().len() as u64;
+        let metadata = BatchMetadata {
+            len: batch.bytes().len() as u32,
+            offset_count: batch.count() as u32,
+            max_timestamp: batch.max_timestamp(),
+            sequence: producer_sequence(batch),
+        };
+        TailBatch { object, start, metadata, crc: header.crc, is_transactional: header.attributes.is_transactional() }
+    });
+    Some(batches.collect())
+}

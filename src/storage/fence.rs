@@ -1,0 +1,142 @@
+//! Keeps a cluster that still runs from acknowledging what its restore would miss.
+//!
+//! A restore writes the fence, waits for [`FENCE_WAIT`], and only then lists the bucket. A PUT succeeds only if it has ended
+//! less than [`LEASE`] after the start of a HEAD that found no fence. So the listing has every object that the old cluster
+//! can ever use. Only the rates of the clocks matter.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use crate::runtime;
+use crate::simulated::has_mutant;
+use crate::storage::{
+    ChunkedBytes, ClassRouter, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, RequestCounters,
+    StorageError, contested,
+};
+use crate::types::ByteRange;
+
+pub(crate) const FENCE_WAIT: Duration = Duration::from_secs(15);
+const LEASE: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(4);
+const _: () = assert!(2 * CHECK_INTERVAL.as_secs() < LEASE.as_secs() && LEASE.as_secs() < FENCE_WAIT.as_secs());
+
+/// The store of one incarnation of a cluster.
+#[derive(Debug)]
+pub(crate) struct FencedStore {
+    store: Arc<dyn ObjectStore>,
+    fence: ObjectKey,
+    /// The start of the latest HEAD that found no fence. The monotonic clock stops while a machine is suspended, and the
+    /// wall clock may be set back, so the lease ends on either.
+    leased: Mutex<Option<(Instant, SystemTime)>>,
+    is_fenced: watch::Sender<bool>,
+}
+
+impl FencedStore {
+    pub fn new(store: Arc<dyn ObjectStore>, fence: ObjectKey) -> FencedStore {
+        FencedStore { store, fence, leased: Mutex::default(), is_fenced: watch::Sender::default() }
+    }
+
+    /// Whether the fence has been seen.
+    pub fn is_fenced(&self) -> bool {
+        *self.is_fenced.borrow()
+    }
+
+    pub async fn fenced(&self) {
+        let _ = self.is_fenced.subscribe().wait_for(|is_fenced| *is_fenced).await;
+    }
+
+    /// Renews the lease, so that PUTs need not wait for that. Returns when there is a fence.
+    pub async fn renew_until_fenced(&self) {
+        let renewing = async {
+            loop {
+                if let Err(error) = self.renew().await {
+                    debug!(%error, "lease of the bucket not renewed");
+                }
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.fenced() => {}
+            () = renewing => {}
+        }
+    }
+
+    async fn renew(&self) -> Result<(), StorageError> {
+        let started = (Instant::now(), runtime::now());
+        if contested::exists(&*self.store, &self.fence).await? && !has_mutant("fence") {
+            self.is_fenced.send_replace(true);
+        } else {
+            let mut leased = self.leased.lock().expect("no holder panics");
+            *leased = (*leased).max(Some(started));
+        }
+        self.expect_no_fence()
+    }
+
+    fn expect_no_fence(&self) -> Result<(), StorageError> {
+        if self.is_fenced() { Err(StorageError::refused("write", "a restore has fenced this cluster")) } else { Ok(()) }
+    }
+
+    /// Succeeds if any restore will list the objects that exist now.
+    async fn confirm(&self) -> Result<(), StorageError> {
+        let is_valid = |(at, wall): (Instant, SystemTime)| at.elapsed() < LEASE && runtime::now() < wall + LEASE;
+        if self.leased.lock().expect("no holder panics").is_some_and(is_valid) {
+            return Ok(());
+        }
+        self.renew().await.map_err(|e| if e.is_transient() { StorageError::outcome_unknown("fence", e) } else { e })
+    }
+}
+
+#[async_trait]
+impl ObjectStore for FencedStore {
+    async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
+        self.expect_no_fence()?;
+        self.store.put_if_absent(key, bytes).await?;
+        self.confirm().await
+    }
+
+    /// This is how a repeated PUT succeeds.
+    async fn has_content(&self, key: &ObjectKey, bytes: &ChunkedBytes) -> Result<bool, StorageError> {
+        let has_content = self.store.has_content(key, bytes).await?;
+        self.confirm().await.map(|()| has_content)
+    }
+
+    async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
+        self.expect_no_fence()?;
+        self.store.delete(keys).await
+    }
+
+    async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {
+        self.store.get(key).await
+    }
+
+    async fn get_range(&self, key: &ObjectKey, range: ByteRange) -> Result<Bytes, StorageError> {
+        self.store.get_range(key, range).await
+    }
+
+    async fn head(&self, key: &ObjectKey) -> Result<ObjectMetadata, StorageError> {
+        self.store.head(key).await
+    }
+
+    async fn list(&self, prefix: &KeyPrefix, start: ListStart) -> Result<ListPage, StorageError> {
+        self.store.list(prefix, start).await
+    }
+
+    async fn now(&self) -> Result<SystemTime, StorageError> {
+        self.store.now().await
+    }
+
+    fn class_router(&self) -> Option<&ClassRouter> {
+        self.store.class_router()
+    }
+
+    fn request_counters(&self) -> Option<&RequestCounters> {
+        self.store.request_counters()
+    }
+}
