@@ -63,13 +63,20 @@ pub async fn alter_client_quotas(context: &RequestContext, version: i16, body: B
             Ok(()) if is_first => alter(admin, &entry, validate_only, deadline).await,
             Ok(()) => Err(AdminError::InvalidRequest("Ignoring duplicate entity".into())),
         };
+        (entry, result)
+    });
+    let mut results = results.await;
+    let changed =
+        results.iter_mut().map(|(_, result)| result).filter(|result| result.is_ok() && !validate_only).collect();
+    admin.fail_unless_archived(changed, deadline).await;
+    let results = results.into_iter().map(|(entry, result)| {
         let (code, message) = code_and_message(&result);
         let entity = entry.entity.into_iter().map(|part| {
             ResponseEntity::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name)
         });
         ResponseEntry::default().with_error_code(code).with_error_message(message).with_entity(entity.collect())
     });
-    encode(version, &AlterClientQuotasResponse::default().with_entries(results.await))
+    encode(version, &AlterClientQuotasResponse::default().with_entries(results.collect()))
 }
 
 async fn alter(

@@ -51,14 +51,20 @@ async fn alter(admin: &AdminService, request: AlterUserScramCredentialsRequest) 
     let credentials = view.scram_credentials();
     let validated = validate(request, credentials);
     let changes: Vec<ScramChange> = validated.values().flatten().cloned().collect();
+    let deadline = default_deadline();
     let altered = if changes.is_empty() {
         Ok(())
     } else {
         let secret = (!credentials.has_secret()).then(ClusterSecret::random);
         let entry = RootEntry::AlterScramCredentials { changes, secret };
-        admin.propose(entry, default_deadline()).await.map(drop)
+        admin.propose(entry, deadline).await.map(drop)
     };
-    validated.into_iter().map(|(user, change)| (user, change.and(altered.clone()))).collect()
+    let mut results: Results<()> =
+        validated.into_iter().map(|(user, change)| (user, change.and(altered.clone()))).collect();
+    let changed =
+        results.values_mut().filter(|result| matches!(result, Ok(()) | Err(AdminError::UnknownCredential))).collect();
+    admin.fail_unless_archived(changed, deadline).await;
+    results
 }
 
 /// Kafka's rules (`ScramControlManager`). The first error of a user counts.

@@ -46,9 +46,13 @@ async fn create(
     }
     let bindings: Vec<Result<AclBinding, AdminError>> = creations.iter().map(acls::binding).collect();
     let created: Vec<AclBinding> = bindings.iter().filter_map(|binding| binding.as_ref().ok().cloned()).collect();
+    let (admin, deadline) = (&context.services.admin, default_deadline());
     if !created.is_empty() {
         let entry = RootEntry::ChangeAcls { created, deleted: Vec::new() };
-        context.services.admin.propose(entry, default_deadline()).await?;
+        admin.propose(entry, deadline).await?;
     }
-    Ok(bindings.into_iter().map(|binding| binding.map(drop)).collect())
+    let mut results: Vec<_> = bindings.into_iter().map(|binding| binding.map(drop)).collect();
+    let changed = results.iter_mut().filter(|result| result.is_ok()).collect();
+    admin.fail_unless_archived(changed, deadline).await;
+    Ok(results)
 }

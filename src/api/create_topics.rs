@@ -84,6 +84,12 @@ async fn create(
 ) -> Result<NewTopic, AdminError> {
     authorize(&context.permissions, &request.name)?;
     let admin = &context.services.admin;
+    // An earlier attempt may have timed out. A live topic is in the archive.
+    if !validate_only
+        && admin.cluster.view().topic_by_name(&request.name).is_some_and(|topic| topic.live_partitions == 0)
+    {
+        admin.wait_for_archive(&[], deadline).await?;
+    }
     let new = topics::validate_new_topic(&admin.cluster.view(), &admin.config, request);
     let new = new.map_err(|e| e.with_topic_name(&request.name))?;
     mutations.record(new.partitions as usize)?;

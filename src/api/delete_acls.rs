@@ -56,10 +56,13 @@ async fn delete(
         }
         results.push(matching);
     }
+    let deadline = default_deadline();
     if !deleted.is_empty() {
         let entry = RootEntry::ChangeAcls { created: Vec::new(), deleted };
-        admin.propose(entry, default_deadline()).await?;
+        admin.propose(entry, deadline).await?;
     }
+    let changed = results.iter_mut().filter(|result| result.is_ok()).collect();
+    admin.fail_unless_archived(changed, deadline).await;
     Ok(results)
 }
 

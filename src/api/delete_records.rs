@@ -61,6 +61,9 @@ pub async fn delete_records(context: &RequestContext, version: i16, body: Bytes)
     let timeout = deadline.saturating_duration_since(Instant::now());
     let responses = by_shard.into_iter().map(async |(shard, request)| {
         let response = commit::delete_records(&admin.cluster, &admin.shards, shard, &request.partitions, timeout).await;
+        if response.is_ok() && admin.wait_for_archive(&[shard], deadline).await.is_err() {
+            return (request.result_indexes, Err(LeaderError::OutcomeUnknown));
+        }
         (request.result_indexes, response)
     });
     for (result_indexes, response) in join_all(responses).await {

@@ -15,7 +15,7 @@ use crate::api::common::{internal_topics, topic_names, topics};
 use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
 use crate::batch::BufList;
 use crate::metadata::{MetadataError, RootEntry, RootRejection, RootState, Topic};
-use crate::protocol::{StrBytes, TopicRef, decode, encode};
+use crate::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode};
 use crate::security::{Operation, Permissions, Resource};
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
@@ -36,12 +36,24 @@ pub async fn delete_topics(context: &RequestContext, version: i16, body: Bytes) 
             Ok(topic) => delete(admin, &mutations, topic, deadline).await,
             Err(e) => Err(e),
         };
+        (result, deleted)
+    });
+    let mut results = results.await;
+    let gone = results.iter_mut().map(|(_, deleted)| deleted).filter(|deleted| is_gone(deleted)).collect();
+    admin.fail_unless_archived(gone, deadline).await;
+    let results = results.into_iter().map(|(result, deleted)| {
         let (code, message) = code_and_message(&deleted);
         result.with_error_code(code).with_error_message(message)
     });
-    let response = DeleteTopicsResponse::default().with_responses(results.await);
+    let response = DeleteTopicsResponse::default().with_responses(results.collect());
     let throttle_time = mutations.throttle_time();
     Ok((encode(version, &response.with_throttle_time_ms(throttle_time.as_millis() as i32))?, throttle_time))
+}
+
+/// Whether a client concludes from this result that the topic does not exist.
+fn is_gone(result: &Result<(), AdminError>) -> bool {
+    let code = result.as_ref().map_err(AdminError::code);
+    matches!(code, Ok(()) | Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId))
 }
 
 /// The topics to delete, each with its part of the response. A topic that the request contains twice is not deleted,

@@ -8,8 +8,8 @@ use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::topics;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::{FORMAT_FEATURE, Feature, RootEntry, RootState};
+use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
+use crate::metadata::{ArchivePhase, FORMAT_FEATURE, Feature, RootEntry, RootState};
 use crate::protocol::{decode, encode};
 use crate::security::Operation;
 use crate::types::FormatLevel;
@@ -31,11 +31,8 @@ pub async fn update_features(context: &RequestContext, version: i16, body: Bytes
     let authorized = authorize_cluster_operation(&context.permissions, Operation::Alter);
     let levels = authorized.and_then(|()| validate(&admin.cluster.view(), version, &request.feature_updates));
     let result = match levels {
-        Ok(levels) if request.validate_only || levels.is_empty() => Ok(()),
-        Ok(levels) => {
-            let deadline = topics::deadline(request.timeout_ms);
-            admin.propose(RootEntry::UpdateFeatures { levels }, deadline).await.map(drop)
-        }
+        Ok(_) if request.validate_only => Ok(()),
+        Ok(levels) => update(admin, &request, levels).await,
         Err(e) => Err(e),
     };
     let (code, message) = code_and_message(&result);
@@ -46,6 +43,30 @@ pub async fn update_features(context: &RequestContext, version: i16, body: Bytes
     let updates = request.feature_updates.into_iter();
     let results = updates.map(|update| UpdatableFeatureResult::default().with_feature(update.feature));
     encode(version, &response.with_results(results.collect()))
+}
+
+async fn update(
+    admin: &AdminService,
+    request: &UpdateFeaturesRequest,
+    levels: BTreeMap<String, i16>,
+) -> Result<(), AdminError> {
+    let deadline = topics::deadline(request.timeout_ms);
+    if !levels.is_empty() {
+        admin.propose(RootEntry::UpdateFeatures { levels }, deadline).await?;
+    }
+    if request.feature_updates.iter().all(|update| update.feature.as_str() != FORMAT_FEATURE.name) {
+        return admin.wait_for_archive(&[], deadline).await;
+    }
+    // The archive begins with the second format level. Its first round may not be a restore point yet.
+    loop {
+        let shards = admin.cluster.view().archived_shards();
+        admin.wait_for_archive(&shards, deadline).await.map_err(|_| AdminError::ArchiveIncomplete)?;
+        let view = admin.cluster.view();
+        if !view.is_archive_enabled() || view.archive_head().is_some_and(|head| head.phase == ArchivePhase::Restorable)
+        {
+            return Ok(());
+        }
+    }
 }
 
 /// The levels that the request changes.

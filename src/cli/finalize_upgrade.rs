@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::audit::{any_live_broker, read_root_state};
 use crate::cli::kafka_client::{KafkaClient, check_error, string};
 use crate::config::FinalizeUpgradeArgs;
-use crate::metadata::FORMAT_FEATURE;
+use crate::metadata::{ArchivePhase, FORMAT_FEATURE};
 use crate::types::FormatLevel;
 
 const UPDATE_FEATURES_VERSION: i16 = 1;
@@ -30,7 +30,9 @@ pub async fn run(args: FinalizeUpgradeArgs) -> anyhow::Result<()> {
     let highest = root.brokers().map(|broker| broker.format_levels.max).max();
     let level = level.map(FormatLevel).or(highest).context("the cluster has no broker")?;
     root.check_format_level(level)?;
-    if level > previous {
+    // An earlier attempt may have raised the level, and timed out while it waited for the archive.
+    let is_restorable = root.archive_head().is_some_and(|head| head.phase == ArchivePhase::Restorable);
+    if level > previous || (root.is_archive_enabled() && !is_restorable && cluster.internal.is_empty()) {
         if !cluster.internal.is_empty() {
             let name = FORMAT_FEATURE.name;
             bail!(

@@ -8,7 +8,7 @@ use crate::dynamic_config::{
     ConfigDef, ConfigType, DynamicConfigError, TOPIC_CONFIGS, check_total_size, connection_limits, define,
     without_broker_default,
 };
-use crate::metadata::{Configs, DRAIN_CONFIG, REBALANCE_CONFIG, SERVING_BROKERS_CONFIG};
+use crate::metadata::{ARCHIVE_CONFIG, Configs, DRAIN_CONFIG, REBALANCE_CONFIG, SERVING_BROKERS_CONFIG};
 
 /// The definition of a broker config that topics do not inherit.
 #[derive(Debug)]
@@ -161,10 +161,15 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     read_only("transactional.id.expiration.ms", Int, "604800000", "Transactional ids are removed after this time without transactions."),
 ];
 
+/// Further configs. The length of [`BROKER_CONFIGS`] is part of its released type.
+static ADDED_CONFIGS: &[BrokerConfigDef] =
+    &[dynamic(ARCHIVE_CONFIG, Boolean, "true", Any, "Write the log archive, from which the cluster can be restored.")];
+
 /// Finds a broker config by name, and returns whether it can be changed at runtime.
 pub fn find(name: &str) -> Option<(&'static ConfigDef, bool)> {
     let own =
         BROKER_CONFIGS.binary_search_by(|entry| entry.config.name.cmp(name)).ok().map(|index| &BROKER_CONFIGS[index]);
+    let own = own.or_else(|| ADDED_CONFIGS.iter().find(|entry| entry.config.name == name));
     let own = own.map(|entry| (&entry.config, entry.dynamic));
     let inherited = || TOPIC_CONFIGS.iter().find(|config| config.broker_name == name).map(|config| (config, true));
     own.or_else(inherited)
@@ -172,7 +177,7 @@ pub fn find(name: &str) -> Option<(&'static ConfigDef, bool)> {
 
 /// All broker configs: (name, definition, whether it can be changed at runtime).
 pub fn all() -> impl Iterator<Item = (&'static str, &'static ConfigDef, bool)> {
-    let own = BROKER_CONFIGS.iter().map(|entry| (entry.config.name, &entry.config, entry.dynamic));
+    let own = BROKER_CONFIGS.iter().chain(ADDED_CONFIGS).map(|entry| (entry.config.name, &entry.config, entry.dynamic));
     let inherited = TOPIC_CONFIGS.iter().filter(|config| !config.broker_name.is_empty());
     own.chain(inherited.map(|config| (config.broker_name, config, true)))
 }

@@ -9,7 +9,8 @@ use crate::api::common::{config_resource, topics};
 use crate::api::{AdminError, AdminService, RequestContext};
 use crate::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS};
 use crate::metadata::{
-    ConfigResourceId, Configs, MetadataError, RootEntry, RootRejection, RootState, TIMESTAMP_TYPE_CONFIG,
+    ARCHIVE_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError, RootEntry, RootRejection, RootState,
+    TIMESTAMP_TYPE_CONFIG,
 };
 use crate::protocol::StrBytes;
 use crate::security::Operation;
@@ -46,6 +47,13 @@ pub struct ResourceChanges {
     pub changes: Result<Vec<(String, ConfigChange)>, AdminError>,
 }
 
+impl ResourceChanges {
+    /// A drain does not wait for the log archive: the broker may be the reason why it is stalled.
+    fn is_drain(&self) -> bool {
+        !self.replace_all && matches!(self.changes.as_deref(), Ok([(name, _)]) if name == DRAIN_CONFIG)
+    }
+}
+
 /// The result for one resource.
 pub struct ResourceResult {
     pub resource_type: i8,
@@ -65,17 +73,25 @@ pub async fn alter_resources(
     let duplicates: HashSet<(i8, StrBytes)> = keys.filter(|key| !seen.insert(key.clone())).collect();
     let duplicates = &duplicates;
     let deadline = topics::default_deadline();
-    topics::map_concurrently(resources, async |resource| {
+    let results = topics::map_concurrently(resources, async |resource| {
         let is_duplicate = duplicates.contains(&(resource.resource_type, resource.name.clone()));
         let result = if is_duplicate {
             Err(AdminError::InvalidRequest("Each resource must appear at most once.".into()))
         } else {
             alter(context, &resource, validate_only, deadline).await
         };
+        (resource, result)
+    });
+    let mut results = results.await;
+    let changed =
+        results.iter_mut().filter(|(resource, result)| result.is_ok() && !validate_only && !resource.is_drain());
+    let changed = changed.map(|(_, result)| result).collect();
+    context.services.admin.fail_unless_archived(changed, deadline).await;
+    let results = results.into_iter().map(|(resource, result)| {
         let (error_code, error_message) = code_and_message(&result);
         ResourceResult { resource_type: resource.resource_type, name: resource.name, error_code, error_message }
-    })
-    .await
+    });
+    results.collect()
 }
 
 /// Parses the changes of one resource, given as (name, operation, value).
@@ -248,12 +264,14 @@ fn validate(
             check_storage_class(admin, view, *id, &configs)?;
             return Ok(configs);
         }
-        ConfigResourceId::Broker(_) if configs.contains_key(TIMESTAMP_TYPE_CONFIG) => {
-            return Err(AdminError::InvalidRequest(format!(
-                "{TIMESTAMP_TYPE_CONFIG} can only be set for all brokers."
-            )));
+        ConfigResourceId::Broker(_) => {
+            if let Some(name) = [TIMESTAMP_TYPE_CONFIG, ARCHIVE_CONFIG].iter().find(|name| configs.contains_key(**name))
+            {
+                return Err(AdminError::InvalidRequest(format!("{name} can only be set for all brokers.")));
+            }
+            dynamic_config::broker::validate(&configs)?;
         }
-        ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers => dynamic_config::broker::validate(&configs)?,
+        ConfigResourceId::AllBrokers => dynamic_config::broker::validate(&configs)?,
         ConfigResourceId::Group(_) => dynamic_config::group::validate(&configs)?,
         ConfigResourceId::ClientMetrics(_) => dynamic_config::client_metrics::validate(&configs)?,
     }

@@ -68,6 +68,16 @@ pub enum AdminError {
     UnknownCredential,
     #[error("A user credential cannot be altered twice in the same request")]
     DuplicateCredential,
+    #[error(
+        "The change is in effect, but the log archive did not get it in time, so a restore may undo it. Repeat the \
+         request to wait again."
+    )]
+    NotArchived,
+    #[error(
+        "The format level was raised, but the log archive is not complete, so the cluster cannot be restored yet. Check \
+         the object store and that all shards have a leader. Repeat the request to wait again."
+    )]
+    ArchiveIncomplete,
 }
 
 impl From<RootRejection> for AdminError {
@@ -107,7 +117,9 @@ impl AdminError {
             AdminError::TopicExists(_) => ErrorCode::TopicAlreadyExists,
             AdminError::UnknownTopic(_) => ErrorCode::UnknownTopicOrPartition,
             AdminError::InvalidUpdateVersion(_) => ErrorCode::InvalidUpdateVersion,
-            AdminError::TimedOut => ErrorCode::RequestTimedOut,
+            AdminError::TimedOut | AdminError::NotArchived | AdminError::ArchiveIncomplete => {
+                ErrorCode::RequestTimedOut
+            }
             AdminError::MismatchedEndpointType => ErrorCode::MismatchedEndpointType,
             AdminError::UnsupportedEndpointType(_) => ErrorCode::UnsupportedEndpointType,
             AdminError::InvalidReplicaAssignment(_) => ErrorCode::InvalidReplicaAssignment,

@@ -10,6 +10,7 @@ pub mod throttle;
 
 // Parts of the broker that the handlers use.
 pub mod admin;
+pub mod archive;
 pub mod groups;
 mod producer_order;
 pub mod share_groups;

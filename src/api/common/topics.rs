@@ -19,7 +19,8 @@ use crate::types::TopicId;
 
 /// Shortest timeout, also for requests with a timeout of zero.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// Below the 30 s after which clients give up, so that they receive the error.
+const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(25);
 const DEFAULT_REPLICAS: usize = 3;
 
 /// The deadline of a request, within the limits of the broker.
