@@ -12,7 +12,7 @@ use crate::api::common::mutation_quota::MutationQuota;
 use crate::api::common::{topic_names, topics};
 use crate::api::{AdminError, ApiResult, PARTITIONS_PER_REQUEST_MAX, RequestContext};
 use crate::batch::BufList;
-use crate::dynamic_config::{ConfigResolver, ConfigSource, TOPIC_CONFIGS};
+use crate::dynamic_config::{self, ConfigResolver, ConfigSource};
 use crate::metadata::NewTopic;
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::security::{Operation, Permissions, Resource};
@@ -119,7 +119,7 @@ fn encode_result(
         let denied = ErrorCode::TopicAuthorizationFailed.code();
         return result.with_topic_config_error_code(denied).with_configs(Some(Vec::new()));
     }
-    let configs = TOPIC_CONFIGS.iter().filter_map(|config| {
+    let configs = dynamic_config::topic::all().filter_map(|config| {
         let (_, value, source) = resolver.synonyms(Some((&new.configs, ConfigSource::DynamicTopic)), config).next()?;
         let described = CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(config.name))

@@ -13,7 +13,7 @@ use crate::api::common::topic_names::distinct;
 use crate::api::{AdminConfig, AdminError, ApiResult, RequestContext};
 use crate::dynamic_config::client_metrics::CLIENT_METRICS_CONFIGS;
 use crate::dynamic_config::group::GROUP_CONFIGS;
-use crate::dynamic_config::{ConfigDef, ConfigSource, ConfigType, TOPIC_CONFIGS, broker};
+use crate::dynamic_config::{ConfigDef, ConfigSource, ConfigType, broker, topic};
 use crate::metadata::{ConfigResourceId, Configs, RootState};
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
@@ -92,14 +92,14 @@ fn describe(
     let own = view.configs(&resource).unwrap_or(&none);
     let resolver = admin_config.static_configs.resolver(view, broker_id);
     // Configs with defaults from the broker configs.
-    let inheriting = |table: &'static [ConfigDef]| {
+    let inheriting = |config: &'static ConfigDef| {
         let own = (own, config_resource::dynamic_source(&resource));
-        table.iter().map(|config| DescribedConfig::of(config, resolver.synonyms(Some(own), config))).collect()
+        DescribedConfig::of(config, resolver.synonyms(Some(own), config))
     };
     Ok(match &resource {
-        ConfigResourceId::Topic(_) => inheriting(&TOPIC_CONFIGS),
-        ConfigResourceId::Group(_) => inheriting(&GROUP_CONFIGS),
-        ConfigResourceId::ClientMetrics(_) => inheriting(&CLIENT_METRICS_CONFIGS),
+        ConfigResourceId::Topic(_) => topic::all().map(inheriting).collect(),
+        ConfigResourceId::Group(_) => GROUP_CONFIGS.iter().map(inheriting).collect(),
+        ConfigResourceId::ClientMetrics(_) => CLIENT_METRICS_CONFIGS.iter().map(inheriting).collect(),
         // Only the cluster-wide dynamic configs.
         ConfigResourceId::AllBrokers => {
             own.iter().map(|(name, value)| dynamic(name, value, ConfigSource::DynamicDefaultBroker)).collect()

@@ -24,12 +24,14 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
     let permissions = &context.permissions;
     let may_read_group = permissions.allows(Operation::Read, Resource::Group(&request.group_id));
     let mut validated = ValidatedOffsets::default();
+    let mut has_strict_topic = false;
     for topic in &request.topics {
         let found = if may_read_group {
             view.authorized_topic(&TopicRef::Name(topic.name.0.clone()), Operation::Read, permissions)
         } else {
             Err(ErrorCode::GroupAuthorizationFailed)
         };
+        has_strict_topic |= found.is_ok_and(|topic| topic.is_strict());
         for partition in &topic.partitions {
             let offset = RequestedOffset {
                 index: partition.partition_index,
@@ -58,6 +60,9 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
             transaction: None,
         };
         error = error_of(groups.call_classic(&request.group_id, ClassicGroupRequest::Commit(commit)).await);
+        if has_strict_topic && error == ErrorCode::None {
+            error = Box::pin(groups.wait_for_archive(&request.group_id)).await.err().unwrap_or(error);
+        }
     }
     let mut errors = validated.error_codes(error);
     let topics = request.topics.into_iter().map(|topic| {

@@ -118,8 +118,14 @@ async fn handle(
     drop(request);
     let object_access = &context.services.object_access;
     let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory, object_access };
+    let is_strict = has_acks && requested.iter().any(|(partition, _)| manager.is_strict(partition));
     let acknowledging = manager.acknowledge_partitions(permissions, &key, requested);
-    let (acknowledged, mut results) = tokio::join!(acknowledging, fetch.run(partitions, deadline));
+    let (acknowledged, mut results) = if is_strict {
+        // Fetched records would occupy the memory for responses while the archive is stalled.
+        (acknowledging.await, fetch.run(partitions, deadline).await)
+    } else {
+        tokio::join!(acknowledging, fetch.run(partitions, deadline))
+    };
     add_acknowledgements(&mut results, acknowledged);
     if let Some(session) = closed_session {
         manager.release(session).await;

@@ -5,7 +5,8 @@ use crate::dynamic_config::validator::ConfigValidator::{
     Any, AtLeast, Between, BetweenOr, EachOf, OneOf, Ratio, ThrottledReplicas,
 };
 use crate::dynamic_config::{ConfigDef, DynamicConfigError, check_total_size, define, without_broker_default};
-use crate::metadata::Configs;
+use crate::metadata::{Configs, RootState, STRICT_CONFIG};
+use crate::types::FormatLevel;
 
 // The topic configs that Kafka does not have.
 pub const LATENCY: &str = "milepost.latency";
@@ -61,9 +62,20 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
     define("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false", Any, "Stored for clients. A leader always has all committed pointers."),
 ];
 
+/// Further configs. The length of [`TOPIC_CONFIGS`] is part of its released type.
+#[rustfmt::skip]
+static ADDED_CONFIGS: &[ConfigDef] = &[
+    define(STRICT_CONFIG, "", Boolean, "false", Any, "Records and group offsets are acknowledged when the log archive has them, so a restore changes no offset."),
+];
+
+/// All topic configs.
+pub(crate) fn all() -> impl Iterator<Item = &'static ConfigDef> {
+    TOPIC_CONFIGS.iter().chain(ADDED_CONFIGS)
+}
+
 impl ConfigDef {
     pub fn of_topic(name: &str) -> Option<&'static ConfigDef> {
-        ConfigDef::find(&TOPIC_CONFIGS, name)
+        ConfigDef::find(&TOPIC_CONFIGS, name).or_else(|| ConfigDef::find(ADDED_CONFIGS, name))
     }
 }
 
@@ -100,6 +112,34 @@ pub fn validate<'a>(configs: impl Iterator<Item = (&'a str, Option<&'a str>)>) -
     Ok(configs)
 }
 
+/// Checks valid configs against the state of the cluster, and returns them in the form in which they are stored.
+///
+/// # Errors
+/// A topic cannot become strict without the log archive.
+pub(crate) fn check_strict(
+    view: &RootState,
+    was_strict: bool,
+    mut configs: Configs,
+) -> Result<Configs, DynamicConfigError> {
+    let is_strict = configs.get(STRICT_CONFIG).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_first_level = view.format_level() < FormatLevel::SECOND;
+    if is_strict && !was_strict && !view.is_archive_enabled() {
+        let reason = if is_first_level {
+            "begins with format level 2: run `milepost finalize-upgrade`"
+        } else {
+            "is off: set milepost.archive.enable=true for all brokers"
+        };
+        return Err(DynamicConfigError::InvalidConfig(format!(
+            "{STRICT_CONFIG} needs the log archive, which {reason}"
+        )));
+    }
+    if is_first_level {
+        // An earlier release would refuse every later change of a topic with this config.
+        configs.remove(STRICT_CONFIG);
+    }
+    Ok(configs)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,8 +149,15 @@ mod tests {
     }
 
     #[test]
+    fn no_topic_is_strict_at_the_first_format_level() {
+        let set = |value| check_strict(&RootState::default(), false, check(STRICT_CONFIG, value).unwrap());
+        assert!(set(" TRUE").unwrap_err().to_string().contains("finalize-upgrade"));
+        assert_eq!(set("false"), Ok(Configs::new()));
+    }
+
+    #[test]
     fn topic_configs_are_sorted_and_their_defaults_are_valid() {
-        for config in &TOPIC_CONFIGS {
+        for config in all() {
             assert!(config.validate(config.default).is_ok(), "{}", config.name);
         }
         assert!(TOPIC_CONFIGS.is_sorted_by_key(|config| config.name));

@@ -50,7 +50,7 @@ pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
 pub(crate) use state::recovery::{
-    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RoundId, Secrets, SegmentId,
+    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RoundId, STRICT_CONFIG, Secrets, SegmentId,
 };
 pub use state::{
     ANY_ZONE, BrokerRegistration, DRAIN_CONFIG, REBALANCE_CONFIG, RootState, SERVING_BROKERS_CONFIG, SLICES, Shard,

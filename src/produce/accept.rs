@@ -29,7 +29,7 @@ use crate::upload::{PendingBatch, producer_sequence};
 
 /// The shortest wait for commit results. Applies if the timeout of the request is shorter, for example zero. Batches of
 /// relaxed topics may wait for a second before they are stored.
-const TIMEOUT_MIN: Duration = RELAXED_WAIT_MAX.saturating_add(Duration::from_secs(2));
+pub(super) const TIMEOUT_MIN: Duration = RELAXED_WAIT_MAX.saturating_add(Duration::from_secs(2));
 
 /// State of one request while its partitions are validated.
 struct ValidationState {
@@ -53,6 +53,7 @@ pub(super) struct AcceptedPartition {
 /// A topic with accepted batches that are being committed.
 pub(super) struct AcceptedTopic {
     topic: TopicRef,
+    strict: Option<Arc<Topic>>,
     partitions: Vec<(i32, Result<PendingResults, ProduceFailure>)>,
 }
 
@@ -104,9 +105,10 @@ impl ProduceService {
                 };
                 partitions.push((index, accepted));
             }
-            validated.push((topic.topic, partitions));
+            let strict = resolved.ok().and_then(|(topic, config)| config.is_strict.then_some(topic));
+            validated.push((topic.topic, strict, partitions));
         }
-        let accepted = validated.iter().flat_map(|(_, partitions)| partitions);
+        let accepted = validated.iter().flat_map(|(_, _, partitions)| partitions);
         let accepted = accepted.filter_map(|(_, partition)| partition.as_ref().ok());
         let memberships = self.transaction_memberships(version, request.transactional_id.as_deref(), accepted).await;
         let is_recompressed = validation.recompressed.permit.is_some();
@@ -116,13 +118,13 @@ impl ProduceService {
         };
         let mut submission = IngestSubmission { in_flight, memory, calls: BTreeMap::new() };
         let mut accepted = Vec::with_capacity(validated.len());
-        for (topic, partitions) in validated {
+        for (topic, strict, partitions) in validated {
             let partitions = partitions.into_iter().map(|(index, partition)| {
                 let pending = partition.and_then(|partition| Ok(submission.add(partition, &memberships)?));
                 (index, pending)
             });
             let partitions = partitions.collect();
-            accepted.push(AcceptedTopic { topic, partitions });
+            accepted.push(AcceptedTopic { topic, strict, partitions });
         }
         for (storage_class, mut call) in submission.calls {
             if !is_recompressed {
@@ -238,17 +240,16 @@ impl ProduceService {
     pub(super) async fn commit_results(
         &self,
         accepted: Vec<AcceptedTopic>,
-        timeout: Duration,
+        deadline: Instant,
     ) -> Vec<TopicProduceResult> {
-        let deadline = Instant::now() + timeout.max(TIMEOUT_MIN);
         let mut topics = Vec::with_capacity(accepted.len());
-        for AcceptedTopic { topic, partitions } in accepted {
+        for AcceptedTopic { topic, strict, partitions } in accepted {
             let mut results = Vec::with_capacity(partitions.len());
             // One after the other, since all have the same deadline, and a result that has arrived never times out.
             for (index, pending) in partitions {
                 results.push(partition_result(index, pending, deadline).await);
             }
-            topics.push(TopicProduceResult { topic, partitions: results });
+            topics.push(TopicProduceResult { topic, strict, partitions: results });
         }
         RequestTrace::end_current_stage(ProduceStage::Commit);
         topics

@@ -5,7 +5,8 @@
 //! - **Promises**: every batch is validated before it is stored (ingest accepts only
 //!   [`ValidBatch`](crate::batch::ValidBatch)). `acks=1` means the same as `acks=all`: the batch is durable in the
 //!   object store and its shard has applied the pointer. Only applied batches are acknowledged. A transactional batch
-//!   is accepted after its transaction was verified ([`VerifyTransaction`]).
+//!   is accepted after its transaction was verified ([`VerifyTransaction`]). A batch of a strict topic is acknowledged
+//!   when the log archive has its offset.
 //! - **Never**: decodes records, unless a topic config requires it; waits for a shard leader before it stores the
 //!   bytes, except to look up the slot of a partition that this broker has no replica of.
 //! - **Limits**: topics and partitions per request ([`ProduceLimits`](produce::ProduceLimits)).
@@ -16,6 +17,7 @@ mod failure;
 mod frame;
 mod recompress;
 mod response;
+mod strict;
 mod topic_config;
 mod verify;
 
@@ -24,6 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::time::Instant;
 
 use crate::batch::BufList;
 use crate::commit::{CommitLanes, InFlightBarrier, SlotResolver, TxnMarkerClient};
@@ -85,12 +88,20 @@ impl ProduceService {
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         let request = produce::decode(version, body, &produce::ProduceLimits::default())?;
         let acks = request.acks;
-        let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
+        let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).clamp(accept::TIMEOUT_MIN, TIMEOUT_MAX);
+        let memory = frame.memory.clone();
         let accepted = self.accept_request(version, request, frame, permissions, client).await;
         let this = self.clone();
         Ok(Box::pin(async move {
-            let topics = this.commit_results(accepted, timeout).await;
+            let deadline = Instant::now() + timeout;
+            let mut topics = this.commit_results(accepted, deadline).await;
+            // Other producers need this memory while the archive is stalled.
+            drop(memory);
             if acks != 0 {
+                if topics.iter().any(|topic| topic.strict.is_some()) {
+                    // The box keeps the future of other requests small.
+                    Box::pin(strict::wait_for_archive(&this.cluster, &mut topics, deadline)).await;
+                }
                 return response::encode(version, topics).map(ProduceOutcome::Response);
             }
             Ok(response::first_error(&topics).map_or(ProduceOutcome::NoResponse, ProduceOutcome::Close))

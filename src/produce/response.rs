@@ -1,15 +1,20 @@
+use std::sync::Arc;
+
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
 
 use crate::batch::BufList;
+use crate::metadata::Topic;
 use crate::produce::failure::{ProduceFailure, RecordErrors};
 use crate::protocol::{self, ErrorCode, ProtocolError, StrBytes, TopicRef};
 use crate::types::{Offset, Timestamp};
 
 pub(super) struct TopicProduceResult {
     pub topic: TopicRef,
+    /// Set for a strict topic.
+    pub strict: Option<Arc<Topic>>,
     pub partitions: Vec<PartitionProduceResult>,
 }
 
@@ -38,7 +43,7 @@ pub(super) fn first_error(topics: &[TopicProduceResult]) -> Option<ErrorCode> {
 }
 
 pub(super) fn encode(version: i16, topics: Vec<TopicProduceResult>) -> Result<BufList, ProtocolError> {
-    let responses = topics.into_iter().map(|TopicProduceResult { topic, partitions }| {
+    let responses = topics.into_iter().map(|TopicProduceResult { topic, partitions, .. }| {
         let response = TopicProduceResponse::default().with_partition_responses(
             partitions.into_iter().map(|result| partition_response(version, result)).collect(),
         );
@@ -91,7 +96,7 @@ mod tests {
             let failure =
                 ProduceFailure { error: ErrorCode::NotEnoughReplicas, record_errors: Some(Box::new(record_errors)) };
             let partitions = vec![appended, PartitionProduceResult::from_failure(1, failure)];
-            let encoded = encode(version, vec![TopicProduceResult { topic, partitions }]).unwrap();
+            let encoded = encode(version, vec![TopicProduceResult { topic, strict: None, partitions }]).unwrap();
             let response: ProduceResponse = protocol::decode(version, encoded.to_vec().into()).unwrap();
             let partitions = &response.responses[0].partition_responses;
             assert_eq!((partitions[0].base_offset, partitions[0].log_append_time_ms), (7, 9), "version {version}");

@@ -19,6 +19,8 @@ pub(super) struct TopicProduceConfig {
     pub storage_class: StorageClass,
     /// The batches wait for an object with others.
     pub is_relaxed: bool,
+    /// The response waits for the log archive.
+    pub is_strict: bool,
     pub min_insync_replicas: usize,
     /// Largest size of all batches of one request for a partition. Kafka's limit is `segment.bytes`.
     pub append_bytes_max: usize,
@@ -81,6 +83,7 @@ impl TopicProduceConfig {
             after_max_ms: number("message.timestamp.after.max.ms"),
             storage_class: StorageClass::from_name(text(STORAGE_CLASS)).unwrap_or(StorageClass::Regional),
             is_relaxed: text(LATENCY) == "relaxed",
+            is_strict: topic.is_strict(),
             min_insync_replicas: size("min.insync.replicas"),
             append_bytes_max: size("segment.bytes"),
             compression: compression(text("compression.type"), |codec| {

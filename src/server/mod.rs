@@ -110,6 +110,7 @@ pub struct KafkaRequest {
     pub frame_bytes: usize,
     /// The memory charged for the frame. Held until there is a response, and longer by code that keeps bytes of the
     /// frame.
+    /// For Produce, only the handler holds it.
     pub memory: MemoryPermit,
     /// Memory for the response. Handlers with large responses acquire it before they load the data.
     pub response_memory: ResponseMemory,

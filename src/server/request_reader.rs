@@ -60,7 +60,7 @@ pub(super) struct StartedRequest {
     pub(super) context: ResponseContext,
     pub(super) response: ResponseFuture,
     /// Memory of the frame, held until the result of the request is known.
-    pub(super) memory: MemoryPermit,
+    pub(super) memory: Option<MemoryPermit>,
     /// Notified when another client needs this memory.
     pub(super) displaced: Option<Arc<Notify>>,
 }
@@ -180,6 +180,8 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             charge: RequestCharge { response_memory, _pipeline: pipeline },
             trace,
         };
+        // The handler of Produce holds the memory itself, and releases it before it waits for the log archive.
+        let memory = (api != ApiKey::Produce).then_some(memory);
         Ok(Some(StartedRequest { context, response, memory, displaced }))
     }
 

@@ -262,7 +262,8 @@ fn validate(
         ConfigResourceId::Topic(id) => {
             let configs = validate_topic(&configs)?;
             check_storage_class(admin, view, *id, &configs)?;
-            return Ok(configs);
+            let was_strict = view.topic(*id).is_some_and(|topic| topic.is_strict());
+            return Ok(dynamic_config::topic::check_strict(view, was_strict, configs)?);
         }
         ConfigResourceId::Broker(_) => {
             if let Some(name) = [TIMESTAMP_TYPE_CONFIG, ARCHIVE_CONFIG].iter().find(|name| configs.contains_key(**name))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kafka_protocol::messages::TopicName;
+use tokio::time::Instant;
 
 use crate::api::AdminService;
 use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
@@ -24,6 +25,8 @@ use crate::types::{NodeId, Partition, ShardId, varint};
 pub const DENIED_ASSIGNMENT_MESSAGE: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Kafka's `offsets.commit.timeout.ms`.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of the broker that the group APIs use.
 pub struct GroupService {
@@ -110,6 +113,16 @@ impl GroupService {
         let view = self.cluster.view();
         let topic = view.topic_by_name(CONSUMER_OFFSETS).filter(|topic| topic.is_live());
         topic.and_then(|topic| coordinator_partition(topic, group_id)).ok_or(ErrorCode::NotCoordinator)
+    }
+
+    /// Waits until the log archive has the offsets of the group.
+    ///
+    /// # Errors
+    /// REQUEST_TIMED_OUT, which clients retry.
+    pub(in crate::api) async fn wait_for_archive(&self, group_id: &str) -> Result<(), ErrorCode> {
+        let (shard, _) = self.locate(group_id)?;
+        let archived = self.admin.wait_for_archive(&[shard], Instant::now() + ARCHIVE_TIMEOUT).await;
+        archived.map_err(|e| e.code())
     }
 
     fn local_shard(&self, group_id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {

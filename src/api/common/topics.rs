@@ -92,7 +92,7 @@ pub fn validate_new_topic(
         partitions,
         replication_factor,
         assignments,
-        configs: configs(config, requested)?,
+        configs: dynamic_config::topic::check_strict(view, false, configs(config, requested)?)?,
     })
 }
 

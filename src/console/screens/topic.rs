@@ -11,7 +11,7 @@ use crate::console::html::chart::bar;
 use crate::console::html::parts::{group_link, pager, table, window_picker};
 use crate::console::html::units::{byte_rate, bytes, count, duration, number, quoted, round_dollars, shortened};
 use crate::cost::{Dollars, SECONDS_PER_MONTH};
-use crate::dynamic_config::{ConfigResolver, ConfigSource, LATENCY, STORAGE_CLASS, TOPIC_CONFIGS};
+use crate::dynamic_config::{self, ConfigResolver, ConfigSource, LATENCY, STORAGE_CLASS};
 use crate::metadata::Configs;
 use crate::status::{GroupList, PartitionReport, PartitionStatus, TopicReport};
 
@@ -207,7 +207,7 @@ fn readers(list: &GroupList, topic: &str) -> Vec<Reader> {
 }
 
 fn configs<'a>(resolver: ConfigResolver<'a>, own: &'a Configs) -> Vec<TopicConfig> {
-    let configs = TOPIC_CONFIGS.iter().filter_map(|config| {
+    let configs = dynamic_config::topic::all().filter_map(|config| {
         let (_, value, source) = resolver.synonyms(Some((own, ConfigSource::DynamicTopic)), config).next()?;
         let source = match source {
             ConfigSource::DynamicTopic => "topic",

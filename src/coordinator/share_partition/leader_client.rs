@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::commit::with_shard;
 use crate::coordinator::share_partition::SharePartitionManager;
@@ -152,7 +152,27 @@ impl SharePartitionManager {
             let operation = ShareOperation::Acknowledge { member_id: key.member_id.clone(), partitions: acks };
             self.send_for_error_codes(shard, &key.group_id, operation, partitions).await
         });
-        join_all(requests).await.concat()
+        let mut results = join_all(requests).await.concat();
+        self.wait_for_archive(&mut results).await;
+        results
+    }
+
+    /// Whether acknowledgements in this partition wait for the log archive.
+    pub(crate) fn is_strict(&self, partition: &Partition) -> bool {
+        self.cluster.view().topic(partition.topic).is_some_and(|topic| topic.is_strict())
+    }
+
+    /// Replaces the successes in strict topics by REQUEST_TIMED_OUT, unless their shards are archived in time.
+    async fn wait_for_archive(&self, results: &mut [(Partition, ErrorCode)]) {
+        let strict =
+            results.iter_mut().filter(|(partition, error)| *error == ErrorCode::None && self.is_strict(partition));
+        let (shards, errors): (Vec<ShardId>, Vec<&mut ErrorCode>) =
+            strict.filter_map(|(partition, error)| Some((self.shard_of(partition).ok()?, error))).unzip();
+        if !shards.is_empty() && timeout(TIMEOUT, self.cluster.wait_for_archive(&shards)).await.is_err() {
+            for error in errors {
+                *error = ErrorCode::RequestTimedOut;
+            }
+        }
     }
 
     /// Releases all records that the member has acquired in this session. If a leader does not respond, the records

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{RootState, Shard};
+use super::{RootState, Shard, Topic};
 use crate::metadata::cluster::PRODUCER_ID_BASE;
 use crate::metadata::{ConfigResourceId, Configs, Incarnation, RootResponse};
 use crate::security::ScramStore;
@@ -13,6 +13,9 @@ use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestam
 
 /// Config of all brokers: the log archive is written, and commits wait for it.
 pub(crate) const ARCHIVE_CONFIG: &str = "milepost.archive.enable";
+
+/// Config of a topic: Produce, OffsetCommit and share acknowledgements wait for the log archive.
+pub(crate) const STRICT_CONFIG: &str = "milepost.archive.strict";
 
 /// The configs of this broker, which does not exist, are the claims of the bucket.
 pub(crate) const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN));
@@ -94,6 +97,13 @@ pub(crate) struct RestoredShard {
 pub(crate) struct Secrets {
     users: ScramStore,
     configs: Vec<(ConfigResourceId, Configs)>,
+}
+
+impl Topic {
+    /// See [`STRICT_CONFIG`].
+    pub(crate) fn is_strict(&self) -> bool {
+        self.configs.get(STRICT_CONFIG).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
 }
 
 impl RootState {
