@@ -117,7 +117,7 @@ fn plan(view: &RootState, requested: &RequestedReplicas) -> Vec<Result<Reassignm
             Ok((shard, replicas.as_ref().map(|replicas| resolve(view, replicas)).transpose()?))
         }));
     }
-    let in_shard = count(view.topics().flat_map(|topic| &topic.placement));
+    let in_shard = count(view.topics().filter(|topic| !view.is_retained(topic.id)).flat_map(|topic| &topic.placement));
     let moved_together = count(resolved.iter().flatten());
     let action_of = |partition: &Result<ResolvedReplicas, AdminError>| {
         let partition = partition.as_ref().map_err(AdminError::clone)?;

@@ -12,28 +12,48 @@ use crate::api::common::error::{code_and_message, unknown_topic};
 use crate::api::common::leader_epochs::LeaderEpochs;
 use crate::api::common::mutation_quota::MutationQuota;
 use crate::api::common::{internal_topics, topic_names, topics};
+use crate::api::deleted_topics::{self, DELETED_TOPIC_TAG};
 use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
 use crate::batch::BufList;
-use crate::metadata::{MetadataError, RootEntry, RootRejection, RootState, Topic};
+use crate::metadata::{Deletion, MetadataError, RootEntry, RootRejection, RootState, Topic};
 use crate::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode};
+use crate::runtime::now_ms;
 use crate::security::{Operation, Permissions, Resource};
+use crate::types::{FormatLevel, Timestamp};
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
 const QUOTA_EXCEEDED_SINCE: i16 = 5;
+/// A century, so that its end is a valid date.
+const RETENTION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// DeleteTopics (API 20, KIP-4). Also returns the throttle time of the client.
 ///
 /// # Errors
 /// The body does not follow the protocol.
 pub async fn delete_topics(context: &RequestContext, version: i16, body: Bytes) -> ApiResult<(BufList, Duration)> {
-    let admin = &context.services.admin;
     let request: DeleteTopicsRequest = decode(version, body)?;
     let deadline = topics::deadline(request.timeout_ms);
     let mutations = MutationQuota::new(context, version >= QUOTA_EXCEEDED_SINCE);
+    let results = match request.unknown_tagged_fields.get(&DELETED_TOPIC_TAG) {
+        Some(field) => vec![deleted_topics::handle(context, &mutations, field, deadline).await],
+        None => delete_all(context, &mutations, request, deadline).await,
+    };
+    let response = DeleteTopicsResponse::default().with_responses(results);
+    let throttle_time = mutations.throttle_time();
+    Ok((encode(version, &response.with_throttle_time_ms(throttle_time.as_millis() as i32))?, throttle_time))
+}
+
+async fn delete_all(
+    context: &RequestContext,
+    mutations: &MutationQuota,
+    request: DeleteTopicsRequest,
+    deadline: Instant,
+) -> Vec<DeletableTopicResult> {
+    let admin = &context.services.admin;
     let planned = plan(&admin.cluster.view(), &context.permissions, request);
     let results = topics::map_concurrently(planned, async |(result, topic)| {
         let deleted = match topic {
-            Ok(topic) => delete(admin, &mutations, topic, deadline).await,
+            Ok(topic) => delete(admin, mutations, topic, admin.deleted_topic_retention, deadline).await,
             Err(e) => Err(e),
         };
         (result, deleted)
@@ -45,9 +65,7 @@ pub async fn delete_topics(context: &RequestContext, version: i16, body: Bytes) 
         let (code, message) = code_and_message(&deleted);
         result.with_error_code(code).with_error_message(message)
     });
-    let response = DeleteTopicsResponse::default().with_responses(results.collect());
-    let throttle_time = mutations.throttle_time();
-    Ok((encode(version, &response.with_throttle_time_ms(throttle_time.as_millis() as i32))?, throttle_time))
+    results.collect()
 }
 
 /// Whether a client concludes from this result that the topic does not exist.
@@ -120,16 +138,25 @@ fn topic_ref(requested: DeleteTopicState, is_duplicate: bool) -> Result<TopicRef
     }
 }
 
-async fn delete(
+/// From the second format level on, the topic can be undeleted for the time of `retention`.
+pub(super) async fn delete(
     admin: &AdminService,
     mutations: &MutationQuota,
     topic: Arc<Topic>,
+    retention: Duration,
     deadline: Instant,
 ) -> Result<(), AdminError> {
     mutations.record(topic.placement.len())?;
     let epoch = LeaderEpochs::max_of_topic(admin, &topic).await;
-    // Metadata that includes this entry does not contain the topic any more, so there is nothing else to wait for.
-    match admin.propose(RootEntry::DeleteTopic { topic: topic.id, epoch }, deadline).await {
+    let entry = if retention.is_zero() || admin.cluster.view().format_level() < FormatLevel::SECOND {
+        RootEntry::DeleteTopic { topic: topic.id, epoch }
+    } else {
+        let time = now_ms();
+        let purge_time = time + retention.min(RETENTION_MAX).as_millis() as Timestamp;
+        RootEntry::DeleteAndRetainTopic { topic: topic.id, epoch, deletion: Deletion { time, purge_time } }
+    };
+    // Metadata that includes this entry does not contain the topic any more, so the shards are not waited for.
+    match admin.propose(entry, deadline).await {
         // The response to a first attempt was lost, or another client has deleted the topic.
         Err(AdminError::Cluster(MetadataError::Rejected(RootRejection::UnknownTopic))) | Ok(_) => Ok(()),
         Err(e) => Err(e),

@@ -44,6 +44,7 @@ mod delete_groups;
 mod delete_records;
 mod delete_share_group_offsets;
 mod delete_topics;
+mod deleted_topics;
 mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
@@ -108,6 +109,7 @@ pub use common::table_entry::{Api, find_api};
 pub use common::telemetry::TelemetryCounters;
 pub use common::topic_description::TopicDescriber;
 pub use common::transactions::TransactionService;
+pub(crate) use deleted_topics::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 pub(crate) use repair::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
 
 use crate::api::common::permission_rules as rules;

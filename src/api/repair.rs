@@ -26,6 +26,9 @@ pub(crate) const REPAIR_TAG: i32 = 19_792;
 /// Limit of the pointers in one response.
 const PAGE_POINTERS_MAX: usize = 10_000;
 
+/// Follows the name of a deleted topic, which another topic may have now.
+const DELETED: &str = " (deleted)";
+
 /// See [`ObjectId::to_packed`].
 pub(crate) type PackedObjects = BTreeSet<(BrokerId, BrokerEpoch, u64, u16)>;
 
@@ -116,6 +119,9 @@ async fn check(
     pointer: PointerName,
     accept_loss: bool,
 ) -> Result<RepairResponse, String> {
+    if pointer.topic.ends_with(DELETED) {
+        return Err("a deleted topic has records in a damaged object: purge or undelete it first".into());
+    }
     let operation = if accept_loss { Operation::Delete } else { Operation::Describe };
     authorize(context, operation, Resource::Topic(&pointer.topic))?;
     let view = context.services.admin.cluster.view();
@@ -137,7 +143,8 @@ fn find(view: &RootState, shards: &LocalShards, search: &PointerSearch) -> Repai
         unsearched.remove(&shard.id);
         let state = shard.replica().read(ShardState::clone);
         for partition in state.partitions() {
-            let Some(topic) = view.topic(partition.id.topic).map(|topic| topic.name.to_string()) else { continue };
+            let Some(topic) = view.topic(partition.id.topic) else { continue };
+            let topic = format!("{}{}", topic.name, if view.is_retained(topic.id) { DELETED } else { "" });
             let is_selected = search.topics.contains(&topic);
             let stored = partition.pointers.from_offset(partition.log_start_offset).filter(|p| p.control.is_none());
             for pointer in stored.filter(|pointer| is_selected || objects.contains(&any_attempt(pointer.object))) {

@@ -1,14 +1,17 @@
-//! `milepost topics create`, `alter` and `delete`.
+//! `milepost topics create`, `alter`, `delete` and `undelete`.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
 };
 use serde::Serialize;
+use uuid::Uuid;
 
+use crate::api::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 use crate::cli::kafka_client::{
     ALTER_CONFIGS_VERSION, DELETE, KafkaClient, REQUEST_TIMEOUT_MS, SET, TOPIC_RESOURCE, check_error, string,
 };
@@ -127,4 +130,40 @@ pub(super) async fn delete(name: &str, if_exists: bool, args: &ChangeArgs) -> an
     check_error(result.error_code, result.error_message.as_deref())
         .with_context(|| format!("cannot delete topic {name:?}"))?;
     TopicChange::new(name, true).print(args, "deleted")
+}
+
+pub(super) async fn purge(name: &str, id: Option<Uuid>, if_exists: bool, args: &ChangeArgs) -> anyhow::Result<()> {
+    let result = send_action(name, id, DeletedTopicAction::Purge, args).await?;
+    if if_exists && result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+        return TopicChange::new(name, false).print(args, "does not exist");
+    }
+    check_error(result.error_code, result.error_message.as_deref())
+        .with_context(|| format!("cannot purge topic {name:?}"))?;
+    TopicChange::new(name, true).print(args, "purged")
+}
+
+pub(super) async fn undelete(name: &str, id: Option<Uuid>, new_name: &str, args: &ChangeArgs) -> anyhow::Result<()> {
+    let result = send_action(name, id, DeletedTopicAction::Undelete { new_name: new_name.to_owned() }, args).await?;
+    if result.error_code == ErrorCode::TopicAlreadyExists.code() {
+        bail!("the name {new_name:?} is in use: delete that topic, or choose another name with --as");
+    }
+    check_error(result.error_code, result.error_message.as_deref())
+        .with_context(|| format!("cannot undelete topic {name:?}"))?;
+    TopicChange::new(new_name, true).print(args, "undeleted")
+}
+
+async fn send_action(
+    name: &str,
+    id: Option<Uuid>,
+    action: DeletedTopicAction,
+    args: &ChangeArgs,
+) -> anyhow::Result<DeletableTopicResult> {
+    let (client, address) = any_broker(args).await?;
+    let field =
+        serde_json::to_vec(&DeletedTopicRequest { name: name.to_owned(), id: id.map(|id| id.to_string()), action })?;
+    let request = DeleteTopicsRequest::default()
+        .with_timeout_ms(REQUEST_TIMEOUT_MS)
+        .with_unknown_tagged_field(DELETED_TOPIC_TAG, field.into());
+    let result = client.send(&address, DELETE_TOPICS_VERSION, &request).await?.responses.pop();
+    result.with_context(|| format!("{address} has a release that keeps no deleted topics"))
 }

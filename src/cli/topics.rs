@@ -1,21 +1,33 @@
 //! `milepost topics`.
 
-use anyhow::Context;
+use std::time::{Duration, UNIX_EPOCH};
 
+use anyhow::Context;
+use serde_json::json;
+
+use crate::cli::audit::{any_live_broker, read_root_state};
 use crate::cli::snapshot::{check_available, read_cluster};
 use crate::cli::table::{bytes, optional, print_report, table};
 use crate::cli::topic_changes;
 use crate::config::{ClusterArgs, ReportArgs, TopicsCommand};
 use crate::metadata::Configs;
 use crate::status::{PartitionStatus, TopicList, TopicReport, topic_list, topic_report};
+use crate::types::Timestamp;
 
 pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
     match command {
-        TopicsCommand::List { all, args } => list(all, &args).await,
+        TopicsCommand::List { deleted: true, args, .. } => list_deleted(&args).await,
+        TopicsCommand::List { all, args, .. } => list(all, &args).await,
         TopicsCommand::Describe { name, args } => describe(&name, args.cluster, args.json).await,
         TopicsCommand::Create(args) => topic_changes::create(&args).await,
         TopicsCommand::Alter(args) => topic_changes::alter(&args).await,
-        TopicsCommand::Delete { name, if_exists, args } => topic_changes::delete(&name, if_exists, &args).await,
+        TopicsCommand::Undelete { name, new_name, id, args } => {
+            topic_changes::undelete(&name, id, new_name.as_ref().unwrap_or(&name), &args).await
+        }
+        TopicsCommand::Delete { name, if_exists, purge: true, id, args } => {
+            topic_changes::purge(&name, id, if_exists, &args).await
+        }
+        TopicsCommand::Delete { name, if_exists, args, .. } => topic_changes::delete(&name, if_exists, &args).await,
     }
 }
 
@@ -24,6 +36,28 @@ async fn list(with_internal: bool, args: &ReportArgs) -> anyhow::Result<()> {
     list.topics.retain(|topic| with_internal || !topic.internal);
     print_report(&list, args.json, format_list)?;
     check_available(&list.unavailable_shards)
+}
+
+async fn list_deleted(args: &ReportArgs) -> anyhow::Result<()> {
+    let (client, broker) = any_live_broker(&args.cluster).await?;
+    let root = read_root_state(&client, &[broker]).await?;
+    let time = |ms: Timestamp| {
+        humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.max(0) as u64)).to_string()
+    };
+    let (mut topics, mut rows) = (Vec::new(), Vec::new());
+    for (topic, deletion) in root.retained_topics() {
+        let (id, partitions) = (topic.id.to_string(), topic.placement.len());
+        topics.push(json!({
+            "topic": topic.name,
+            "id": id,
+            "partitions": partitions,
+            "deleted_ms": deletion.time,
+            "kept_until_ms": deletion.purge_time,
+        }));
+        rows.push(vec![topic.name.clone(), id, partitions.to_string(), time(deletion.time), time(deletion.purge_time)]);
+    }
+    let header = ["TOPIC", "ID", "PARTITIONS", "DELETED", "KEPT UNTIL"];
+    print_report(&json!({ "topics": topics }), args.json, |_| table(&header, &rows))
 }
 
 /// Runs `milepost topics describe NAME`.

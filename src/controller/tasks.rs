@@ -21,8 +21,9 @@ use crate::metadata::{
 };
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
+use crate::runtime::now_ms;
 use crate::shard::{CreatePartitions, ShardEntry};
-use crate::types::{BrokerId, ShardId, TopicId, varint};
+use crate::types::{BrokerId, FormatLevel, ShardId, TopicId, varint};
 
 /// A broker without a heartbeat for this long is removed from Metadata responses.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
@@ -31,6 +32,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// it.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 const TOPIC_RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const TOPIC_RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -47,6 +49,7 @@ async fn run_rounds(cluster: Cluster, shards: Arc<LocalShards>) {
     let mut leadership = cluster.root().leadership();
     let mut applied = cluster.root().applied();
     let in_progress = Arc::new(Mutex::new(HashSet::new()));
+    let mut next_purge = Instant::now();
     let mut timer = LeadershipTimer::default();
     let mut serving = ServingInput::default();
     loop {
@@ -63,6 +66,10 @@ async fn run_rounds(cluster: Cluster, shards: Arc<LocalShards>) {
             controller.update_broker_liveness(&view, since.elapsed() > SILENCE_MAX).await;
             controller.update_root_voters().await;
             controller.update_shards(&view).await;
+            if next_purge <= Instant::now() {
+                controller.purge_topics().await;
+                next_purge = Instant::now() + PURGE_INTERVAL;
+            }
             // Several entries may be applied during a round. The next round handles all of them.
             let _ = timeout(TICK, applied.changed()).await;
         } else {
@@ -241,6 +248,17 @@ impl ControllerTerm {
         has_changes
     }
 
+    async fn purge_topics(&self) {
+        let (view, now) = (self.cluster.view(), now_ms());
+        let topics = view.topics_to_purge(now);
+        if !topics.is_empty() && self.propose(RootEntry::PurgeTopics { topics: topics.clone() }).await {
+            for (id, deletion) in topics {
+                let topic = view.topic(id).map(|topic| topic.name.as_str());
+                info!(topic, %id, is_early = now < deletion.purge_time, "retention of a deleted topic ended");
+            }
+        }
+    }
+
     /// Continues every unfinished topic change, in one task each, until the term ends.
     fn resume_topics(&self, view: &RootState, in_progress: &Arc<Mutex<HashSet<TopicId>>>) {
         for topic in view.pending_topics() {
@@ -263,7 +281,7 @@ impl ControllerTerm {
         let mut pause = TOPIC_RETRY_PAUSE_MIN;
         loop {
             let view = self.cluster.view();
-            let Some(topic) = view.topic(id) else { return };
+            let Some(topic) = view.topic(id).filter(|_| !view.is_retained(id)) else { return };
             let Err(e) = self.apply_topic_change(topic, view.uses_append_time(topic)).await else { return };
             let change = if topic.deleting {
                 "deletion"
@@ -301,7 +319,7 @@ impl ControllerTerm {
     }
 
     async fn delete_partitions(&self, topic: &Topic) -> Result<(), LeaderError> {
-        // No restore point may have a topic without its partitions.
+        // No restore point may have a topic without its partitions, also none that can be undeleted.
         self.cluster.wait_for_archive(&[]).await;
         // Groups may have committed offsets for the topic.
         let view = self.cluster.view();
@@ -311,8 +329,7 @@ impl ControllerTerm {
         let results = join_all(shards.into_iter().map(delete)).await;
         let view = self.cluster.view();
         // A shard that has lost its majority for good never responds and must not block the deletion.
-        let is_dead = |id: ShardId| view.shard(id).is_none_or(|shard| !view.keeps_majority(shard, None));
-        let results = results.into_iter().filter(|(shard, _)| !is_dead(*shard)).map(|(_, result)| result);
+        let results = results.into_iter().filter(|(shard, _)| !view.is_shard_lost(*shard)).map(|(_, result)| result);
         results.collect::<Result<(), _>>()?;
         self.propose(RootEntry::RemoveTopic { topic: topic.id }).await;
         Ok(())
@@ -344,7 +361,12 @@ impl ControllerTerm {
             .await
             .map_err(|_| LeaderError::Rejected("the log archive is behind".into()))?;
         let partitions = topic.placement.len() as i32;
-        self.propose(RootEntry::SetLivePartitions { topic: topic.id, partitions }).await;
+        let entry = if self.cluster.view().format_level() >= FormatLevel::SECOND {
+            RootEntry::CompleteCreation { topic: topic.id, partitions, epoch_base: topic.epoch_base }
+        } else {
+            RootEntry::SetLivePartitions { topic: topic.id, partitions }
+        };
+        self.propose(entry).await;
         Ok(())
     }
 

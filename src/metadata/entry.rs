@@ -9,7 +9,7 @@ use milepost_raft::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::ArchiveHead;
-use crate::metadata::SliceRange;
+use crate::metadata::{Deletion, SliceRange};
 use crate::security::{AclBinding, ClusterSecret, ScramChange};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, TopicId};
 
@@ -114,6 +114,18 @@ pub enum RootEntry {
     /// Sets the first voters of restored shards, beginning with the preferred leader.
     #[serde(rename = "place")]
     PlaceRestoredShards { shards: Vec<(ShardId, Vec<NodeId>)> },
+    /// As `DeleteTopic`, but the partitions stay until the topic is purged.
+    #[serde(rename = "retain")]
+    DeleteAndRetainTopic { topic: TopicId, epoch: LeaderEpoch, deletion: Deletion },
+    /// Lets the controller remove retained topics. Ignores those that were undeleted since these deletions.
+    #[serde(rename = "purge")]
+    PurgeTopics { topics: Vec<(TopicId, Deletion)> },
+    /// Gives a retained topic this name. Its partitions then become live like new ones.
+    #[serde(rename = "undelete")]
+    UndeleteTopic { topic: TopicId, name: String },
+    /// As `SetLivePartitions`, but ignored unless the shards got the current `epoch_base` of the topic.
+    #[serde(rename = "created")]
+    CompleteCreation { topic: TopicId, partitions: i32, epoch_base: LeaderEpoch },
     /// Is only counted.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -381,6 +393,10 @@ impl RootEntry {
             | RootEntry::SetServing { .. }
             | RootEntry::SetLoads { .. } => FormatLevel::FIRST,
             RootEntry::SkipBrokerEpochs { .. }
+            | RootEntry::DeleteAndRetainTopic { .. }
+            | RootEntry::PurgeTopics { .. }
+            | RootEntry::UndeleteTopic { .. }
+            | RootEntry::CompleteCreation { .. }
             | RootEntry::AdvanceArchive(_)
             | RootEntry::PlaceRestoredShards { .. } => FormatLevel::SECOND,
             #[cfg(feature = "test-format-level")]

@@ -11,9 +11,9 @@ use crate::metadata::cluster::{decode_response, encode_response};
 use crate::metadata::join::{JoinRequest, JoinResponse};
 use crate::metadata::sample::nodes;
 use crate::metadata::{
-    ConfigResourceId, Configs, DirectoryIdentity, ListenerEndpoint, NewTopic, Quorum, QuorumMember, QuotaEntity,
-    QuotaEntityName, QuotaLimit, RegistrationRequest, RootEntry, RootRejection, RootResponse, RootStateMachine,
-    SliceRange,
+    ArchiveHead, ArchivePhase, Checkpoint, ConfigResourceId, Configs, Deletion, DirectoryIdentity, FORMAT_FEATURE,
+    ListenerEndpoint, NewTopic, Quorum, QuorumMember, QuotaEntity, QuotaEntityName, QuotaLimit, RegistrationRequest,
+    RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, RoundId, SegmentId, SliceRange, write_state,
 };
 use crate::security::{
     AclBinding, ClusterSecret, Operation, PatternType, PermissionType, Principal, ResourceType, ScramChange,
@@ -186,6 +186,56 @@ fn the_entry_that_skips_broker_epochs_keeps_its_bytes() {
     golden::check("metadata/skip_broker_epochs", &entry.encode());
     assert_eq!(RootEntry::decode(&golden::read("metadata/skip_broker_epochs")).unwrap(), entry);
     assert_eq!(entry.min_level(), FormatLevel::SECOND);
+}
+
+const SEGMENT: SegmentId = SegmentId { term: 3, time: 1_700_000_000_000, number: 300 };
+
+/// The entries of the log archive, of restores and of deleted topics. They follow [`entries`] and a restore.
+fn recovery_entries() -> Vec<RootEntry> {
+    let [live, later] = [1, 3].map(|id| TopicId::from_bytes([id; 16]));
+    let deletion = Deletion { time: SEGMENT.time, purge_time: SEGMENT.time + 1 };
+    let advance = |phase| {
+        let (horizon, round) = (SegmentId { number: 200, ..SEGMENT }, RoundId { term: 4, number: 500 });
+        RootEntry::AdvanceArchive(ArchiveHead { segment: SEGMENT, horizon, phase, round, absent: [ShardId(2)].into() })
+    };
+    vec![
+        advance(ArchivePhase::Starting),
+        advance(ArchivePhase::Ended),
+        advance(ArchivePhase::Restorable),
+        RootEntry::PlaceRestoredShards { shards: vec![(ShardId(1), nodes([6]))] },
+        RootEntry::DeleteAndRetainTopic { topic: live, epoch: LeaderEpoch(8), deletion },
+        RootEntry::DeleteAndRetainTopic { topic: later, epoch: LeaderEpoch(9), deletion },
+        RootEntry::UndeleteTopic { topic: live, name: "undeleted".into() },
+        RootEntry::CompleteCreation { topic: live, partitions: 3, epoch_base: LeaderEpoch(9) },
+        RootEntry::PurgeTopics { topics: vec![(live, deletion)] },
+    ]
+}
+
+#[test]
+fn root_entries_and_snapshots_of_the_second_level_keep_their_bytes() {
+    let mut state = RootState::default();
+    for entry in entries() {
+        state.apply(entry);
+    }
+    let checkpoint = Checkpoint { index: 70_000, started: SEGMENT, unique: u64::MAX - 2, parts: 2, bytes: 900 };
+    state.complete_restore(SEGMENT, &state.shards().map(|shard| (shard.id, checkpoint)).collect());
+    state.apply(RootEntry::AllocateNodeId { directory: "restored".into() });
+    state.apply(RootEntry::RegisterBroker(registration(2, 6)));
+    state.apply(RootEntry::UpdateFeatures { levels: [(FORMAT_FEATURE.name.to_owned(), 2)].into() });
+    let mut bytes = Vec::new();
+    for entry in recovery_entries() {
+        assert_eq!(entry.min_level(), FormatLevel::SECOND);
+        assert_eq!(RootEntry::decode(&entry.encode()).unwrap(), entry);
+        bytes.extend(entry.encode());
+        assert_eq!(state.apply(entry), RootResponse::Done);
+    }
+    golden::check("metadata/recovery_entries", &bytes);
+    assert_eq!(state.restored_shard(ShardId(1)).unwrap().voters, nodes([6]));
+    let mut snapshot = Vec::new();
+    write_state(&state, &mut snapshot).unwrap();
+    assert_eq!(snapshot[0], 7);
+    golden::check("metadata/root_snapshot_7", &snapshot);
+    assert_eq!(RootStateMachine::read_snapshot(&golden::read("metadata/root_snapshot_7")[..]).unwrap(), state);
 }
 
 #[test]

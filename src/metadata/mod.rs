@@ -49,6 +49,7 @@ pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
+pub(crate) use state::deleted::Deletion;
 pub(crate) use state::recovery::{
     ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RoundId, STRICT_CONFIG, Secrets, SegmentId,
 };

@@ -68,7 +68,8 @@ pub enum ShardEntry {
     Test,
 }
 
-/// Creates partitions of one topic in this shard. Existing partitions are not changed.
+/// Creates partitions of one topic in this shard. Existing partitions only get a higher `epoch_base`, which happens
+/// when their topic is undeleted, so from the second format level on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CreatePartitions {
     pub topic: TopicId,

@@ -263,7 +263,8 @@ impl ShardState {
     fn create_partitions(&mut self, create: &CreatePartitions) {
         let share_groups = self.share_partitions.groups_in_slots(self.slots.of_topic(create.topic).into_iter());
         for id in create.partition_ids() {
-            if self.slots.get(&id).is_some() {
+            if let Some(existing) = self.slots.get(&id).and_then(|slot| self.partition_mut(slot)) {
+                existing.epoch_base = existing.epoch_base.max(create.epoch_base);
                 continue;
             }
             let slot = self.next_slot;

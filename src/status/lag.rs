@@ -114,7 +114,7 @@ impl Lags {
             by_shard.extend(snapshot.root.shards().map(|shard| (shard.id, Vec::new())));
         }
         for (partition, offset) in positions {
-            let topic = snapshot.root.topic(partition.topic);
+            let topic = snapshot.root.active_topic(partition.topic);
             if let Some(shard) = topic.and_then(|topic| topic.live_placement().get(partition.index as usize)) {
                 by_shard.entry(*shard).or_default().push((partition, offset));
             }

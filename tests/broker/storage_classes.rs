@@ -141,7 +141,7 @@ async fn a_copy_that_is_written_after_its_object_was_deleted_is_deleted_too() {
     let (buckets, zonal) = zone_buckets();
     let dir = tempfile::tempdir().unwrap();
     let classes = Arc::new(ClassRouter::new(None, zonal.clone()));
-    let flags = ["--compaction-delay-max=1h", "--gc-interval=1s", ZONAL];
+    let flags = ["--compaction-delay-max=1h", "--gc-interval=1s", "--deleted-topic-retention=0s", ZONAL];
     let broker = start_broker_with_store(classes, dir.path(), &flags).await.unwrap();
     let mut client = TestClient::connect(&broker).await;
     let topic = TestTopic::create(&mut client, 1, &[]).await;

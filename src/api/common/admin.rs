@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::available_parallelism;
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
@@ -82,6 +83,7 @@ pub struct AdminService {
     pub(in crate::api) telemetry: Arc<TelemetryCounters>,
     pub(crate) advertised_brokers: Arc<AdvertisedBrokers>,
     pub(crate) repairer: Option<Arc<Repairer>>,
+    pub(crate) deleted_topic_retention: Duration,
     pub(in crate::api) audit_log: Arc<AuditLog>,
     /// Limits the passwords that are checked at the same time to half of the cores.
     pub(in crate::api) password_checks: Arc<Semaphore>,
@@ -108,6 +110,7 @@ impl AdminService {
             telemetry: Arc::default(),
             advertised_brokers: Arc::default(),
             repairer: None,
+            deleted_topic_retention: Duration::ZERO,
             audit_log: Arc::default(),
             password_checks: Arc::new(Semaphore::new(password_checks)),
             password_queues: Arc::new(AddressQueues::new(password_checks)),

@@ -161,6 +161,12 @@ impl RequestAudit {
         self.write(operation, resource, ALLOWED);
     }
 
+    /// Logs a permitted change of a topic that has no operation in ACLs.
+    pub(in crate::api) fn log_topic_change(&self, operation: &str, topic: &str, details: String) {
+        let resource = Some(format!("Topic:{topic}"));
+        self.log.log(AuditLine { resource, reason: Some(details), ..self.line(operation.to_owned(), ALLOWED) });
+    }
+
     fn write(&self, operation: Operation, resource: Resource<'_>, outcome: &'static str) {
         let resource = format!("{:?}:{}", resource.kind(), cut(resource.name()));
         self.log.log(AuditLine { resource: Some(resource), ..self.line(format!("{operation:?}"), outcome) });

@@ -78,6 +78,8 @@ pub enum AdminError {
          the object store and that all shards have a leader. Repeat the request to wait again."
     )]
     ArchiveIncomplete,
+    #[error("There is no such deleted topic, or it was purged. See `milepost topics list --deleted`.")]
+    NotRetained,
 }
 
 impl From<RootRejection> for AdminError {
@@ -115,7 +117,7 @@ impl AdminError {
             AdminError::ThrottlingQuotaExceeded => ErrorCode::ThrottlingQuotaExceeded,
             AdminError::PolicyViolation(_) => ErrorCode::PolicyViolation,
             AdminError::TopicExists(_) => ErrorCode::TopicAlreadyExists,
-            AdminError::UnknownTopic(_) => ErrorCode::UnknownTopicOrPartition,
+            AdminError::UnknownTopic(_) | AdminError::NotRetained => ErrorCode::UnknownTopicOrPartition,
             AdminError::InvalidUpdateVersion(_) => ErrorCode::InvalidUpdateVersion,
             AdminError::TimedOut | AdminError::NotArchived | AdminError::ArchiveIncomplete => {
                 ErrorCode::RequestTimedOut

@@ -61,7 +61,7 @@ pub(super) fn metadata_changes(before: &RootState, after: &RootState) -> Vec<(Se
     }
     let mut topics = [("Created", Vec::new()), ("Deleted", Vec::new()), ("Changed the configs of", Vec::new())];
     for change in after.changed_topics(before) {
-        match change {
+        match (change.0.filter(|topic| !topic.deleting), change.1.filter(|topic| !topic.deleting)) {
             (None, Some(topic)) => topics[0].1.push(&topic.name),
             (Some(topic), None) => topics[1].1.push(&topic.name),
             (Some(old), Some(topic)) if old.configs != topic.configs => topics[2].1.push(&topic.name),

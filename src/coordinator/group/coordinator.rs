@@ -255,8 +255,9 @@ impl ClusterMetadata {
     /// subscriptions again. Most changes of the root state do not affect topics.
     fn refresh(&mut self, root: Arc<RootState>) {
         if !Arc::ptr_eq(&root, &self.root) {
-            let partitions =
-                |topic: Option<&Arc<Topic>>| Some(topic.filter(|topic| is_readable(topic))?.live_partitions);
+            let partitions = |topic: Option<&Arc<Topic>>| {
+                topic.filter(|t| is_readable(t)).map(|t| (t.name.clone(), t.live_partitions))
+            };
             let has_changed = root.changed_topics(&self.root).any(|(old, new)| partitions(old) != partitions(new));
             self.root = root;
             self.version += u64::from(has_changed);

@@ -10,7 +10,7 @@ use crate::security::AclBinding;
 use crate::types::BrokerId;
 
 /// Enough for 100,000 topics with ten configs each.
-const CONFIG_BYTES_MAX: usize = 128 << 20;
+pub(super) const CONFIG_BYTES_MAX: usize = 128 << 20;
 /// Memory of a config in addition to its name and value.
 const CONFIG_OVERHEAD_BYTES: usize = 64;
 const ACLS_MAX: usize = 200_000;

@@ -15,6 +15,7 @@ use crate::security::{AclStore, ScramStore};
 use crate::types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, ShardId, TopicId, arc_map};
 
 mod configs;
+pub(super) mod deleted;
 mod features;
 mod moves;
 pub(super) mod recovery;
@@ -50,7 +51,7 @@ pub struct RootState {
     /// Kafka allows no two names that differ only in these characters.
     #[serde(skip)]
     names: OrdMap<Arc<str>, TopicId>,
-    /// Topics with [pending changes](Topic::has_pending_changes). Derived from `topics`.
+    /// Topics with [pending changes](Topic::has_pending_changes), except retained ones. Derived from `topics`.
     #[serde(skip)]
     pending_topics: OrdSet<TopicId>,
     producer_id_next: i64,
@@ -207,6 +208,12 @@ impl RootState {
                 self.add_partitions(topic, partitions, &assignments)
             }
             RootEntry::DeleteTopic { topic, epoch } => self.delete_topic(topic, epoch),
+            RootEntry::DeleteAndRetainTopic { topic, epoch, deletion } => self.retain_topic(topic, epoch, deletion),
+            RootEntry::PurgeTopics { topics } => self.purge_topics(&topics),
+            RootEntry::UndeleteTopic { topic, name } => self.undelete_topic(topic, name),
+            RootEntry::CompleteCreation { topic, partitions, epoch_base } => {
+                self.complete_creation(topic, partitions, epoch_base)
+            }
             RootEntry::RemoveTopic { topic } => self.remove_topic(topic),
             RootEntry::AllocateProducerIds { count } => self.allocate_producer_ids(count),
             RootEntry::UpdateFeatures { levels } => self.update_features(levels),
@@ -229,14 +236,7 @@ impl RootState {
             RootEntry::AdvanceArchive(head) => self.advance_archive(head),
             RootEntry::PlaceRestoredShards { shards } => self.place_restored_shards(shards),
             RootEntry::SetServing { zone, shards } => self.set_serving(&zone, shards),
-            RootEntry::SetLoads { shards } => {
-                for (id, load) in shards {
-                    if let Some(shard) = self.shards.get_mut(&id) {
-                        Arc::make_mut(shard).load = load;
-                    }
-                }
-                RootResponse::Done
-            }
+            RootEntry::SetLoads { shards } => self.set_loads(shards),
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => {
                 // Fields are stored by position.
@@ -330,7 +330,7 @@ impl RootState {
         }
     }
 
-    /// Topics that are being created, changed or deleted.
+    /// Topics that are being created, changed or removed.
     pub fn pending_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.pending_topics.iter().filter_map(|id| self.topics.get(id))
     }
@@ -439,6 +439,15 @@ impl RootState {
         };
         self.shards.insert(id, Arc::new(shard));
         id
+    }
+
+    fn set_loads(&mut self, shards: Vec<(ShardId, BTreeMap<String, u64>)>) -> RootResponse {
+        for (id, load) in shards {
+            if let Some(shard) = self.shards.get_mut(&id) {
+                Arc::make_mut(shard).load = load;
+            }
+        }
+        RootResponse::Done
     }
 
     fn allocate_producer_ids(&mut self, count: i64) -> RootResponse {

@@ -59,6 +59,11 @@ impl RootState {
         is_majority(shard.voters.iter().filter(exists).count()) && possible.all(is_majority)
     }
 
+    /// The shard may never respond again. False for a restored shard that has no voters yet.
+    pub(crate) fn is_shard_lost(&self, id: ShardId) -> bool {
+        self.shard(id).is_none_or(|shard| !shard.voters.is_empty() && !self.keeps_majority(shard, None))
+    }
+
     /// Drops the shards without partitions that are not needed for new ones: those that may have lost their majority for
     /// good, those for manually assigned replicas, and all but the first of a preferred leader. Without this, topics and
     /// brokers that come and go would leave more and more Raft groups.

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{RootState, Shard, Topic};
 use crate::metadata::cluster::PRODUCER_ID_BASE;
-use crate::metadata::{ConfigResourceId, Configs, Incarnation, RootResponse};
+use crate::metadata::{ConfigResourceId, Configs, Deletion, Incarnation, RootResponse};
 use crate::security::ScramStore;
-use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestamp};
+use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestamp, TopicId, arc_map};
 
 /// Config of all brokers: the log archive is written, and commits wait for it.
 pub(crate) const ARCHIVE_CONFIG: &str = "milepost.archive.enable";
@@ -25,6 +26,9 @@ pub(crate) const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i3
 pub(super) struct Recovery {
     archive: Option<ArchiveHead>,
     restored: BTreeMap<ShardId, RestoredShard>,
+    /// The deleted topics that can be undeleted.
+    #[serde(with = "arc_map")]
+    pub retained: OrdMap<TopicId, Arc<Deletion>>,
 }
 
 /// Names a segment of the log archive. A segment has all that was acknowledged with any lower one.

@@ -64,10 +64,10 @@ impl Topic {
 /// instead, to spread the coordinators' load.
 pub(super) const CONSECUTIVE_PARTITIONS: usize = 256;
 /// Limits the memory that shards need on a broker.
-const SHARDS_MAX: usize = 1000;
+pub(super) const SHARDS_MAX: usize = 1000;
 /// Limit the memory of the cluster metadata: twice the sizes that the benchmarks measure.
-const TOPICS_MAX: usize = 200_000;
-const CLUSTER_PARTITIONS_MAX: u64 = 2_000_000;
+pub(super) const TOPICS_MAX: usize = 200_000;
+pub(super) const CLUSTER_PARTITIONS_MAX: u64 = 2_000_000;
 
 impl RootState {
     /// As [`RootState::resolve_topic`], for a client that wants to do this with the topic.
@@ -101,6 +101,10 @@ impl RootState {
             } else {
                 RootResponse::Rejected(RootRejection::TopicExists)
             };
+        }
+        // A late retry must not replace the topic after its deletion.
+        if self.format_level() >= FormatLevel::SECOND && self.topics.contains_key(&new.id) {
+            return RootResponse::Topic(new.id);
         }
         // Groups and transactions must still work in a full cluster.
         if !is_internal(&new.name) {
@@ -170,6 +174,14 @@ impl RootState {
             // The new partitions get the timestamp type too. They start from 0, so that a late earlier change is not
             // applied to them.
             topic.applied_append_time_version = 0;
+        })
+    }
+
+    pub(super) fn complete_creation(&mut self, id: TopicId, partitions: i32, epoch_base: LeaderEpoch) -> RootResponse {
+        self.change_topic(id, |topic| {
+            if topic.epoch_base == epoch_base {
+                topic.live_partitions = topic.live_partitions.max(partitions);
+            }
         })
     }
 
@@ -263,11 +275,13 @@ impl RootState {
         if let Some(topic) = self.topics.get(&id).filter(|topic| !topic.deleting) {
             self.names.remove(&*without_dots(&topic.name));
         }
+        self.set_deletion(id, None);
         self.change_topic(id, |topic| topic.deleting = true)
     }
 
     pub(super) fn remove_topic(&mut self, id: TopicId) -> RootResponse {
         let Some(topic) = self.topics.remove(&id) else { return RootResponse::Done };
+        self.set_deletion(id, None);
         self.pending_topics.remove(&id);
         self.config_bytes -= bytes_of(&topic.configs);
         for shard in &topic.placement {
@@ -281,11 +295,12 @@ impl RootState {
     }
 
     pub(super) fn change_topic(&mut self, id: TopicId, change: impl FnOnce(&mut Topic)) -> RootResponse {
+        let is_retained = self.is_retained(id);
         match self.topics.get_mut(&id) {
             Some(topic) => {
                 let topic = Arc::make_mut(topic);
                 change(topic);
-                if topic.has_pending_changes() {
+                if topic.has_pending_changes() && !is_retained {
                     self.pending_topics.insert(id);
                 } else {
                     self.pending_topics.remove(&id);
@@ -301,7 +316,7 @@ impl RootState {
         self.brokers_by_node = self.brokers.values().map(|broker| (broker.node, broker.id)).collect();
         let named = self.topics.values().filter(|topic| !topic.deleting);
         self.names = named.map(|topic| (Arc::<str>::from(without_dots(&topic.name)), topic.id)).collect();
-        let pending = self.topics.values().filter(|topic| topic.has_pending_changes());
+        let pending = self.topics.values().filter(|topic| topic.has_pending_changes() && !self.is_retained(topic.id));
         self.pending_topics = pending.map(|topic| topic.id).collect();
         let of_topics = self.topics.values().map(|topic| &topic.configs);
         self.config_bytes = of_topics.chain(self.configs.values().map(Arc::as_ref)).map(bytes_of).sum();

@@ -27,7 +27,7 @@ pub use topic::{T0, TOPIC, TestTopic, batches, idempotent_options, record_batch}
 pub const FEW_PARTITIONS: &[&str] = &["--offsets-topic-partitions=3"];
 
 /// Flags for a broker that compacts and deletes objects within seconds.
-pub const FAST: &[&str] = &["--compaction-delay-max=1s", "--gc-interval=1s"];
+pub const FAST: &[&str] = &["--compaction-delay-max=1s", "--gc-interval=1s", "--deleted-topic-retention=0s"];
 
 /// Ends tests that would hang. No test relies on its length.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(90);

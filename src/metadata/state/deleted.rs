@@ -1,0 +1,147 @@
+//! Deleted topics that are retained, so that they can be undeleted.
+//!
+//! ```text
+//! active ── DeleteAndRetainTopic ──► retained ── PurgeTopics ──► purged ── RemoveTopic ──► gone
+//!        ◄───── UndeleteTopic ──────
+//! ```
+//! Retained and purged topics are `deleting`. `DeleteTopic` purges immediately. The controller removes only the partitions
+//! of purged topics, and no entry leads back from there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::configs::{CONFIG_BYTES_MAX, bytes_of};
+use super::topics::{CLUSTER_PARTITIONS_MAX, SHARDS_MAX, TOPICS_MAX};
+use super::{RootState, Topic, without_dots};
+use crate::metadata::{RootRejection, RootResponse};
+use crate::types::{LeaderEpoch, ShardId, Timestamp, TopicId};
+
+/// Retained topics are purged early above this part of a limit of the cluster, so that there is room for new topics.
+const LIMIT_PERCENT: usize = 90;
+/// Topics in one entry.
+const PURGED_TOPICS_MAX: usize = 10_000;
+
+/// When a retained topic was deleted, and when it is purged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deletion {
+    pub(crate) time: Timestamp,
+    pub(crate) purge_time: Timestamp,
+}
+
+impl RootState {
+    pub(crate) fn deletion(&self, id: TopicId) -> Option<Deletion> {
+        Some(**self.recovery.as_ref()?.retained.get(&id)?)
+    }
+
+    pub(crate) fn is_retained(&self, id: TopicId) -> bool {
+        self.deletion(id).is_some()
+    }
+
+    /// In the order of their deletion.
+    pub(crate) fn retained_topics(&self) -> Vec<(&Arc<Topic>, Deletion)> {
+        let retained = self.recovery.iter().flat_map(|recovery| &recovery.retained);
+        let mut topics: Vec<_> = retained.filter_map(|(id, deletion)| Some((self.topic(*id)?, **deletion))).collect();
+        topics.sort_by_key(|(_, deletion)| deletion.time);
+        topics
+    }
+
+    /// The retained topics whose time has ended or that have a lost shard, and the oldest ones near a limit.
+    pub(crate) fn topics_to_purge(&self, now: Timestamp) -> Vec<(TopicId, Deletion)> {
+        let Some(recovery) = self.recovery.as_ref().filter(|recovery| !recovery.retained.is_empty()) else {
+            return Vec::new();
+        };
+        // Garbage collection and the log archive need every shard that has partitions.
+        let lost: BTreeSet<ShardId> = self.shards.keys().copied().filter(|id| self.is_shard_lost(*id)).collect();
+        let mut excess = self.excess();
+        if lost.is_empty() && excess == [0; 4] && recovery.retained.values().all(|deletion| now < deletion.purge_time) {
+            return Vec::new();
+        }
+        let mut purged = Vec::new();
+        for (topic, deletion) in self.retained_topics() {
+            let remaining = self.excess_without(excess, topic);
+            if deletion.purge_time <= now || remaining != excess || topic.placement.iter().any(|id| lost.contains(id)) {
+                purged.push((topic.id, deletion));
+                excess = remaining;
+            }
+        }
+        purged.truncate(PURGED_TOPICS_MAX);
+        purged
+    }
+
+    /// The topics, partitions, bytes of configs and shards above [`LIMIT_PERCENT`], once the purged topics are removed.
+    fn excess(&self) -> [usize; 4] {
+        let partitions = self.shards().map(|shard| shard.partition_count as usize).sum();
+        let limits = [
+            (self.topics.len(), TOPICS_MAX),
+            (partitions, CLUSTER_PARTITIONS_MAX as usize),
+            (self.config_bytes, CONFIG_BYTES_MAX),
+            (self.shards.len(), SHARDS_MAX),
+        ];
+        let excess = limits.map(|(used, max)| used.saturating_sub(max / 100 * LIMIT_PERCENT));
+        self.pending_topics()
+            .filter(|topic| topic.deleting)
+            .fold(excess, |excess, topic| self.excess_without(excess, topic))
+    }
+
+    fn excess_without(&self, excess: [usize; 4], topic: &Topic) -> [usize; 4] {
+        let is_manual = |id: &&ShardId| self.shard(**id).is_some_and(|shard| shard.manually_placed);
+        let shards: BTreeSet<&ShardId> = topic.placement.iter().filter(is_manual).collect();
+        let freed = [1, topic.placement.len(), bytes_of(&topic.configs), shards.len()];
+        std::array::from_fn(|limit| excess[limit].saturating_sub(freed[limit]))
+    }
+
+    pub(super) fn retain_topic(&mut self, id: TopicId, epoch: LeaderEpoch, deletion: Deletion) -> RootResponse {
+        // A retry neither extends the time, nor retains a purged topic.
+        if self.active_topic(id).is_some() {
+            self.delete_topic(id, epoch);
+            self.set_deletion(id, Some(deletion));
+            self.pending_topics.remove(&id);
+        }
+        RootResponse::Done
+    }
+
+    pub(super) fn purge_topics(&mut self, topics: &[(TopicId, Deletion)]) -> RootResponse {
+        for (id, deletion) in topics {
+            if self.deletion(*id) == Some(*deletion) {
+                self.set_deletion(*id, None);
+                self.pending_topics.insert(*id);
+            }
+        }
+        RootResponse::Done
+    }
+
+    pub(super) fn undelete_topic(&mut self, id: TopicId, name: String) -> RootResponse {
+        if let Some(existing) = self.topic_colliding_with(&name) {
+            let is_retry = existing.id == id && existing.name == name;
+            return if is_retry { RootResponse::Done } else { RootResponse::Rejected(RootRejection::TopicExists) };
+        }
+        let retained = self.topic(id).filter(|_| self.is_retained(id));
+        if retained.is_none_or(|topic| topic.placement.iter().any(|shard| self.is_shard_lost(*shard))) {
+            return RootResponse::Rejected(RootRejection::UnknownTopic);
+        }
+        self.set_deletion(id, None);
+        self.names.insert(without_dots(&name).into(), id);
+        // Clients may have seen higher leader epochs under this name. No partition is live until its shard has the new base.
+        let epoch_floor = self.epoch_floor;
+        self.change_topic(id, |topic| {
+            topic.name = name;
+            topic.deleting = false;
+            topic.epoch_base = epoch_floor;
+            topic.live_partitions = 0;
+        })
+    }
+
+    pub(super) fn set_deletion(&mut self, id: TopicId, deletion: Option<Deletion>) {
+        if let Some(deletion) = deletion {
+            self.recovery.get_or_insert_default().retained.insert(id, Arc::new(deletion));
+        } else if let Some(recovery) = &mut self.recovery {
+            recovery.retained.remove(&id);
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "deleted_test.rs"]
+mod tests;

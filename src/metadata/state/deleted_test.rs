@@ -1,0 +1,106 @@
+use super::*;
+use crate::metadata::{Checkpoint, FORMAT_FEATURE, RootEntry, SegmentId, sample};
+use crate::types::BrokerId;
+
+const UNKNOWN: RootResponse = RootResponse::Rejected(RootRejection::UnknownTopic);
+
+fn cluster_with_topic() -> (RootState, TopicId) {
+    let mut state = sample::cluster(&["a"]);
+    state.features.insert(FORMAT_FEATURE.name.into(), 2);
+    let topic = sample::topic(&mut state, "t", 1, 2, 2);
+    (state, topic)
+}
+
+/// Retains the topic for 100 ms. Its highest leader epoch equals `time`.
+fn delete(state: &mut RootState, topic: TopicId, time: i32) -> Vec<(TopicId, Deletion)> {
+    let deletion = Deletion { time: time.into(), purge_time: (time + 100).into() };
+    state.apply(RootEntry::DeleteAndRetainTopic { topic, epoch: LeaderEpoch(time), deletion });
+    vec![(topic, deletion)]
+}
+
+fn undelete(state: &mut RootState, topic: TopicId, name: &str) -> RootResponse {
+    state.apply(RootEntry::UndeleteTopic { topic, name: name.into() })
+}
+
+#[test]
+fn the_controller_has_no_work_for_a_retained_topic_until_its_time_ends() {
+    let (mut state, topic) = cluster_with_topic();
+    let deleted = delete(&mut state, topic, 1);
+    delete(&mut state, topic, 50);
+    // The creation is repeated late.
+    sample::topic(&mut state, "t", 1, 2, 2);
+    assert!(state.topic_by_name("t").is_none() && state.pending_topics().next().is_none());
+    let before = state.clone();
+    state.rebuild_indexes();
+    assert_eq!(state, before);
+    assert_eq!((state.topics_to_purge(100), state.topics_to_purge(101)), (Vec::new(), deleted));
+}
+
+#[test]
+fn a_purged_topic_is_never_undeleted() {
+    let (mut retained, topic) = cluster_with_topic();
+    let topics = delete(&mut retained, topic, 1);
+    for purge in [RootEntry::PurgeTopics { topics }, RootEntry::DeleteTopic { topic, epoch: LeaderEpoch(0) }] {
+        let mut state = retained.clone();
+        state.apply(purge);
+        delete(&mut state, topic, 2);
+        assert_eq!(undelete(&mut state, topic, "t"), UNKNOWN);
+        assert_eq!(state.pending_topics().count(), 1);
+    }
+}
+
+#[test]
+fn a_late_purge_has_no_effect_after_an_undelete() {
+    let (mut state, topic) = cluster_with_topic();
+    let purge = RootEntry::PurgeTopics { topics: delete(&mut state, topic, 1) };
+    undelete(&mut state, topic, "t");
+    state.apply(purge.clone());
+    assert!(state.active_topic(topic).is_some());
+    delete(&mut state, topic, 2);
+    state.apply(purge);
+    assert!(state.is_retained(topic));
+}
+
+#[test]
+fn an_undeleted_topic_needs_a_free_name_and_is_live_only_with_its_new_epochs() {
+    let (mut state, topic) = cluster_with_topic();
+    delete(&mut state, topic, 1);
+    let other = sample::topic(&mut state, "a_b", 2, 1, 1);
+    assert_eq!(undelete(&mut state, topic, "a.b"), RootResponse::Rejected(RootRejection::TopicExists));
+    delete(&mut state, other, 7);
+    for (epoch, live_partitions) in [(0, 0), (7, 2), (0, 2)] {
+        assert_eq!(undelete(&mut state, topic, "a.b"), RootResponse::Done);
+        state.apply(RootEntry::CompleteCreation { topic, partitions: 2, epoch_base: LeaderEpoch(epoch) });
+        assert_eq!(state.topic_by_name("a.b").unwrap().live_partitions, live_partitions);
+    }
+    assert_eq!(undelete(&mut state, topic, "c"), UNKNOWN, "an active topic is not renamed");
+}
+
+#[test]
+fn a_lost_shard_ends_the_retention_but_a_stopped_or_restored_one_does_not() {
+    let (mut state, topic) = cluster_with_topic();
+    let deleted = delete(&mut state, topic, 1);
+    let mut restored = state.clone();
+    let checkpoint = Checkpoint { index: 1, started: SegmentId::default(), unique: 1, parts: 1, bytes: 1 };
+    restored.complete_restore(SegmentId::default(), &[(ShardId(1), checkpoint)].into());
+    assert!(restored.is_retained(topic) && restored.topics_to_purge(2).is_empty());
+    let epoch = sample::stop(&mut state, BrokerId(0));
+    assert_eq!(state.topics_to_purge(2), []);
+    assert_eq!(state.apply(RootEntry::RemoveBroker { broker: BrokerId(0), epoch }), RootResponse::Done);
+    assert_eq!(state.topics_to_purge(2), deleted);
+    assert_eq!(undelete(&mut state, topic, "t"), UNKNOWN);
+}
+
+#[test]
+fn near_a_limit_only_the_oldest_topics_that_make_room_are_purged() {
+    let (mut state, newer) = cluster_with_topic();
+    let older = sample::topic(&mut state, "u", 2, 2, 2);
+    let topics = delete(&mut state, older, 1);
+    delete(&mut state, newer, 2);
+    state.config_bytes = CONFIG_BYTES_MAX;
+    assert_eq!(state.topics_to_purge(3), [], "these topics have no configs");
+    Arc::make_mut(state.shards.get_mut(&ShardId(1)).unwrap()).partition_count = CLUSTER_PARTITIONS_MAX / 10 * 9 + 2;
+    assert_eq!(state.topics_to_purge(3), topics);
+    state.apply(RootEntry::PurgeTopics { topics });
+    assert_eq!(state.topics_to_purge(3), []);
+}
