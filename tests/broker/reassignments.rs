@@ -184,7 +184,7 @@ async fn the_shard_of_manually_assigned_replicas_is_deleted_with_its_last_topic(
     assert!(is_on_disk(&brokers[0]) && is_on_disk(&brokers[1]));
 
     // The shard needs both replicas to delete the topic. Then one broker is stopped before it has removed its data.
-    client.delete_topic(TOPIC).await;
+    crate::undelete::topics(&brokers[0], &["delete", TOPIC, "--purge"]).await.unwrap();
     wait_for_metadata(&brokers[0], |view| view.was_dropped(shard)).await;
     brokers.remove(1).shut_down().await;
     wait_until_removed(&brokers[0]).await;
