@@ -276,6 +276,12 @@ impl<S: StateMachine> RaftGroup<S> {
         self.replica.log().payloads(after, upto, bytes_max)
     }
 
+    /// While the result exists, the log grows to several times its usual length before it is purged.
+    #[doc(hidden)]
+    pub fn hold_log(&self) -> Arc<()> {
+        self.replica.log_holders.clone()
+    }
+
     /// Members that had another checksum than the rest of the group when this node compared them.
     pub fn divergences(&self) -> Vec<Divergence> {
         self.replica.divergences()

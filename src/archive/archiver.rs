@@ -11,8 +11,7 @@ use crate::archive::checkpoints::Checkpoints;
 use crate::archive::shard_reader::{ShardReader, ShardReads};
 use crate::archive::{Archive, ArchivedEntry, Manifest, Segment, commit_list};
 use crate::metadata::{
-    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState,
-    RoundId, SegmentId,
+    ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState, RoundId, SegmentId,
 };
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
@@ -75,8 +74,6 @@ struct RootChanges {
     state: Arc<RootState>,
     entries: Vec<ArchivedEntry>,
     needs_checkpoint: bool,
-    /// The archive was off for some time, so commits did not wait.
-    was_off: bool,
 }
 
 impl Archiver {
@@ -213,7 +210,7 @@ impl Archiver {
     fn read_root(&mut self) -> RootChanges {
         let root = self.archive.cluster.root();
         let (index, state) = root.state_machine().applied();
-        let mut changes = RootChanges { index, state, entries: Vec::new(), needs_checkpoint: true, was_off: false };
+        let mut changes = RootChanges { index, state, entries: Vec::new(), needs_checkpoint: true };
         let Some(log) = self.manifest.shards.get_mut(&ROOT_SHARD) else { return changes };
         let Some((entries, end)) = root.applied_entries(log.index, index, ROOT_BYTES_MAX) else { return changes };
         changes.needs_checkpoint =
@@ -222,13 +219,11 @@ impl Archiver {
             match RootEntry::decode(&entry.1) {
                 Ok(RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS, .. }) => {}
                 // Entries that may have secrets are never archived.
-                Ok(RootEntry::AlterConfigs { resource: ConfigResourceId::AllBrokers, after, .. }) => {
-                    changes.needs_checkpoint = true;
-                    changes.was_off |=
-                        after.get(ARCHIVE_CONFIG).is_some_and(|on| on.trim().eq_ignore_ascii_case("false"));
-                }
                 Ok(
-                    RootEntry::AlterConfigs { resource: ConfigResourceId::Broker(_), .. }
+                    RootEntry::AlterConfigs {
+                        resource: ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers,
+                        ..
+                    }
                     | RootEntry::AlterScramCredentials { .. },
                 )
                 | Err(_) => changes.needs_checkpoint = true,
@@ -274,8 +269,7 @@ impl Archiver {
             commit_list::update(&mut next.commits, reads.prepared, &absent);
         }
         let is_complete = next.phase == ArchivePhase::Restorable || is_linearizable && absent.is_empty();
-        let was_on = !root.was_off && root.state.is_archive_enabled();
-        next.phase = if is_complete && was_on { ArchivePhase::Restorable } else { ArchivePhase::Starting };
+        next.phase = if is_complete { ArchivePhase::Restorable } else { ArchivePhase::Starting };
         let is_first = self.manifest.shards.is_empty();
         next.horizon = if is_first { id } else { next.horizon.max(archive.shared().maintenance.horizon) };
         next.root_voters = archive.cluster.root().voters();
@@ -330,19 +324,23 @@ impl Archiver {
         let phase = ArchivePhase::Ended;
         let manifest = Manifest { id: head.segment, horizon: head.horizon, phase, store, ..Manifest::default() };
         let id = SegmentId { number: head.segment.number + 1, ..self.next_id() };
-        match self.store(Segment { manifest: manifest.clone(), ..Segment::default() }, id).await {
+        if self.store(Segment { manifest: manifest.clone(), ..Segment::default() }, id).await.is_ok() {
+            return Ok(());
+        }
+        let bucket = &self.archive.bucket;
+        match bucket.mark_ended(id).await {
             // Only garbage collection makes room, and it waits for the end of the archive.
-            Err(StorageError::Full { .. }) if !self.archive.bucket.is_fenced().await? => {
-                let objects = self.archive.bucket.list().await?;
+            Err(StorageError::Full { .. }) if !bucket.is_fenced().await? => {
+                let objects = bucket.list().await?;
                 if !self.archive.confirm_leadership().await || self.archive.cluster.view().is_archive_enabled() {
                     return Err(RoundError::NotLeader);
                 }
-                self.archive.bucket.delete(&objects).await?;
-                self.set_manifest(Manifest { id, ..manifest });
-                Ok(())
+                bucket.delete(&objects).await?;
             }
-            result => Ok(result?),
+            result => result?,
         }
+        self.set_manifest(Manifest { id, ..manifest });
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@
 //! archive/state/<shard>/<term>-<time>-<number>.<unique>.<part>   part of a checkpoint
 //! archive/gc/<time>                                          cycle of the garbage collector
 //! archive/lost/<node>                                        a data directory that is lost
+//! ended/log/<term>-<time>-<number>                           instead of a last segment that could not be written
 //!
 //! object = version u8 | content | CRC-32C of the key, the version and the content (little-endian)
 //! ```
@@ -24,8 +25,8 @@ use crate::simulated::limit;
 use crate::storage::marker::ClusterMarker;
 use crate::storage::store_requests::{retried, visit_listed};
 use crate::storage::{
-    ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c, contested, crc32c,
-    put_idempotent,
+    KeyPrefix, ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c,
+    contested, crc32c, put_idempotent,
 };
 use crate::types::{NodeId, ShardId, Timestamp};
 
@@ -200,7 +201,20 @@ impl ArchiveBucket {
     }
 
     pub async fn list(&self) -> Result<BTreeSet<ArchiveObject>, StorageError> {
-        let prefix = self.paths.archive_prefix();
+        self.list_below(self.paths.archive_prefix()).await
+    }
+
+    /// Outside of `archive/`, because operators switch the archive off when that cannot be written.
+    pub(super) async fn mark_ended(&self, id: SegmentId) -> Result<(), StorageError> {
+        let key = ObjectKey::parse(&format!("{}/{}", self.paths.ended_key(), ArchiveObject::Segment(id)))?;
+        put_idempotent(&*self.store, &key, frame(&key, &[]), Instant::now() + PUT_TIMEOUT).await
+    }
+
+    pub async fn has_ended_after(&self, id: SegmentId) -> Result<bool, StorageError> {
+        Ok(self.list_below(KeyPrefix::below(&self.paths.ended_key())).await?.last() > Some(&ArchiveObject::Segment(id)))
+    }
+
+    async fn list_below(&self, prefix: KeyPrefix) -> Result<BTreeSet<ArchiveObject>, StorageError> {
         let mut objects = BTreeSet::new();
         visit_listed(&*self.store, &prefix, |listed| {
             objects.extend(listed.key.as_str().strip_prefix(prefix.as_str()).and_then(ArchiveObject::parse));

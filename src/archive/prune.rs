@@ -34,6 +34,10 @@ pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket) -> Result<(
             earlier.delete(&earlier.list().await?).await?;
         }
     }
+    if bucket.incarnation > Incarnation::FIRST {
+        // Reading these objects copies them to the zones that lack them.
+        ArchiveBucket::newest(bucket.store.clone(), &bucket.paths).await?.founder().await?;
+    }
     Ok(())
 }
 

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
 use crate::archive::bucket::part_bytes;
 use crate::archive::commit_list::Commit;
@@ -18,6 +20,7 @@ use crate::types::ShardId;
 
 /// Leaves the archiver time to try another replica.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(900);
+const LOG_HOLD_TIME: Duration = Duration::from_secs(5);
 const TRY_ANOTHER: RpcResponse = RpcResponse::NotLeader { leader: None };
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -97,12 +100,15 @@ impl Archive {
         let request: CheckpointRequest = decode(body)?;
         let shard = self.replica(request.shard)?;
         shard.group.wait_applied(request.index_min, CATCH_UP_TIMEOUT).await.map_err(|_| TRY_ANOTHER)?;
+        // Otherwise the entries after each checkpoint of a busy shard could be purged before the archiver reads them.
+        let held = shard.group.hold_log();
         let state = shard.group.copy_state().await.map_err(rejected)?;
         let mut checkpoint = Checkpoint::new(state.position().index, request.started);
         while checkpoint.bytes < state.bytes_len() {
             let part = state.read(checkpoint.bytes, part_bytes()).await.map_err(rejected)?;
             self.bucket.extend_checkpoint(shard.id, &mut checkpoint, &part).await.map_err(rejected)?;
         }
+        tokio::spawn(sleep(self.config.archive_interval + LOG_HOLD_TIME).map(move |()| drop(held)));
         Ok(encode(&checkpoint))
     }
 }

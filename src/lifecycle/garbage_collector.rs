@@ -55,7 +55,9 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(3 * 3600);
 /// Why a cycle has ended early. Nothing is lost: objects stay until a later cycle.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CycleError {
-    #[error("the log archive is behind, and a restore may need the objects")]
+    #[error(
+        "the log archive is behind, and a restore may need the objects. If the store is full, add space or set milepost.archive.enable=false"
+    )]
     Archive,
     #[error("object store")]
     Store(#[from] StorageError),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::metadata::{Cluster, RoundId};
+use crate::metadata::{ArchivePhase, Cluster, RoundId};
 use crate::rpc;
 use crate::types::ShardId;
 
@@ -28,11 +28,17 @@ pub(super) struct RoundRequests {
 }
 
 impl Cluster {
+    /// Until the bucket shows that the archive has ended, a restore takes it for complete.
+    pub(crate) fn waits_for_archive(&self) -> bool {
+        let view = self.view();
+        view.is_archive_enabled() || view.archive_head().is_some_and(|head| head.phase != ArchivePhase::Ended)
+    }
+
     /// Returns when the archive has all that was committed before the call in the root shard and in these shards, or when
-    /// it is off. A transaction that was prepared by then is in the commit list, if its shards and that of its coordinator
+    /// it has ended. A transaction that was prepared by then is in the commit list, if its shards and that of its coordinator
     /// are among these. Has no timeout.
     pub(crate) async fn wait_for_archive(&self, shards: &[ShardId]) {
-        while self.view().is_archive_enabled() {
+        while self.waits_for_archive() {
             if let Some(round) = self.request_round().await
                 && timeout(ROUND_TIMEOUT, self.has_archived(round, shards)).await == Ok(true)
             {
@@ -66,7 +72,7 @@ impl Cluster {
                 // A round of a later term may have begun before the request.
                 return head.round.term == round.term && !shards.iter().any(|shard| head.absent.contains(shard));
             }
-            if term > round.term || !self.view().is_archive_enabled() || applied.changed().await.is_err() {
+            if term > round.term || !self.waits_for_archive() || applied.changed().await.is_err() {
                 return false;
             }
         }

@@ -17,13 +17,16 @@ use crate::storage::ObjectStore;
 use crate::types::{NodeId, with_causes};
 
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Each attempt reads the archive, so the pause doubles.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(900);
 
 /// Runs while a broker with an empty data directory tries to join. Returns when the incarnation has been restored.
 pub(crate) async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Config, incarnation: Incarnation) {
     let options = RestoreOptions { execute: true, force: true, incarnation: Some(incarnation.0), ..Default::default() };
     let progress = |step: String| debug!(step, "restoring");
     sleep(JOIN_TIME_MAX).await;
+    let mut pause = PAUSE_MIN;
     loop {
         let restoring = async {
             let restore = Restore::open(store.clone(), config, &options, &progress).await?;
@@ -35,12 +38,13 @@ pub(crate) async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Conf
         };
         match Box::pin(restoring).await {
             Ok(Some(report)) => {
-                return warn!(incarnation = report.restored_as, report.tail_records, "cluster restored");
+                return warn!(incarnation = report.restored_as, report.tail_records, ?report.warnings, "cluster restored");
             }
             Ok(None) => {}
             Err(error) => warn!(error = with_causes(&error), "automatic restore failed, retrying"),
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 2);
     }
 }
 
@@ -50,26 +54,37 @@ impl Restore<'_> {
         let segments = self.segments().await?;
         let Some(newest) = segments.last() else { return Ok(false) };
         let address = self.config.internal_advertise.to_string();
-        if newest.term == 0 && self.bucket.founder().await?.is_none_or(|founder| founder.address != address) {
-            return Ok(false);
+        if newest.term == 0 {
+            // The first broker of a restored cluster is the only voter of the root shard.
+            return Ok(self.bucket.founder().await?.is_some_and(|founder| founder.address == address));
         }
         let mut point = self.load_point(*newest, &segments).await?;
         let root = self.load_root(&mut point).await?.state;
-        if let Some(former) = root.broker(self.config.broker_id).filter(|broker| broker.internal_address == address) {
-            self.bucket.put(ArchiveObject::LostNode(former.node), &[]).await?;
-        }
+        let Some(former) = root.broker(self.config.broker_id).filter(|broker| broker.internal_address == address)
+        else {
+            return Ok(false);
+        };
+        self.bucket.put(ArchiveObject::LostNode(former.node), &[]).await?;
         let listed = self.bucket.list().await?;
         let is_lost = |node| root.broker_by_node(node).is_none() || listed.contains(&ArchiveObject::LostNode(node));
-        Ok(has_lost_majority(&root, &point.manifest.root_voters, is_lost))
+        Ok(has_lost_majority(&root, &point.manifest.root_voters, former.node, is_lost))
     }
 }
 
-fn has_lost_majority(root: &RootState, root_voters: &BTreeSet<NodeId>, is_lost: impl Fn(NodeId) -> bool) -> bool {
+/// Only groups with `own` as a voter count: an operator may have given up another shard long ago.
+fn has_lost_majority(
+    root: &RootState,
+    root_voters: &BTreeSet<NodeId>,
+    own: NodeId,
+    is_lost: impl Fn(NodeId) -> bool,
+) -> bool {
     let shards = root.shards().filter(|shard| shard.partition_count > 0 && !shard.voters.is_empty());
     let of_shards = shards.flat_map(|shard| {
         let current = shard.voters.iter().copied().collect();
         shard.possible_voters.iter().cloned().chain([current]).map(|voters| (voters, shard.voters.len()))
     });
     let mut all = of_shards.chain([(root_voters.clone(), root_voters.len())]);
-    all.any(|(voters, count)| voters.into_iter().filter(|node| !is_lost(*node)).count() * 2 <= count)
+    all.any(|(voters, count)| {
+        voters.contains(&own) && voters.into_iter().filter(|node| !is_lost(*node)).count() * 2 <= count
+    })
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::archive::Manifest;
-use crate::metadata::{ArchivePhase, SegmentId};
+use crate::archive::{ArchiveBucket, Manifest};
+use crate::metadata::{ArchivePhase, Incarnation, SegmentId};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::rebuild::{Plan, Rebuilt};
 use crate::restore::{Restore, RestoreError, format_time, refuse};
@@ -18,8 +18,11 @@ impl Restore<'_> {
         survivors: Option<&FormerBrokers>,
     ) -> Result<Rebuilt, RestoreError> {
         let (newest, mut losses) = self.newest_manifest(segments).await?;
-        let candidates = Vec::from_iter(segments.range(newest.horizon.min(newest.id)..=newest.id).rev().copied());
-        let earlier = self.options.to.map(|time| point_at(time, &candidates)).transpose()?;
+        let candidates = restore_points(segments, &newest);
+        let earlier = match self.options.to {
+            Some(time) => Some(self.point_at(time).await?),
+            None => None,
+        };
         let is_copy = newest.store != self.config.store.to_string() || self.options.offset_gap.is_some();
         if is_copy {
             losses.push(format!(
@@ -28,15 +31,13 @@ impl Restore<'_> {
             ));
         }
         match newest.phase {
-            ArchivePhase::Restorable => {}
+            ArchivePhase::Restorable if !self.bucket.has_ended_after(newest.id).await? => {}
             ArchivePhase::Starting => losses.push("the archive has not reached all shards since it began".into()),
-            ArchivePhase::Ended => {
-                losses.push(format!("the archive was switched off at {}", format_time(newest.id.time)))
-            }
+            _ => losses.push(format!("the archive was switched off, and ends at {}", format_time(newest.id.time))),
         }
         // After the segments, so that it has all that they reference.
         let listing = &self.list_objects().await?;
-        let dry = Plan { segments, listing, is_exact: false, survivors: None, newer: None };
+        let dry = Plan { segments, listing, is_exact: false, reads_tail: true, survivors: None, newer: None };
         let latest = Plan { survivors: survivors.filter(|_| earlier.is_none()), ..dry };
         let mut rebuilt = None;
         if losses.is_empty() {
@@ -47,17 +48,47 @@ impl Restore<'_> {
         }
         let mut rebuilt = match rebuilt {
             Some(rebuilt) => rebuilt,
-            None => match self.search(&candidates, dry, is_copy).await? {
+            None => match self.search(&candidates, Plan { reads_tail: false, ..dry }, is_copy).await? {
                 Some(id) => self.rebuild(id, latest).await?,
                 None => return refuse(format!("no restore point can be read: {}", losses.join("; "))),
             },
         };
-        if let Some(id) = earlier {
-            rebuilt = self.rebuild(id, Plan { survivors, newer: Some(&rebuilt), ..dry }).await?;
+        if let Some((source, segments, id)) = &earlier {
+            rebuilt = source.rebuild(*id, Plan { segments, survivors, newer: Some(&rebuilt), ..dry }).await?;
         }
         rebuilt.report.losses.splice(..0, losses);
         rebuilt.report.oldest_time_ms = newest.horizon.time;
         Ok(rebuilt)
+    }
+
+    /// The last point before this time, with the archive that has it. Until the horizon of an incarnation advances, all
+    /// objects of the previous one exist. So a restore to a wrong time can be corrected.
+    async fn point_at(&self, time: Timestamp) -> Result<(Self, BTreeSet<SegmentId>, SegmentId), RestoreError> {
+        let requested = format_time(time);
+        if time > now_ms() {
+            return refuse(format!("{requested} is in the future: times are in UTC"));
+        }
+        let mut source = self.clone();
+        loop {
+            let segments = source.segments().await?;
+            let (newest, _) = source.newest_manifest(&segments).await?;
+            let mut points = restore_points(&segments, &newest);
+            points.retain(|id| *id != newest.id || newest.phase != ArchivePhase::Ended);
+            if let Some(id) = points.into_iter().find(|id| id.time <= time) {
+                return Ok((source, segments, id));
+            }
+            if newest.horizon.term > 0 || source.bucket.incarnation == Incarnation::FIRST {
+                return refuse(format!(
+                    "{requested} is before the oldest restore point, {}",
+                    format_time(newest.horizon.time)
+                ));
+            }
+            source.bucket = ArchiveBucket::new(
+                self.bucket.store.clone(),
+                &self.paths,
+                Incarnation(source.bucket.incarnation.0 - 1),
+            );
+        }
     }
 
     /// Also returns a loss if newer segments are damaged.
@@ -106,12 +137,7 @@ impl Restore<'_> {
     }
 }
 
-fn point_at(time: Timestamp, newest_first: &[SegmentId]) -> Result<SegmentId, RestoreError> {
-    let requested = format_time(time);
-    if time > now_ms() {
-        return refuse(format!("{requested} is in the future: times are in UTC"));
-    }
-    let oldest = format_time(newest_first.last().map_or(0, |id| id.time));
-    let found = newest_first.iter().find(|id| id.time <= time);
-    found.map_or_else(|| refuse(format!("{requested} is before the oldest restore point, {oldest}")), |id| Ok(*id))
+/// The newest first.
+fn restore_points(segments: &BTreeSet<SegmentId>, newest: &Manifest) -> Vec<SegmentId> {
+    segments.range(newest.horizon.min(newest.id)..=newest.id).rev().copied().collect()
 }

@@ -68,9 +68,12 @@ pub enum RestoreError {
 }
 
 /// One run of a restore.
+#[derive(Clone)]
 struct Restore<'a> {
     /// Of the incarnation that is restored.
     bucket: ArchiveBucket,
+    /// Of the incarnation that it becomes.
+    next: ArchiveBucket,
     /// Of the objects with records.
     paths: ObjectPaths,
     cluster_id: String,
@@ -92,7 +95,7 @@ pub async fn run(
     progress: &(dyn Fn(String) + Sync),
 ) -> Result<RestoreReport, RestoreError> {
     let restore = Restore::open(store, config, options, progress).await?;
-    if options.execute && restore.is_done().await? {
+    if options.execute && options.to.is_none() && restore.is_done().await? {
         let Incarnation(newest) = restore.bucket.incarnation;
         let done = RestoreReport { incarnation: newest - 1, restored_as: Some(newest), ..RestoreReport::default() };
         return Ok(RestoreReport { cluster_id: restore.cluster_id, was_restored_before: true, ..done });
@@ -139,7 +142,16 @@ impl<'a> Restore<'a> {
         }
         let paths = marker.paths()?;
         let bucket = ArchiveBucket::newest(store, &paths).await?;
-        Ok(Restore { bucket, paths, cluster_id: marker.cluster_id, keys, config, options, progress })
+        Ok(Restore {
+            next: bucket.next(),
+            bucket,
+            paths,
+            cluster_id: marker.cluster_id,
+            keys,
+            config,
+            options,
+            progress,
+        })
     }
 
     /// Whether an earlier run has published an incarnation that no broker has used yet.
@@ -177,12 +189,15 @@ impl<'a> Restore<'a> {
         let wait = self.options.fence_wait.unwrap_or(FENCE_WAIT);
         (self.progress)(format!("fenced incarnation {}, waiting {} s", self.bucket.incarnation.0, wait.as_secs()));
         sleep(wait).await;
-        let next = self.bucket.next();
+        let next = &self.next;
         let rebuilt = self.choose(&self.segments().await?, Some(&brokers.survivors().await)).await?;
         let Rebuilt { mut report, first_segment, .. } = rebuilt;
         self.expect_accepted(&report)?;
         next.put_segment(&first_segment).await?;
         report.was_restored_before = !next.publish(first_segment.manifest.id).await?;
+        if report.was_restored_before && self.options.to.is_some() {
+            return refuse("another restore was faster, and may have another time".into());
+        }
         report.restored_as = Some(next.incarnation.0);
         Ok(report)
     }

@@ -34,6 +34,8 @@ pub(super) struct Plan<'a> {
     pub listing: &'a Listing,
     /// The point and its tail have all that was acknowledged.
     pub is_exact: bool,
+    /// Not needed to find out whether a point can be used.
+    pub reads_tail: bool,
     /// Set when the cluster is fenced. The result is then stored.
     pub survivors: Option<&'a FormerBrokers>,
     /// For a restore to an earlier time: the latest state, whose offsets and leader epochs clients have seen.
@@ -97,8 +99,8 @@ impl Restore<'_> {
         let rebuilder = Rebuilder {
             restore: self,
             plan,
-            tails: TailReader::new(self, plan.listing),
-            epoch_base: root.begin_incarnation(self.bucket.incarnation.next(), terms),
+            tails: TailReader::new(self, plan.listing, self.options.to.filter(|_| plan.newer.is_some())),
+            epoch_base: root.begin_incarnation(self.next.incarnation, terms),
             commits: manifest.commits.iter().map(|commit| (commit.producer_id, commit.txn_no)).collect(),
             point,
             open_transactions: BTreeSet::new(),
@@ -112,7 +114,7 @@ impl Restore<'_> {
 impl Rebuilder<'_> {
     async fn run(mut self) -> Result<Rebuilt, StorageError> {
         let Restore { config, keys, progress, .. } = self.restore;
-        let next = self.restore.bucket.next();
+        let next = &self.restore.next;
         // The number is random, so that two restores at the same time use different keys.
         let id = SegmentId { term: 0, time: now_ms(), number: rand::random::<u16>().into() };
         let shards = partitions_by_shard(&self.result.root);
@@ -168,7 +170,12 @@ impl Rebuilder<'_> {
         state.set_partitions(partitions);
         let is_deep = restore.options.deep && plan.survivors.is_none();
         restore.check_references(&state, plan.listing, is_deep, &mut self.references).await?;
-        let tail = if plan.newer.is_some() { Tail::default() } else { self.tails.read(shard, &state).await? };
+        let mut tail = if plan.reads_tail { self.tails.read(shard, &state).await? } else { Tail::default() };
+        if plan.newer.is_some() && !std::mem::take(&mut tail).batches.is_empty() {
+            let warning =
+                format!("shard {shard} had stored records before that time which the archive did not have yet");
+            self.result.report.warnings.push(warning);
+        }
         for object in &tail.unreadable {
             self.result.report.add_loss(format!("{} of the tail is missing or damaged", restore.paths.key(*object)));
         }
@@ -179,7 +186,7 @@ impl Rebuilder<'_> {
         let changes = ShardRestore {
             time: now_ms(),
             epoch_base: self.epoch_base,
-            broker_epoch: restore.bucket.incarnation.next().first_epoch(),
+            broker_epoch: restore.next.incarnation.first_epoch(),
             commits: &self.commits,
             is_exact,
             gaps,
@@ -228,10 +235,10 @@ impl Rebuilder<'_> {
         shard: ShardId,
         lengths: &[(Partition, i64)],
     ) -> Result<BTreeMap<Partition, OffsetGap>, StorageError> {
-        let Restore { bucket, paths, .. } = self.restore;
+        let Restore { bucket, next, paths, .. } = self.restore;
         let mut gaps = BTreeMap::new();
         for lengths in lengths.chunks(limit("gaps per object", GAPS_PER_OBJECT, 1..=3)) {
-            let (epoch, sequence) = (bucket.incarnation.next().restore_epoch(), rand::random::<u64>() >> 16);
+            let (epoch, sequence) = (next.incarnation.restore_epoch(), rand::random::<u64>() >> 16);
             let object = ObjectId { epoch, sequence, attempt: 1, ..ObjectId::default() };
             let mut builder = ObjectBuilder::new();
             for &(partition, offsets) in lengths {

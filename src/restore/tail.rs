@@ -1,7 +1,7 @@
 //! Finds the tail of a shard: the batches in write-ahead objects that its archived state does not have.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -12,11 +12,13 @@ use crate::restore::objects::{CONCURRENT_READS, Listing, slice};
 use crate::shard::{BatchMetadata, ShardState, TailBatch};
 use crate::storage::StorageError;
 use crate::storage::layout::{Footer, LayoutError};
-use crate::types::{ByteRange, ObjectId, ObjectKind, Partition, ShardId};
+use crate::types::{ByteRange, ObjectId, ObjectKind, Partition, ShardId, Timestamp};
 use crate::upload::producer_sequence;
 
 /// Enough for the footer of 2,000 partitions.
 const FOOTER_READ_BYTES: usize = 64 << 10;
+/// From the time of an object to its commit, unless something fails.
+const COMMIT_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Tail {
@@ -38,8 +40,9 @@ pub(super) struct TailReader<'a> {
 type ObjectBatches = (Vec<(Partition, Vec<TailBatch>)>, BTreeSet<ShardId>);
 
 impl<'a> TailReader<'a> {
-    /// Keeps the order of each broker, and merges brokers by the time of the store.
-    pub fn new(restore: &'a Restore<'a>, listing: &'a Listing) -> TailReader<'a> {
+    /// Keeps the order of each broker, and merges brokers by the time of the store. With `until`, it reads only the objects
+    /// that an archive without lag had at this time.
+    pub fn new(restore: &'a Restore<'a>, listing: &'a Listing, until: Option<Timestamp>) -> TailReader<'a> {
         let incarnation = restore.bucket.incarnation;
         let epochs = incarnation.first_epoch()..incarnation.next().restore_epoch();
         let ids = listing.keys().copied().filter(|id| id.kind == ObjectKind::WriteAhead && epochs.contains(&id.epoch));
@@ -51,6 +54,9 @@ impl<'a> TailReader<'a> {
                 objects.push((time, attempts.to_vec()));
             }
         }
+        let usual_lag = restore.config.archive_interval + COMMIT_TIME;
+        let until = until.map(|time| UNIX_EPOCH + Duration::from_millis(time.max(0) as u64));
+        objects.retain(|(time, _)| until.is_none_or(|until| *time + usual_lag < until));
         objects.sort();
         let objects = objects.into_iter().map(|(_, attempts)| attempts).collect();
         TailReader { restore, listing, objects, shards_of: BTreeMap::new() }

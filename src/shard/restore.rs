@@ -102,11 +102,7 @@ impl ShardState {
         let mut appended = Vec::new();
         for slot in self.partitions.keys().copied().collect::<Vec<_>>() {
             let partition = self.partition_mut(slot).expect("listed above");
-            let (id, start) = (partition.id, partition.high_watermark);
             appended.extend(Some(partition.restore(restore)).filter(|records| *records > 0));
-            if let Some(gap) = restore.gaps.get(&id) {
-                self.share_partitions.skip(slot, start, start + (gap.offsets - 1));
-            }
         }
         for (slot, producer, txn_no, epoch) in self.groups.open_transactions().collect::<Vec<_>>() {
             let marker = restore.marker(producer, txn_no, epoch);

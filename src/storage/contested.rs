@@ -55,6 +55,9 @@ pub(crate) async fn decided(store: &dyn ObjectStore, key: &ObjectKey) -> Result<
 /// same order and continue with the bytes that they find, so the first available bucket decides.
 pub(crate) async fn decide(store: &dyn ObjectStore, key: &ObjectKey, proposal: Bytes) -> Result<Bytes, StorageError> {
     let buckets = buckets_of_key(store, key);
+    // The first bucket may have been down when the key was decided.
+    let earlier = if buckets.len() > 1 { find(store, key, |bucket| bucket.get(key)).await? } else { None };
+    let proposal = earlier.unwrap_or(proposal);
     let mut copies: Vec<Bytes> = Vec::new();
     let mut failure = StorageError::corrupt(key, "the buckets have different copies");
     for bucket in &buckets {

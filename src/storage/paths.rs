@@ -206,6 +206,11 @@ impl ObjectPaths {
         self.named(&format!("{ARCHIVE}/{name}"))
     }
 
+    /// The objects below this key end an archive that cannot be written.
+    pub(crate) fn ended_key(&self) -> ObjectKey {
+        self.named("ended")
+    }
+
     /// Exists when a restore has ended this incarnation.
     pub(crate) fn fence_key(&self) -> ObjectKey {
         self.named("fence")

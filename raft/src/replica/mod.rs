@@ -49,6 +49,8 @@ pub(crate) struct RaftReplica {
     /// Read-locked by every request of another node while openraft processes it.
     active_requests: RwLock<()>,
     tasks: Mutex<Vec<AbortHandle>>,
+    /// See [`crate::RaftGroup::hold_log`].
+    pub(crate) log_holders: Arc<()>,
 }
 
 /// The components of a replica.
@@ -97,6 +99,7 @@ impl RaftReplica {
             divergences: Mutex::default(),
             active_requests: RwLock::default(),
             tasks: Mutex::default(),
+            log_holders: Arc::default(),
         });
         let watching = tokio::spawn(watch_group(replica.clone(), log_poisoned)).abort_handle();
         let scheduling = tokio::spawn(snapshots::schedule_snapshots(replica.clone())).abort_handle();

@@ -205,7 +205,8 @@ pub(super) async fn schedule_snapshots(replica: Arc<RaftReplica>) {
         let next_index = last_snapshot.map_or(0, |id| id.index + 1);
         let entries = (applied.borrow_and_update().index + 1).saturating_sub(next_index);
         // A snapshot purges the log, but a follower that is being sent the last snapshot needs the entries after it.
-        let delay = if replica.parts.snapshot_transfer.is_active() { TRANSFER_DELAY_FACTOR } else { 1 };
+        let is_held = replica.parts.snapshot_transfer.is_active() || Arc::strong_count(&replica.log_holders) > 1;
+        let delay = if is_held { TRANSFER_DELAY_FACTOR } else { 1 };
         let bytes = replica.parts.log.appended_bytes().saturating_sub(bytes_at_last);
         if entries >= replica.parts.config.snapshot_entries.saturating_mul(delay)
             || (entries > 1 && bytes >= replica.parts.config.snapshot_log_bytes.saturating_mul(delay))

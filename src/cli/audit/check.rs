@@ -170,7 +170,7 @@ impl AuditChecker {
             self.records += check_extent(pointer, &object.slice(start..end))?;
             return Ok(());
         }
-        let is_gap = BatchHeader::peek(&object[start..end]).is_ok_and(|header| header.count == 0);
+        let is_gap = BatchHeader::peek(&object[start..end]).is_ok_and(|header| header.is_offset_gap());
         if is_gap && object[start..end] == offset_gap(pointer.last_offset - pointer.base_offset + 1).concat() {
             return Ok(());
         }

@@ -103,7 +103,7 @@ impl TransactionCoordinator {
         let Some((respond_to, commit)) = self.responses.take(request_id) else { return };
         if let (TransactionResponse::Producer(_), Some((slot, id))) = (&response, commit)
             && self.shard.get(slot, &id).is_some_and(|transaction| transaction.state == TransactionState::PrepareCommit)
-            && self.cluster.view().is_archive_enabled()
+            && self.cluster.waits_for_archive()
         {
             self.unarchived.insert(id, (respond_to, response));
         } else {

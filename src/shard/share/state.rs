@@ -107,14 +107,6 @@ impl SharePartitionStates {
         }
     }
 
-    /// Makes all groups pass offsets that have no records.
-    pub(crate) fn skip(&mut self, slot: Slot, first_offset: Offset, last_offset: Offset) {
-        for state in self.slots.get_mut(&slot).into_iter().flat_map(|groups| Arc::make_mut(groups).values_mut()) {
-            state.replace(DeliveryRange { first_offset, last_offset, delivery_count: 0, is_terminal: true });
-            state.advance_start(state.start_offset);
-        }
-    }
-
     pub(crate) fn remove_slot(&mut self, slot: Slot) {
         self.slots.remove(&slot);
     }
