@@ -214,7 +214,7 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(sources, rpc, http.as_ref()));
+        background.push(start_console(sources, recovery, rpc, http.as_ref()));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
@@ -378,11 +378,16 @@ fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, serv
 }
 
 /// A broker without an HTTP port also keeps its history, for the consoles of the others.
-fn start_console(sources: MetricSources, rpc: &RpcService, http: Option<&HttpServer>) -> JoinHandle<()> {
+fn start_console(
+    sources: MetricSources,
+    recovery: &Recovery,
+    rpc: &RpcService,
+    http: Option<&HttpServer>,
+) -> JoinHandle<()> {
     let history = Arc::new(console::HistoryRecorder::new(&sources));
     rpc.set_history(history.clone());
     if let Some(http) = http {
-        http.attach(console::routes(sources, history.clone()));
+        http.attach(console::routes_with_archive(sources, history.clone(), Some(recovery.archive.clone())));
     }
     tokio::spawn(history.run())
 }

@@ -25,6 +25,8 @@ use std::sync::Arc;
 
 use axum::Router;
 
+use crate::archive::Archive;
+
 pub use history::HistoryRecorder;
 pub use http_server::HttpServer;
 pub use metrics::MetricSources;
@@ -35,6 +37,15 @@ pub use shared_result::SharedResult;
 
 /// The routes of a running broker, for [`HttpServer::attach`].
 pub fn routes(sources: MetricSources, history: Arc<HistoryRecorder>) -> Router {
+    routes_with_archive(sources, history, None)
+}
+
+/// As [`routes`], with the metrics of the log archive.
+pub(crate) fn routes_with_archive(
+    sources: MetricSources,
+    history: Arc<HistoryRecorder>,
+    archive: Option<Arc<Archive>>,
+) -> Router {
     let pages = if sources.config.console { pages::router(&sources, history) } else { Router::new() };
-    cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources)).merge(pages)
+    cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources, archive)).merge(pages)
 }

@@ -70,6 +70,12 @@ paths:
       responses:
         "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Brokers" } } } }
         default: *failure
+  /recovery:
+    get:
+      summary: Whether the cluster could be restored from its bucket, and to when
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Recovery" } } } }
+        default: *failure
 components:
   parameters:
     name: { name: name, in: query, required: true, schema: { type: string } }
@@ -368,3 +374,15 @@ components:
             properties:
               name: *string
               brokers: { type: array, items: *integers, description: "For each value, the brokers that have it" }
+    Recovery:
+      type: object
+      properties:
+        answer: *answer
+        state:
+          enum: [needs_upgrade, "off", starting, current, stalled, unknown]
+          description: Of the log archive. It is unknown if no controller responds
+        oldest_time_ms: { type: [integer, "null"], description: "The oldest restore point, if there is one" }
+        newest_time_ms: { type: [integer, "null"], description: The last segment. An idle cluster writes none }
+        lag_seconds: { type: [number, "null"], description: How long a round with all shards is overdue }
+        absent_shards: { type: array, items: *integer, description: Shards that the last successful round did not reach }
+        omits_secrets: { type: boolean, description: "There are users or hidden broker configs, but no archive_key_file" }

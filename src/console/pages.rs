@@ -21,7 +21,7 @@ use crate::console::collector::Collector;
 use crate::console::history::HistoryRecorder;
 use crate::console::html::layout::{ICON, Page, SCRIPT, STYLE};
 use crate::console::screens::{
-    Answer, Failure, Params, Screen, brokers, group, groups, latency, overview, topic, topics, zones,
+    Answer, Failure, Params, Screen, brokers, group, groups, latency, overview, recovery, topic, topics, zones,
 };
 
 /// Half of the connections of the port remain for probes and metrics.
@@ -55,6 +55,7 @@ pub(super) fn router(sources: &MetricSources, recorder: Arc<HistoryRecorder>) ->
         .merge(screen::<groups::Groups>("/groups"))
         .merge(screen::<group::GroupDetail>("/group"))
         .merge(screen::<brokers::Brokers>("/brokers"))
+        .merge(screen::<recovery::Recovery>("/recovery"))
         .route("/api/v1/topics.csv", get(topics_csv))
         .route("/api/v1/openapi.yaml", get(([(CONTENT_TYPE, "application/yaml")], include_str!("openapi.yaml"))))
         .route("/assets/console.css", asset("text/css; charset=utf-8", STYLE))

@@ -8,6 +8,7 @@
 //!   forward       (Z-1)/Z · (s · request and response + p · partition + c · (batch and commit result))
 //!   append          · (s · (entry, commit and their responses) + p · partition + c · batch)
 //!   read          one GET in each zone except the producer's
+//! The log archive adds a PUT for each interval with an object, and each broker polls the fence with HEAD requests.
 //! Each group member adds constant traffic for heartbeats and commits.
 //! Idle traffic: the R-1 followers of each shard, and all brokers in other zones than the leader of the root shard,
 //! receive heartbeats and respond. All heartbeats to the same broker share a packet.
@@ -93,6 +94,10 @@ const MEMBER_BYTES_PER_S: f64 = 550.0;
 /// A heartbeat, its response, and a separate TCP acknowledgement.
 const HEARTBEAT_BYTES: f64 = 3.0 * HEADER_BYTES + 20.0;
 const HEARTBEAT_SECONDS: f64 = 0.15;
+/// With the default `archive_interval`, and without transactions or strict topics.
+const SEGMENTS_PER_S_MAX: f64 = 1.0;
+/// As `CHECK_INTERVAL` in `storage/fence.rs`. A HEAD has the price of a GET.
+const FENCE_CHECK_SECONDS: f64 = 4.0;
 /// Estimate: stored bytes per byte of record values, because of batch headers, record headers and the object index.
 const STORED_PER_RECORD_BYTE: f64 = 1.02;
 
@@ -133,8 +138,8 @@ pub fn milepost(cluster: &ClusterSpec) -> ClusterCosts {
         object_bytes,
         idle_floor_bytes_per_s: idle_bytes,
         cross_zone_ratio_above_idle: load_bytes / bytes_per_second,
-        puts: objects,
-        gets,
+        puts: objects + objects.min(SEGMENTS_PER_S_MAX),
+        gets: gets + brokers / FENCE_CHECK_SECONDS,
         gets_per_object_per_zone,
         cross_zone_bytes: idle_bytes + load_bytes,
         uploaded_bytes: bytes_per_second * STORED_PER_RECORD_BYTE,

@@ -18,6 +18,7 @@ const SCREENS = {
   groups: ["groups", /^“billing” is \d+\s(s|min) behind/],
   group: ["group?name=billing", /^“billing” is \d+\s(s|min) behind/],
   brokers: ["brokers", /^Yes, any one of them/],
+  recovery: ["recovery", /^Yes, to now or to a time since \d{4}-/],
 };
 
 const browser = await chromium.launch({ executablePath: execSync("command -v chromium").toString().trim() });

@@ -20,6 +20,7 @@ use crate::config::Prices;
 use crate::console::MetricSources;
 use crate::console::history::{Amounts, BrokerHistory, HistoryRecorder, HistoryRequest, Point};
 use crate::console::screens::Failure;
+use crate::console::screens::recovery::Recovery;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::metadata::{Cluster, Topic};
 use crate::rpc;
@@ -43,6 +44,7 @@ pub struct Collector {
     lag_history: Arc<Mutex<LagHistory>>,
     state: ReportCache<(), ClusterState>,
     histories: ReportCache<HistoryRequest, Histories>,
+    recovery: ReportCache<(), Recovery>,
     settings: ReportCache<(), SettingsReport>,
     topic_list: ReportCache<(), TopicList>,
     topics: ReportCache<TopicId, TopicReport>,
@@ -71,6 +73,7 @@ impl Collector {
             lag_history: Arc::default(),
             state: ReportCache::new(seconds(1)),
             histories: ReportCache::new(seconds(5)),
+            recovery: ReportCache::new(seconds(5)),
             settings: ReportCache::new(seconds(20)),
             topic_list: ReportCache::new(seconds(10)),
             topics: ReportCache::new(seconds(5)),
@@ -89,6 +92,7 @@ impl Collector {
     fn expire(&self) {
         self.state.expire();
         self.histories.expire();
+        self.recovery.expire();
         self.settings.expire();
         self.topic_list.expire();
         self.topics.expire();
@@ -132,6 +136,11 @@ impl Collector {
             Histories(histories.collect())
         };
         self.histories.get(request, collect).await.unwrap_or_default()
+    }
+
+    pub async fn recovery(&self, state: &Arc<ClusterState>) -> Option<Arc<Recovery>> {
+        let state = state.clone();
+        self.recovery.get((), async move { Recovery::read(&state.snapshot).await }).await
     }
 
     pub async fn settings(&self, state: &Arc<ClusterState>) -> Option<Arc<SettingsReport>> {

@@ -16,13 +16,14 @@ static ASSETS_VERSION: LazyLock<u32> =
     LazyLock::new(|| crc_fast::crc32_iscsi([STYLE, SCRIPT, ICON].concat().as_bytes()));
 
 /// Links are relative, so that a proxy can serve the console under any path.
-const SECTIONS: [(&str, &str); 6] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("Overview", "./"),
     ("Zones", "zones"),
     ("Topics", "topics"),
     ("Latency", "latency"),
     ("Groups", "groups"),
     ("Brokers", "brokers"),
+    ("Recovery", "recovery"),
 ];
 
 pub struct Page<'a> {

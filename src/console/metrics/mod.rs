@@ -1,6 +1,7 @@
 //! `/metrics`: the metrics of this broker. docs/metrics.md lists them.
 
 mod aliases;
+mod archive;
 mod process;
 mod requests;
 mod resources;
@@ -30,6 +31,7 @@ pub(super) use process::process_registry;
 pub use response::encode_response;
 
 use crate::api::AdminService;
+use crate::archive::Archive;
 use crate::cache::Cache;
 use crate::commit::ProducerMetrics;
 use crate::config::Config;
@@ -70,9 +72,9 @@ pub struct MetricSources {
 }
 
 /// The route `/metrics`.
-pub(super) fn router(sources: MetricSources) -> Router {
+pub(super) fn router(sources: MetricSources, archive: Option<Arc<Archive>>) -> Router {
     let groups = sources.groups.clone();
-    let registry = Arc::new(registry(sources));
+    let registry = Arc::new(registry(sources, archive));
     // Callers are not authenticated, so they share the counting of groups, and take turns for one blocking thread.
     let counted = SharedResult::default();
     let turn = Arc::new(Semaphore::new(1));
@@ -90,7 +92,7 @@ pub(super) fn router(sources: MetricSources) -> Router {
     Router::new().route("/metrics", get(metrics))
 }
 
-fn registry(sources: MetricSources) -> Registry {
+fn registry(sources: MetricSources, archive: Option<Arc<Archive>>) -> Registry {
     let mut all = process_registry(sources.readiness.clone());
     let registry = all.sub_registry_with_prefix("milepost");
     sources.groups.metrics().register(registry);
@@ -98,6 +100,9 @@ fn registry(sources: MetricSources) -> Registry {
     sources.cost.register(registry);
     sources.zonal.iter().for_each(|zonal| zonal.metrics().register(registry));
     registry.register_collector(Box::new(stored_records::StoredRecordMetrics::new(&sources)));
+    if let Some(archive) = archive {
+        registry.register_collector(Box::new(archive::ArchiveMetrics { archive, cluster: sources.cluster.clone() }));
+    }
     registry.register_collector(Box::new(sources));
     all
 }

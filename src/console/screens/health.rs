@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::overview::answer;
 use super::problems::{Problem, Problems};
+use super::recovery::Recovery;
 use super::shards::ShardHealth;
 use super::{Answer, Severity};
 use crate::console::collector::Histories;
@@ -33,12 +34,13 @@ impl Health {
         let report = cluster_report(snapshot);
         let shards = ShardHealth::of_all(&report);
         let zone_dependencies = snapshot.zone_dependencies();
-        let histories = histories(snapshot).await;
+        let (histories, recovery) = tokio::join!(histories(snapshot), Recovery::read(snapshot));
         let mut problems = Problems { found: Vec::new(), bootstrap: String::new() };
         problems.check_brokers(&report);
         problems.check_shards(&shards, None);
         problems.check_zones(zone_dependencies.as_deref().unwrap_or_default(), report.rebalancing_paused);
         problems.check_health(&histories);
+        problems.check_recovery(&recovery);
         let unknown: Vec<&BrokerId> = snapshot.statuses.keys().filter(|id| !histories.0.contains_key(*id)).collect();
         if !unknown.is_empty() {
             let title = format!("Uploads, disks and certificates of {} were not checked.", named("broker", &unknown));

@@ -8,6 +8,7 @@ pub(super) mod health;
 pub(super) mod latency;
 pub(super) mod overview;
 mod problems;
+pub(super) mod recovery;
 mod shards;
 pub(super) mod topic;
 pub(super) mod topics;

@@ -50,8 +50,11 @@ impl Screen for Overview {
 
     async fn collect(collector: &Collector, params: &Params) -> Result<Overview, Failure> {
         let state = collector.state().await?;
-        let (histories, groups) =
-            tokio::join!(collector.histories(&state, params.history()), collector.group_list(&state));
+        let (histories, groups, recovery) = tokio::join!(
+            collector.histories(&state, params.history()),
+            collector.group_list(&state),
+            collector.recovery(&state)
+        );
         let _turn = collector.large_tasks.acquire().await;
         let report = &state.report;
         let shards = ShardHealth::of_all(report);
@@ -61,6 +64,9 @@ impl Screen for Overview {
         let zones = state.snapshot.zone_dependencies();
         problems.check_zones(zones.as_deref().unwrap_or_default(), report.rebalancing_paused);
         problems.check_health(&histories);
+        if let Some(recovery) = &recovery {
+            problems.check_recovery(recovery);
+        }
         problems.check_clients(&histories, groups.as_deref().ok());
         let mut problems = problems.found;
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
