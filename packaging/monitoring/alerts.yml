@@ -46,6 +46,14 @@ groups:
           summary: Uploads of {{ $labels.instance }} to the object store fail.
           runbook: docs/runbooks.md#milepostuploadsfail
 
+      # Only the controller has a lag. Without one, MilepostShardWithoutLeader fires.
+      - alert: MilepostArchiveStalled
+        expr: max by (namespace, job) (milepost_archive_lag_seconds) > 60
+        labels: {severity: page}
+        annotations:
+          summary: The log archive is {{ $value | humanizeDuration }} behind.
+          runbook: docs/runbooks.md#milepostarchivestalled
+
       - alert: MilepostZoneBucketUnreachable
         expr: min by (namespace, job, bucket) (milepost_zonal_bucket_available) == 0
         for: 2m

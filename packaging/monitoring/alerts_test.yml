@@ -306,6 +306,23 @@ tests:
               summary: Broker b cannot clean a partition of a compacted topic.
               runbook: docs/runbooks.md#milepostlogcleaningfails
 
+  - name: the archive is stalled while the lag of the controller is above a minute
+    interval: 1m
+    input_series:
+      - {series: 'milepost_archive_lag_seconds{job="m",instance="controller"}', values: 0 60 120 0}
+      - {series: 'milepost_archive_lag_seconds{job="m",instance="b"}', values: 0x3}
+      - {series: 'milepost_archive_lag_seconds{job="other",instance="c"}', values: 2x3}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MilepostArchiveStalled, exp_alerts: []}
+      - eval_time: 2m
+        alertname: MilepostArchiveStalled
+        exp_alerts:
+          - exp_labels: {severity: page, job: m}
+            exp_annotations:
+              summary: The log archive is 2m 0s behind.
+              runbook: docs/runbooks.md#milepostarchivestalled
+      - {eval_time: 3m, alertname: MilepostArchiveStalled, exp_alerts: []}
+
   - name: erasure is late on a broker whose passes do not end
     interval: 1m
     input_series:

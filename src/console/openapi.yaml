@@ -382,7 +382,7 @@ components:
           enum: [needs_upgrade, "off", starting, current, stalled, unknown]
           description: Of the log archive. It is unknown if no controller responds
         oldest_time_ms: { type: [integer, "null"], description: "The oldest restore point, if there is one" }
-        newest_time_ms: { type: [integer, "null"], description: The last segment. An idle cluster writes none }
+        newest_time_ms: { type: [integer, "null"], description: The last segment. It can be old in an idle cluster }
         lag_seconds: { type: [number, "null"], description: How long a round with all shards is overdue }
         absent_shards: { type: array, items: *integer, description: Shards that the last successful round did not reach }
         omits_secrets: { type: boolean, description: "There are users or hidden broker configs, but no archive_key_file" }

@@ -109,7 +109,10 @@ bucket_conflict() {
 
 failing_puts() {
     fail_store put
-    fires MilepostUploadsFail
+    # Without a change, the archive has nothing to write.
+    timeout 5 "$CLUSTER_BIN/milepost" topics alter events-az1 --bootstrap "$CLUSTER_BOOTSTRAP" --config retention.ms=86400000 &&
+        fail "a change was acknowledged without the archive"
+    fires MilepostUploadsFail MilepostArchiveStalled
     repair_store
 }
 

@@ -39,13 +39,13 @@ stop_processes() {
     return 0
 }
 
-# start_load RECORDS_PER_SECOND: a producer and a consumer group in each zone.
+# start_load RECORDS_PER_SECOND [RECORD_BYTES]: a producer and a consumer group in each zone.
 start_load() {
     local zone
     LOAD_PIDS=()
     for zone in az1 az2 az3; do
         clients create "events-$zone" || fail "creating a topic"
-        start_clients produce "events-$zone" "$zone" "$1"
+        start_clients produce "events-$zone" "$zone" "$@"
         LOAD_PIDS+=("$CLIENTS_PID")
         start_clients consume "events-$zone" "$zone"
         LOAD_PIDS+=("$CLIENTS_PID")
