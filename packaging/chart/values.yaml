@@ -31,11 +31,16 @@ listeners:
 # More settings of all brokers, in the format of milepost.toml.
 config: ""
 
-# Disks for Raft logs. They have no records, but a cluster that loses most of them is lost.
+# Disks for Raft logs. They have no records, but a cluster that loses most of them needs a restore.
 disk:
   size: 10Gi
   # By default, the default class of the Kubernetes cluster.
   storageClass: ""
+  # Uses emptyDir instead of volume claims, and sets auto_restore. It cannot be changed by `helm upgrade`.
+  ephemeral: false
+
+# A Secret whose entry `keys` is the archive_key_file. Without it, a restored cluster has no users.
+archiveKeySecret: ""
 
 # The broker divides the memory limit among its caches and buffers.
 resources:

@@ -6,6 +6,7 @@ test_chart() {
     cat >values.yaml <<END
 store: s3://milepost/chart?endpoint=http://$CONTROL_PLANE:9000&region=us-east-1
 credentialsSecret: bucket
+archiveKeySecret: archive-key
 config: allow_store_without_tls = true
 zones: [az1, az2, az3]
 podTopologyLabels: true
@@ -20,12 +21,15 @@ END
     trap '[ $? = 0 ] || kubectl logs --prefix -l app.kubernetes.io/name=milepost --tail -1 >broker.log' EXIT
     {
         kubectl create secret generic bucket --from-literal=AWS_{ACCESS_KEY_ID=key,SECRET_ACCESS_KEY=secret}
+        kubectl create secret generic archive-key --from-literal="keys=$(printf %064d 1)"
         kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
         kubectl create -f - <<<'{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "local"},
             "provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}'
     } >/dev/null
     # The API server checks all objects against its schemas, and refuses unknown fields.
     helm template milepost "$package" --kube-version 1.35.0 -f values.yaml |
+        kubectl create --dry-run=server --validate=strict -f - >/dev/null
+    helm template milepost "$package" --kube-version 1.35.0 -f values.yaml --set disk.ephemeral=true |
         kubectl create --dry-run=server --validate=strict -f - >/dev/null
 
     timed "helm install until all are ready" deploy

@@ -8,7 +8,8 @@ metadata:
 spec:
   serviceName: {{ $name }}-brokers
   replicas: {{ .Values.brokers }}
-  # A restarted broker is not ready without a majority of the others. Upgrades still restart one pod at a time.
+  # A restarted broker is not ready without a majority of the others, and a restored one waits for all.
+  # Upgrades still restart one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
@@ -80,6 +81,14 @@ spec:
             # Clients move to other brokers in this time. Afterwards, connections to the address of the pod would hang.
             - name: MILEPOST_EXIT_DELAY
               value: 5s
+            {{- if .Values.disk.ephemeral }}
+            - name: MILEPOST_AUTO_RESTORE
+              value: "true"
+            {{- end }}
+            {{- if .Values.archiveKeySecret }}
+            - name: MILEPOST_ARCHIVE_KEY_FILE
+              value: /etc/milepost/archive/keys
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -111,17 +120,28 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/milepost}
             - {name: config, mountPath: /etc/milepost/milepost.toml, subPath: milepost.toml}
+            {{- if .Values.archiveKeySecret }}
+            - {name: archive-key, mountPath: /etc/milepost/archive, readOnly: true}
+            {{- end }}
             {{- with .Values.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
+        {{- if .Values.disk.ephemeral }}
+        - {name: data, emptyDir: {sizeLimit: {{ .Values.disk.size }}}}
+        {{- end }}
+        {{- with .Values.archiveKeySecret }}
+        # Mode 0440: the broker refuses a file that other users can read.
+        - {name: archive-key, secret: {secretName: {{ quote . }}, defaultMode: 288}}
+        {{- end }}
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- with .Values.pod }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
+  {{- if not .Values.disk.ephemeral }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -135,6 +155,7 @@ spec:
         resources:
           requests:
             storage: {{ .Values.disk.size }}
+  {{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount
