@@ -47,6 +47,7 @@ nav:
       - docs/migration.md
   - Operate:
       - docs/operations.md
+      - docs/recovery.md
       - docs/console.md
       - docs/cost.md
       - docs/security.md
