@@ -268,3 +268,7 @@ fn unframe(key: &ObjectKey, object: Bytes) -> Result<Bytes, StorageError> {
 fn decode<T: DeserializeOwned>(key: &ObjectKey, content: &[u8]) -> Result<T, StorageError> {
     rmp_serde::from_slice(content).map_err(|e| StorageError::corrupt(key, e))
 }
+
+#[cfg(test)]
+#[path = "bucket_test.rs"]
+mod tests;

@@ -25,3 +25,7 @@ pub(super) fn update(list: &mut BTreeSet<Commit>, prepared: Vec<Commit>, absent:
     list.retain(|commit| !commit.shards.is_disjoint(absent));
     list.extend(prepared.into_iter().filter(|commit| commit.shards.is_disjoint(absent)));
 }
+
+#[cfg(test)]
+#[path = "commit_list_test.rs"]
+mod tests;

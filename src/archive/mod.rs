@@ -17,6 +17,8 @@ mod archiver;
 mod bucket;
 mod checkpoints;
 mod commit_list;
+#[cfg(test)]
+mod golden_test;
 mod prune;
 mod root_state;
 mod segment;

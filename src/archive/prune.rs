@@ -65,3 +65,7 @@ fn has_all_objects(manifest: &Manifest, listed: &BTreeSet<ArchiveObject>) -> boo
             (0..checkpoint.parts).all(|part| listed.contains(&ArchiveObject::part(shard, &checkpoint, part)))
         })
 }
+
+#[cfg(test)]
+#[path = "prune_test.rs"]
+mod tests;

@@ -138,3 +138,7 @@ impl ArchiveBucket {
         Ok(ArchivedRoot { state, lacks_key })
     }
 }
+
+#[cfg(test)]
+#[path = "root_state_test.rs"]
+mod tests;

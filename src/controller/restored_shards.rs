@@ -56,3 +56,7 @@ fn placement(view: &RootState) -> Vec<(ShardId, Vec<NodeId>)> {
     });
     placed.collect()
 }
+
+#[cfg(test)]
+#[path = "restored_shards_test.rs"]
+mod tests;

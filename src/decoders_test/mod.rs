@@ -1,6 +1,7 @@
 //! Fuzz tests of all decoders of untrusted bytes: none panics, and none allocates more than a multiple of its input.
 //! For a longer run: `DECODER_ROUNDS=100000 cargo test --lib decoders_test -- --nocapture`.
 
+mod archive;
 mod client_bytes;
 mod extents;
 mod internal_bytes;

@@ -113,3 +113,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Cycle> {
     let referenced = ReferencedObjects::read(&mut VarintReader::new(&referenced)).ok()?;
     Some(Cycle { started, archived, settled, referenced, referenced_bytes: 0, listed: ReferencedObjects::default() })
 }
+
+#[cfg(test)]
+#[path = "restore_window_test.rs"]
+mod tests;

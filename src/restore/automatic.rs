@@ -88,3 +88,7 @@ fn has_lost_majority(
         voters.contains(&own) && voters.into_iter().filter(|node| !is_lost(*node)).count() * 2 <= count
     })
 }
+
+#[cfg(test)]
+#[path = "automatic_test.rs"]
+mod tests;

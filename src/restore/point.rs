@@ -98,3 +98,7 @@ impl Restore<'_> {
         Ok(state)
     }
 }
+
+#[cfg(test)]
+#[path = "point_test.rs"]
+mod tests;

@@ -45,6 +45,8 @@ mod limits_test;
 #[cfg(test)]
 mod object_compaction_test;
 #[cfg(test)]
+mod restore_test;
+#[cfg(test)]
 mod state_test;
 #[cfg(test)]
 mod transactions_test;

@@ -81,3 +81,7 @@ async fn read_or_write(store: &dyn ObjectStore, key: &ObjectKey, bytes: Bytes) -
         result => result,
     }
 }
+
+#[cfg(test)]
+#[path = "contested_test.rs"]
+mod tests;

@@ -140,3 +140,7 @@ impl ObjectStore for FencedStore {
         self.store.request_counters()
     }
 }
+
+#[cfg(test)]
+#[path = "fence_test.rs"]
+mod tests;

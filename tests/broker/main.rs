@@ -36,6 +36,7 @@ mod quotas;
 mod races;
 mod read_committed;
 mod reassignments;
+mod restore;
 mod schema_registry;
 mod share_delivery;
 mod share_group_ids;

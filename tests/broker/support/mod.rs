@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster;
+pub mod gated_store;
 pub mod share_member;
 mod topic;
 pub mod transactional_client;

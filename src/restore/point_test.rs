@@ -1,0 +1,83 @@
+use std::sync::Arc;
+
+use super::*;
+use crate::archive::{ArchiveBucket, ArchiveKeys, Segment, ShardLog};
+use crate::config::{Cli, CliCommand, Config};
+use crate::metadata::{Checkpoint, Incarnation};
+use crate::restore::RestoreOptions;
+use crate::shard::{CreatePartitions, ShardEntry};
+use crate::storage::{InMemoryStore, ObjectPaths};
+
+const SHARD: ShardId = ShardId(1);
+const FIRST: SegmentId = SegmentId { term: 1, time: 10, number: 1 };
+const SECOND: SegmentId = SegmentId { term: 2, time: 20, number: 2 };
+
+fn bucket() -> ArchiveBucket {
+    ArchiveBucket::new(Arc::new(InMemoryStore::new()), &ObjectPaths::new("c", 1).unwrap(), Incarnation::FIRST)
+}
+
+/// Creates a partition. Its slot shows the order of the entries.
+fn entry(index: u64) -> ArchivedEntry {
+    let create = CreatePartitions { partitions: vec![index as i32], ..CreatePartitions::default() };
+    ArchivedEntry { index, term: 1, payload: ShardEntry::CreatePartitions(create).encode().to_vec() }
+}
+
+fn state(indexes: &[u64]) -> ShardState {
+    let mut state = ShardState::default();
+    for index in indexes {
+        state.apply(1, &entry(*index).payload).unwrap();
+    }
+    state
+}
+
+/// Stores [`FIRST`] or a successor of it.
+async fn put(bucket: &ArchiveBucket, id: SegmentId, indexes: &[u64], checkpoint: Option<Checkpoint>) {
+    let mut log = ShardLog { index: *indexes.last().unwrap(), entries_from: Some(FIRST), ..ShardLog::default() };
+    if let Some(checkpoint) = checkpoint {
+        log.set_checkpoint(checkpoint);
+    }
+    let previous = if id == FIRST { SegmentId::default() } else { FIRST };
+    let manifest = Manifest { id, previous, shards: [(SHARD, log)].into(), ..Manifest::default() };
+    let entries = BTreeMap::from([(SHARD, indexes.iter().copied().map(entry).collect())]);
+    bucket.put_segment(&Segment { manifest, entries }).await.unwrap();
+}
+
+async fn load_newest(bucket: ArchiveBucket) -> ShardState {
+    let cli = <Cli as clap::Parser>::try_parse_from(["milepost", "serve", "--data-dir=unused"]).unwrap();
+    let CliCommand::Serve(args) = cli.command else { unreachable!("the command is serve") };
+    let restore = Restore {
+        paths: bucket.paths.clone(),
+        bucket,
+        cluster_id: "c".into(),
+        keys: ArchiveKeys::default(),
+        config: &Config::load_from(*args, []).unwrap(),
+        options: &RestoreOptions::default(),
+        progress: &|_| {},
+    };
+    let segments = restore.segments().await.unwrap();
+    let mut point = restore.load_point(*segments.last().unwrap(), &segments).await.unwrap();
+    restore.load_shard(&mut point, SHARD).await.unwrap()
+}
+
+#[tokio::test]
+async fn any_checkpoint_plus_its_entries_has_the_digest_of_the_later_state() {
+    let indexes = [1, 2, 3, 4, 5];
+    for index in 0..=indexes.len() {
+        let (bucket, mut checkpoint) = (bucket(), Checkpoint::new(index as u64, FIRST));
+        for part in state(&indexes[..index]).to_snapshot().chunks(50) {
+            bucket.extend_checkpoint(SHARD, &mut checkpoint, part).await.unwrap();
+        }
+        put(&bucket, FIRST, &indexes[..3], None).await;
+        put(&bucket, SECOND, &indexes[3..], Some(checkpoint)).await;
+        assert_eq!(load_newest(bucket).await.digest(), state(&indexes).digest(), "checkpoint at {index}");
+    }
+}
+
+#[tokio::test]
+async fn a_later_segment_of_a_former_controller_is_ignored() {
+    let bucket = bucket();
+    put(&bucket, FIRST, &[1], None).await;
+    put(&bucket, SECOND, &[2], None).await;
+    put(&bucket, SegmentId { term: 1, time: 30, number: 3 }, &[2, 3], None).await;
+    assert_eq!(load_newest(bucket).await.digest(), state(&[1, 2]).digest());
+}

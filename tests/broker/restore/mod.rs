@@ -1,0 +1,10 @@
+//! The log archive, and restores of a cluster from its bucket.
+//!
+//! Rounds of the archive run only on request here. A crash is a copy of the bucket that is taken while the broker runs.
+
+mod archive;
+mod command;
+mod harness;
+mod records;
+mod secrets;
+mod transactions;

@@ -1,0 +1,152 @@
+//! A restore has each transaction whole or not at all, and each acknowledged commit.
+
+use milepost::protocol::ErrorCode;
+use milepost::restore::RestoreOptions;
+use milepost::storage::ObjectStore;
+use milepost::types::Producer;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::harness::{ARCHIVE_ENABLE, Broker, Bucket, accept_loss, execute};
+use crate::support::transactional_client::TransactionalClient;
+use crate::support::{TOPIC, TestClient, TestTopic, wait_for_metadata, wait_until};
+
+const CONCURRENT: i16 = ErrorCode::ConcurrentTransactions as i16;
+
+async fn with_producer() -> (Broker, Producer) {
+    let mut broker = Bucket::new().create("").await;
+    broker.find_coordinators().await;
+    let producer = broker.client.init(5, "x", None).await.unwrap();
+    broker.archive().await;
+    (broker, producer)
+}
+
+/// The first broker has the coordinators and the topic `output`. [`TOPIC`] is in another shard, which needs both.
+async fn two_brokers() -> (Broker, Broker) {
+    let bucket = Bucket::new();
+    let mut first = bucket.start().await;
+    first.client.create_topic("output", 1).await;
+    first.find_coordinators().await;
+    let seeds = format!("--seeds={}", first.server.cluster().node().listen_addr());
+    let second = bucket.with_flags(&["--broker-id=1", &seeds]).start().await;
+    wait_for_metadata(&first.server, |view| view.brokers().filter(|broker| broker.alive).count() == 2).await;
+    TestTopic::create_replicated(&mut first.client, 1, 2, &[("retention.ms", "-1")]).await;
+    (first, second)
+}
+
+/// Commits a transaction with a partition of this topic.
+async fn commit(client: &mut TestClient, id: &'static str, topic: &'static str) -> Result<Producer, i16> {
+    let producer = client.init(4, id, None).await.unwrap();
+    assert_eq!(client.add_partition(3, id, producer, topic).await, 0);
+    client.end(3, id, producer, true).await
+}
+
+/// Whether each marker of [`TOPIC`] is a commit.
+fn markers(broker: &Broker) -> Vec<bool> {
+    broker.partition().pointers.iter().filter_map(|pointer| Some(pointer.control?.commit)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_is_prepared_during_a_round_waits_for_the_next() {
+    let (mut broker, producer) = with_producer().await;
+    let mut segments = broker.bucket.hold_segments();
+    broker.client.produce(12, "x", producer, 0).await.unwrap();
+    broker.request_round().await;
+    let running = segments.request().await;
+    let mut other = TestClient::connect(&broker.server).await;
+    let end_round = async {
+        wait_until("the entry", async || other.describe("x").await.transaction_state.as_str() == "PrepareCommit").await;
+        running.release();
+    };
+    let (ended, ()) = tokio::join!(broker.client.end(5, "x", producer, true), end_round);
+    assert_eq!(ended, Err(CONCURRENT));
+    assert!(markers(&broker).is_empty());
+    assert_eq!(broker.bucket.verify().await.transactions_committed, 0);
+
+    drop(segments);
+    broker.client.wait_for_completion("x").await;
+    let broker = broker.crash().await.restore().await;
+    assert_eq!(markers(&broker), [true]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_archives_the_shards_that_it_has_only_read() {
+    let (mut first, second) = two_brokers().await;
+    first.write("ab").await;
+    commit(&mut first.client, "x", "output").await.unwrap();
+    let report = first.bucket.verify().await;
+    assert_eq!((report.objects_referenced, report.tail_records), (2, 0));
+    tokio::join!(first.stop(), second.stop());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_absent_shard_delays_only_its_own_transactions() {
+    let (mut first, second) = two_brokers().await;
+    second.stop().await;
+    assert_eq!(commit(&mut first.client, "x", TOPIC).await, Err(CONCURRENT));
+    commit(&mut first.client, "y", "output").await.unwrap();
+    first.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archive_that_begins_while_markers_are_in_flight_is_restorable_when_it_has_their_shards() {
+    let (mut first, second) = two_brokers().await;
+    first.set_broker_config(ARCHIVE_ENABLE, "false").await;
+    let config = second.stop().await;
+    commit(&mut first.client, "x", TOPIC).await.unwrap();
+    first.set_broker_config(ARCHIVE_ENABLE, "true").await;
+    first.bucket.copy().await.expect_refusal(execute(), "has not reached all shards").await;
+
+    let second = first.bucket.start_with(config).await;
+    first.client.wait_for_completion("x").await;
+    wait_until("a restore point", async || {
+        first.archive().await;
+        first.bucket.run(RestoreOptions::default()).await.unwrap().losses.is_empty()
+    })
+    .await;
+    tokio::join!(first.stop(), second.stop());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_producer_with_an_unarchived_epoch_cannot_commit_half_a_transaction() {
+    let (mut broker, _) = with_producer().await;
+    let _segments = broker.bucket.hold_segments();
+    let producer = broker.client.init(5, "x", None).await.unwrap();
+    broker.client.produce(12, "x", producer, 0).await.unwrap();
+    let mut broker = broker.crash().await.restore().await;
+    wait_until("the coordinator", async || broker.client.describe("x").await.error_code == 0).await;
+    assert!(broker.client.describe("x").await.producer_id.0 > producer.id);
+    assert!(broker.client.produce(12, "x", producer, 2).await.is_err());
+    assert_eq!(broker.client.end(5, "x", producer, true).await, Err(ErrorCode::InvalidProducerIdMapping.code()));
+    broker.expect_records_and_stop("").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_with_any_subset_of_the_newest_objects_has_whole_transactions() {
+    let (mut broker, mut producer) = with_producer().await;
+    let copied = broker.bucket.keys("").await;
+    for number in 1..=4 {
+        broker.client.produce(12, "x", producer, 0).await.unwrap();
+        broker.archive().await;
+        assert_eq!(broker.client.commit_offset(5, "x", producer, "g", number).await, 0);
+        producer = broker.client.end(5, "x", producer, true).await.unwrap();
+        broker.client.wait_for_completion("x").await;
+    }
+    let source = broker.crash().await;
+    for seed in 0..6 {
+        let (copy, mut random) = (source.copy().await, StdRng::seed_from_u64(seed));
+        let mut missing = copy.keys("").await;
+        missing.retain(|key| !copied.contains(key) && random.random_bool(0.06 * seed as f64));
+        copy.store.delete(&missing).await.unwrap();
+        let report = copy.run(RestoreOptions { offset_gap: Some(1000), ..accept_loss() }).await.unwrap();
+        assert_eq!(report.objects_missing, 0, "without {missing:?}");
+        let mut broker = copy.start().await;
+        broker.find_coordinators().await;
+        let commits = markers(&broker).into_iter().filter(|commit| *commit).count() as i64;
+        assert_eq!(broker.client.fetch_offset("g").await.max(0), commits, "without {missing:?}");
+        assert_eq!(broker.read(0).await.matches("key").count(), 2 * markers(&broker).len(), "without {missing:?}");
+        assert!(commits == 4 || !missing.is_empty());
+        broker.stop().await;
+    }
+}
