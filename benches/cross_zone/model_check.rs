@@ -59,7 +59,9 @@ fn cluster(row: &MeasuredRow) -> Option<ClusterSpec> {
     }
     let partitions = name.split_whitespace().next().and_then(|count| count.parse().ok()).unwrap_or(16.0);
     let brokers = if name.contains("two brokers a zone") { 6.0 } else { 3.0 };
-    let object_bytes = if row.store_puts > 0.0 { row.produced_bytes / row.store_puts } else { f64::INFINITY };
+    // One PUT a second is a segment of the log archive.
+    let objects = row.store_puts - row.seconds;
+    let object_bytes = if objects > 0.0 { row.produced_bytes / objects } else { f64::INFINITY };
     let readers = if letter == "d" { 3.0 } else { 1.0 };
     let bytes_per_second = row.produced_bytes / row.seconds;
     Some(ClusterSpec {

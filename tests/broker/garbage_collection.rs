@@ -1,10 +1,12 @@
 //! Garbage collection and retention continue while requests, shards and brokers fail.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use milepost::broker::BrokerServer;
+use milepost::metadata::{ConfigResourceId, RootEntry};
 use milepost::storage::fault::StoreOperation::{Delete, Get, Head, List, Now, Put};
 use milepost::storage::fault::{FaultyStore, StoreFault};
 use milepost::storage::{InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectPaths, ObjectStore, list_pages};
@@ -135,6 +137,10 @@ async fn garbage_is_deleted_from_a_store_without_room_for_a_claim() {
     let store = Arc::new(FaultyStore::new(objects.clone(), 1));
     let broker = start_broker_with_store(store.clone(), dir.path(), FAST).await.unwrap();
     store.inject_at_rate(Put, 1.0, StoreFault::Full);
+    // The log archive keeps all objects until it can be written, or is switched off.
+    let after = [("milepost.archive.enable".to_owned(), "false".to_owned())].into();
+    let off = RootEntry::AlterConfigs { resource: ConfigResourceId::AllBrokers, before: Default::default(), after };
+    broker.cluster().propose(off, Duration::from_secs(30)).await.unwrap();
     put_orphans(&*objects, &broker, 0, 1).await;
     wait_until("garbage collection", async || keys(&*objects, "/wal/").await.is_empty()).await;
     broker.shut_down().await;
