@@ -19,7 +19,7 @@ use crate::metadata::{Deletion, MetadataError, RootEntry, RootRejection, RootSta
 use crate::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode};
 use crate::runtime::now_ms;
 use crate::security::{Operation, Permissions, Resource};
-use crate::types::{FormatLevel, Timestamp};
+use crate::types::FormatLevel;
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
 const QUOTA_EXCEEDED_SINCE: i16 = 5;
@@ -152,8 +152,9 @@ pub(super) async fn delete(
         RootEntry::DeleteTopic { topic: topic.id, epoch }
     } else {
         let time = now_ms();
-        let purge_time = time + retention.min(RETENTION_MAX).as_millis() as Timestamp;
-        RootEntry::DeleteAndRetainTopic { topic: topic.id, epoch, deletion: Deletion { time, purge_time } }
+        let retention_ms = retention.min(RETENTION_MAX).as_millis() as i64;
+        let deletion = Deletion { time, retention_ms, purge_time: time + retention_ms };
+        RootEntry::DeleteAndRetainTopic { topic: topic.id, epoch, deletion }
     };
     // Metadata that includes this entry does not contain the topic any more, so the shards are not waited for.
     match admin.propose(entry, deadline).await {

@@ -314,7 +314,7 @@ pub enum RootRejection {
     BrokerAlive,
     #[error(
         "without this broker a shard may lose its majority of replicas: wait until moves in progress have finished, \
-         start the other brokers, or delete its topics"
+         start the other brokers, or delete its topics with `milepost topics delete --purge`"
     )]
     #[serde(rename = "LastReplicas")]
     MajorityWouldBeLost,

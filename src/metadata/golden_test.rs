@@ -193,7 +193,7 @@ const SEGMENT: SegmentId = SegmentId { term: 3, time: 1_700_000_000_000, number:
 /// The entries of the log archive, of restores and of deleted topics. They follow [`entries`] and a restore.
 fn recovery_entries() -> Vec<RootEntry> {
     let [live, later] = [1, 3].map(|id| TopicId::from_bytes([id; 16]));
-    let deletion = Deletion { time: SEGMENT.time, purge_time: SEGMENT.time + 1 };
+    let deletion = Deletion { time: SEGMENT.time, retention_ms: 1, purge_time: SEGMENT.time + 1 };
     let advance = |phase| {
         let (horizon, round) = (SegmentId { number: 200, ..SEGMENT }, RoundId { term: 4, number: 500 });
         RootEntry::AdvanceArchive(ArchiveHead { segment: SEGMENT, horizon, phase, round, absent: [ShardId(2)].into() })

@@ -216,7 +216,8 @@ impl Coordinator for GroupCoordinator {
         let mut expired: Vec<GroupExpiration> = Vec::new();
         let mut bytes = 0;
         for (slot, id, group) in groups {
-            if let Some(expiration) = self.manager.expired_offsets(clock_ms, (slot, &id, &group), &topic_name) {
+            let expiration = self.manager.expired_offsets(clock_ms, (slot, &id, &group), &topic_name);
+            if let Some(expiration) = expiration.and_then(|expiration| without_retained_topics(expiration, root)) {
                 bytes += id.len() + 2 * expiration.partitions.len();
                 expired.push(expiration);
             }
@@ -232,6 +233,14 @@ impl Coordinator for GroupCoordinator {
         }
         true
     }
+}
+
+/// The offsets of a topic that can be undeleted do not expire: no subscription can keep them meanwhile.
+fn without_retained_topics(mut expiration: GroupExpiration, root: &RootState) -> Option<GroupExpiration> {
+    let count = expiration.partitions.len();
+    expiration.partitions.retain(|partition| !root.is_retained(partition.topic));
+    expiration.removes_group &= expiration.partitions.len() == count;
+    (expiration.removes_group || !expiration.partitions.is_empty()).then_some(expiration)
 }
 
 /// Converts the outcome of an applied entry to an error code for members (Kafka:

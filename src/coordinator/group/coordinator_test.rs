@@ -5,7 +5,7 @@ use crate::commit::Sequencers;
 use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
 use crate::coordinator::group::test_harness::test_config;
 use crate::coordinator::group::{GroupConfig, GroupCoordinators};
-use crate::metadata::{NewTopic, RootEntry, sample};
+use crate::metadata::{Deletion, NewTopic, RootEntry, sample};
 use crate::replica::ShardReplica;
 use crate::shard::CreatePartitions;
 use crate::shard::group::CommittedOffset;
@@ -92,4 +92,20 @@ async fn one_sweep_removes_any_number_of_expired_groups() {
     println!("{GROUPS} groups removed in {:?}", started.elapsed());
     assert_eq!(count(), 0);
     cluster.node().shutdown().await;
+}
+
+#[test]
+fn the_offsets_of_a_retained_topic_do_not_expire() {
+    let mut root = sample::cluster(&["a"]);
+    let retained = Partition { topic: sample::topic(&mut root, "t", 1, 1, 1), index: 0 };
+    let active = Partition { topic: sample::topic(&mut root, "u", 2, 1, 1), index: 0 };
+    let deletion = Deletion { time: 0, retention_ms: 1, purge_time: 1 };
+    root.apply(RootEntry::DeleteAndRetainTopic { topic: retained.topic, epoch: LeaderEpoch(0), deletion });
+    let expire = |partitions| {
+        let all = GroupExpiration { slot: Slot(0), group_id: "g".into(), partitions, until_ms: 0, removes_group: true };
+        without_retained_topics(all, &root).map(|rest| (rest.partitions, rest.removes_group))
+    };
+    assert_eq!(expire(vec![retained]), None);
+    assert_eq!(expire(vec![retained, active]), Some((vec![active], false)));
+    assert_eq!(expire(Vec::new()), Some((Vec::new(), true)));
 }

@@ -27,6 +27,8 @@ const PURGED_TOPICS_MAX: usize = 10_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
     pub(crate) time: Timestamp,
+    pub(crate) retention_ms: i64,
+    /// `retention_ms` after the deletion, or after the latest restore.
     pub(crate) purge_time: Timestamp,
 }
 
@@ -54,13 +56,14 @@ impl RootState {
         };
         // Garbage collection and the log archive need every shard that has partitions.
         let lost: BTreeSet<ShardId> = self.shards.keys().copied().filter(|id| self.is_shard_lost(*id)).collect();
-        let mut excess = self.excess();
+        let droppable = self.droppable_shards();
+        let mut excess = self.excess(&droppable);
         if lost.is_empty() && excess == [0; 4] && recovery.retained.values().all(|deletion| now < deletion.purge_time) {
             return Vec::new();
         }
         let mut purged = Vec::new();
         for (topic, deletion) in self.retained_topics() {
-            let remaining = self.excess_without(excess, topic);
+            let remaining = excess_without(excess, topic, &droppable);
             if deletion.purge_time <= now || remaining != excess || topic.placement.iter().any(|id| lost.contains(id)) {
                 purged.push((topic.id, deletion));
                 excess = remaining;
@@ -71,7 +74,7 @@ impl RootState {
     }
 
     /// The topics, partitions, bytes of configs and shards above [`LIMIT_PERCENT`], once the purged topics are removed.
-    fn excess(&self) -> [usize; 4] {
+    fn excess(&self, droppable: &BTreeSet<ShardId>) -> [usize; 4] {
         let partitions = self.shards().map(|shard| shard.partition_count as usize).sum();
         let limits = [
             (self.topics.len(), TOPICS_MAX),
@@ -82,14 +85,20 @@ impl RootState {
         let excess = limits.map(|(used, max)| used.saturating_sub(max / 100 * LIMIT_PERCENT));
         self.pending_topics()
             .filter(|topic| topic.deleting)
-            .fold(excess, |excess, topic| self.excess_without(excess, topic))
+            .fold(excess, |excess, topic| excess_without(excess, topic, droppable))
     }
 
-    fn excess_without(&self, excess: [usize; 4], topic: &Topic) -> [usize; 4] {
-        let is_manual = |id: &&ShardId| self.shard(**id).is_some_and(|shard| shard.manually_placed);
-        let shards: BTreeSet<&ShardId> = topic.placement.iter().filter(is_manual).collect();
-        let freed = [1, topic.placement.len(), bytes_of(&topic.configs), shards.len()];
-        std::array::from_fn(|limit| excess[limit].saturating_sub(freed[limit]))
+    /// The shards that only deleted topics keep. Empty far from the limit of shards, because this reads all topics.
+    fn droppable_shards(&self) -> BTreeSet<ShardId> {
+        if self.shards.len() <= SHARDS_MAX / 100 * LIMIT_PERCENT {
+            return BTreeSet::new();
+        }
+        let mut shards: BTreeSet<ShardId> =
+            self.shards().filter(|shard| shard.manually_placed).map(|shard| shard.id).collect();
+        for shard in self.topics().filter(|topic| !topic.deleting).flat_map(|topic| &topic.placement) {
+            shards.remove(shard);
+        }
+        shards
     }
 
     pub(super) fn retain_topic(&mut self, id: TopicId, epoch: LeaderEpoch, deletion: Deletion) -> RootResponse {
@@ -133,6 +142,18 @@ impl RootState {
         })
     }
 
+    /// Otherwise a topic that a restore brings back could be purged before anybody can undelete it.
+    pub(super) fn restart_retention(&mut self, now: Timestamp) {
+        let retained: Vec<_> =
+            self.retained_topics().into_iter().map(|(topic, deletion)| (topic.id, deletion)).collect();
+        for (id, deletion) in retained {
+            self.set_deletion(
+                id,
+                Some(Deletion { purge_time: now.max(deletion.time) + deletion.retention_ms, ..deletion }),
+            );
+        }
+    }
+
     pub(super) fn set_deletion(&mut self, id: TopicId, deletion: Option<Deletion>) {
         if let Some(deletion) = deletion {
             self.recovery.get_or_insert_default().retained.insert(id, Arc::new(deletion));
@@ -140,6 +161,12 @@ impl RootState {
             recovery.retained.remove(&id);
         }
     }
+}
+
+fn excess_without(excess: [usize; 4], topic: &Topic, droppable: &BTreeSet<ShardId>) -> [usize; 4] {
+    let shards: BTreeSet<ShardId> = topic.placement.iter().copied().filter(|id| droppable.contains(id)).collect();
+    let freed = [1, topic.placement.len(), bytes_of(&topic.configs), shards.len()];
+    std::array::from_fn(|limit| excess[limit].saturating_sub(freed[limit]))
 }
 
 #[cfg(test)]

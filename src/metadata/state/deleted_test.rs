@@ -13,7 +13,7 @@ fn cluster_with_topic() -> (RootState, TopicId) {
 
 /// Retains the topic for 100 ms. Its highest leader epoch equals `time`.
 fn delete(state: &mut RootState, topic: TopicId, time: i32) -> Vec<(TopicId, Deletion)> {
-    let deletion = Deletion { time: time.into(), purge_time: (time + 100).into() };
+    let deletion = Deletion { time: time.into(), retention_ms: 100, purge_time: (time + 100).into() };
     state.apply(RootEntry::DeleteAndRetainTopic { topic, epoch: LeaderEpoch(time), deletion });
     vec![(topic, deletion)]
 }
@@ -82,11 +82,15 @@ fn a_lost_shard_ends_the_retention_but_a_stopped_or_restored_one_does_not() {
     let deleted = delete(&mut state, topic, 1);
     let mut restored = state.clone();
     let checkpoint = Checkpoint { index: 1, started: SegmentId::default(), unique: 1, parts: 1, bytes: 1 };
-    restored.complete_restore(SegmentId::default(), &[(ShardId(1), checkpoint)].into());
-    assert!(restored.is_retained(topic) && restored.topics_to_purge(2).is_empty());
+    restored.complete_restore(SegmentId { time: 500, ..SegmentId::default() }, &[(ShardId(1), checkpoint)].into());
+    assert_eq!([599, 600].map(|now| restored.topics_to_purge(now).len()), [0, 1], "the retention begins again");
     let epoch = sample::stop(&mut state, BrokerId(0));
     assert_eq!(state.topics_to_purge(2), []);
-    assert_eq!(state.apply(RootEntry::RemoveBroker { broker: BrokerId(0), epoch }), RootResponse::Done);
+    let removed = state.apply(RootEntry::RemoveBroker { broker: BrokerId(0), epoch });
+    assert_eq!(removed, RootResponse::Rejected(RootRejection::MajorityWouldBeLost));
+    // The brokers of `sample` support only the first level.
+    state.features.clear();
+    sample::join_with_directory(&mut state, 0, "a", "empty");
     assert_eq!(state.topics_to_purge(2), deleted);
     assert_eq!(undelete(&mut state, topic, "t"), UNKNOWN);
 }
@@ -103,4 +107,19 @@ fn near_a_limit_only_the_oldest_topics_that_make_room_are_purged() {
     assert_eq!(state.topics_to_purge(3), topics);
     state.apply(RootEntry::PurgeTopics { topics });
     assert_eq!(state.topics_to_purge(3), []);
+}
+
+#[test]
+fn near_the_limit_of_shards_a_topic_stays_if_an_active_one_needs_its_shard() {
+    let mut state = sample::brokers(&["a", "b"]);
+    sample::assigned_topic(&mut state, "active", 1, vec![sample::nodes([1])]);
+    let sharing = sample::assigned_topic(&mut state, "sharing", 2, vec![sample::nodes([1])]);
+    let alone = sample::assigned_topic(&mut state, "alone", 3, vec![sample::nodes([2])]);
+    let voters = sample::nodes([1, 2]);
+    while state.shards.len() < SHARDS_MAX {
+        state.create_shard(voters.clone(), voters[0], true);
+    }
+    delete(&mut state, sharing, 1);
+    let purged = delete(&mut state, alone, 2);
+    assert_eq!(state.topics_to_purge(3), purged);
 }

@@ -45,9 +45,9 @@ impl RootState {
         self.topics().map(|topic| topic.placement.iter().filter(|id| **id == shard).count()).sum()
     }
 
-    /// The shard has partitions of topics that are not being deleted.
+    /// The shard has partitions of topics that are not deleted, or can be undeleted.
     pub(super) fn has_active_partitions(&self, shard: ShardId) -> bool {
-        self.topics().any(|topic| !topic.deleting && topic.placement.contains(&shard))
+        self.topics().any(|topic| (!topic.deleting || self.is_retained(topic.id)) && topic.placement.contains(&shard))
     }
 
     /// Every voter set that the Raft group may have now keeps a majority of existing nodes, not counting `without`.

@@ -224,6 +224,7 @@ impl RootState {
             shard.serving.clear();
             shard.load.clear();
         }
+        self.restart_retention(segment.time);
         self.brokers.clear();
         self.directories.clear();
         self.rebuild_indexes();
