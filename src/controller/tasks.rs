@@ -355,6 +355,11 @@ impl ControllerTerm {
             })
         };
         self.send_entries(topic, create).await?;
+        // The topic may be an undeleted one, whose partitions exist with a lower base.
+        if topic.live_partitions == 0 && topic.epoch_base.0 > 0 && !self.cluster.view().format_level().is_first() {
+            let raise = |_| ShardEntry::RaiseEpochBase { topic: topic.id, epoch_base: topic.epoch_base };
+            self.send_entries(topic, raise).await?;
+        }
         // A restore finds records only for partitions that the archive has.
         let shards = Vec::from_iter(BTreeSet::from_iter(topic.placement.iter().copied()));
         timeout(STEP_TIMEOUT, self.cluster.wait_for_archive(&shards))

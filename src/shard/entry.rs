@@ -63,13 +63,17 @@ pub enum ShardEntry {
         clock_ms: u64,
     },
     AdvanceErasure(AdvanceErasure),
+    /// Raises the leader epochs of an undeleted topic above those that its name had meanwhile.
+    RaiseEpochBase {
+        topic: TopicId,
+        epoch_base: LeaderEpoch,
+    },
     /// Changes only the format level of the state.
     #[cfg(feature = "test-format-level")]
     Test,
 }
 
-/// Creates partitions of one topic in this shard. Existing partitions only get a higher `epoch_base`, which happens
-/// when their topic is undeleted, so from the second format level on.
+/// Creates partitions of one topic in this shard. Existing partitions are not changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CreatePartitions {
     pub topic: TopicId,
@@ -129,6 +133,11 @@ impl ShardEntry {
             ShardEntry::DeleteTopic { topic } => {
                 entry_kind::put(&mut out, entry_kind::DELETE_TOPIC);
                 out.put_slice(topic.as_bytes());
+            }
+            ShardEntry::RaiseEpochBase { topic, epoch_base } => {
+                entry_kind::put(&mut out, entry_kind::RAISE_EPOCH_BASE);
+                out.put_slice(topic.as_bytes());
+                varint::put_signed(&mut out, (*epoch_base).into());
             }
             ShardEntry::FenceBrokers(fences) => {
                 entry_kind::put(&mut out, entry_kind::FENCE_BROKERS);
@@ -217,6 +226,10 @@ impl ShardEntry {
                 no_predecessor_in_flight: r.byte()? != 0,
             }),
             entry_kind::DELETE_TOPIC => ShardEntry::DeleteTopic { topic: TopicId::from_bytes(r.array()?) },
+            entry_kind::RAISE_EPOCH_BASE => ShardEntry::RaiseEpochBase {
+                topic: TopicId::from_bytes(r.array()?),
+                epoch_base: LeaderEpoch(r.signed_int()?),
+            },
             entry_kind::FENCE_BROKERS => {
                 ShardEntry::FenceBrokers((0..r.count(3)?).map(|_| BrokerFence::read(&mut r)).collect::<Result<_, _>>()?)
             }

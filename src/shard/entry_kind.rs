@@ -33,6 +33,7 @@ pub const TRANSACTION_BATCH: u8 = 49;
 pub const REJECT_NEW_PRODUCERS: u8 = 50;
 pub const COMPLETE_CLEANING: u8 = 51;
 pub const ADVANCE_ERASURE: u8 = 52;
+pub const RAISE_EPOCH_BASE: u8 = 53;
 #[cfg(feature = "test-format-level")]
 pub const TEST: u8 = 255;
 
@@ -75,7 +76,7 @@ pub fn min_level(kind: u8, version: u8) -> Option<FormatLevel> {
             | COMPLETE_CLEANING,
             1,
         ) => Some(FormatLevel::FIRST),
-        (ADVANCE_ERASURE, 1) => Some(FormatLevel::SECOND),
+        (ADVANCE_ERASURE | RAISE_EPOCH_BASE, 1) => Some(FormatLevel::SECOND),
         #[cfg(feature = "test-format-level")]
         (TEST, 1) => Some(FormatLevel::TEST),
         _ => None,

@@ -380,6 +380,23 @@ fn the_progress_of_erasure_keeps_its_bytes_in_entries_and_snapshots() {
 }
 
 #[test]
+fn the_entry_that_raises_leader_epochs_keeps_its_bytes_and_lowers_none() {
+    let raise = |base| ShardEntry::RaiseEpochBase { topic: topic(1), epoch_base: LeaderEpoch(base) }.encode();
+    let create = |base| {
+        let epoch_base = LeaderEpoch(base);
+        let create = CreatePartitions { topic: topic(1), partitions: vec![0], epoch_base, log_append_time: false };
+        ShardEntry::CreatePartitions(create).encode()
+    };
+    golden::check("shard/raise_epoch_base", &raise(7));
+    assert!(!ShardEntry::min_level(&raise(7)).unwrap().is_first());
+    let mut state = ShardState::default();
+    for (entry, base) in [(create(2), 2), (create(9), 2), (raise(7), 7), (raise(3), 7)] {
+        state.apply(TERM, &entry).unwrap();
+        assert_eq!(state.partition(&at(1, 0)).unwrap().epoch_base, LeaderEpoch(base));
+    }
+}
+
+#[test]
 fn commit_results_keep_their_bytes() {
     let rejections = [
         Rejection::UnknownPartition,

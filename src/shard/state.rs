@@ -79,6 +79,12 @@ impl ShardState {
             ShardEntry::Append { append_time, append } => self.append(&append, append_time, term, &mut effect),
             ShardEntry::ReleaseHeldBatches(release) => self.release_held_batches(release, term, &mut effect),
             ShardEntry::DeleteTopic { topic } => self.delete_topic(topic, &mut effect),
+            ShardEntry::RaiseEpochBase { topic, epoch_base } => {
+                for slot in self.slots.of_topic(topic) {
+                    let partition = self.partition_mut(slot).expect("the slot of a partition");
+                    partition.epoch_base = partition.epoch_base.max(epoch_base);
+                }
+            }
             ShardEntry::FenceBrokers(fences) => self.fence_brokers(&fences),
             ShardEntry::ExpireProducers { before, slots } => self.expire_producers(before, &slots, &mut effect),
             ShardEntry::RejectNewProducers(reject) => self.rejects_new_producers = reject,
@@ -263,8 +269,7 @@ impl ShardState {
     fn create_partitions(&mut self, create: &CreatePartitions) {
         let share_groups = self.share_partitions.groups_in_slots(self.slots.of_topic(create.topic).into_iter());
         for id in create.partition_ids() {
-            if let Some(existing) = self.slots.get(&id).and_then(|slot| self.partition_mut(slot)) {
-                existing.epoch_base = existing.epoch_base.max(create.epoch_base);
+            if self.slots.get(&id).is_some() {
                 continue;
             }
             let slot = self.next_slot;

@@ -160,6 +160,9 @@ fn describe(entry: ShardEntry) -> (&'static str, Value) {
         ShardEntry::SetTimestampType { topic, log_append_time, revision: change } => {
             ("stamping", json!({ "topic": topic.to_string(), "stamped": log_append_time, "change": change }))
         }
+        ShardEntry::RaiseEpochBase { topic, epoch_base } => {
+            ("raise_epoch_base", json!({ "topic": topic.to_string(), "epoch_base": epoch_base }))
+        }
         ShardEntry::DeleteTopic { topic } => ("delete", json!({ "topic": topic.to_string() })),
         ShardEntry::ReleaseHeldBatches(release) => (
             "release",
