@@ -65,7 +65,9 @@ pub async fn alter_share_group_offsets(context: &RequestContext, version: i16, b
     let resets = by_shard.into_iter().map(|(shard, start_offsets)| {
         manager.reset_offsets(shard, &request.group_id, start_offsets.into_iter().collect())
     });
-    errors.extend(join_all(resets).await.concat());
+    let mut results = join_all(resets).await.concat();
+    manager.wait_for_archive(&mut results).await;
+    errors.extend(results);
     let topics = request.topics.iter().map(|topic| {
         let is_denied = denied.contains(topic.topic_name.as_str());
         let id = manager.topic_id(&topic.topic_name).filter(|_| !is_denied);

@@ -74,7 +74,13 @@ async fn add_partitions(
     internal_topics::reject_internal(&request.name)?;
     let admin = &context.services.admin;
     let view = admin.cluster.view();
-    let (topic, assignments) = validate(&view, request)?;
+    // An earlier attempt may have timed out. Live partitions are in the archive.
+    let is_repeated = view.topic_by_name(&request.name).is_some_and(|topic| !topic.is_live());
+    let validated = validate(&view, request);
+    if is_repeated && validated.is_err() && !validate_only {
+        admin.wait_for_archive(&[], deadline).await?;
+    }
+    let (topic, assignments) = validated?;
     mutations.record(request.count as usize - view.topic(topic).map_or(0, |topic| topic.placement.len()))?;
     if validate_only {
         return Ok(());

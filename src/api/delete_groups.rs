@@ -1,10 +1,12 @@
 use bytes::Bytes;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use tokio::time::Instant;
 
 use crate::api::common::groups::error_of;
 use crate::api::common::share_groups::{ShareGroupError, ShareGroupSummary};
 use crate::api::common::topic_names::distinct;
+use crate::api::common::topics::default_deadline;
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::classic::ClassicGroupRequest;
 use crate::coordinator::share_partition::offsets::delete_share_group_state;
@@ -18,16 +20,28 @@ use crate::security::{Operation, Resource};
 pub async fn delete_groups(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let groups = &context.services.groups;
     let request: DeleteGroupsRequest = decode(version, body)?;
-    let mut results = Vec::new();
+    let deadline = default_deadline();
+    let (mut results, mut gone, mut shards) = (Vec::new(), Vec::new(), Vec::new());
     for id in distinct(request.groups_names, GroupId::clone) {
         let error = if !context.permissions.allows(Operation::Delete, Resource::Group(&id)) {
             ErrorCode::GroupAuthorizationFailed
-        } else if let Err(error) = groups.delete_delivery_state(&id).await {
+        } else if let Err(error) = groups.delete_delivery_state(&id, deadline).await {
             error
         } else {
             error_of(groups.call_classic(&id, ClassicGroupRequest::DeleteGroup).await)
         };
+        if matches!(error, ErrorCode::None | ErrorCode::GroupIdNotFound)
+            && let Ok((shard, _)) = groups.locate(&id)
+        {
+            gone.push(results.len());
+            shards.push(shard);
+        }
         results.push(DeletableGroupResult::default().with_group_id(id).with_error_code(error.code()));
+    }
+    if !gone.is_empty() && groups.admin.wait_for_archive(&shards, deadline).await.is_err() {
+        for position in gone {
+            results[position].error_code = ErrorCode::RequestTimedOut.code();
+        }
     }
     encode(version, &DeleteGroupsResponse::default().with_results(results))
 }
@@ -38,9 +52,11 @@ impl GroupService {
     ///
     /// # Errors
     /// This broker does not coordinate the group, or is not ready; or the leader of a shard did not respond.
-    async fn delete_delivery_state(&self, group_id: &str) -> Result<(), ErrorCode> {
+    async fn delete_delivery_state(&self, group_id: &str, deadline: Instant) -> Result<(), ErrorCode> {
         if is_empty_share_group(self.share_group_summary(group_id).await)? {
             delete_share_group_state(&self.cluster, &self.shards, group_id).await?;
+            let shards = self.cluster.view().archived_shards();
+            self.admin.wait_for_archive(&shards, deadline).await.map_err(|e| e.code())?;
         }
         Ok(())
     }

@@ -72,7 +72,18 @@ async fn undelete(
         let message = "Deleted topics are kept only from format level 2 on. See `milepost finalize-upgrade`.";
         return Err(AdminError::InvalidRequest(message.into()));
     }
-    let topic = select(&view, request, None)?.ok_or(AdminError::NotRetained)?;
+    let Some(topic) = select(&view, request, None)? else {
+        // An earlier attempt may have timed out. Only the id shows that this is not a new topic.
+        let active = view.topic_by_name(name).ok_or(AdminError::NotRetained)?;
+        admin.wait_until_live(active.id, active.placement.len() as i32, deadline).await?;
+        let id = active.id.to_string();
+        if request.id.as_ref() == Some(&id) {
+            return Ok(());
+        }
+        let message =
+            format!("No such topic is deleted. '{name}' is in use with id {id}: it is undeleted already, or new.");
+        return Err(AdminError::InvalidRequest(message));
+    };
     context.audit.log_topic_change("Undelete", &topic.name, format!("id {}, as {name}", topic.id));
     let proposed = admin.propose(RootEntry::UndeleteTopic { topic: topic.id, name: name.to_owned() }, deadline).await;
     match proposed.map_err(|e| e.with_topic_name(name)) {

@@ -43,6 +43,11 @@ pub async fn offset_delete(context: &RequestContext, version: i16, body: Bytes) 
         ClassicGroupResponse::ErrorCodes(errors) => errors,
         other => return encode(version, &response.with_error_code(error_of(other).code())),
     };
+    let is_strict =
+        known.iter().any(|(_, partition)| view.topic(partition.topic).is_some_and(|topic| topic.is_strict()));
+    if is_strict && let Err(error) = groups.wait_for_archive(&request.group_id).await {
+        return encode(version, &response.with_error_code(error.code()));
+    }
     let errors: HashMap<Partition, ErrorCode> = known.iter().map(|(_, partition)| *partition).zip(errors).collect();
     let topics = request.topics.iter().zip(topic_ids).map(|(topic, topic_id)| {
         let topic_error = topic_id.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);

@@ -9,7 +9,7 @@ use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::topics;
 use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
-use crate::metadata::{ArchivePhase, FORMAT_FEATURE, Feature, RootEntry, RootState};
+use crate::metadata::{FORMAT_FEATURE, Feature, RootEntry, RootState};
 use crate::protocol::{decode, encode};
 use crate::security::Operation;
 use crate::types::FormatLevel;
@@ -57,16 +57,8 @@ async fn update(
     if request.feature_updates.iter().all(|update| update.feature.as_str() != FORMAT_FEATURE.name) {
         return admin.wait_for_archive(&[], deadline).await;
     }
-    // The archive begins with the second format level. Its first round may not be a restore point yet.
-    loop {
-        let shards = admin.cluster.view().archived_shards();
-        admin.wait_for_archive(&shards, deadline).await.map_err(|_| AdminError::ArchiveIncomplete)?;
-        let view = admin.cluster.view();
-        if !view.is_archive_enabled() || view.archive_head().is_some_and(|head| head.phase == ArchivePhase::Restorable)
-        {
-            return Ok(());
-        }
-    }
+    // The archive begins with the second format level.
+    admin.wait_until_restorable(deadline).await.map_err(|_| AdminError::ArchiveIncomplete)
 }
 
 /// The levels that the request changes.

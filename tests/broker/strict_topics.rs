@@ -1,24 +1,30 @@
 //! The responses that wait for the log archive: those for strict topics, and administrative ones.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
+use kafka_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
 use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
 use milepost::protocol::{ErrorCode, StrBytes};
+use milepost::restore::{self, RestoreOptions};
 use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
 use milepost::storage::{
     ChunkedBytes, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
@@ -30,8 +36,8 @@ use tokio::time::timeout;
 
 use crate::support::share_member::{ACCEPT, ShareTestMember, set_group_config, topic_id};
 use crate::support::{
-    FEW_PARTITIONS, GROUP_KEY, TOPIC, TestClient, TestTopic, idempotent_options, record_batch, start_broker_with_store,
-    str_bytes, wait_until,
+    FEW_PARTITIONS, GROUP_KEY, TOPIC, TestClient, TestTopic, config, idempotent_options, record_batch,
+    start_broker_with_store, str_bytes, wait_until,
 };
 
 pub const WITH_ACLS: &[&str] = &["--authorizer=acl", "--allow-everyone-if-no-acl-found=true"];
@@ -215,6 +221,10 @@ async fn administrative_requests_time_out_also_if_nothing_is_left_to_change() {
     client.create_topic("deleted", 1).await;
     store.stall(true);
     for _ in 0..2 {
+        let grown =
+            CreatePartitionsTopic::default().with_name(str_bytes(TOPIC).into()).with_count(2).with_assignments(None);
+        let request = CreatePartitionsRequest::default().with_topics(vec![grown]);
+        assert_eq!(call(&broker, 3, request).await.results[0].error_code, TIMED_OUT);
         let request = DeleteTopicsRequest::default().with_topic_names(vec![str_bytes("deleted").into()]);
         assert_eq!(call(&broker, 5, request).await.responses[0].error_code, TIMED_OUT);
     }
@@ -252,21 +262,53 @@ async fn administrative_requests_time_out_also_if_nothing_is_left_to_change() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switching_off_a_stalled_archive_ends_all_waits_and_allows_no_new_strict_topic() {
-    let (broker, mut client, store, _dir) = start(&[]).await;
+    let (broker, mut client, store, dir) = start(&[]).await;
     let topic = TestTopic::create(&mut client, 1, &[STRICT]).await;
     client.create_topic("plain", 1).await;
     store.stall(true);
     let id = broker.cluster().broker_id().to_string();
     assert!(set_config(&broker, BROKER_RESOURCE, &id, ARCHIVE_OFF).await.unwrap_err().contains("for all brokers"));
     set_config(&broker, BROKER_RESOURCE, &id, ("milepost.drain", "false")).await.unwrap();
-    let mut produced = pin!(topic.produce_records(&mut client, 1));
+    let request = topic.produce_request(9, -1, &[record_batch(1, &BatchOptions::default())]);
+    let mut produced = Box::pin(call(&broker, 9, request.with_timeout_ms(60_000)));
     assert!(timeout(Duration::from_secs(1), &mut produced).await.is_err());
     set_config(&broker, BROKER_RESOURCE, "", ARCHIVE_OFF).await.unwrap();
-    assert_eq!(produced.await.error_code, 0);
+    assert_eq!(produced.await.responses[0].partition_responses[0].error_code, 0);
     set_config(&broker, TOPIC_RESOURCE, TOPIC, ("retention.ms", "-1")).await.unwrap();
     assert!(set_config(&broker, TOPIC_RESOURCE, "plain", STRICT).await.unwrap_err().contains("which is off"));
     store.stall(false);
     set_config(&broker, BROKER_RESOURCE, "", (ARCHIVE_OFF.0, "true")).await.unwrap();
+    restore::run(store, &config(dir.path(), FEW_PARTITIONS), &RestoreOptions::default(), &drop).await.unwrap();
     set_config(&broker, TOPIC_RESOURCE, "plain", STRICT).await.unwrap();
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resetting_and_deleting_offsets_waits_for_the_archive() {
+    let (broker, mut client, store, _dir) = start(FEW_PARTITIONS).await;
+    TestTopic::create(&mut client, 1, &[STRICT]).await;
+    client.find_coordinator(GROUP_KEY, "readers").await;
+    assert_eq!(commit(&broker, TOPIC).await, 0);
+    store.stall(true);
+    let (name, group) = (|| TopicName(str_bytes(TOPIC)), |id: &'static str| GroupId(str_bytes(id)));
+    let offsets = async {
+        let topic = OffsetDeleteRequestTopic::default().with_name(name());
+        let topics = vec![topic.with_partitions(vec![OffsetDeleteRequestPartition::default()])];
+        let request = OffsetDeleteRequest::default().with_group_id(group("readers")).with_topics(topics);
+        assert_eq!(call(&broker, 0, request).await.error_code, TIMED_OUT);
+        let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(name());
+        let topics = vec![topic.with_partitions(vec![AlterShareGroupOffsetsRequestPartition::default()])];
+        let request = AlterShareGroupOffsetsRequest::default().with_group_id(group("g")).with_topics(topics);
+        assert_eq!(call(&broker, 0, request).await.responses[0].partitions[0].error_code, TIMED_OUT);
+        let topics = vec![DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(name())];
+        let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group("g")).with_topics(topics);
+        for _ in 0..2 {
+            assert_eq!(call(&broker, 0, request.clone()).await.responses[0].error_code, TIMED_OUT);
+        }
+    };
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![group("gone")]);
+    let (deleted, ()) = tokio::join!(call(&broker, 2, request), offsets);
+    assert_eq!(deleted.results[0].error_code, TIMED_OUT);
+    store.stall(false);
     broker.shut_down().await;
 }

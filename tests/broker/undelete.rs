@@ -96,11 +96,12 @@ async fn topics_of_one_name_are_selected_by_id_and_its_leader_epochs_only_grow()
     client.delete_topic(TOPIC).await;
     assert_fails(&broker, &["undelete", TOPIC], "--id").await;
     let ids = deleted_ids(&broker).await;
-    topics(&broker, &["undelete", TOPIC, "--id", &ids[0]]).await.unwrap();
     for changed in [true, false] {
+        topics(&broker, &["undelete", TOPIC, "--id", &ids[0]]).await.unwrap();
         let purged = topics(&broker, &["delete", TOPIC, "--purge", "--if-exists", "--id", &ids[1]]).await;
         assert_eq!(purged.unwrap()["changed"], changed);
     }
+    assert_fails(&broker, &["undelete", TOPIC], "undeleted already").await;
     let epoch = leader_epoch(&broker).await;
     assert!(epoch > second_epoch);
     topic.produce_records(&mut client, 1).await;

@@ -6,6 +6,7 @@
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{AdminError, AdminService};
+use crate::metadata::ArchivePhase;
 use crate::types::ShardId;
 
 impl AdminService {
@@ -18,6 +19,26 @@ impl AdminService {
         timeout_at(deadline, self.cluster.wait_for_archive(shards)).await.map_err(|_| AdminError::NotArchived)
     }
 
+    /// Waits until the archive has all shards and is a restore point, which its first round may not be, or is off.
+    pub(in crate::api) async fn wait_until_restorable(&self, deadline: Instant) -> Result<(), AdminError> {
+        loop {
+            let shards = self.cluster.view().archived_shards();
+            self.wait_for_archive(&shards, deadline).await?;
+            let view = self.cluster.view();
+            let is_restorable = view.archive_head().is_some_and(|head| head.phase == ArchivePhase::Restorable);
+            if is_restorable || !view.is_archive_enabled() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// A change counts only in an archive that can be restored. So one that has just been switched on needs all shards.
+    async fn wait_for_metadata(&self, deadline: Instant) -> Result<(), AdminError> {
+        self.wait_for_archive(&[], deadline).await?;
+        let is_starting = self.cluster.view().archive_head().is_some_and(|head| head.phase != ArchivePhase::Restorable);
+        if is_starting { self.wait_until_restorable(deadline).await } else { Ok(()) }
+    }
+
     /// Replaces these results by an error, unless the cluster metadata is archived in time.
     pub(in crate::api) async fn fail_unless_archived<T>(
         &self,
@@ -25,7 +46,7 @@ impl AdminService {
         deadline: Instant,
     ) {
         if !results.is_empty()
-            && let Err(e) = self.wait_for_archive(&[], deadline).await
+            && let Err(e) = self.wait_for_metadata(deadline).await
         {
             for result in results {
                 *result = Err(e.clone());

@@ -109,7 +109,7 @@ impl GroupService {
     ///
     /// # Errors
     /// NOT_COORDINATOR if the topic does not exist yet.
-    fn locate(&self, group_id: &str) -> Result<(ShardId, Partition), ErrorCode> {
+    pub(in crate::api) fn locate(&self, group_id: &str) -> Result<(ShardId, Partition), ErrorCode> {
         let view = self.cluster.view();
         let topic = view.topic_by_name(CONSUMER_OFFSETS).filter(|topic| topic.is_live());
         topic.and_then(|topic| coordinator_partition(topic, group_id)).ok_or(ErrorCode::NotCoordinator)

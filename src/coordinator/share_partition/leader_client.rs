@@ -152,9 +152,7 @@ impl SharePartitionManager {
             let operation = ShareOperation::Acknowledge { member_id: key.member_id.clone(), partitions: acks };
             self.send_for_error_codes(shard, &key.group_id, operation, partitions).await
         });
-        let mut results = join_all(requests).await.concat();
-        self.wait_for_archive(&mut results).await;
-        results
+        join_all(requests).await.concat()
     }
 
     /// Whether acknowledgements in this partition wait for the log archive.
@@ -163,7 +161,7 @@ impl SharePartitionManager {
     }
 
     /// Replaces the successes in strict topics by REQUEST_TIMED_OUT, unless their shards are archived in time.
-    async fn wait_for_archive(&self, results: &mut [(Partition, ErrorCode)]) {
+    pub(crate) async fn wait_for_archive(&self, results: &mut [(Partition, ErrorCode)]) {
         let strict =
             results.iter_mut().filter(|(partition, error)| *error == ErrorCode::None && self.is_strict(partition));
         let (shards, errors): (Vec<ShardId>, Vec<&mut ErrorCode>) =

@@ -115,17 +115,18 @@ impl SharePartitionManager {
         for offset in offsets.iter().filter(|offset| offset.start_offset != NO_OFFSET) {
             by_shard.entry(self.shard_of(&offset.partition)?).or_default().push(offset.partition);
         }
-        if by_shard.is_empty() {
-            return Ok(false);
-        }
+        let had_offsets = !by_shard.is_empty();
         let requests = by_shard.into_iter().map(|(shard, partitions)| {
             let operation = ShareOperation::DeleteOffsets { partitions: Some(partitions.clone()) };
             self.send_for_error_codes(shard, group_id, operation, partitions)
         });
-        let results = join_all(requests).await.concat();
+        let mut results = join_all(requests).await.concat();
+        // All partitions, because an earlier attempt may have deleted offsets and timed out.
+        results.extend(partitions.iter().map(|partition| (*partition, ErrorCode::None)));
+        self.wait_for_archive(&mut results).await;
         match results.into_iter().map(|(_, error)| error).find(|error| *error != ErrorCode::None) {
             Some(error) => Err(error),
-            None => Ok(true),
+            None => Ok(had_offsets),
         }
     }
 }

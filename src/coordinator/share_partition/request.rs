@@ -104,6 +104,7 @@ impl SharePartitionManager {
             }
         }
         results.extend(self.acknowledge(key, valid).await);
+        self.wait_for_archive(&mut results).await;
         results
     }
 }
