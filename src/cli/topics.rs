@@ -16,18 +16,16 @@ use crate::types::Timestamp;
 
 pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
     match command {
-        TopicsCommand::List { deleted: true, args, .. } => list_deleted(&args).await,
-        TopicsCommand::List { all, args, .. } => list(all, &args).await,
+        TopicsCommand::ListDeleted(args) => list_deleted(&args).await,
+        TopicsCommand::List { all, args } => list(all, &args).await,
         TopicsCommand::Describe { name, args } => describe(&name, args.cluster, args.json).await,
         TopicsCommand::Create(args) => topic_changes::create(&args).await,
         TopicsCommand::Alter(args) => topic_changes::alter(&args).await,
         TopicsCommand::Undelete { name, new_name, id, args } => {
             topic_changes::undelete(&name, id, new_name.as_ref().unwrap_or(&name), &args).await
         }
-        TopicsCommand::Delete { name, if_exists, purge: true, id, args } => {
-            topic_changes::purge(&name, id, if_exists, &args).await
-        }
-        TopicsCommand::Delete { name, if_exists, args, .. } => topic_changes::delete(&name, if_exists, &args).await,
+        TopicsCommand::Purge { name, id, if_exists, args } => topic_changes::purge(&name, id, if_exists, &args).await,
+        TopicsCommand::Delete { name, if_exists, args } => topic_changes::delete(&name, if_exists, &args).await,
     }
 }
 

@@ -5,7 +5,6 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{ArgGroup, Args, Subcommand};
-use uuid::Uuid;
 
 use super::{ClusterArgs, HostPort};
 use crate::security::SaslMechanism;
@@ -55,58 +54,6 @@ pub struct ReportArgs {
     /// Print JSON instead of tables
     #[arg(long)]
     pub json: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum TopicsCommand {
-    /// Show all topics, with their records and bytes
-    List {
-        /// Include __consumer_offsets and __transaction_state
-        #[arg(long)]
-        all: bool,
-        /// Show the deleted topics that can be undeleted instead
-        #[arg(long, conflicts_with = "all")]
-        deleted: bool,
-        #[command(flatten)]
-        args: ReportArgs,
-    },
-    /// Show the configs and partitions of a topic, with their pointers, objects and bytes
-    Describe {
-        name: String,
-        #[command(flatten)]
-        args: ReportArgs,
-    },
-    /// Create a topic
-    Create(CreateTopicArgs),
-    /// Add partitions to a topic, or change its configs
-    Alter(AlterTopicArgs),
-    /// Delete a topic, with its records and the offsets that groups have committed for it
-    Delete {
-        name: String,
-        /// Succeed if there is no such topic
-        #[arg(long)]
-        if_exists: bool,
-        /// Remove the topic now, also if it is deleted already. It cannot be undeleted then
-        #[arg(long)]
-        purge: bool,
-        /// The id of the topic to purge, if several have this name
-        #[arg(long, requires = "purge")]
-        id: Option<Uuid>,
-        #[command(flatten)]
-        args: ChangeArgs,
-    },
-    /// Bring back a deleted topic, with its records, configs and the offsets of groups
-    Undelete {
-        name: String,
-        /// A new name for the topic [default: its former name]
-        #[arg(long = "as", value_name = "NEW")]
-        new_name: Option<String>,
-        /// The id of the topic, if several deleted ones have this name
-        #[arg(long)]
-        id: Option<Uuid>,
-        #[command(flatten)]
-        args: ChangeArgs,
-    },
 }
 
 #[derive(Debug, Args)]

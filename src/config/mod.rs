@@ -25,6 +25,7 @@ mod restore_args;
 mod settings;
 mod text;
 mod tokens;
+mod topics_command;
 mod values;
 mod version;
 
@@ -38,7 +39,7 @@ use std::time::Duration;
 
 pub use admin_commands::{
     AlterTopicArgs, ChangeArgs, ClientSecurityArgs, CreateTopicArgs, GroupsCommand, PointInTime, ReportArgs, ResetArgs,
-    TopicSelection, TopicsCommand,
+    TopicSelection,
 };
 pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
 pub use cli::{ConfigCommand, ReferenceFormat};
@@ -52,6 +53,7 @@ pub use reference::{man_page, markdown_reference};
 pub(crate) use restore_args::RestoreArgs;
 pub use settings::{PartialConfig, ServeArgs};
 pub use tokens::TokenConfig;
+pub use topics_command::TopicsCommand;
 pub use values::{
     ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, LogFormat, StoreUrl, StoreUrls, ZoneAlias,
     ZoneCidr, ZoneListener, is_unprotected,
