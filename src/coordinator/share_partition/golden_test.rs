@@ -82,3 +82,8 @@ fn responses_of_share_partition_leaders_keep_their_bytes() {
     golden::check("share_partition/response", &pack(&responses));
     assert_eq!(unpack::<Vec<ShareLeaderResponse>>(&golden::read("share_partition/response")), Ok(responses));
 }
+
+#[test]
+fn the_acknowledgement_of_an_offset_gap_keeps_its_bytes() {
+    golden::check("share_partition/offset_gap", &pack(&AckType::OffsetGap));
+}

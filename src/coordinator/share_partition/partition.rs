@@ -210,12 +210,16 @@ impl SharePartition {
     ) -> Result<Option<StateTransition>, NotAcquired> {
         let is_acquired =
             |ack: &AckBatch| self.is_acquired(member_id, ack.first_offset.max(self.start_offset), ack.last_offset);
-        if !acks.iter().all(is_acquired) {
+        if !acks.iter().filter(|ack| ack.types != [AckType::OffsetGap]).all(is_acquired) {
             return Err(NotAcquired);
         }
         let transition_id = self.next_transition_id;
         let mut changed: Vec<DeliveryRange> = Vec::new();
         for (first, last, ack_type) in acks.iter().flat_map(AckBatch::by_type) {
+            // After a reset of the offsets, there may be undelivered records before the gap.
+            if ack_type == AckType::OffsetGap && first <= self.end_offset {
+                self.acquire(&Arc::from(member_id), expires_at, &[(first, last)]);
+            }
             for (first_offset, range) in self.split_ranges(first, last) {
                 let RecordState::Acquired(lock) = &mut range.state else { continue };
                 let is_terminal = match ack_type {
@@ -229,7 +233,8 @@ impl SharePartition {
                         continue;
                     }
                     AckType::Release => range.delivery_count >= delivery_count_max,
-                    AckType::Accept | AckType::Reject | AckType::Gap => true,
+                    AckType::OffsetGap if &*lock.member_id != member_id => continue,
+                    AckType::Accept | AckType::Reject | AckType::Gap | AckType::OffsetGap => true,
                 };
                 range.state = RecordState::Committing { lock: lock.clone(), transition_id, is_terminal };
                 let RecordRange { last_offset, delivery_count, .. } = *range;

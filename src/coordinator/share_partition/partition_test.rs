@@ -70,6 +70,22 @@ fn each_record_is_acquired_by_one_member() {
 }
 
 #[test]
+fn the_gap_of_a_restore_is_passed_in_one_step_and_no_record_is_skipped() {
+    const END: i64 = 1 << 30;
+    let (mut partition, now) = (SharePartition::default(), Instant::now());
+    let gap = [ack(2, END - 1, AckType::OffsetGap)];
+    assert_eq!(acknowledge(&mut partition, "a", &gap), Ok(vec![]), "delivery has not reached the gap");
+    assert_eq!(acquire(&mut partition, "a", now, END + 1, 5), [acquired(0, 4, 1)]);
+    assert_eq!(acquire(&mut partition, "b", now, END + 1, 5), [acquired(5, 9, 1)]);
+    assert_eq!(acknowledge(&mut partition, "a", &gap), Ok(vec![range(2, 4, 1, true), range(10, END - 1, 1, true)]));
+    assert_eq!(acknowledge(&mut partition, "b", &gap), Ok(vec![range(5, 9, 1, true)]));
+    assert_eq!(partition.start_offset(), Offset(0));
+    acknowledge(&mut partition, "a", &[ack(0, 1, AckType::Accept)]).unwrap();
+    assert_eq!(acquire(&mut partition, "b", now, END + 1, 5), [acquired(END, END, 1)]);
+    assert_eq!(acknowledge(&mut partition, "b", &gap), Ok(vec![]));
+}
+
+#[test]
 fn records_stay_acquired_if_the_acknowledgement_is_not_committed() {
     let mut partition = SharePartition::default();
     let now = Instant::now();

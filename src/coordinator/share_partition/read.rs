@@ -5,7 +5,7 @@ use tracing::error;
 
 use crate::batch::{BatchError, BatchHeader, BufList};
 use crate::cache::Cache;
-use crate::coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
+use crate::coordinator::share_partition::wire::{AckBatch, AckType, AcquiredPartition, AcquiredRange};
 use crate::fetch::{Block, ExtentIndex, LoadError, PlacedBatch, load_unshared, locate_blocks, split_batches};
 use crate::shard::AbortedTxn;
 use crate::storage::ChunkedBytes;
@@ -101,7 +101,13 @@ impl AcquiredReader<'_> {
         if ranges.is_empty() {
             return Ok(true);
         }
-        if is_hidden(&batch.header, batch.base_offset, &self.aborted) {
+        if batch.header.is_offset_gap() {
+            self.data.acks.push(AckBatch {
+                first_offset: batch.base_offset,
+                last_offset,
+                types: vec![AckType::OffsetGap],
+            });
+        } else if is_hidden(&batch.header, batch.base_offset, &self.aborted) {
             self.data.acks.extend(ranges.into_iter().map(AckBatch::gap));
         } else {
             let records = &mut self.data.records;
