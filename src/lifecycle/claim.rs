@@ -82,6 +82,7 @@ mod tests {
 
     use super::*;
     use crate::metadata::{RootRejection, RootResponse, sample};
+    use crate::types::BrokerId;
 
     fn claim(number: u64, token: u64) -> Claim {
         Claim { number, token }

@@ -2,7 +2,7 @@ use super::*;
 use crate::metadata::sample;
 
 fn needs_restore(root: &RootState, lost: &[u64]) -> bool {
-    has_lost_majority(root, &BTreeSet::from([1, 2, 3].map(NodeId)), |node| lost.contains(&node.0))
+    has_lost_majority(root, &BTreeSet::from([1, 2, 3].map(NodeId)), NodeId(lost[0]), |node| lost.contains(&node.0))
 }
 
 #[test]
@@ -20,4 +20,5 @@ fn half_of_the_voters_of_a_shard_count_only_if_it_has_partitions() {
     sample::topic(&mut root, "t", 1, 1, 1);
     assert!(needs_restore(&root, &[4]));
     assert!(!needs_restore(&root, &[1]));
+    assert!(!needs_restore(&root, &[1, 4]), "the reporting broker is no voter of that shard");
 }

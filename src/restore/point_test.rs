@@ -47,6 +47,7 @@ async fn load_newest(bucket: ArchiveBucket) -> ShardState {
     let CliCommand::Serve(args) = cli.command else { unreachable!("the command is serve") };
     let restore = Restore {
         paths: bucket.paths.clone(),
+        next: bucket.next(),
         bucket,
         cluster_id: "c".into(),
         keys: ArchiveKeys::default(),
