@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! history run        --bootstrap HOSTS --history FILE [--zones az1,az2] [--seconds N] [--records-per-second N]
-//! history check      --history FILE [--faults FILE]
+//! history check      --history FILE [--faults FILE] [--restores FILE]
 //! history self-test  [--history FILE]
 //! ```
 //! More arguments of `run`: --life-seconds-min, the shortest lifetime of a client (default 5); --transactions N, the
 //! number of workers with transactions (default 6). With any, each zone also has a member of a group that copies
 //! exactly once. `run` works with Apache Kafka and with Milepost. Without --seconds it runs until SIGTERM or SIGINT.
+//! --topic-config NAME=VALUE,… applies to all topics, --message-timeout-seconds (default 60) to idempotent producers.
 
 mod check;
 mod clean;
@@ -21,6 +22,7 @@ mod reader;
 mod record;
 mod recorder;
 mod recovery;
+mod restore;
 mod scan;
 mod sender;
 mod transaction;
@@ -75,10 +77,12 @@ async fn record(args: Args) -> Result<()> {
 
 fn check(mut args: Args) -> Result<()> {
     let (path, faults) = (args.required("history")?, args.optional("faults", String::new())?);
+    let restores = args.optional("restores", String::new())?;
     args.finish()?;
     let events = event::load(&path)?;
+    let restores = if restores.is_empty() { Vec::new() } else { restore::load(&restores, &events)? };
     let began = Instant::now();
-    let report = check::check(&events);
+    let report = check::check_with_restores(&events, &restores);
     let count = &report.count;
     println!(
         "{} lines, {} ops of {} processes: {} values sent ({} acknowledged, {} unknown, {} refused), {} read, {} end offsets requested",
@@ -107,13 +111,17 @@ fn check(mut args: Args) -> Result<()> {
         edges.g1c_with_writes
     );
     println!("{} rules checked in {:.1} s", check::RULES.len(), began.elapsed().as_secs_f32());
+    if !restores.is_empty() {
+        let rules = check::RESTORE_RULES.len();
+        println!("{rules} more for {} restores: {} values moved behind a gap", restores.len(), report.moved);
+    }
     for (error, count) in &count.errors {
         println!("  returned to clients {count} times: {error}");
     }
     if !faults.is_empty() {
         recovery::Recovery::new(&events, &faults)?.print();
     }
-    for rule in check::RULES {
+    for rule in check::RULES.into_iter().chain(check::RESTORE_RULES) {
         let (count, kept) = report.of(rule);
         if count > 0 {
             println!("{rule}: {count} violations, the first of them:");

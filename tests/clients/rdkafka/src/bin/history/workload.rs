@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka::metadata::Metadata;
 use rdkafka_cases::args::Args;
 use rdkafka_cases::client;
@@ -36,6 +37,10 @@ pub struct Workload {
     pub value_bytes: usize,
     /// The shortest lifetime of a client; it then ends at a random point of its work.
     pub life_seconds_min: u64,
+    /// `message.timeout.ms` of writers without transactions.
+    pub message_timeout: Duration,
+    /// As `name=value`.
+    topic_configs: Vec<String>,
     zones: Vec<String>,
     partitions: u32,
     records_per_second: u64,
@@ -63,6 +68,8 @@ impl Workload {
             stop: AtomicBool::new(false),
             value_bytes: args.optional("value-bytes", 200)?,
             life_seconds_min: args.optional("life-seconds-min", 5)?,
+            message_timeout: Duration::from_secs(args.optional("message-timeout-seconds", 60)?),
+            topic_configs: args.list("topic-config"),
             zones,
             partitions,
             records_per_second: args.optional("records-per-second", 2000)?,
@@ -135,8 +142,13 @@ impl Workload {
 
     async fn add_topic(&self, admin: &client::Admin) -> Result<()> {
         let topic = self.topic(self.topics.load(Ordering::Relaxed));
+        let mut new = NewTopic::new(&topic, self.partitions as i32, TopicReplication::Fixed(-1));
+        for config in &self.topic_configs {
+            let (name, value) = config.split_once('=').ok_or_else(|| anyhow!("--topic-config {config}: no value"))?;
+            new = new.set(name, value);
+        }
         // A creation without a response may have succeeded. The topic is used once its leaders are known.
-        if let Err(error) = client::create_topic(admin, &topic, self.partitions as i32).await {
+        if let Err(error) = client::create_topic_with(admin, new).await {
             let all = self.partitions as usize;
             let led = |metadata: &Metadata| client::leaders(metadata, &topic).is_ok_and(|leaders| leaders.len() == all);
             client::wait_metadata(admin, &topic, led).await.map_err(|_| error)?;

@@ -16,9 +16,8 @@ use crate::workload::Workload;
 const IN_FLIGHT_MAX: u64 = 20_000;
 /// The lifetime of a client is up to this much longer than the shortest.
 const LIFE_SECONDS_MORE: u64 = 25;
-/// Longer than message.timeout.ms, so that every record has a result before this time.
-const FLUSH_TIME_MAX: Duration = Duration::from_secs(90);
-const MESSAGE_TIMEOUT_MS: &str = "60000";
+/// A flush may take this much longer than message.timeout.ms, so that every record has a result.
+const FLUSH_MARGIN: Duration = Duration::from_secs(30);
 
 /// The reason for replacing a client.
 enum StopReason {
@@ -31,13 +30,14 @@ enum StopReason {
 pub fn run(workload: &Arc<Workload>, zone: &str, seed: u64) -> Result<()> {
     let mut random = Random(seed);
     let (began, mut written) = (Instant::now(), 0);
+    let timeout_ms = workload.message_timeout.as_millis().to_string();
     while !workload.stop.load(Ordering::Relaxed) {
         let process = workload.recorder.open(Role::Writer, zone, Isolation::Committed);
-        let mut sender = Sender::open(workload, process, zone, &[("message.timeout.ms", MESSAGE_TIMEOUT_MS)])?;
+        let mut sender = Sender::open(workload, process, zone, &[("message.timeout.ms", &timeout_ms)])?;
         let reason = write(&mut sender, workload, &mut random, began, &mut written);
         if matches!(reason, StopReason::Stopped) {
             // Records without a result until then are recorded as unknown.
-            let _ = sender.producer.flush(FLUSH_TIME_MAX);
+            let _ = sender.producer.flush(workload.message_timeout + FLUSH_MARGIN);
         }
         sender.close(match reason {
             StopReason::Fatal(reason) => Some(reason),

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use crate::check::Report;
 use crate::check::overlay::{Axis, Piece, intersect, overlay, subtract};
+use crate::check::restores::processed_again;
 use crate::check::table::{KeyTable, Tables};
 use crate::check::writes::span;
 use crate::event::{Key, Process, Value};
+use crate::restore::Restore;
 
 /// Copies: the values in the output, and in `from` the values that they copy.
 #[derive(Clone, Copy)]
@@ -19,7 +21,7 @@ struct Copies {
 }
 
 /// Number of checked copies.
-pub fn check(tables: &Tables, report: &mut Report) -> u64 {
+pub fn check(tables: &Tables, restores: &[Restore], report: &mut Report) -> u64 {
     let mut by_input: BTreeMap<Key, Vec<Copies>> = BTreeMap::new();
     for sent in tables.transactions.0.values().flat_map(|transaction| &transaction.sent) {
         if let Some((input, from)) = sent.copy_of {
@@ -33,7 +35,7 @@ pub fn check(tables: &Tables, report: &mut Report) -> u64 {
         for process in table.committed.scans.keys() {
             let shown = shown(tables, copies, *process);
             counted += shown.iter().map(Piece::len).sum::<u64>();
-            once(*input, &scanned(table, *process), shown, report);
+            once(*input, &scanned(table, *process), shown, processed_again(*input, table, restores), report);
         }
     }
     counted
@@ -63,12 +65,17 @@ fn scanned(table: &KeyTable, process: Process) -> Vec<Piece> {
     table.committed.scans.get(&process).map_or(Vec::new(), |runs| overlay(runs, Axis::Value).0)
 }
 
-fn once(input: Key, due: &[Piece], shown: Vec<Piece>, report: &mut Report) {
+/// The values in `repeatable` may have a second copy.
+fn once(input: Key, due: &[Piece], shown: Vec<Piece>, mut repeatable: Vec<Piece>, report: &mut Report) {
     let mut covered: Vec<Piece> = Vec::new();
     for piece in shown {
         let end = covered.last().map_or(i64::MIN, |last| last.end);
         if piece.at < end {
-            report.violation("A15", input, || format!("{} has more than one copy", span(&piece)));
+            let repeated = [Piece { end: piece.end.min(end), ..piece }];
+            if !subtract(&repeated, &repeatable).is_empty() {
+                report.violation("A15", input, || format!("{} has more than one copy", span(&piece)));
+            }
+            repeatable = subtract(&repeatable, &repeated);
         }
         if piece.end > end {
             covered.push(Piece { at: piece.at.max(end), ..piece });

@@ -27,14 +27,30 @@
 //!
 //! Readers with read_committed and the others are checked separately. The first must get plain records and those of
 //! transactions with an acknowledged commit, the others everything that was acknowledged.
+//!
+//! A restore moves the tail of a key behind a gap, and drops the records of open transactions from it. A2 and A6 to A10
+//! then apply to the log of each incarnation, and A1 to all of them together. A3 and A15 have one exception each, in
+//! `restores`. These rules are added:
+//!
+//! | rule | violation |
+//! |---|---|
+//! | R1 | a scan lacks a value that was acknowledged or read |
+//! | R2 | a scan found a record in a gap, or a value moved twice |
+//! | R3 | a value of a committed transaction was in a gap, or one of any transaction moved |
+//! | R4 | an acknowledged offset of a strict topic is in a gap |
+//! | R5 | an idempotent producer failed, or a transactional one was not fenced |
 
 mod aborted;
 mod copies;
 mod cycles;
+mod gaps;
 mod order;
 mod overlay;
 mod own_reads;
 mod reads;
+mod restores;
+#[cfg(test)]
+mod restores_test;
 mod table;
 mod torn;
 mod transactions;
@@ -44,6 +60,7 @@ mod writes;
 use std::collections::BTreeMap;
 
 use crate::event::{Event, Key};
+use crate::restore::Restore;
 
 pub use cycles::Edges;
 pub use table::Count;
@@ -54,6 +71,7 @@ pub const RULES: [&str; 19] = [
     "A1", "A2", "A3", "A4", "A5", "A6", "A7", "A8", "A9", "A10", "A11", "A12", "A13", "A14", "A15", "D1", "D2", "D3",
     "D5",
 ];
+pub const RESTORE_RULES: [&str; 5] = ["R1", "R2", "R3", "R4", "R5"];
 
 /// The most violations kept for each rule; further ones are only counted.
 const KEPT_MAX: usize = 20;
@@ -66,6 +84,8 @@ pub struct Report {
     pub edges: Edges,
     /// Number of copies checked by A15.
     pub copies: u64,
+    /// Number of values that clients saw at an offset which a restore has changed.
+    pub moved: u64,
 }
 
 impl Report {
@@ -97,10 +117,19 @@ impl Report {
 }
 
 pub fn check(events: &[Event]) -> Report {
-    let tables = table::Tables::new(events);
+    check_with_restores(events, &[])
+}
+
+/// `restores` are ordered by time.
+pub fn check_with_restores(events: &[Event], restores: &[Restore]) -> Report {
+    let mut tables = table::Tables::new(events);
     let mut report = Report::default();
+    if !restores.is_empty() {
+        tables.keys.iter_mut().for_each(|(key, table)| table.gaps = gaps::Gaps::of(*key, restores));
+        restores::check(events, &tables, restores, &mut report);
+    }
     for (key, table) in &tables.keys {
-        let orders = writes::check(*key, table, &tables.transactions, &mut report);
+        let orders = writes::check(*key, table, &tables.transactions, restores, &mut report);
         reads::check(*key, table, &orders, &tables.zones, &mut report);
         watermarks::check(*key, table, &tables.zones, &mut report);
         aborted::check(*key, table, &tables.transactions, &mut report);
@@ -108,7 +137,7 @@ pub fn check(events: &[Event]) -> Report {
     own_reads::check(&tables, &mut report);
     torn::check(&tables, &mut report);
     report.edges = cycles::check(&tables, &mut report);
-    report.copies = copies::check(&tables, &mut report);
+    report.copies = copies::check(&tables, restores, &mut report);
     for txn_result in [TransactionResult::Committed, TransactionResult::Failed, TransactionResult::Unknown] {
         report.transactions.insert(txn_result, tables.transactions.count(txn_result));
     }

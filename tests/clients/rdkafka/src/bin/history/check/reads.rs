@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::check::Report;
-use crate::check::overlay::{Axis, Piece, first_covered, overlay};
+use crate::check::gaps::Gaps;
+use crate::check::overlay::{Axis, Piece, first_covered, overlay, subtract};
 use crate::check::table::{KeyTable, Step};
 use crate::check::writes::Orders;
 use crate::event::{BadKind, Isolation, Key, Process};
@@ -11,7 +12,7 @@ use crate::event::{BadKind, Isolation, Key, Process};
 pub fn check(key: Key, table: &KeyTable, orders: &Orders, zones: &BTreeMap<Process, String>, report: &mut Report) {
     for (view, order) in [(&table.committed, &orders.committed), (&table.uncommitted, &orders.uncommitted)] {
         for (process, steps) in &view.steps {
-            follow(key, *process, steps, order, report);
+            follow(key, *process, steps, order, &table.gaps, report);
         }
     }
     for bad in table.bad.iter().filter(|bad| bad.kind == BadKind::Position) {
@@ -23,7 +24,7 @@ pub fn check(key: Key, table: &KeyTable, orders: &Orders, zones: &BTreeMap<Proce
 }
 
 /// A reader must get every known record from its start position on, in order.
-fn follow(key: Key, process: Process, steps: &[Step], order: &[Piece], report: &mut Report) {
+fn follow(key: Key, process: Process, steps: &[Step], order: &[Piece], gaps: &Gaps, report: &mut Report) {
     let (mut due, mut last_unit) = (None, None);
     for step in steps {
         let (unit, op, run) = match step {
@@ -35,11 +36,12 @@ fn follow(key: Key, process: Process, steps: &[Step], order: &[Piece], report: &
         };
         let inside = last_unit == Some(unit);
         let due_now = due.unwrap_or(run.offset);
+        let skipped = subtract(&[Piece { at: due_now, end: run.offset, shift: 0 }], gaps.below(run.offset));
         if run.offset < due_now {
             report.violation(if inside { "A8" } else { "A7" }, key, || {
                 format!("process {process}, op {op}: offset {} was read after {}", run.offset, due_now - 1)
             });
-        } else if let Some(passed) = first_covered(order, due_now, run.offset) {
+        } else if let Some(passed) = skipped.iter().find_map(|piece| first_covered(order, piece.at, piece.end)) {
             report.violation(if inside { "A8" } else { "A6" }, key, || {
                 format!("process {process}, op {op}: offset {} was read, but {passed} was skipped", run.offset)
             });
@@ -63,7 +65,7 @@ fn scans(key: Key, table: &KeyTable, isolation: Isolation, zones: &BTreeMap<Proc
         let offsets = own.map(|sample| (sample.earliest, sample.latest)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         if let Some((earliest, latest)) = offsets
             && shows_all
-            && !(0..=ends.len() as i64).contains(&(latest - earliest - records as i64))
+            && !(0..=ends.len() as i64).contains(&(latest - earliest - (records + table.gaps.offset_count()) as i64))
         {
             report.violation("D5", key, || {
                 let (zone, ends) = (zone(zones, process), ends.len());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use crate::check::gaps::Gaps;
 use crate::check::transactions::{Mark, Transactions};
 use crate::event::{Bad, Event, EventKind, Isolation, Key, Outcome, Process, Role, Run, SendStatus, Value};
 
@@ -49,6 +50,9 @@ pub struct KeyTable {
     pub sent: Vec<Run>,
     pub acked: Vec<Acked>,
     pub refused: Vec<Run>,
+    /// The time of each refusal.
+    pub refused_at: Vec<u64>,
+    pub gaps: Gaps,
     pub committed: View,
     pub uncommitted: View,
     /// The transactions of the values; sorted when the table is complete.
@@ -225,6 +229,7 @@ impl Tables {
             }
             SendStatus::Refused => {
                 table.refused.push(Run { offset: 0, value, count });
+                table.refused_at.push(t);
                 self.count.refused += count;
             }
             SendStatus::Unknown => self.count.unknown += count,
