@@ -4,6 +4,8 @@
 #   cluster_start DIR BROKERS     builds and starts everything, and waits until every broker sees all others
 #   cluster_launch_broker N       restarts broker N with the same ports and data
 #   cluster_kill_broker N         kills broker N with SIGKILL
+#   cluster_lose_disks N…         kills these brokers at once, if they run, and deletes their data directories
+#   cluster_restore ARGUMENT…     runs `milepost restore` on the store of the cluster
 #   cluster_wait_ready            waits until every broker returns all brokers
 #   cluster_stop                  stops the processes started here, by process id
 #   cluster_logs                  prints the end of every log
@@ -145,6 +147,15 @@ cluster_kill_broker() {
     # Suppresses the message that the shell prints about a killed child.
     wait "${CLUSTER_PIDS[$1]}" 2>/dev/null || true
 }
+
+cluster_lose_disks() {
+    local n
+    for n in "$@"; do kill -9 "${CLUSTER_PIDS[n]}"; done 2>/dev/null
+    for n in "$@"; do wait "${CLUSTER_PIDS[n]}"; done 2>/dev/null
+    for n in "$@"; do rm -rf "$CLUSTER_DIR/broker-$n"; done
+}
+
+cluster_restore() { "$CLUSTER_BIN/milepost" restore --store "$CLUSTER_STORE" "$@"; }
 
 cluster_wait_ready() {
     local n deadline=$((SECONDS + CLUSTER_READY_SECONDS_MAX)) seen

@@ -6,6 +6,8 @@
 #   examples/three-node.sh --check    writes BYTES (100 MB) through the broker of each zone, reads everything in every
 #                                     zone, checks counts, order and checksums, prints the requests to S3 and the bytes
 #                                     sent between brokers, and stops the cluster. Exits with 0 if all checks passed
+#   examples/three-node.sh --restore  writes records with kcat, kills all brokers, deletes their data directories, and
+#                                     restores the cluster from the bucket. Exits with 0 if all records are back
 #
 # PROFILE=dev builds without optimisation. DATA=DIR keeps data, logs and process ids (broker-N.pid) in DIR. If the
 # default ports (9000, 9092, 9192, 9292 and the following) are in use, others are chosen.
@@ -15,11 +17,12 @@ export PROFILE=${PROFILE:-release}
 . "$HERE/cluster.sh"
 . "$HERE/../tests/clients/build.sh"
 
-CHECK=
+CHECK= RESTORE=
 case "${1:-}" in
 "") ;;
 --check) CHECK=1 ;;
-*) sed -n '2,11s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
+--restore) RESTORE=1 && debian_program kcat kcat || exit 1 ;;
+*) sed -n '2,13s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
 esac
 WORK=${DATA:-$(mktemp -d)}
 if [ -e "$WORK/broker-1" ]; then
@@ -49,6 +52,25 @@ with_names() { # PREFIX ADDRESS…
     echo "$pairs"
 }
 
+demonstrate_restore() {
+    local n
+    echo "--- writing 1000 records"
+    "$CLUSTER_BIN/milepost" topics create numbers --config retention.ms=-1 --bootstrap "$CLUSTER_BOOTSTRAP" || return
+    seq 1000 | kcat -b "$CLUSTER_BOOTSTRAP" -X enable.idempotence=true -P -t numbers || return
+    echo "--- killing all brokers and deleting their data directories"
+    cluster_lose_disks 1 2 3
+    echo "--- milepost restore --store '$CLUSTER_STORE' --verify"
+    cluster_restore --verify || return
+    echo "--- milepost restore --store '$CLUSTER_STORE' --execute"
+    cluster_restore --execute || return
+    echo "--- starting the brokers as before"
+    for n in 1 2 3; do cluster_launch_broker "$n"; done
+    cluster_wait_ready || return
+    kcat -b "$CLUSTER_BOOTSTRAP" -C -t numbers -o beginning -e -q | cmp - <(seq 1000) || return
+    "$CLUSTER_BIN/milepost" audit --bootstrap "$CLUSTER_BOOTSTRAP" || return
+    echo "restore: all 1000 records are back, in order"
+}
+
 if [ -n "$CHECK" ]; then
     build_rdkafka_cases || { echo "building the client failed" >&2 && exit 1; }
 fi
@@ -61,6 +83,11 @@ if [ -n "$CHECK" ]; then
     "$CLUSTER_BIN/milepost" audit --bootstrap "$CLUSTER_BOOTSTRAP" || exit 1
     echo "check: passed"
     exit 0
+fi
+
+if [ -n "$RESTORE" ]; then
+    demonstrate_restore
+    exit
 fi
 
 cat <<EOF
