@@ -2,6 +2,7 @@
 //
 //	franz BOOTSTRAP      ZONES=az1=HOST:PORT,… adds cases with zones
 //	franz keys BOOTSTRAP TOPIC COUNT
+//	franz restore BOOTSTRAP STOP_FILE
 package main
 
 import (
@@ -30,6 +31,10 @@ func main() {
 	}
 	if len(os.Args) == 5 && os.Args[1] == "keys" {
 		printKeys(os.Args[2], os.Args[3], os.Args[4])
+		return
+	}
+	if len(os.Args) == 4 && os.Args[1] == "restore" {
+		runRestore(os.Args[2], os.Args[3])
 		return
 	}
 	if len(os.Args) != 2 {

@@ -11,7 +11,6 @@ use crate::event::{Isolation, Role};
 use crate::reader::Reader;
 use crate::workload::Workload;
 
-const PAUSE: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last stable offset is requested first: a high watermark requested later cannot be below it.
@@ -24,7 +23,7 @@ pub fn run(workload: &Arc<Workload>, zone: &str) -> Result<()> {
         for key in workload.keys_written().into_iter().take_while(|_| is_running()) {
             stable.list(key, REQUEST_TIMEOUT);
             all.list(key, REQUEST_TIMEOUT);
-            thread::sleep(PAUSE);
+            thread::sleep(workload.list_pause);
         }
     }
     stable.close();

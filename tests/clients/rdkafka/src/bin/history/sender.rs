@@ -59,12 +59,13 @@ impl ProducerContext for DeliveryTracker {
         };
         let (status, error) = outcome::of(result);
         if let (Some(key), SendStatus::At(offset)) = (key, status) {
-            self.workload.acknowledged(Isolation::Uncommitted, key, offset + 1);
+            // A restore may drop the records of an open transaction, so scans must not wait for them.
             if self.is_transactional {
                 let mut undecided = self.undecided.lock().expect("no holder panics");
                 let next = undecided.entry(key).or_default();
                 *next = (*next).max(offset + 1);
             } else {
+                self.workload.acknowledged(Isolation::Uncommitted, key, offset + 1);
                 self.workload.acknowledged(Isolation::Committed, key, offset + 1);
             }
         }
@@ -215,6 +216,7 @@ impl Sender {
     pub fn committed(&self) {
         let tracker = self.producer.context();
         for (key, next) in tracker.undecided.lock().expect("no holder panics").drain() {
+            tracker.workload.acknowledged(Isolation::Uncommitted, key, next);
             tracker.workload.acknowledged(Isolation::Committed, key, next);
         }
     }

@@ -39,6 +39,7 @@ pub struct Workload {
     pub life_seconds_min: u64,
     /// `message.timeout.ms` of writers without transactions.
     pub message_timeout: Duration,
+    pub list_pause: Duration,
     /// As `name=value`.
     topic_configs: Vec<String>,
     zones: Vec<String>,
@@ -69,6 +70,7 @@ impl Workload {
             value_bytes: args.optional("value-bytes", 200)?,
             life_seconds_min: args.optional("life-seconds-min", 5)?,
             message_timeout: Duration::from_secs(args.optional("message-timeout-seconds", 60)?),
+            list_pause: Duration::from_millis(args.optional("list-pause-ms", 20)?),
             topic_configs: args.list("topic-config"),
             zones,
             partitions,
