@@ -103,7 +103,19 @@ impl Archiver {
                 (RoundId { term: self.term, number: shared.rounds_begun }, std::mem::take(&mut shared.is_requested))
             };
             let started = Instant::now();
-            match self.round(round, is_requested).await {
+            let view = archive.cluster.view();
+            let result = if view.is_archive_enabled() {
+                // A stalled round must not delay the operator's way out.
+                tokio::select! {
+                    biased;
+                    result = self.round(round, is_requested, &view) => result,
+                    () = switched_off(&archive.cluster) => continue,
+                }
+            } else {
+                self.end().await.and(self.propose_head().await).map(|()| BTreeSet::new())
+            };
+            drop(view);
+            match result {
                 Ok(absent) => {
                     self.failures_in_a_row = 0;
                     let mut shared = archive.shared();
@@ -147,11 +159,12 @@ impl Archiver {
     }
 
     /// Returns the absent shards.
-    async fn round(&mut self, round: RoundId, is_requested: bool) -> Result<BTreeSet<ShardId>, RoundError> {
-        if !self.archive.cluster.view().is_archive_enabled() {
-            self.end().await?;
-            return self.propose_head().await.map(|()| BTreeSet::new());
-        }
+    async fn round(
+        &mut self,
+        round: RoundId,
+        is_requested: bool,
+        view: &RootState,
+    ) -> Result<BTreeSet<ShardId>, RoundError> {
         self.load_head().await?;
         let finished = self.checkpoints.finish(&mut self.manifest);
         self.archive.shared().status.checkpoints += finished;
@@ -162,7 +175,10 @@ impl Archiver {
         let reads = self.reader.read(&self.manifest, is_linearizable).await;
         let (purged, responsive) = (reads.purged.clone(), Vec::from_iter(reads.entries.keys().copied()));
         let absent = if is_linearizable || self.has_changes(&reads) {
-            self.write(reads, is_linearizable).await?
+            // Only an archive that the cluster metadata knows is ended when it is switched off.
+            let is_known = view.archive_head().is_some_and(|head| head.phase != ArchivePhase::Ended);
+            self.archive.shared().is_requested |= !is_known;
+            self.write(reads, is_linearizable, is_known).await?
         } else {
             absent_shards(&self.archive.cluster.view(), &reads)
         };
@@ -237,7 +253,12 @@ impl Archiver {
     }
 
     /// Adds the root shard to the reads, and stores them as a segment unless nothing has changed. Returns the absent shards.
-    async fn write(&mut self, reads: ShardReads, is_linearizable: bool) -> Result<BTreeSet<ShardId>, RoundError> {
+    async fn write(
+        &mut self,
+        reads: ShardReads,
+        is_linearizable: bool,
+        is_known: bool,
+    ) -> Result<BTreeSet<ShardId>, RoundError> {
         let archive = self.archive.clone();
         // Otherwise the entries could have markers of commits that only the list of a later controller has.
         if !archive.confirm_leadership().await || archive.cluster.root().applied().borrow().term != self.term {
@@ -268,9 +289,9 @@ impl Archiver {
         if is_linearizable {
             commit_list::update(&mut next.commits, reads.prepared, &absent);
         }
-        let is_complete = next.phase == ArchivePhase::Restorable || is_linearizable && absent.is_empty();
+        let is_complete = next.phase == ArchivePhase::Restorable || is_known && is_linearizable && absent.is_empty();
         next.phase = if is_complete { ArchivePhase::Restorable } else { ArchivePhase::Starting };
-        let is_first = self.manifest.shards.is_empty();
+        let is_first = self.manifest.shards.is_empty() || next.phase != self.manifest.phase;
         next.horizon = if is_first { id } else { next.horizon.max(archive.shared().maintenance.horizon) };
         next.root_voters = archive.cluster.root().voters();
         next.store = archive.config.store.to_string();
@@ -320,6 +341,7 @@ impl Archiver {
     async fn end(&mut self) -> Result<(), RoundError> {
         let Some(head) = self.head.clone().filter(|head| head.phase != ArchivePhase::Ended) else { return Ok(()) };
         self.checkpoints = Checkpoints::default();
+        self.failures_in_a_row = self.failures_in_a_row.min(1);
         let store = self.archive.config.store.to_string();
         let phase = ArchivePhase::Ended;
         let manifest = Manifest { id: head.segment, horizon: head.horizon, phase, store, ..Manifest::default() };
@@ -341,6 +363,12 @@ impl Archiver {
         }
         self.set_manifest(Manifest { id, ..manifest });
         Ok(())
+    }
+}
+
+async fn switched_off(cluster: &Cluster) {
+    if cluster.root().applied().wait_for(|_| !cluster.view().is_archive_enabled()).await.is_err() {
+        std::future::pending().await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::metadata::{ConfigResourceId, Configs, RootEntry, RootState};
+use crate::metadata::{ConfigResourceId, Configs, Incarnation, RootEntry, RootState};
 
 /// The claims are configs of a broker that does not exist. Clients cannot read or change them, and all releases
 /// replicate them, so a cluster is protected before its format level is raised.
@@ -20,7 +20,7 @@ pub(super) struct Claim {
 
 impl Claim {
     pub fn parse(text: &str) -> Option<Claim> {
-        let (number, token) = text.split_once('-').filter(|(number, _)| (12..20).contains(&number.len()))?;
+        let (number, token) = text.split_once('-').filter(|(number, _)| number.len() == 12)?;
         let claim = Claim { number: number.parse().ok()?, token: u64::from_str_radix(token, 16).ok()? };
         (claim.to_string() == text).then_some(claim)
     }
@@ -48,7 +48,8 @@ impl OwnClaims {
     }
 
     pub fn next(self, view: &RootState, token: u64) -> OwnClaims {
-        let number = self.current.map_or(0, |claim| claim.number + 1).max(view.next_broker_epoch().0);
+        let number =
+            self.current.map_or(0, |claim| claim.number + 1).max(Incarnation::epoch_number(view.next_broker_epoch()));
         OwnClaims { current: Some(Claim { number, token }), previous: self.current }
     }
 

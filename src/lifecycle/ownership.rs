@@ -219,7 +219,7 @@ impl BucketOwnership {
 
     /// If an operator gives the bucket to this cluster, it must not use the object keys of the other one.
     async fn skip_epochs_of(&self, foreign: Claim) {
-        let below = BrokerEpoch(foreign.number + SKIPPED_EPOCHS_MARGIN);
+        let below = BrokerEpoch(self.cluster.incarnation().restore_epoch().0 + foreign.number + SKIPPED_EPOCHS_MARGIN);
         if self.cluster.format_level() >= FormatLevel::SECOND
             && self.cluster.view().next_broker_epoch() < below
             && let Err(e) = self.propose(RootEntry::SkipBrokerEpochs { below }).await

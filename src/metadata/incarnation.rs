@@ -16,6 +16,11 @@ impl Incarnation {
         Incarnation(((node.0 >> ID_BITS) as u32).saturating_add(1))
     }
 
+    /// The number of a broker epoch within its incarnation.
+    pub fn epoch_number(epoch: BrokerEpoch) -> u64 {
+        epoch.0 % (1 << ID_BITS)
+    }
+
     pub fn next(self) -> Incarnation {
         Incarnation(self.0 + 1)
     }

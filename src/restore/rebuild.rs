@@ -206,7 +206,10 @@ impl Rebuilder<'_> {
 
     /// The partitions that need a gap, in the order of their ids.
     fn gap_lengths(&mut self, state: &ShardState, tail: &Tail, is_exact: bool) -> Vec<(Partition, i64)> {
-        let unknown = if is_exact { 0 } else { self.restore.options.offset_gap.unwrap_or(OFFSET_GAP) as i64 };
+        let Restore { bucket, next, options, .. } = self.restore;
+        // Each incarnation since this point may have continued the partition, behind a gap of its own.
+        let incarnations = i64::from(next.incarnation.0 - bucket.incarnation.0);
+        let unknown = if is_exact { 0 } else { options.offset_gap.unwrap_or(OFFSET_GAP) as i64 * incarnations };
         let Rebuilt { root, report, ends, .. } = &mut self.result;
         let mut gaps = Vec::new();
         for partition in state.partitions() {

@@ -67,6 +67,7 @@ impl fmt::Display for RestoreReport {
         let RestoreReport { cluster_id, incarnation, segment, topics, groups, acls, users, .. } = self;
         if self.was_restored_before {
             writeln!(f, "cluster {cluster_id}, incarnation {incarnation}: another run has restored it already")?;
+            writeln!(f, "if that run had --to, only another --to can change the time")?;
         } else {
             let verdict = if self.losses.is_empty() { "can be restored" } else { "can be restored with losses" };
             writeln!(f, "cluster {cluster_id}, incarnation {incarnation}: {verdict}")?;

@@ -307,6 +307,7 @@ mod tests {
             SHARD_TOPICS,
             COST_REPORT,
             BROKER_SETTINGS,
+            ARCHIVE_STATUS,
         ];
         assert!(allowed(PeerIdentity::Reader).eq(reading));
         assert!(allowed(PeerIdentity::Member(0)).eq(allowed(PeerIdentity::Unverified)));

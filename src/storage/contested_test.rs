@@ -13,8 +13,7 @@ async fn the_first_decision_stays_whichever_bucket_is_down() {
         zones.buckets[before].clear_faults();
         zones.inject_fault(after, &StoreFault::Retryable);
         assert_eq!(exists(&store, &key).await, Ok(true));
-        // It fails if its own bytes reach one of the two available buckets.
-        assert_ne!(decide(&store, &key, "second".into()).await, Ok(Bytes::from("second")));
+        assert_eq!(decide(&store, &key, "second".into()).await.unwrap(), "first");
         zones.buckets[after].clear_faults();
         assert_eq!(decided(&store, &key).await, Ok(Some(Bytes::from("first"))), "{before}, {after}");
     }
@@ -27,6 +26,7 @@ async fn a_minority_decides_nothing_and_a_reader_completes_its_write() {
     (1..3).for_each(|bucket| zones.inject_fault(bucket, &StoreFault::Retryable));
     assert!(exists(&store, &key).await.is_err());
     assert!(decide(&store, &key, "first".into()).await.is_err());
+    zones.buckets[0].put_if_absent(&key, Bytes::from("first").into()).await.unwrap();
     zones.buckets[1].clear_faults();
     assert_eq!(decided(&store, &key).await, Ok(Some(Bytes::from("first"))));
     assert!(zones.has_object(1, &key).await);

@@ -189,10 +189,10 @@ impl FaultyStore {
         self.locked(|state| state.calls.get(&operation).copied().unwrap_or(0))
     }
 
-    /// Brokers write and delete claims at any time. They must not take the fault that is meant for the next object, so
-    /// they are neither counted nor failed unless the operation has a rate of faults.
-    fn forwards_claim(&self, operation: StoreOperation, key: &ObjectKey) -> bool {
-        key.is_claim() && self.locked(|state| state.rates.iter().all(|(faulty, ..)| *faulty != operation))
+    /// Brokers access claims, archive and fence at any time. These must not take the fault that is meant for the next
+    /// object, so they are neither counted nor failed unless the operation has a rate of faults.
+    fn forwards(&self, operation: StoreOperation, key: &ObjectKey) -> bool {
+        key.is_periodic() && self.locked(|state| state.rates.iter().all(|(faulty, ..)| *faulty != operation))
     }
 
     fn locked<T>(&self, f: impl FnOnce(&mut FaultState) -> T) -> T {
@@ -289,7 +289,7 @@ async fn run_at_gate<T>(gate: FaultGate, call: impl Future<Output = Result<T, St
 #[async_trait]
 impl ObjectStore for FaultyStore {
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
-        if self.forwards_claim(StoreOperation::Put, key) {
+        if self.forwards(StoreOperation::Put, key) {
             return self.inner.put_if_absent(key, bytes).await;
         }
         let store = self.inner.clone();
@@ -310,6 +310,9 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn head(&self, key: &ObjectKey) -> Result<ObjectMetadata, StorageError> {
+        if self.forwards(StoreOperation::Head, key) {
+            return self.inner.head(key).await;
+        }
         let store = self.inner.clone();
         let key = key.clone();
         self.call(StoreOperation::Head, async move { store.head(&key).await }).await
@@ -329,7 +332,7 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
-        if keys.first().is_some_and(|key| self.forwards_claim(StoreOperation::Delete, key)) {
+        if keys.first().is_some_and(|key| self.forwards(StoreOperation::Delete, key)) {
             return self.inner.delete(keys).await;
         }
         let store = self.inner.clone();

@@ -29,6 +29,7 @@ const ZONAL: &str = "zonal";
 const COMPACTED: &str = "data";
 const SNAPSHOT: &str = "snap";
 const OWNER: &str = "owner";
+const FENCE: &str = "fence";
 const ARCHIVE: &str = "archive";
 
 /// The key of an object: segments separated by `/`, none empty or starting with a dot.
@@ -52,8 +53,9 @@ impl ObjectKey {
         &self.0
     }
 
-    pub(super) fn is_claim(&self) -> bool {
-        self.0.split('/').nth(1) == Some(OWNER)
+    /// Whether brokers access the key periodically, whatever their clients do.
+    pub(super) fn is_periodic(&self) -> bool {
+        matches!(self.0.split('/').nth(1), Some(OWNER | ARCHIVE | FENCE))
     }
 
     /// Whether this is the key of a write-ahead or compacted object.
@@ -213,7 +215,7 @@ impl ObjectPaths {
 
     /// Exists when a restore has ended this incarnation.
     pub(crate) fn fence_key(&self) -> ObjectKey {
-        self.named("fence")
+        self.named(FENCE)
     }
 
     /// Exists when a restore has published this incarnation.

@@ -119,6 +119,7 @@ async fn callers_without_a_certificate_can_do_nothing_and_readers_can_read() {
             rpc::SHARD_TOPICS,
             rpc::COST_REPORT,
             rpc::BROKER_SETTINGS,
+            rpc::ARCHIVE_STATUS,
         ]
         .contains(&kind);
         assert_eq!(is_rejected, !reads_state, "kind {kind}: {response:?}");

@@ -73,7 +73,7 @@ async fn kinds(store: &dyn ObjectStore) -> Vec<String> {
     let pages: Vec<_> = list_pages(store, &prefix, ListStart::Beginning).try_collect().await.unwrap();
     let kind = |key: &str| key.split('/').nth(1).map(str::to_owned);
     let kinds = pages.iter().flatten().filter_map(|listed| kind(listed.key.as_str()));
-    kinds.filter(|kind| kind != "snap" && kind != "owner").collect()
+    kinds.filter(|kind| kind != "snap" && kind != "owner" && kind != "archive").collect()
 }
 
 /// The positions of the buckets that have this object.

@@ -36,7 +36,7 @@ use tokio::time::timeout;
 
 use crate::support::share_member::{ACCEPT, ShareTestMember, set_group_config, topic_id};
 use crate::support::{
-    FEW_PARTITIONS, GROUP_KEY, TOPIC, TestClient, TestTopic, config, idempotent_options, record_batch,
+    FEW_PARTITIONS, GROUP_KEY, ReservedPort, TOPIC, TestClient, TestTopic, config, idempotent_options, record_batch,
     start_broker_with_store, str_bytes, wait_until,
 };
 
@@ -94,9 +94,16 @@ impl ObjectStore for StallingStore {
     }
 }
 
+/// With an internal address that commands can reach.
+pub async fn start_in(store: Arc<StallingStore>, dir: &TempDir, flags: &[&str]) -> BrokerServer {
+    let port = ReservedPort::new();
+    let listen = format!("--internal-listen=127.0.0.1:{}", port.number);
+    start_broker_with_store(store, dir.path(), &[flags, &[&listen]].concat()).await.unwrap()
+}
+
 pub async fn start(flags: &[&str]) -> (BrokerServer, TestClient, Arc<StallingStore>, TempDir) {
     let (dir, store) = (tempfile::tempdir().unwrap(), Arc::new(StallingStore::default()));
-    let broker = start_broker_with_store(store.clone(), dir.path(), flags).await.unwrap();
+    let broker = start_in(store.clone(), &dir, flags).await;
     let client = TestClient::connect(&broker).await;
     (broker, client, store, dir)
 }
@@ -290,6 +297,8 @@ async fn resetting_and_deleting_offsets_waits_for_the_archive() {
     client.find_coordinator(GROUP_KEY, "readers").await;
     assert_eq!(commit(&broker, TOPIC).await, 0);
     store.stall(true);
+    // Without a change, a round needs no PUT.
+    set_config(&broker, BROKER_RESOURCE, "0", ("milepost.drain", "false")).await.unwrap();
     let (name, group) = (|| TopicName(str_bytes(TOPIC)), |id: &'static str| GroupId(str_bytes(id)));
     let offsets = async {
         let topic = OffsetDeleteRequestTopic::default().with_name(name());

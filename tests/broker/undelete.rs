@@ -10,11 +10,10 @@ use milepost::security::ResourceType;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::strict_topics::{WITH_ACLS, call, commit, reserve, start};
+use crate::strict_topics::{WITH_ACLS, call, commit, reserve, start, start_in};
 use crate::support::transactional_client::{TransactionalClient, start_coordinator};
 use crate::support::{
-    FEW_PARTITIONS, GROUP_KEY, TOPIC, TestClient, TestTopic, batches, config, start_broker, start_broker_with_store,
-    str_bytes, wait_for_metadata,
+    FEW_PARTITIONS, GROUP_KEY, TOPIC, TestClient, TestTopic, batches, config, str_bytes, wait_for_metadata,
 };
 
 /// Runs `milepost topics`. Returns its JSON, or its error message.
@@ -69,7 +68,7 @@ async fn a_deleted_topic_returns_with_its_records_configs_and_offsets_also_after
     std::fs::remove_dir_all(dir.path()).unwrap();
     let options = RestoreOptions { execute: true, fence_wait: Some(Duration::ZERO), ..RestoreOptions::default() };
     restore::run(store.clone(), &config(dir.path(), FEW_PARTITIONS), &options, &drop).await.unwrap();
-    let broker = start_broker_with_store(store, dir.path(), FEW_PARTITIONS).await.unwrap();
+    let broker = start_in(store, &dir, FEW_PARTITIONS).await;
     let mut client = TestClient::connect(&broker).await;
     client.create_topic(TOPIC, 1).await;
     assert_fails(&broker, &["undelete", TOPIC], "--as").await;
@@ -85,7 +84,7 @@ async fn a_deleted_topic_returns_with_its_records_configs_and_offsets_also_after
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_of_one_name_are_selected_by_id_and_its_leader_epochs_only_grow() {
-    let (broker, mut client, _dir) = start_broker().await;
+    let (broker, mut client, _store, _dir) = start(&[]).await;
     let topic = TestTopic::create(&mut client, 1, &[]).await;
     topic.produce_records(&mut client, 3).await;
     let first_epoch = leader_epoch(&broker).await;

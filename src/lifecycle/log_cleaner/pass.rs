@@ -260,7 +260,8 @@ impl LogFilter {
         let mut batches = range.batches().peekable();
         while let Some(batch) = batches.next() {
             let batch = batch?;
-            let remaining = if batch.header().base_offset >= self.end {
+            // Share groups pass the gap of a restore in one step only if they find its batch.
+            let remaining = if batch.header().base_offset >= self.end || batch.header().is_offset_gap() {
                 Some(batch.bytes().clone())
             } else if batch.header().attributes.is_control() {
                 self.filter_marker(&batch, &mut stats)?

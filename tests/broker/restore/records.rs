@@ -67,6 +67,9 @@ async fn a_stopped_and_restored_cluster_has_equal_state() {
         assert_eq!(after.configs(&resource).unwrap(), before.configs(&resource).unwrap());
     }
     assert!(broker.partition().epoch_base > partition.leader_epochs.last().unwrap().0);
+    // All objects are settled now, so the pointers below the log start offset are gone.
+    assert!(broker.partition().pointers.iter().eq(partition.pointers.from_offset(partition.log_start_offset)));
+    partition.pointers = broker.partition().pointers.clone();
     partition.epoch_base = broker.partition().epoch_base;
     assert_eq!(*broker.partition(), partition);
     assert_eq!(topic().fetch_partition(&mut broker.client, 12, 1, 1 << 20).await.records, fetched.records);
