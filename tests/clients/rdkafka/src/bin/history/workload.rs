@@ -46,6 +46,8 @@ pub struct Workload {
     partitions: u32,
     records_per_second: u64,
     topic_seconds: u64,
+    /// No topic is added once this many exist. Readers fetch all of them, so each one adds load.
+    topics_max: u32,
     seed: u64,
     /// Topics 0..topics exist.
     topics: AtomicU32,
@@ -76,6 +78,7 @@ impl Workload {
             partitions,
             records_per_second: args.optional("records-per-second", 2000)?,
             topic_seconds: args.optional("topic-seconds", 20)?.max(1),
+            topics_max: args.optional("topics-max", u32::MAX)?,
             seed: args.optional("seed", 1)?,
             topics: AtomicU32::new(0),
             transactions: args.optional("transactions", 6)?,
@@ -112,7 +115,9 @@ impl Workload {
                 () = &mut stopped => break,
                 () = pause => {
                     // During faults creating a topic may fail; the next iteration tries again.
-                    if let Err(error) = self.add_topic(&admin).await {
+                    if self.topics.load(Ordering::Relaxed) < self.topics_max
+                        && let Err(error) = self.add_topic(&admin).await
+                    {
                         eprintln!("history: creating a topic failed: {error:#}");
                     }
                     anyhow::ensure!(!workers.iter().any(|worker| worker.is_finished()), "a worker ended early");
