@@ -7,15 +7,18 @@
 #
 # The new binary is this checkout with the feature test-format-level. The old one is the commit in tests/release.
 #
-# Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=200
+# Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=5
 # (records per second and writer), PAUSE_SECONDS=2 (between two restarts), PROFILE=dev.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib/test_cluster.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/lib/rolling_restart.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/clients/install.sh"
 
-ORDERS=${ORDERS:-123 132 213 231 312 321}
+ORDERS=${ORDERS:-123 132 213 231 312 321} RATE=${RATE:-5}
 OLD=$TEST_DIR/old/milepost NEW=$TEST_DIR/new/milepost OUT=$TEST_DIR/out
+# The load must fit three debug brokers on two cores. Saturated brokers miss heartbeats, and requests time out.
+export MILEPOST_PUTS_PER_SECOND=4
+LOAD=(--transactions 2 --list-pause-ms 100 --topic-seconds 60 --topics-max 10)
 
 build() { # SOURCE TARGET COPY [CARGO_ARGUMENTS…]
     local profile=${PROFILE:-dev}
@@ -54,14 +57,14 @@ prepare_binaries() {
 }
 
 report() { # BINARY EXPRESSION: evaluates a Python expression on `c`, the output of `milepost cluster`
-    "$1" cluster --bootstrap "$CLUSTER_BOOTSTRAP" --json 2>>"$TEST_DIR/logs/commands.log" |
+    "$1" cluster --bootstrap "$CLUSTER_BOOTSTRAP" --json 2>>"$TEST_DIR/logs/commands.log" | tee "$TEST_DIR/report.json" |
         python3 -c "import json, sys; c = json.load(sys.stdin); print($2)"
 }
 
 expect_report() { # BINARY EXPRESSION VALUE
     local found
     found=$(report "$1" "$2")
-    [ "$found" = "$3" ] || fail "$2 is '$found', not '$3', according to $1"
+    [ "$found" = "$3" ] || fail "$2 is '$found', not '$3', according to $1: $(cat "$TEST_DIR/report.json")"
 }
 
 expect_error() { # PATTERN COMMAND…
@@ -206,7 +209,7 @@ CLUSTER_BINARY=([1]=$OLD [2]=$OLD [3]=$OLD)
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 wait_until_ready
 OLD_LEVEL=$(report "$OLD" "c['format_level']") || fail "reading the format level"
-history_start
+history_start "${LOAD[@]}"
 for order in $ORDERS; do upgrade_and_return "$order"; done
 upgrade_and_finalize
 history_finish

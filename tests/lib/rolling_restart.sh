@@ -11,12 +11,12 @@
 
 HISTORY_FILE=$TEST_DIR/history.jsonl FAULTS=$TEST_DIR/faults
 
-history_start() {
+history_start() { # [ARGUMENTS OF `history run`…]
     build_rdkafka_cases || fail "building the clients"
     rm -f "$HISTORY_FILE"
     : >"$FAULTS"
     "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" --zones "$CLUSTER_ZONES" --history "$HISTORY_FILE" \
-        --records-per-second "${RATE:-200}" >"$TEST_DIR/run.out" 2>&1 &
+        --records-per-second "${RATE:-200}" "$@" >"$TEST_DIR/run.out" 2>&1 &
     TEST_CHILD=$!
     local deadline=$((SECONDS + CLUSTER_READY_SECONDS_MAX))
     # The group is the last to start. It writes copies.
