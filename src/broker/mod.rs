@@ -20,6 +20,7 @@
 
 mod bucket_tasks;
 mod client_socket;
+mod compaction_tasks;
 mod controlled_shutdown;
 mod error;
 mod incarnation;

@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -12,6 +12,7 @@ use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService
 use crate::archive::Archive;
 use crate::broker::StartError;
 use crate::broker::bucket_tasks::{claim_bucket, collect_garbage};
+use crate::broker::compaction_tasks::start_compaction;
 use crate::broker::controlled_shutdown::move_leadership_and_clients;
 use crate::broker::join::{JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
@@ -30,10 +31,7 @@ use crate::coordinator::transaction::TransactionConfig;
 use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{FetchService, prefetch};
-use crate::lifecycle::{
-    Compactor, CostBudget, LogCleaner, ObjectPublisher, Repairer, RetentionLookups, advance_settled_watermarks,
-    apply_retention_with, concurrent_jobs, expire_damage_reports,
-};
+use crate::lifecycle::{Repairer, advance_settled_watermarks};
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
 use crate::produce::ProduceService;
 use crate::quota::Quotas;
@@ -41,16 +39,11 @@ use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, Shar
 use crate::server::{KafkaServer, ServerLimits};
 use crate::storage::{self, ObjectPaths, ObjectStore};
 use crate::types::ShardId;
-use crate::upload::UploadCounters;
 use crate::zone::ZoneMapping;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two updates of the settled watermarks.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(10);
-/// Timeout of the upload of a compacted object.
-const COMPACTED_PUT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Kafka: `log.cleaner.backoff.ms`.
-const CLEANER_BACKOFF: Duration = Duration::from_secs(15);
 
 /// Log entries that wait for the prefetcher. If the queue is full, readers fetch the objects themselves.
 const INCOMING_QUEUE: usize = 64;
@@ -156,22 +149,11 @@ impl BrokerServer {
         clients: ClientListeners,
         http: Option<HttpServer>,
     ) -> Result<BrokerServer, StartError> {
-        let BrokerContext { config, cluster, shards, store, served_bytes, cost, readiness, recovery, .. } = &context;
+        let BrokerContext { config, cluster, shards, store, cost, readiness, recovery, .. } = &context;
         let shard_services = ShardServices::new(&context);
         let in_flight = Arc::new(InFlightBarrier::default());
         let settled = Arc::new(SettledTracker::default());
-        rpc.set_handlers(RpcHandlers {
-            archive: recovery.archive.clone(),
-            cluster: cluster.clone(),
-            shards: shards.clone(),
-            shard_services: shard_services.clone(),
-            in_flight: in_flight.clone(),
-            settled: settled.clone(),
-            served_bytes: served_bytes.clone(),
-            cost: cost.clone(),
-            state_copies: StateCopies::default(),
-            settings: config.settings.clone(),
-        });
+        rpc.set_handlers(rpc_handlers(&context, &shard_services, &in_flight, &settled));
         let (incoming, entries) = mpsc::channel(INCOMING_QUEUE);
         let (stop, stopping) = watch::channel(false);
         let mut background = Vec::from_iter(repair);
@@ -288,6 +270,27 @@ impl BrokerServer {
     }
 }
 
+fn rpc_handlers(
+    context: &BrokerContext,
+    shard_services: &ShardServices,
+    in_flight: &Arc<InFlightBarrier>,
+    settled: &Arc<SettledTracker>,
+) -> RpcHandlers {
+    let BrokerContext { config, cluster, shards, served_bytes, cost, recovery, .. } = context;
+    RpcHandlers {
+        archive: recovery.archive.clone(),
+        cluster: cluster.clone(),
+        shards: shards.clone(),
+        shard_services: shard_services.clone(),
+        in_flight: in_flight.clone(),
+        settled: settled.clone(),
+        served_bytes: served_bytes.clone(),
+        cost: cost.clone(),
+        state_copies: StateCopies::default(),
+        settings: config.settings.clone(),
+    }
+}
+
 /// Starts the controller, and the tasks that open, close and maintain the shards of this broker.
 fn start_shard_tasks(
     context: &BrokerContext,
@@ -390,71 +393,6 @@ fn start_console(
         http.attach(console::routes_with_archive(sources, history.clone(), Some(recovery.archive.clone())));
     }
     tokio::spawn(history.run())
-}
-
-/// Object compaction, log cleaning and retention.
-fn start_compaction(
-    context: &BrokerContext,
-    services: &ShardServices,
-    cache: &Cache,
-    uploads: Arc<UploadCounters>,
-    background: &mut Vec<JoinHandle<()>>,
-) -> Repairer {
-    let BrokerContext { config, cluster, shards, store, paths, .. } = context;
-    let publisher = Arc::new(ObjectPublisher {
-        cluster: cluster.clone(),
-        sequencers: services.sequencers.clone(),
-        store: store.clone(),
-        paths: paths.clone(),
-        object_access: context.cost.object_access().clone(),
-        // Short intervals of compaction are used by tests.
-        put_timeout: COMPACTED_PUT_TIMEOUT.min(config.compaction_delay_max * 10),
-        unpublished: services.unpublished_objects.clone(),
-        in_cleaning: Mutex::default(),
-        last_sequence: AtomicU64::new(0),
-    });
-    let budget = Arc::new(CostBudget {
-        uploads,
-        percent: config.lifecycle_cost_percent,
-        metrics: services.lifecycle_metrics.compaction.clone(),
-        started: Instant::now(),
-    });
-    let compactor = Compactor {
-        cluster: cluster.clone(),
-        shards: shards.clone(),
-        publisher: publisher.clone(),
-        catch_up_cache: cache.for_catch_up(),
-        static_configs: StaticBrokerConfigs::from(config),
-        object_bytes: config.compacted_object_bytes as u64,
-        jobs_max: concurrent_jobs(config.memory_bytes_max, config.compacted_object_bytes),
-        delay_max: config.compaction_delay_max,
-        throttle_pointers_min: config.throttle_pointers_min,
-        budget: budget.clone(),
-        metrics: services.lifecycle_metrics.compaction.clone(),
-        unreadable: Mutex::default(),
-    };
-    let cleaner = LogCleaner {
-        cluster: cluster.clone(),
-        shards: shards.clone(),
-        publisher: publisher.clone(),
-        catch_up_cache: cache.for_catch_up(),
-        static_configs: StaticBrokerConfigs::from(config),
-        object_bytes: config.compacted_object_bytes as u64,
-        backoff: CLEANER_BACKOFF.min(config.compaction_delay_max),
-        budget,
-        metrics: services.lifecycle_metrics.cleaning.clone(),
-    };
-    let configs = StaticBrokerConfigs::from(config);
-    let lookups = Some(RetentionLookups::new(&cleaner.publisher, configs.clone(), cache.for_catch_up()));
-    let (sequencers, metrics) = (services.sequencers.clone(), services.lifecycle_metrics.retention.clone());
-    let retention =
-        apply_retention_with(cluster.clone(), shards.clone(), sequencers, store.clone(), configs, metrics, lookups);
-    background.push(tokio::spawn(retention));
-    let erasure_metrics = services.lifecycle_metrics.garbage_collection.erasure.clone();
-    background.push(tokio::spawn(compactor.run_erasing(config.erase_interval, erasure_metrics)));
-    background.push(tokio::spawn(cleaner.run_with_map(config.cleaner_map_bytes)));
-    background.push(tokio::spawn(expire_damage_reports(cache.damaged().clone(), shards.clone())));
-    Repairer { shards: shards.clone(), publisher, catch_up_cache: cache.for_catch_up(), turn: Default::default() }
 }
 
 /// The handlers of Kafka requests.

@@ -298,6 +298,9 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {
+        if self.forwards(StoreOperation::Get, key) {
+            return self.inner.get(key).await;
+        }
         let store = self.inner.clone();
         let key = key.clone();
         self.call(StoreOperation::Get, async move { store.get(&key).await }).await
