@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -15,6 +16,7 @@ use milepost::config::{Config, HostPort, PartialConfig, RaftLogConfig, ServeArgs
 use milepost::metadata::Cluster;
 use milepost::protocol::ErrorCode;
 use milepost::replica::{LocalShard, LocalShards};
+use milepost::storage::ObjectStore;
 use milepost::types::{BrokerId, NodeId, ROOT_SHARD};
 use rand::Rng;
 use rand::seq::IteratorRandom;
@@ -25,6 +27,7 @@ use turmoil::Sim;
 use crate::connection::SimulatedConnection;
 use crate::history::ClientHistory;
 use crate::layout::BrokerPlace;
+use crate::restore::{Buckets, Plan, STRICT_TOPIC};
 use crate::store::SimulatedStore;
 use crate::{compacted, trace};
 
@@ -60,6 +63,7 @@ pub struct Setup {
     /// Whether object compaction and garbage collection run at intervals of seconds instead of hours, and
     /// there is a topic for log cleaning.
     pub has_fast_lifecycle: bool,
+    pub restore: Option<Plan>,
 }
 
 impl Setup {
@@ -70,7 +74,12 @@ impl Setup {
             topics: &TOPICS,
             topic_partitions: TOPIC_PARTITIONS,
             has_fast_lifecycle: true,
+            restore: None,
         }
+    }
+
+    pub fn buckets(self) -> Buckets {
+        self.restore.map_or(Buckets::Regional, |plan| plan.buckets)
     }
 
     /// Total of all topics. Clients use consecutive numbers; [`Setup::topic_partition`] converts them.
@@ -108,6 +117,12 @@ pub enum Mutant {
     Zones,
     /// The last objects of an unregistered broker are never settled.
     Unregistered,
+    /// PUTs ignore the fence.
+    Fence,
+    /// Commits do not wait for the archive.
+    CommitWait,
+    /// Garbage collection ignores the archive.
+    Horizon,
 }
 
 impl Mutant {
@@ -121,6 +136,9 @@ impl Mutant {
             "cleaner" => Some(Mutant::Cleaner),
             "zones" => Some(Mutant::Zones),
             "unregistered" => Some(Mutant::Unregistered),
+            "fence" => Some(Mutant::Fence),
+            "commit_wait" => Some(Mutant::CommitWait),
+            "horizon" => Some(Mutant::Horizon),
             _ => None,
         }
     }
@@ -159,6 +177,8 @@ pub struct SimulatedCluster {
 pub struct RunningBroker {
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
+    /// Set to hide the fence from this process.
+    pub misses_fence: Arc<AtomicBool>,
 }
 
 impl SimulatedCluster {
@@ -284,13 +304,23 @@ impl SimulatedCluster {
         sleep(self.places[id as usize - 1].starts_at.saturating_sub(trace::now())).await;
         let mut is_orderly = false;
         let termination = self.termination_signals[&id].clone();
-        match BrokerServer::start_with_store(self.store.clone(), self.config(id)).await {
+        let (config, misses_fence) = (self.config(id), Arc::default());
+        let published = self.store.incarnation();
+        match BrokerServer::start_with_store(self.open_store(&config, &misses_fence), config).await {
             Ok(server) => {
-                let broker = RunningBroker { cluster: server.cluster().clone(), shards: server.shards().clone() };
+                let broker =
+                    RunningBroker { cluster: server.cluster().clone(), shards: server.shards().clone(), misses_fence };
+                let incarnation = broker.incarnation();
+                if incarnation < published {
+                    self.history
+                        .report_violation(format!("broker {id} has started in the old incarnation {incarnation}"));
+                }
                 self.brokers.borrow_mut().insert(id, broker);
                 tokio::select! {
                     () = termination.notified() => {}
-                    reason = server.failed() => self.history.report_violation(format!("broker {id} failed: {reason}")),
+                    reason = server.failed() => if incarnation == self.store.incarnation() {
+                        self.history.report_violation(format!("broker {id} failed: {reason}"));
+                    },
                 }
                 self.brokers.borrow_mut().remove(&id);
                 server.shut_down().await;
@@ -302,7 +332,11 @@ impl SimulatedCluster {
         std::future::pending().await
     }
 
-    fn config(&self, broker: i32) -> Config {
+    pub fn open_store(&self, config: &Config, misses_fence: &Arc<AtomicBool>) -> Arc<dyn ObjectStore> {
+        self.setup.buckets().combine(config, |bucket| self.store.open(bucket, misses_fence.clone()))
+    }
+
+    pub fn config(&self, broker: i32) -> Config {
         let address = |host: String, port| HostPort { host, port };
         let any_interface = |port| Some(address("0.0.0.0".into(), port));
         let settings = PartialConfig {
@@ -314,7 +348,7 @@ impl SimulatedCluster {
             internal_advertise: Some(address(host(broker), INTERNAL_PORT)),
             seeds: Some((1..=self.setup.brokers).map(|seed| address(host(seed), INTERNAL_PORT)).collect()),
             data_dir: Some(self.data_dir(broker)),
-            store: Some(vec!["file:///simulated".parse().expect("valid URL")]),
+            store: Some(self.setup.buckets().urls().iter().map(|url| url.parse().expect("valid URL")).collect()),
             ..PartialConfig::default()
         };
         let mut config = Config::load_from(ServeArgs { config: None, settings }, []).expect("valid configuration");
@@ -326,6 +360,10 @@ impl SimulatedCluster {
             config.compacted_object_bytes = 32 * 1024;
             config.gc_interval = Duration::from_secs(1);
             config.erase_interval = Duration::from_secs(3);
+            config.restore_window = config.gc_interval;
+        }
+        if let Some(plan) = self.setup.restore {
+            plan.configure(&mut config);
         }
         config
     }
@@ -351,6 +389,8 @@ impl SimulatedCluster {
             let configs = match name {
                 compacted::TOPIC => compacted::topic_configs(),
                 EXPIRING_TOPIC => vec![("retention.ms", RETENTION_MS.to_string())],
+                STRICT_TOPIC => vec![("milepost.archive.strict", "true".to_owned())],
+                _ if self.setup.buckets() == Buckets::Both => vec![("milepost.storage.class", "zonal".to_owned())],
                 _ => vec![("retention.ms", "-1".to_owned())],
             };
             let configs = configs.into_iter().map(|(name, value)| {
@@ -383,6 +423,11 @@ impl SimulatedCluster {
 }
 
 impl RunningBroker {
+    /// Each incarnation has its own range of node ids.
+    pub fn incarnation(&self) -> u32 {
+        (self.cluster.node_id().0 >> 32) as u32 + 1
+    }
+
     fn has_recovered(&self, running_nodes: &BTreeSet<NodeId>) -> bool {
         let view = self.cluster.view();
         let node = self.cluster.node_id();

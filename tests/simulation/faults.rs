@@ -1,5 +1,7 @@
 //! Injects faults into brokers, network and object store. The seed determines which faults occur and when.
 
+mod disk_loss;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -148,13 +150,15 @@ impl FaultInjector {
         }
         // Some clusters are created during the faults, others have records before them.
         let first_fault_seconds = rng.random_range(2..8);
+        // With a broker that never returns, `auto_restore` cannot know that a majority is lost.
+        let may_lose_directory = !cluster.setup.restore.is_some_and(|plan| plan.auto_restore);
         FaultInjector {
             cluster,
             rng,
             next_fault_at: Duration::from_secs(first_fault_seconds),
             scheduled_ends: Vec::new(),
             stopped_brokers: Vec::new(),
-            may_lose_directory: true,
+            may_lose_directory,
             directory_loss: DIRECTORY_LOSSES[seed as usize % DIRECTORY_LOSSES.len()],
             counts: BTreeMap::new(),
         }
@@ -199,7 +203,7 @@ impl FaultInjector {
                 None => self.start_fault(sim, now),
                 Some(Mutant::Producer) => self.start_cluster_fault(sim, now, ClusterFault::SilentCrash),
                 Some(Mutant::Unregistered) => self.start_cluster_fault(sim, now, ClusterFault::RemoveDead),
-                Some(Mutant::Store | Mutant::Gc | Mutant::Cleaner | Mutant::Zones) => {}
+                Some(_) => {}
             }
             let pause_ms = self.rng.random_range(50..1_800);
             self.next_fault_at = now + Duration::from_millis(pause_ms);
@@ -400,10 +404,7 @@ impl FaultInjector {
                 if !self.take_directory_loss(broker) {
                     return;
                 }
-                self.stop_broker(sim, broker);
-                let dir = self.cluster.data_dir(broker);
-                milepost_raft::simulation::erase_disks(&dir);
-                std::fs::remove_dir_all(&dir).expect("a running broker has a data directory");
+                self.lose_disk(sim, broker);
             }
             _ => {
                 if fault == ClusterFault::SilentCrash {

@@ -61,6 +61,11 @@ impl DeletionChecker {
         }
     }
 
+    /// Log indexes begin again after a restore.
+    pub fn forget_states(&mut self) {
+        self.newest.clear();
+    }
+
     pub fn newest_states(&self) -> impl Iterator<Item = &ShardState> {
         self.newest.values().map(|(_, state)| state)
     }

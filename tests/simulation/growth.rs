@@ -23,8 +23,14 @@ use crate::producer::{ProducerStats, SimulatedProducer};
 use crate::reader::BrokerReader;
 use crate::{PANICKED, cpu_seconds, layout, new_sim, trace};
 
-const SETUP: Setup =
-    Setup { brokers: 3, brokers_max: 12, topics: &["wide"], topic_partitions: 128, has_fast_lifecycle: false };
+const SETUP: Setup = Setup {
+    brokers: 3,
+    brokers_max: 12,
+    topics: &["wide"],
+    topic_partitions: 128,
+    has_fast_lifecycle: false,
+    restore: None,
+};
 /// Longer than in runs with faults, to save CPU time.
 const TICK: Duration = Duration::from_millis(5);
 const PRODUCE_PERIOD: Duration = Duration::from_secs(1);

@@ -39,6 +39,11 @@ impl ClientHistory {
         }
     }
 
+    /// The acknowledged values of a partition, with their offsets.
+    pub fn acked(&self, partition: i32) -> BTreeMap<String, Option<i64>> {
+        self.acked.borrow().get(&partition).cloned().unwrap_or_default()
+    }
+
     pub fn acked_count(&self) -> usize {
         self.acked.borrow().values().map(BTreeMap::len).sum()
     }

@@ -3,6 +3,7 @@
 //!
 //!     cargo run --features simulation --example simulation -- SEED [--seconds N] [--trace FILE] [--mutant KIND]
 //!     cargo run --features simulation --example simulation -- SEED --growth [--trace FILE]
+//!     cargo run --features simulation --example simulation -- SEED --restore [--trace FILE] [--mutant KIND]
 //!
 //! The same seed produces the same trace, byte for byte. `tests/simulation/run.sh` runs many seeds. `--mutant` adds a
 //! bug that the simulation must detect ([`Mutant`]), and leaves out the faults that are not needed for that.
@@ -15,6 +16,8 @@
 //! ([`progress`]). Then all brokers restart, and all records are read from each of them.
 //!
 //! With `--growth` there are no faults. The cluster grows from 3 to 12 brokers and shrinks back ([`growth`]).
+//!
+//! With `--restore` the cluster loses its disks and is restored from its bucket ([`restore`]).
 //!
 //! # Decisions
 //! **The simulation replaces the environment, not the code.** Complete brokers, listeners included, run on
@@ -42,6 +45,8 @@ mod producer;
 mod progress;
 mod reader;
 mod reassignments;
+mod restore;
+mod session;
 mod store;
 mod trace;
 
@@ -56,13 +61,14 @@ use nix::sys::resource::{UsageWho, getrusage};
 use turmoil::Sim;
 
 use crate::cluster::{Mutant, Setup, SimulatedCluster, ZONES, client_host};
-use crate::compacted::{KeyedProducer, Protocol};
+use crate::compacted::KeyedProducer;
 use crate::faults::FaultInjector;
 use crate::garbage::DeletionChecker;
 use crate::invariants::InvariantChecker;
 use crate::producer::SimulatedProducer;
 use crate::reader::BrokerReader;
 use crate::reassignments::MoveCounter;
+use crate::session::Protocol;
 use crate::store::SimulatedStoreFault;
 
 /// Default duration of the phase with faults.
@@ -82,17 +88,20 @@ struct SimulationArgs {
     trace: PathBuf,
     mutant: Option<Mutant>,
     is_growth: bool,
+    is_restore: bool,
 }
 
 fn parse_args() -> Option<SimulationArgs> {
     let trace = std::env::temp_dir().join("milepost-simulation.log");
-    let mut parsed = SimulationArgs { seed: 1, seconds: FAULT_SECONDS, trace, mutant: None, is_growth: false };
+    let mut parsed =
+        SimulationArgs { seed: 1, seconds: FAULT_SECONDS, trace, mutant: None, is_growth: false, is_restore: false };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--seconds" => parsed.seconds = args.next()?.parse().ok()?,
             "--mutant" => parsed.mutant = Some(Mutant::enable(&args.next()?)?),
             "--growth" => parsed.is_growth = true,
+            "--restore" => parsed.is_restore = true,
             "--trace" => parsed.trace = args.next()?.into(),
             seed => parsed.seed = seed.parse().ok()?,
         }
@@ -102,8 +111,10 @@ fn parse_args() -> Option<SimulationArgs> {
 
 fn main() -> ExitCode {
     let Some(args) = parse_args() else {
-        eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth]");
-        eprintln!("KIND: store, producer, gc, cleaner, zones or unregistered");
+        eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore]");
+        eprintln!(
+            "KIND: store, producer, gc, cleaner, zones or unregistered; with --restore: fence, commit_wait or horizon"
+        );
         return ExitCode::from(2);
     };
     entropy::seed(args.seed);
@@ -120,6 +131,8 @@ fn main() -> ExitCode {
     let started = Instant::now();
     let exit_code = if args.is_growth {
         growth::run(args.seed, args.mutant)
+    } else if args.is_restore {
+        restore::run(args.seed, args.mutant, started)
     } else {
         let simulation = Simulation::new(args.seed, args.mutant);
         simulation.run(Duration::from_secs(args.seconds), started, args.seed)
@@ -154,6 +167,7 @@ struct Simulation {
     invariants: InvariantChecker,
     deletions: DeletionChecker,
     moves: MoveCounter,
+    incarnation: u32,
     now: Duration,
 }
 
@@ -177,6 +191,10 @@ impl Simulation {
                 Ok(())
             });
         }
+        Simulation::with_hosts(sim, cluster, seed)
+    }
+
+    fn with_hosts(sim: Sim<'static>, cluster: Rc<SimulatedCluster>, seed: u64) -> Simulation {
         Simulation {
             sim,
             faults: FaultInjector::new(cluster.clone(), seed),
@@ -184,6 +202,7 @@ impl Simulation {
             invariants: InvariantChecker::default(),
             deletions: DeletionChecker::default(),
             moves: MoveCounter::default(),
+            incarnation: 1,
             now: Duration::ZERO,
         }
     }
@@ -218,6 +237,7 @@ impl Simulation {
         }
         self.now = self.sim.elapsed();
         trace::set_now(self.now);
+        self.follow_incarnation();
         self.deletions.check_deletions(&self.cluster);
         self.faults.step(&mut self.sim, self.now, new_faults);
         let now_ms = self.now.as_millis();
@@ -228,6 +248,22 @@ impl Simulation {
         if now_ms.is_multiple_of(250) {
             self.invariants.check_states(&self.cluster);
             self.deletions.check_references(&self.cluster);
+        }
+    }
+
+    /// Only the replicas of the newest incarnation are compared.
+    fn follow_incarnation(&mut self) {
+        let incarnation = self.cluster.store.incarnation();
+        self.cluster.brokers.borrow_mut().retain(|_, broker| broker.incarnation() == incarnation);
+        if std::mem::replace(&mut self.incarnation, incarnation) == incarnation {
+            return;
+        }
+        tracing::warn!(incarnation, "incarnation published");
+        self.invariants = InvariantChecker::default();
+        self.deletions.forget_states();
+        // A simulated log would not move aside with its directory. Running brokers keep theirs open.
+        for broker in self.cluster.broker_ids() {
+            milepost_raft::simulation::erase_disks(&self.cluster.data_dir(broker));
         }
     }
 

@@ -29,7 +29,7 @@ pub fn unfinished_work<'a>(cluster: &SimulatedCluster, states: impl Iterator<Ite
     let mut garbage = cluster.store.record_objects();
     for state in states {
         for partition in state.partitions() {
-            let topic = &view.topic(partition.id.topic).expect("no topic is deleted").name;
+            let topic = view.topic(partition.id.topic).map_or("a deleted topic", |topic| &topic.name);
             let remaining = work_in_partition(topic, state, partition);
             work.extend(remaining.map(|remaining| format!("{remaining} in slot {} of {topic}", partition.slot.0)));
         }

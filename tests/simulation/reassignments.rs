@@ -16,7 +16,7 @@ use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::sleep;
 
-use crate::cluster::{REPLICAS, RunningBroker, SimulatedCluster, TOPIC_PARTITIONS, TOPICS};
+use crate::cluster::{REPLICAS, RunningBroker, SimulatedCluster, TOPIC_PARTITIONS};
 use crate::connection::SimulatedConnection;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
@@ -25,7 +25,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 pub async fn reassign_randomly(cluster: &SimulatedCluster) {
     while cluster.is_producing.get() {
         pause(4_000).await;
-        let topic = *TOPICS.choose(&mut rand::rng()).expect("there are topics");
+        let topic = *cluster.setup.topics.choose(&mut rand::rng()).expect("there are topics");
         let mut brokers: Vec<i32> = cluster.broker_ids().collect();
         brokers.shuffle(&mut rand::rng());
         brokers.truncate(REPLICAS);

@@ -4,11 +4,17 @@
 #
 #   tests/simulation/run.sh [SEEDS] [FIRST]      default: 20 seeds from 1 on; SECONDS_OF_FAULTS=45, JOBS=2
 #   tests/simulation/run.sh --growth [SEED]      instead, one cluster that grows from 3 to 12 brokers and shrinks back
+#   tests/simulation/run.sh --restore [SEEDS] [FIRST]    instead, clusters that lose their disks and are restored
 #
 # Before the seeds, each deliberate bug of MUTANTS (default: all; may be empty) must cause the violation that is expected
 # of it. SIMULATION_PREBUILT is the absolute path of a binary to use instead of building one.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+mode='' mutants='store producer gc cleaner zones unregistered' known_seeds=tests/simulation/seeds
+if [ "${1:-}" = --restore ]; then
+    mode=$1 mutants='fence commit_wait horizon' known_seeds=/dev/null
+    shift
+fi
 seeds=${1:-20} first=${2:-1}
 out=$(mktemp -d)
 began=$SECONDS
@@ -25,7 +31,7 @@ echo "built after $((SECONDS - began)) s"
 simulate() {
     local data=${TMPDIR:-/tmp}
     [ -w /dev/shm ] && data=/dev/shm
-    TMPDIR=$data "$binary" "$@"
+    TMPDIR=$data "$binary" ${mode:+"$mode"} "$@"
 }
 
 if [ "${1:-}" = --growth ]; then
@@ -41,8 +47,8 @@ run_seed() {
     if [ "$code" -ne 0 ]; then
         echo "seed $seed: exit code $code" >>"$out/failed"
         cat "$out/$seed.err" >>"$out/failed"
-        cp "$trace" "${TMPDIR:-/tmp}/milepost-simulation-$seed.log"
-        echo "its trace is ${TMPDIR:-/tmp}/milepost-simulation-$seed.log" >>"$out/failed"
+        cp "$trace" "${TMPDIR:-/tmp}/milepost-simulation${mode#-}-$seed.log"
+        echo "its trace is ${TMPDIR:-/tmp}/milepost-simulation${mode#-}-$seed.log" >>"$out/failed"
     elif [ $((seed % 10)) -eq 0 ]; then
         simulate "$seed" --seconds "${SECONDS_OF_FAULTS:-45}" --trace "$trace.again" >/dev/null 2>&1
         cmp "$trace" "$trace.again" >>"$out/failed" 2>&1 && echo "$seed" >>"$out/same"
@@ -51,7 +57,7 @@ run_seed() {
     rm -f "$trace" "$trace.again"
 }
 export -f run_seed simulate
-export binary out
+export binary mode out
 
 declare -A expected=(
     [store]='A5: '
@@ -60,6 +66,9 @@ declare -A expected=(
     [cleaner]='(A3|K1): '
     [zones]='P1: '
     [unregistered]='P2: an object of broker'
+    [fence]='R[12]: '
+    [commit_wait]='R6: '
+    [horizon]='R11: '
 )
 
 # Most seeds find a mutant, because it runs with the faults that it needs. The first one that fails decides.
@@ -78,11 +87,11 @@ run_mutant() {
     echo "the simulation is blind: mutant $mutant passes" >>"$out/failed"
 }
 
-for mutant in ${MUTANTS-${!expected[@]}}; do
+for mutant in ${MUTANTS-$mutants}; do
     run_mutant "$mutant"
 done
 
-{ grep -o '^[0-9]*' tests/simulation/seeds; seq "$first" $((first + seeds - 1)); } | awk '!seen[$0]++' |
+{ grep -o '^[0-9]*' "$known_seeds"; seq "$first" $((first + seeds - 1)); } | awk '!seen[$0]++' |
     xargs -P "${JOBS:-2}" -I{} bash -c 'run_seed {}'
 
 # Sums the lines "KIND COUNT NAME" of all seeds.
@@ -97,7 +106,11 @@ total fault | tee "$out/faults"
 echo "events over all seeds:"
 total event | tee "$out/events"
 # A few seeds do not have every fault.
-if [ "$seeds" -ge 10 ]; then
+if [ -n "$mode" ]; then
+    echo "restores over all seeds:"
+    total restore | tee "$out/restores"
+    [ "$seeds" -ge 25 ] && sed -n 's/^ *0  */the simulation is blind: no /p' "$out/restores" >>"$out/failed"
+elif [ "$seeds" -ge 10 ]; then
     grep -h '^ *0 ' "$out/events" "$out/faults" | sed 's/^ *0 */the simulation is blind: no /' >>"$out/failed"
 fi
 cat "$out"/*.txt | sed -n 's/^seed.*: \([0-9.]*\) s simulated in \([0-9.]*\) s (\([0-9.]*\) s of CPU), \([0-9]*\) records ack.*, \([0-9]*\) read.*/\1 \2 \3 \4 \5/p' |

@@ -2,6 +2,7 @@
 //! write takes effect even if the broker that sent it has crashed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -148,11 +149,16 @@ pub enum JobStep {
     Publishing,
 }
 
-#[derive(Debug)]
+/// One of the buckets. They have the same faults.
+#[derive(Debug, Clone)]
 pub struct SimulatedStore {
-    objects: InMemoryStore,
+    /// The regional bucket, then those of the zones.
+    pub buckets: Arc<[InMemoryStore; 4]>,
+    bucket: usize,
+    /// While it is set, HEAD requests for a fence hang.
+    misses_fence: Arc<AtomicBool>,
     loses_objects: bool,
-    state: Mutex<SimulatedStoreState>,
+    state: Arc<Mutex<SimulatedStoreState>>,
 }
 
 #[derive(Debug)]
@@ -160,12 +166,16 @@ struct SimulatedStoreState {
     rng: StdRng,
     fault_rates: BTreeMap<SimulatedStoreFault, f64>,
     counts: BTreeMap<SimulatedStoreFault, u64>,
-    delayed_puts: Vec<(Duration, ObjectKey, ChunkedBytes)>,
-    delayed_deletes: Vec<(Duration, Vec<ObjectKey>)>,
+    delayed_puts: Vec<(Duration, usize, ObjectKey, ChunkedBytes)>,
+    delayed_deletes: Vec<(Duration, usize, Vec<ObjectKey>)>,
     /// Deleted objects that were not checked yet.
     deleted: Vec<ObjectKey>,
+    deletion_count: u64,
     job_steps: Vec<(BrokerId, JobStep)>,
-    record_objects: BTreeSet<ObjectId>,
+    record_objects: BTreeSet<(usize, ObjectId)>,
+    incarnation: u32,
+    /// By the incarnation in the key.
+    put_counts: BTreeMap<u32, u64>,
     has_owner_conflict: bool,
 }
 
@@ -178,11 +188,37 @@ impl SimulatedStore {
             delayed_puts: Vec::new(),
             delayed_deletes: Vec::new(),
             deleted: Vec::new(),
+            deletion_count: 0,
             job_steps: Vec::new(),
             record_objects: BTreeSet::new(),
+            incarnation: 1,
+            put_counts: BTreeMap::new(),
             has_owner_conflict: false,
         };
-        Arc::new(SimulatedStore { objects: InMemoryStore::new(), loses_objects, state: Mutex::new(state) })
+        let (buckets, bucket, misses_fence) = Default::default();
+        Arc::new(SimulatedStore { buckets, bucket, misses_fence, loses_objects, state: Arc::new(Mutex::new(state)) })
+    }
+
+    /// A bucket for one process.
+    pub fn open(&self, bucket: usize, misses_fence: Arc<AtomicBool>) -> Arc<SimulatedStore> {
+        Arc::new(SimulatedStore { bucket, misses_fence, ..self.clone() })
+    }
+
+    fn objects(&self) -> &InMemoryStore {
+        &self.buckets[self.bucket]
+    }
+
+    /// The newest incarnation that is published.
+    pub fn incarnation(&self) -> u32 {
+        self.with_state(|state| state.incarnation)
+    }
+
+    pub fn deletion_count(&self) -> u64 {
+        self.with_state(|state| state.deletion_count)
+    }
+
+    pub fn put_count(&self, incarnation: u32) -> u64 {
+        self.with_state(|state| state.put_counts.get(&incarnation).copied().unwrap_or(0))
     }
 
     pub fn set_fault_rate(&self, fault: SimulatedStoreFault, rate: f64) {
@@ -195,7 +231,7 @@ impl SimulatedStore {
         self.with_state(|state| {
             state.fault_rates.clear();
             let puts = state.delayed_puts.iter_mut().map(|(due, ..)| due);
-            for due in puts.chain(state.delayed_deletes.iter_mut().map(|(due, _)| due)) {
+            for due in puts.chain(state.delayed_deletes.iter_mut().map(|(due, ..)| due)) {
                 *due = now + due.saturating_sub(now) / 10;
             }
         });
@@ -203,7 +239,7 @@ impl SimulatedStore {
 
     /// The write-ahead objects and compacted objects that exist.
     pub fn record_objects(&self) -> BTreeSet<ObjectId> {
-        self.with_state(|state| state.record_objects.clone())
+        self.with_state(|state| state.record_objects.iter().map(|(_, object)| *object).collect())
     }
 
     /// Whether a broker has tried to report that two clusters use the bucket.
@@ -254,25 +290,35 @@ impl SimulatedStore {
     }
 
     async fn put_now(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
-        self.with_state(|state| state.record_objects.extend(object_id(key)));
-        self.objects.put_if_absent(key, bytes).await
+        self.with_state(|state| {
+            state.record_objects.extend(object_id(key).map(|object| (self.bucket, object)));
+            let Some(incarnation) = incarnation_of(key) else { return };
+            *state.put_counts.entry(incarnation).or_default() += 1;
+            if key.as_str().ends_with("/restored") {
+                state.incarnation = state.incarnation.max(incarnation);
+            }
+        });
+        self.objects().put_if_absent(key, bytes).await
     }
 
     fn put_later(&self, key: &ObjectKey, bytes: ChunkedBytes) {
         self.with_state(|state| {
             let due = trace::now() + Duration::from_millis(state.rng.random_range(100..40_000));
-            state.delayed_puts.push((due, key.clone(), bytes));
+            state.delayed_puts.push((due, self.bucket, key.clone(), bytes));
         });
     }
 
     async fn delete_now(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
         for key in keys {
-            if self.objects.head(key).await.is_ok() {
+            if self.objects().head(key).await.is_ok() {
                 self.with_state(|state| state.deleted.push(key.clone()));
-                self.with_state(|state| object_id(key).map(|object| state.record_objects.remove(&object)));
+                self.with_state(|state| state.deletion_count += u64::from(incarnation_of(key).is_some()));
+                self.with_state(|state| {
+                    object_id(key).map(|object| state.record_objects.remove(&(self.bucket, object)))
+                });
             }
         }
-        self.objects.delete(keys).await
+        self.objects().delete(keys).await
     }
 
     fn with_state<T>(&self, f: impl FnOnce(&mut SimulatedStoreState) -> T) -> T {
@@ -317,15 +363,15 @@ impl SimulatedStore {
     async fn apply_delayed_requests(&self) {
         let now = trace::now();
         let due: Vec<_> = self.with_state(|state| state.delayed_puts.extract_if(.., |(at, ..)| *at <= now).collect());
-        for (_, key, bytes) in due {
+        for (_, bucket, key, bytes) in due {
             // The caller received its response long ago.
-            let result = self.put_now(&key, bytes).await;
+            let result = self.open(bucket, Arc::default()).put_now(&key, bytes).await;
             tracing::debug!(%key, ?result, "delayed PUT took effect");
         }
         let due: Vec<_> =
             self.with_state(|state| state.delayed_deletes.extract_if(.., |(at, ..)| *at <= now).collect());
-        for (_, keys) in due {
-            let result = self.delete_now(&keys).await;
+        for (_, bucket, keys) in due {
+            let result = self.open(bucket, Arc::default()).delete_now(&keys).await;
             tracing::debug!(keys = keys.len(), ?result, "delayed DELETE took effect");
         }
     }
@@ -336,6 +382,10 @@ pub fn object_id(key: &ObjectKey) -> Option<ObjectId> {
         ObjectName::Batches(object) => Some(object),
         ObjectName::Snapshot { .. } => None,
     }
+}
+
+fn incarnation_of(key: &ObjectKey) -> Option<u32> {
+    key.as_str().split_once('/')?.0.rsplit_once('-')?.1.parse().ok()
 }
 
 fn response_lost() -> StorageError {
@@ -361,22 +411,25 @@ impl ObjectStore for SimulatedStore {
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {
         self.start_request(StoreRequest::Get).await?;
-        self.objects.get(key).await
+        self.objects().get(key).await
     }
 
     async fn get_range(&self, key: &ObjectKey, range: ByteRange) -> Result<Bytes, StorageError> {
         self.start_request(StoreRequest::Get).await?;
-        self.objects.get_range(key, range).await
+        self.objects().get_range(key, range).await
     }
 
     async fn head(&self, key: &ObjectKey) -> Result<ObjectMetadata, StorageError> {
         self.start_request(StoreRequest::Head).await?;
-        self.objects.head(key).await
+        if self.misses_fence.load(Ordering::Relaxed) && key.as_str().ends_with("/fence") {
+            return std::future::pending().await;
+        }
+        self.objects().head(key).await
     }
 
     async fn list(&self, prefix: &KeyPrefix, start: ListStart) -> Result<ListPage, StorageError> {
         let fault = self.start_request(StoreRequest::List).await?;
-        let mut page = self.objects.list(prefix, start).await?;
+        let mut page = self.objects().list(prefix, start).await?;
         if fault == Some(SimulatedStoreFault::IncompleteList) {
             let objects = std::mem::take(&mut page.objects);
             let copies = |_: &_| self.with_state(|state| state.rng.random_range(0..3));
@@ -390,7 +443,7 @@ impl ObjectStore for SimulatedStore {
         if matches!(fault, Some(SimulatedStoreFault::DelayedDelete | SimulatedStoreFault::RepeatedDelete)) {
             self.with_state(|state| {
                 let due = trace::now() + Duration::from_millis(state.rng.random_range(100..40_000));
-                state.delayed_deletes.push((due, keys.to_vec()));
+                state.delayed_deletes.push((due, self.bucket, keys.to_vec()));
             });
         }
         match fault {
@@ -414,7 +467,7 @@ impl ObjectStore for SimulatedStore {
     async fn now(&self) -> Result<SystemTime, StorageError> {
         const HOUR: Duration = Duration::from_secs(3600);
         let fault = self.start_request(StoreRequest::Now).await?;
-        let now = self.objects.now().await?;
+        let now = self.objects().now().await?;
         Ok(match fault {
             Some(SimulatedStoreFault::WrongDate) if self.with_state(|state| state.rng.random()) => now + HOUR,
             Some(SimulatedStoreFault::WrongDate) => now - HOUR,

@@ -95,6 +95,17 @@ fn fetch_request(scan: &Scan, bytes_max: i32) -> FetchRequest {
 
 /// Passes the records that an application would receive to the model.
 fn receive(cluster: &SimulatedCluster, scan: &mut Scan, fetched: PartitionData) -> Result<(), String> {
+    for (offset, _, record) in visible_records(fetched, &mut scan.end)? {
+        let (id, record) = parse(scan.partition, &record).ok_or_else(|| format!("A14: {record:?}"))?;
+        cluster.compacted.borrow_mut().receive(id, offset, &record)?;
+        scan.received.insert(id);
+    }
+    Ok(())
+}
+
+/// The records from `position` on that an application would receive, with their offsets. Advances the position.
+pub fn visible_records(fetched: PartitionData, position: &mut i64) -> Result<Vec<(i64, BatchHeader, Record)>, String> {
+    let mut visible = Vec::new();
     let mut aborted = fetched.aborted_transactions.unwrap_or_default();
     let mut aborting_producers = BTreeSet::new();
     let mut bytes = fetched.records.unwrap_or_default();
@@ -110,16 +121,14 @@ fn receive(cluster: &SimulatedCluster, scan: &mut Scan, fetched: PartitionData) 
         } else if !(header.attributes.is_transactional() && aborting_producers.contains(&header.producer.id)) {
             for record in records {
                 let offset = header.base_offset.0 + i64::from(record.offset_delta);
-                let (id, record) = parse(scan.partition, &record).ok_or_else(|| format!("A14: {record:?}"))?;
-                if offset >= scan.end {
-                    cluster.compacted.borrow_mut().receive(id, offset, &record)?;
-                    scan.received.insert(id);
+                if offset >= *position {
+                    visible.push((offset, header, record));
                 }
             }
         }
-        scan.end = scan.end.max(last_offset + 1);
+        *position = (last_offset + 1).max(*position);
     }
-    Ok(())
+    Ok(visible)
 }
 
 fn split_batch(bytes: &mut Bytes) -> Result<(BatchHeader, Vec<Record>), BatchError> {

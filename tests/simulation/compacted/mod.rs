@@ -5,9 +5,9 @@ mod consumer;
 mod model;
 mod producer;
 
-pub use consumer::{final_scan, scan_repeatedly};
+pub use consumer::{final_scan, scan_repeatedly, visible_records};
 pub use model::Model;
-pub use producer::{KeyedProducer, Protocol};
+pub use producer::KeyedProducer;
 
 pub const TOPIC: &str = "compacted";
 const DELETE_RETENTION_MS: i64 = 3_000;
