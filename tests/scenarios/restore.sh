@@ -7,9 +7,11 @@
 #   all-disks   SIGKILL of all brokers. In every second round one of them is killed up to a second earlier
 #   plain       the same without transactions, so that the archive is written less often and the tail is longer
 #   zonal       as all-disks, with a bucket in each zone
+#   one-bucket  as zonal, and one bucket is replaced by an empty one
 #   survivor    two brokers lose their disks. The restore must read the state of the third
 #   one-shard   topics have one replica. One broker loses its disk, and the others continue
 #   running     the old cluster keeps writing and collecting garbage until it is fenced
+#   paused      the old cluster is stopped with SIGSTOP, and continues after the restore
 #   auto        as all-disks, with `auto_restore` instead of the command, and with strict topics
 #
 # Settings: RATE=40 (records per second and writer), TRANSACTIONS=3 (workers with transactions), PROFILE=dev.
@@ -56,6 +58,15 @@ restore_all_disks() { # A B C
     start_all
 }
 
+# Always the same zone, because its copies may not be repaired before the next round.
+restore_with_empty_bucket() { # A B C
+    lose_all_disks "$@"
+    cluster_kill_store 1
+    cluster_launch_store 1 || fail "starting the S3 server"
+    restore --execute
+    start_all
+}
+
 restore_with_survivor() { # A B C
     cluster_lose_disks "$1" "$2"
     # Without --force, the restore is refused until the survivor has noticed the loss of the leader.
@@ -80,6 +91,13 @@ restore_running() { # A B C
     replace_fenced "$@"
 }
 
+restore_paused() { # A B C
+    kill -STOP "${CLUSTER_PIDS[@]:1}"
+    restore --execute
+    kill -CONT "${CLUSTER_PIDS[@]:1}"
+    replace_fenced "$@"
+}
+
 # Restarts brokers that have exited. Succeeds if all are ready.
 supervise() {
     local n
@@ -99,9 +117,11 @@ case $VARIANT in
 all-disks) ;;
 plain) TRANSACTIONS=0 ;;
 zonal) export CLUSTER_STORES=zonal ;;
+one-bucket) ACTION=restore_with_empty_bucket && export CLUSTER_STORES=zonal ;;
 survivor) ACTION=restore_with_survivor ;;
 one-shard) ACTION=restore_one_shard && export MILEPOST_DEFAULT_REPLICATION_FACTOR=1 ;;
 running) ACTION=restore_running ;;
+paused) ACTION=restore_paused ;;
 auto)
     ACTION=restore_automatically RECORDER_ARGS=(--topic-config milepost.archive.strict=true)
     export MILEPOST_AUTO_RESTORE=true
