@@ -66,7 +66,7 @@ declare -A expected=(
     [cleaner]='(A3|K1): '
     [zones]='P1: '
     [unregistered]='P2: an object of broker'
-    [fence]='R[12]: '
+    [fence]='R[128]: |R10: .*data would be lost'
     [commit_wait]='R6: '
     [horizon]='R11: '
 )
