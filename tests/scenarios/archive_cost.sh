@@ -14,5 +14,5 @@ export PROFILE=${PROFILE:-release} CLUSTER_S3_ARGS="--put-latency-ms 60 --get-la
 
 install_python || fail "installing the Python clients"
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
-"$STOCK_BUILD/python/bin/python" -u "$CLUSTER_ROOT/tests/scenarios/archive_cost.py" "$CLUSTER_BOOTSTRAP" "$CLUSTER_S3" \
+"$STOCK_BUILD/python/bin/python" -u "$CLUSTER_ROOT/tests/scenarios/archive_cost.py" "$CLUSTER_BOOTSTRAP" "${CLUSTER_S3[0]}" \
     "${TURNS:-3}" "${TURN_SECONDS:-15}" "${IDLE_SECONDS:-600}" "${CLUSTER_METRICS[@]}" || fail "the workload"

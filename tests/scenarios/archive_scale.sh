@@ -19,7 +19,7 @@ for topics; do
     awk '/VmHWM/ { printf "a broker: %d MB\n", $2 / 1000 }' "/proc/${CLUSTER_PIDS[2]}/status"
     for n in $(seq "$BROKERS"); do cluster_kill_broker "$n" && rm -r "$CLUSTER_DIR/broker-$n"; done
     for mode in --verify --execute; do
-        python3 "$SCENARIOS/archive_scale.py" "$CLUSTER_S3" "$CLUSTER_BIN/milepost" restore --store "$CLUSTER_STORE" "$mode" ||
+        python3 "$SCENARIOS/archive_scale.py" "${CLUSTER_S3[0]}" "$CLUSTER_BIN/milepost" restore --store "$CLUSTER_STORE" "$mode" ||
             fail "restore $mode"
     done
     began=$SECONDS
