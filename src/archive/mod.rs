@@ -30,9 +30,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_raft::ReadError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use bucket::{ArchiveBucket, ArchiveObject};
 pub(crate) use prune::prune;
@@ -154,7 +155,16 @@ impl Archive {
     /// Whether this broker leads the root shard, and has applied all that was committed there before the call.
     async fn confirm_leadership(&self) -> bool {
         let root = self.cluster.root();
-        let Ok(Ok(index)) = timeout(READ_INDEX_TIMEOUT, root.read_index()).await else { return false };
+        let reading = async {
+            loop {
+                match root.read_index().await {
+                    // One late heartbeat must not end a round.
+                    Err(ReadError::NoQuorum) => sleep(READ_INDEX_TIMEOUT / 100).await,
+                    result => return result,
+                }
+            }
+        };
+        let Ok(Ok(index)) = timeout(READ_INDEX_TIMEOUT, reading).await else { return false };
         root.wait_applied(index, READ_INDEX_TIMEOUT).await.is_ok()
     }
 }

@@ -25,9 +25,11 @@ pub(crate) async fn place_restored_shards(cluster: &Cluster, report_wait: Report
         };
         cluster.addresses().update_from(&view);
         let former = view.unplaced_shards().flat_map(|(_, restored)| &restored.former_brokers);
-        let missing: BTreeSet<i32> = former.filter(|id| view.broker(**id).is_none()).map(|id| id.0).collect();
-        if brokers != view.brokers().count() {
-            (brokers, joined_at) = (view.brokers().count(), Instant::now());
+        let missing: BTreeSet<i32> =
+            former.filter(|id| !view.broker(**id).is_some_and(|broker| has_started(broker))).map(|id| id.0).collect();
+        let started = view.brokers().filter(|broker| has_started(broker)).count();
+        if brokers != started {
+            (brokers, joined_at) = (started, Instant::now());
             info!(?missing, brokers, needed, "the restored cluster waits for its brokers");
             report_wait(format!("the restored cluster waits for brokers {missing:?}, or for {needed} with any ids"));
         }
@@ -42,10 +44,19 @@ pub(crate) async fn place_restored_shards(cluster: &Cluster, report_wait: Report
     }
 }
 
+/// A node that has only joined may have no data directory: its broker may have crashed, or may have asked to join the
+/// previous incarnation.
+fn has_started(broker: &BrokerRegistration) -> bool {
+    broker.start_count > 0
+}
+
 /// Shards return to the brokers with the former ids. The brokers with the fewest replicas replace missing ones.
 fn placement(view: &RootState) -> Vec<(ShardId, Vec<NodeId>)> {
-    let nodes = |ids: &[BrokerId]| Vec::from_iter(ids.iter().filter_map(|id| Some(view.broker(*id)?.node)));
-    let mut brokers: Vec<&BrokerRegistration> = view.brokers().map(|broker| &**broker).collect();
+    let nodes = |ids: &[BrokerId]| {
+        Vec::from_iter(ids.iter().filter_map(|id| Some(view.broker(*id).filter(|broker| has_started(broker))?.node)))
+    };
+    let mut brokers: Vec<&BrokerRegistration> =
+        view.brokers().map(|broker| &**broker).filter(|broker| has_started(broker)).collect();
     let mut replicas: BTreeMap<NodeId, usize> = BTreeMap::new();
     let placed = view.unplaced_shards().map(|(shard, restored)| {
         let mut voters = nodes(&restored.former_brokers);

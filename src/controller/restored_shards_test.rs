@@ -1,5 +1,5 @@
 use super::*;
-use crate::metadata::{Checkpoint, Incarnation, SegmentId, sample};
+use crate::metadata::{Checkpoint, Incarnation, RegistrationRequest, SegmentId, sample};
 
 /// The brokers of a shard that was on the brokers 1, 0 and 2, after these have joined its restored cluster.
 fn placed_on(joined: &[(i32, &str)]) -> Vec<i32> {
@@ -9,7 +9,19 @@ fn placed_on(joined: &[(i32, &str)]) -> Vec<i32> {
     let segment = SegmentId::default();
     view.complete_restore(segment, &BTreeMap::from([(ShardId(1), Checkpoint::new(1, segment))]));
     for (broker, zone) in joined {
-        sample::join(&mut view, *broker, zone);
+        let node = sample::join(&mut view, *broker, zone);
+        let start = RegistrationRequest {
+            broker: BrokerId(*broker),
+            node,
+            zone: (*zone).into(),
+            start_count: 1,
+            ..Default::default()
+        };
+        view.apply(RootEntry::RegisterBroker(start));
+    }
+    if view.broker(BrokerId(1)).is_none() {
+        // It never starts.
+        sample::join(&mut view, 1, "b");
     }
     placement(&view)[0].1.iter().map(|node| view.broker_by_node(*node).unwrap().id.0).collect()
 }

@@ -50,7 +50,9 @@ impl RestoreWindow {
         }
         cycle.archived = head.segment;
         if is_stored {
-            match self.bucket.put(object_of(cycle.started), &encode(cycle)).await {
+            // The window counts from the segment, which may be much later than the start of the cycle.
+            let object = object_of(cycle.started).max(ArchiveObject::Cycle(head.segment.time));
+            match self.bucket.put(object, &encode(cycle)).await {
                 // The clock of a store may count whole seconds.
                 Err(StorageError::AlreadyExists { .. }) => {}
                 result => result?,
@@ -73,7 +75,7 @@ impl RestoreWindow {
         }
     }
 
-    /// Reads the newest stored cycle that has started by this time, and deletes the earlier ones.
+    /// Reads the newest stored cycle that was archived by this time, and deletes the earlier ones.
     async fn newest_before(&self, time: SystemTime) -> Result<Option<Cycle>, CycleError> {
         let listed = self.bucket.list().await?;
         let mut old: BTreeSet<ArchiveObject> = listed.range(object_of(UNIX_EPOCH)..=object_of(time)).copied().collect();

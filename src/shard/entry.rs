@@ -112,6 +112,7 @@ pub enum ShardEntryError {
 }
 
 impl ShardEntry {
+    #[expect(clippy::too_many_lines, reason = "a table of all kinds of entries")]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         match self {

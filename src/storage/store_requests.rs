@@ -35,22 +35,6 @@ pub(crate) fn list_with_retries<'a>(
     })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_fails_after_its_last_attempt() {
-        let mut attempts = 0;
-        let request = || {
-            attempts += 1;
-            std::future::ready(Err::<(), _>(StorageError::retryable("list", "busy")))
-        };
-        assert!(retried("list", request).await.is_err());
-        assert_eq!(attempts, ATTEMPTS_MAX);
-    }
-}
-
 /// Passes every acknowledged object below the prefix to `visit`, once for each copy. A minority of the zones' buckets may
 /// fail. Each bucket is listed by itself, because some stores list in no order that could be merged.
 pub(crate) async fn visit_listed(
@@ -71,4 +55,20 @@ pub(crate) async fn visit_listed(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_fails_after_its_last_attempt() {
+        let mut attempts = 0;
+        let request = || {
+            attempts += 1;
+            std::future::ready(Err::<(), _>(StorageError::retryable("list", "busy")))
+        };
+        assert!(retried("list", request).await.is_err());
+        assert_eq!(attempts, ATTEMPTS_MAX);
+    }
 }

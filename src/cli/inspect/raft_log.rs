@@ -145,6 +145,7 @@ fn describe_extents(entry: &ReplacePointers) -> Value {
 }
 
 /// The kind of an entry and its fields as JSON.
+#[expect(clippy::too_many_lines, reason = "a table of all kinds of entries")]
 fn describe(entry: ShardEntry) -> (&'static str, Value) {
     match entry {
         // Needs the state before the entry, see `Printer::append`.
