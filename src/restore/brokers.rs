@@ -1,6 +1,7 @@
 //! Requests to the brokers of the incarnation that is restored.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +30,8 @@ pub(super) struct FormerBrokers {
     client: PeerClient,
     incarnation: Incarnation,
     addresses: BTreeSet<String>,
+    /// These get no more requests, or a broker that has died would cost a timeout for each shard.
+    failed: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl FormerBrokers {
@@ -38,7 +41,7 @@ impl FormerBrokers {
         addresses.extend(restore.bucket.founder().await?.map(|founder| founder.address));
         addresses.extend(restore.config.seeds.iter().map(ToString::to_string));
         let client = PeerClient { cluster_id: restore.cluster_id.clone(), tls };
-        Ok(FormerBrokers { client, incarnation: restore.bucket.incarnation, addresses })
+        Ok(FormerBrokers { client, incarnation: restore.bucket.incarnation, addresses, failed: Arc::default() })
     }
 
     /// A broker of another incarnation may have the address by now.
@@ -63,14 +66,15 @@ impl FormerBrokers {
     /// commit markers are written only for the commit list of the archive.
     pub async fn state_after(&self, shard: ShardId, mut index: u64) -> Option<ShardState> {
         let mut newest = None;
-        for address in &self.addresses {
-            let (client, address) = (self.client.clone(), address.clone());
-            let call = move |body| read_page(client.clone(), address.clone(), body);
-            // Without a survivor, its records are in the tail.
-            if let Ok(Some((applied, state))) = read_replica_state(shard, call).await
-                && applied > index
-            {
-                (index, newest) = (applied, Some(state));
+        let addresses = &self.addresses - &*self.failed.lock().expect("no holder panics");
+        for address in addresses {
+            let (client, to) = (self.client.clone(), address.clone());
+            let call = move |body| read_page(client.clone(), to.clone(), body);
+            match read_replica_state(shard, call).await {
+                Ok(Some((applied, state))) if applied > index => (index, newest) = (applied, Some(state)),
+                Ok(_) => {}
+                // Without a survivor, its records are in the tail.
+                Err(_) => _ = self.failed.lock().expect("no holder panics").insert(address),
             }
         }
         ShardState::read_snapshot(newest?).ok()

@@ -95,17 +95,26 @@ pub async fn run(
     progress: &(dyn Fn(String) + Sync),
 ) -> Result<RestoreReport, RestoreError> {
     let restore = Restore::open(store, config, options, progress).await?;
-    if options.execute && options.to.is_none() && restore.is_done().await? {
-        let Incarnation(newest) = restore.bucket.incarnation;
-        let done = RestoreReport { incarnation: newest - 1, restored_as: Some(newest), ..RestoreReport::default() };
-        return Ok(RestoreReport { cluster_id: restore.cluster_id, was_restored_before: true, ..done });
+    let is_repeatable = options.execute && options.to.is_none();
+    if is_repeatable && restore.is_done().await? {
+        return Ok(restore.report_done(restore.bucket.incarnation));
     }
+    let result = verify_and_execute(&restore).await;
+    // The cluster of a faster restore deletes what this one reads. A repeated command would fence that cluster.
+    if is_repeatable && result.is_err() && matches!(restore.next.first_segment().await, Ok(Some(_))) {
+        return Ok(restore.report_done(restore.next.incarnation));
+    }
+    result
+}
+
+async fn verify_and_execute(restore: &Restore<'_>) -> Result<RestoreReport, RestoreError> {
+    let options = restore.options;
     let verified = Box::pin(restore.verify()).await?;
     if !options.execute {
         return Ok(verified.report);
     }
     restore.expect_accepted(&verified.report)?;
-    let brokers = FormerBrokers::new(&restore, verified.addresses.clone()).await?;
+    let brokers = FormerBrokers::new(restore, verified.addresses.clone()).await?;
     drop(verified);
     if !options.force && !restore.bucket.is_fenced().await? {
         restore.expect_stopped(&brokers).await?;
@@ -161,6 +170,11 @@ impl<'a> Restore<'a> {
             || bucket.incarnation > Incarnation::FIRST
                 && bucket.founder().await?.is_none()
                 && !bucket.is_fenced().await?)
+    }
+
+    fn report_done(&self, Incarnation(newest): Incarnation) -> RestoreReport {
+        let done = RestoreReport { incarnation: newest - 1, restored_as: Some(newest), ..RestoreReport::default() };
+        RestoreReport { cluster_id: self.cluster_id.clone(), was_restored_before: true, ..done }
     }
 
     /// A cluster that runs may delete what this is reading. Its later segments do not need that.
