@@ -67,12 +67,24 @@ def commit(producer, samples):
         time.sleep(0.2)
 
 
+def stay_idle():
+    """Before the load, because compaction follows that for ten minutes."""
+    # The settled watermarks follow within this time.
+    time.sleep(15)
+    requests, segments = store_requests(S3), metric("milepost_archive_segments_total")
+    time.sleep(int(IDLE_SECONDS))
+    segments = metric("milepost_archive_segments_total") - segments
+    print(f"{IDLE_SECONDS} idle seconds: {segments:.0f} segments, all requests {dict(store_requests(S3) - requests)}")
+    assert segments == 0
+
+
 def main():
     client = Client(BOOTSTRAP.split(",")[0])
     assert client.create("records", [], partitions=12, replicas=3) == 0
     producers = [Producer({"bootstrap.servers": BOOTSTRAP, "client.id": f"cost,zone=az{zone}"}) for zone in (1, 2, 3)]
     transactional = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": "cost"})
     transactional.init_transactions(60)
+    stay_idle()
     off, on = defaultdict(list), defaultdict(list)
     for value, samples in [("false", off), ("true", on)] * int(TURNS):
         switch_archive(client, value)
@@ -81,14 +93,6 @@ def main():
     for name in off:
         without, archived = statistics.median(off[name]), statistics.median(on[name])
         print(f"{name:20} off {without:8.1f}   on {archived:8.1f}   {archived / without:.3f} x")
-
-    # The settled watermarks and the loads of the shards follow within this time.
-    time.sleep(min(70, int(IDLE_SECONDS)))
-    requests, segments = store_requests(S3), metric("milepost_archive_segments_total")
-    time.sleep(int(IDLE_SECONDS))
-    segments = metric("milepost_archive_segments_total") - segments
-    print(f"{IDLE_SECONDS} idle seconds: {segments:.0f} segments, all requests {dict(store_requests(S3) - requests)}")
-    assert segments == 0
 
 
 main()

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints what the log archive adds to latency, to the price of requests and to the bytes between zones. One cluster of three
-# brokers switches it off and on in turn. Then the cluster is idle, and must not write to the archive.
+# brokers switches it off and on in turn. Before that it is idle, and must not write to the archive.
 #
 #   tests/scenarios/archive_cost.sh
 #
