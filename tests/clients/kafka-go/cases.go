@@ -63,8 +63,14 @@ func (c *cluster) topic(ctx context.Context, label string, partitions int) (stri
 		return "", err
 	}
 	return name, c.until(ctx, func() (bool, error) {
-		shown, err := c.metadata(ctx, c.client, name)
-		return err == nil && shown.Error == nil && len(shown.Partitions) == partitions, err
+		for _, seed := range c.seeds {
+			client := &kafka.Client{Addr: kafka.TCP(seed), Transport: c.client.Transport}
+			shown, err := c.metadata(ctx, client, name)
+			if err != nil || shown.Error != nil || len(shown.Partitions) != partitions {
+				return false, err
+			}
+		}
+		return true, nil
 	})
 }
 
