@@ -174,15 +174,15 @@ impl Archiver {
         let is_linearizable = is_requested || is_starting || !self.manifest.commits.is_empty();
         let reads = self.reader.read(&self.manifest, is_linearizable).await;
         let (purged, responsive) = (reads.purged.clone(), Vec::from_iter(reads.entries.keys().copied()));
+        // Only an archive that the cluster metadata knows is ended when it is switched off.
+        let is_known = view.archive_head().is_some_and(|head| head.phase != ArchivePhase::Ended);
+        self.archive.shared().is_requested |= !is_known;
         let absent = if is_linearizable || self.has_changes(&reads) {
-            // Only an archive that the cluster metadata knows is ended when it is switched off.
-            let is_known = view.archive_head().is_some_and(|head| head.phase != ArchivePhase::Ended);
-            self.archive.shared().is_requested |= !is_known;
             self.write(reads, is_linearizable, is_known).await?
         } else {
             absent_shards(&self.archive.cluster.view(), &reads)
         };
-        if let Some(head) = self.head.as_mut().filter(|_| is_requested) {
+        if let Some(head) = self.head.as_mut().filter(|_| is_requested && is_known) {
             (head.round, head.absent) = (round, absent.clone());
         }
         self.propose_head().await?;

@@ -106,15 +106,11 @@ async fn keep_joining(
             Incarnation::FIRST => bootstrap.resolve_identity().await,
             _ => join_restored(bootstrap, bucket, marker).await,
         };
-        // A controller without a quorum cannot record that the former node of this broker is dead.
         match joined {
             Err(
                 error @ (JoinError::NoSeeds { .. }
                 | JoinError::Rejected {
-                    rejection:
-                        RootRejection::DirectoryRequired { .. }
-                        | RootRejection::MajorityWouldBeLost
-                        | RootRejection::BrokerInUse,
+                    rejection: RootRejection::DirectoryRequired { .. } | RootRejection::MajorityWouldBeLost,
                     ..
                 }),
             ) if may_restore => (bootstrap.report_wait)(format!("waiting for auto_restore: {error}")),

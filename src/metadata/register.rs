@@ -175,6 +175,12 @@ impl Cluster {
         if root.leadership().borrow().is_ready
             && let Err(rejection) = view.check_registration(&registration)
         {
+            // Without a quorum, the controller cannot record that the former node of this broker is dead.
+            if rejection == RootRejection::BrokerInUse
+                && !matches!(timeout(CHECK_TIMEOUT, root.read_index()).await, Ok(Ok(_)))
+            {
+                return RpcResponse::NotLeader { leader: None };
+            }
             return respond(Err(rejection));
         }
         let node_id = match propose_here(root, RootEntry::AllocateNodeId { directory }).await {
