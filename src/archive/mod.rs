@@ -59,7 +59,7 @@ pub(crate) struct Archive {
     requested: Notify,
 }
 
-/// What the archiver shares with the handlers of requests.
+/// State shared by the archiver and the request handlers.
 #[derive(Default)]
 struct Shared {
     rounds_begun: u64,
@@ -70,7 +70,7 @@ struct Shared {
     status: ArchiveStatus,
 }
 
-/// What the garbage collector requests with a round.
+/// A request of the garbage collector for an archive round.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Maintenance {
     pub horizon: SegmentId,

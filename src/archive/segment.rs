@@ -36,7 +36,7 @@ pub(crate) struct Manifest {
     pub shards: BTreeMap<ShardId, ShardLog>,
 }
 
-/// What the archive has of one shard.
+/// The archived state of one shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShardLog {
     /// The last archived entry.

@@ -11,7 +11,7 @@
 //! | `run.rs` | the order in which everything starts and stops |
 //! | `join.rs` | creates or joins the cluster, and registers this start of the broker |
 //! | `incarnation.rs`, `seeding.rs` | joins a restored cluster, and begins its Raft groups with their checkpoints |
-//! | `recovery.rs` | what the log archive and a restore mean for a running broker |
+//! | `recovery.rs` | log archive and restore handling in a running broker |
 //! | `controlled_shutdown.rs` | moves leadership and clients to other brokers before a shutdown |
 //! | `service.rs` | passes the requests of other brokers to their handlers |
 //! | `shard_services.rs` | the services of each shard that this broker leads |

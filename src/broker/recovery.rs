@@ -1,4 +1,4 @@
-//! What the log archive and a restore mean for a running broker.
+//! Log archive and restore handling in a running broker.
 
 use std::sync::Arc;
 use std::time::Duration;
