@@ -244,12 +244,13 @@ impl RequestHandler {
             _ => {}
         }
         let mut response = self.execute(operation, request).await?;
-        let transfer = |rate: u64| Duration::from_secs_f64(len as f64 / rate.max(1) as f64);
-        let latency = if operation.is_write() {
-            self.put_latency + self.put_bytes_per_second.map_or(Duration::ZERO, transfer)
+        let (latency, len, rate) = if operation.is_write() {
+            (self.put_latency, len, self.put_bytes_per_second)
         } else {
-            self.get_latency
+            let rate = self.control.with_settings(|settings| settings.get_bytes_per_second);
+            (self.get_latency, response.body().size_hint().lower(), rate)
         };
+        let latency = latency + Duration::from_secs_f64(rate.map_or(0.0, |rate| len as f64 / rate.max(1) as f64));
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
         }

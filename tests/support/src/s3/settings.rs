@@ -26,6 +26,8 @@ pub struct BucketSettings {
     pub put_request_headers: BTreeMap<String, String>,
     /// Added to the response of each successful PUT.
     pub put_response_headers: BTreeMap<String, String>,
+    /// Bandwidth of one read, in addition to its latency.
+    pub get_bytes_per_second: Option<u64>,
 }
 
 impl BucketSettings {

@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# Runs a cluster of TARGET with $1 brokers until its input ends. Prints its addresses and process ids on five lines.
+# shellcheck disable=SC1091
+set -u
+unset TEST_DIR
+. "$(dirname "${BASH_SOURCE[0]}")/../../tests/lib/test_cluster.sh"
+
+export CLUSTER_ZONE_COUNT=3
+cluster_start "$TEST_DIR" "$1" >&2 || fail "starting the cluster"
+printf '%s\n' "$CLUSTER_BOOTSTRAP" "${CLUSTER_PIDS[*]:1}" "${CLUSTER_METRICS[*]}" "${CLUSTER_S3:-}" "${CLUSTER_BIN:-}/milepost"
+read -r _ || fail "the benchmark has failed"

@@ -1,0 +1,107 @@
+"""Starts clusters and clients, and reads their counters."""
+
+import json
+import os
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from subprocess import PIPE
+from urllib.request import ProxyHandler, Request, build_opener
+
+from workloads import RECORD_BYTES, Workload
+
+HERE = Path(__file__).parent
+Figures = dict[str, float]
+
+# Short enough that objects expire and are deleted during a run.
+LIFECYCLE = {"MILEPOST_COMPACTION_DELAY_MAX": "20s", "MILEPOST_GC_INTERVAL": "10s"}
+
+
+def http(request: str | Request) -> str:
+    with build_opener(ProxyHandler({})).open(request, timeout=60) as response:
+        return str(response.read().decode())
+
+
+@dataclass
+class Cluster:
+    bootstrap: str
+    pids: list[str]
+    metrics_addresses: list[str]
+    # Empty for Kafka.
+    store: str
+    binary: str
+
+    def stat(self, field: int) -> list[int]:
+        """A field of proc_pid_stat(5), for each broker."""
+        return [int(Path(f"/proc/{pid}/stat").read_text().split()[field - 1]) for pid in self.pids]
+
+    def memory_mb(self) -> float:
+        return max(self.stat(24)) * os.sysconf("SC_PAGE_SIZE") / 1e6
+
+    def metrics(self) -> list[Figures]:
+        pages = [http(f"http://{address}/metrics") for address in self.metrics_addresses if self.store]
+        samples = [[line.rsplit(" ", 1) for line in page.splitlines() if line.startswith("milepost_")] for page in pages]
+        return [{name.removeprefix("milepost_"): float(value) for name, value in page} for page in samples]
+
+    def counters(self) -> Figures:
+        counters = {"seconds": time.monotonic(), "cpu": sum(self.stat(14) + self.stat(15)) / os.sysconf("SC_CLK_TCK")}
+        if self.store:
+            stats = json.loads(http(f"{self.store}/_milepost/stats"))
+            requests = stats["requests"]
+            counters |= {"written": stats["bytes_in"], "read": stats["bytes_out"], "puts": requests["put"]}
+            counters["gets"] = requests["get"] + requests.get("head", 0)
+        return counters
+
+    def since(self, before: Figures) -> Figures:
+        return {name: value - before[name] for name, value in self.counters().items()}
+
+
+@contextmanager
+def start_cluster(system: str, workload: Workload) -> Iterator[Cluster]:
+    store = f"--put-latency-ms 40 --get-latency-ms 25 --put-bytes-per-second {workload.put_mb_per_second}000000"
+    env = LIFECYCLE | dict(os.environ) | {"TARGET": system.lower(), "CLUSTER_S3_ARGS": store, "KAFKA_HEAP": "1g"}
+    command = [str(HERE / "cluster.sh"), str(workload.brokers)]
+    with subprocess.Popen(command, env=env, stdin=PIPE, stdout=PIPE, text=True) as process:
+        assert process.stdin and process.stdout
+        bootstrap, pids, metrics, url, binary = [process.stdout.readline().strip() for _ in range(5)]
+        if not bootstrap:
+            raise SystemExit(f"{system} did not start")
+        if url:
+            http(Request(f"{url}/_milepost/settings", b'{"get_bytes_per_second": 90000000}', method="PUT"))
+        yield Cluster(bootstrap, pids.split(), metrics.split(), url, binary)
+        print("stop", file=process.stdin)
+
+
+@contextmanager
+def start_load(cluster: Cluster, workload: Workload, keep: bool = False) -> Iterator[Callable[[], Figures]]:
+    """Yields a function that returns the results of the clients since its last call."""
+    properties = [f"-D{name}={value}" for name, value in asdict(workload).items()]
+    command = ["java", "-Xmx1g", "-XX:+UseSerialGC", "-Dlog4j2.level=OFF", f"-Dbootstrap={cluster.bootstrap}", *properties,
+               str(HERE / "Load.java"), *workload.configs.split()]
+    with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, text=True) as process:
+
+        def results() -> Figures:
+            assert process.stdout
+            print(file=process.stdin, flush=True)
+            return dict(json.loads(process.stdout.readline()))
+
+        results()
+        yield results
+        if not keep:
+            print("delete", file=process.stdin)
+
+
+def replay(cluster: Cluster, topic: str, *options: str) -> Figures:
+    """Reads to the end with kcat. Its queue is large, because librdkafka pauses for a second when that is full."""
+    command = ["kcat", "-b", cluster.bootstrap, "-C", "-t", f"{topic}-0", "-e", "-q", "-f", ".", *options,
+               "-X", "queued.max.messages.kbytes=500000", "-X", "queued.min.messages=500000", "-X", "fetch.wait.max.ms=10"]
+    before = cluster.counters()
+    delivered = len(subprocess.check_output(command, timeout=600)) * RECORD_BYTES
+    used = cluster.since(before)
+    figures = {"replay_mb": delivered / 1e6, "replay_mb_per_second": delivered / 1e6 / used["seconds"]}
+    if cluster.store:
+        figures |= {"loaded_per_byte": used["read"] / delivered, "gets_per_gb": used["gets"] / delivered * 1e9}
+    return figures

@@ -1,0 +1,47 @@
+"""The workloads. Records have 1,000 bytes, as in the OpenMessaging benchmark."""
+
+from dataclasses import dataclass
+
+RECORD_BYTES = 1000
+KEPT = "retention.ms=604800000"
+
+
+@dataclass(frozen=True)
+class Workload:
+    name: str
+    # Of each topic.
+    partitions: int
+    topics: int = 1
+    mb_per_second: float = 15
+    # How many of the three zones read each partition.
+    fan_out: int = 1
+    batch_bytes: int = 65536
+    keys: int = 0
+    configs: str = "retention.ms=30000"
+    # Of Milepost. Kafka always has three.
+    brokers: int = 3
+    put_mb_per_second: int = 90
+
+
+COMPACTED = Workload("compacted", 16, keys=100_000, configs="cleanup.policy=compact segment.ms=10000")
+
+# These run by default, on both systems.
+COMPARED = [
+    Workload("1-partition", 1, batch_bytes=1_000_000),
+    Workload("100-partitions", 100),
+    Workload("100-topics", 1, topics=100, mb_per_second=5),
+    COMPACTED,
+    Workload("backlog", 240, mb_per_second=20, brokers=6),
+    Workload("10000-partitions", 1000, topics=10, mb_per_second=5),
+]
+
+# These run by name, on Milepost.
+OTHERS = [
+    Workload("three-readers", 240, mb_per_second=20, fan_out=3, brokers=6),
+    Workload("slow-puts", 240, mb_per_second=45, brokers=6, put_mb_per_second=9, configs="retention.ms=60000"),
+    Workload("slow-puts-1-partition", 1, mb_per_second=20, batch_bytes=1_000_000, brokers=6, put_mb_per_second=9,
+             configs="retention.ms=60000"),
+    Workload("2-mb", 16, mb_per_second=2, fan_out=3),
+    Workload("20-kb", 16, mb_per_second=0.02, fan_out=3),
+    Workload("ten-replays", 240, mb_per_second=20, configs=KEPT),
+]
