@@ -56,7 +56,7 @@ async fn run(command: CliCommand, matches: &ArgMatches) -> anyhow::Result<()> {
             cli::drain::drain(broker, cluster, cancel, json).await
         }
         CliCommand::FinalizeUpgrade(args) => cli::finalize_upgrade::run(args).await,
-        CliCommand::Cost(args) => cli::cost::run_in(cli::cost::cloud(matches), *args).await,
+        CliCommand::Cost(args) => cli::cost::run_with(matches, *args).await,
         CliCommand::Audit { cluster, store, copies } => cli::audit::run(cluster, store, copies).await,
         CliCommand::Repair { topic, accept_loss, args } => cli::repair::run(topic, accept_loss, args).await,
         CliCommand::Restore(args) => cli::restore::run(*args).await,

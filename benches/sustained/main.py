@@ -51,7 +51,7 @@ def failures(row: Row, seconds: float) -> Iterator[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("workloads", nargs="*", help=f"{', '.join(WORKLOADS)} (default: the first {len(COMPARED)})")
-    parser.add_argument("--seconds", type=float, default=30, help="measured time of each workload (default: 30)")
+    parser.add_argument("--seconds", type=float, default=42, help="measured time of each workload (default: 42)")
     parser.add_argument("--warm-up", type=float, default=40, help="seconds of load before that (default: 40)")
     parser.add_argument("--no-kafka", action="store_true", help="run only Milepost")
     parser.add_argument("--out", type=Path, required=True, help="directory for report.json and chart.svg")

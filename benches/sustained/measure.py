@@ -20,7 +20,8 @@ SAMPLE_SECONDS = 3
 def observe(cluster: Cluster, workload: Workload, results: Callable[[], Figures], seconds: float) -> Figures:
     first, before = cluster.metrics(), cluster.counters()
     results()
-    memory, ages, throttled = [], [], 0.0
+    memory: list[float] = []
+    ages, throttled = [], 0.0
     while time.monotonic() < before["seconds"] + seconds or len(memory) < 3:
         time.sleep(SAMPLE_SECONDS)
         last = cluster.metrics()

@@ -20,6 +20,7 @@ use crate::metadata::{BrokerRegistration, MetadataError, RootRejection, RootStat
 use crate::protocol::metadata::TopicMetadata;
 use crate::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode, metadata};
 use crate::security::{Operation, Permissions, Resource};
+use crate::zone::known_zones;
 
 /// How long to wait for a topic that is being created. Clients retry immediately, so waiting here is faster.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
@@ -61,11 +62,12 @@ pub async fn metadata(context: &RequestContext, version: i16, body: Bytes) -> Ap
     };
     let epochs = LeaderEpochs::collect(admin, topics_to_describe.iter().map(|topic| (*topic, all_live(topic)))).await;
     let zone = client.zone(&view, &admin.config.zone_mapping);
-    let describer = TopicDescriber {
-        view: &view,
-        shards: partition_leaders::advertised_replicas(&view, zone, epochs.leaders()),
-        leader_epoch: |shard, topic: &_| epochs.get(shard, topic),
-    };
+    let mut shards = partition_leaders::advertised_replicas(&view, zone, epochs.leaders());
+    let client_rack = Some(context.connection.meter.rack()).filter(|rack| !rack.is_empty());
+    if let Some(zone) = client_rack.and_then(|rack| admin.config.zone_mapping.resolve(rack, &known_zones(&view))) {
+        partition_leaders::add_read_replicas(&mut shards, &view, zone);
+    }
+    let describer = TopicDescriber { view: &view, shards, leader_epoch: |shard, topic: &_| epochs.get(shard, topic) };
     let mut topics: Vec<TopicMetadata> = match requested {
         None => topics_to_describe.into_iter().map(|topic| describer.topic(topic)).collect(),
         Some(requested) => requested.iter().map(|topic| describer.requested_topic(topic, &failed)).collect(),

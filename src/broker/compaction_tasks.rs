@@ -8,13 +8,14 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::broker::run::BrokerContext;
+use crate::broker::service::RpcService;
 use crate::broker::shard_services::ShardServices;
 use crate::cache::Cache;
 use crate::config::Cloud;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::lifecycle::{
-    Compactor, CostBudget, LogCleaner, ObjectPublisher, Repairer, RetentionLookups, apply_retention_with,
-    concurrent_jobs, expire_damage_reports,
+    Compactor, CostBudget, JobRunner, LogCleaner, ObjectPublisher, Repairer, RetentionLookups, apply_retention_with,
+    concurrent_jobs, expire_damage_reports, run_compaction,
 };
 use crate::upload::UploadCounters;
 
@@ -26,6 +27,7 @@ const CLEANER_BACKOFF: Duration = Duration::from_secs(15);
 pub(super) fn start_compaction(
     context: &BrokerContext,
     services: &ShardServices,
+    rpc: &RpcService,
     cache: &Cache,
     uploads: Arc<UploadCounters>,
     background: &mut Vec<JoinHandle<()>>,
@@ -82,8 +84,10 @@ pub(super) fn start_compaction(
         apply_retention_with(cluster.clone(), shards.clone(), sequencers, store.clone(), configs, metrics, lookups);
     background.push(tokio::spawn(retention));
     let erasure_metrics = services.lifecycle_metrics.garbage_collection.erasure.clone();
-    background.push(tokio::spawn(compactor.run_erasing(config.erase_interval, erasure_metrics)));
-    background.push(tokio::spawn(cleaner.run_with_map(config.cleaner_map_bytes)));
+    let runner = Arc::new(JobRunner::new(compactor));
+    rpc.set_job_runner(&runner);
+    background.push(tokio::spawn(run_compaction(runner, config.erase_interval, erasure_metrics)));
+    background.push(tokio::spawn(cleaner.run_with(config.cleaner_map_bytes, config.compaction_delay_max)));
     background.push(tokio::spawn(expire_damage_reports(cache.damaged().clone(), shards.clone())));
     Repairer { shards: shards.clone(), publisher, catch_up_cache: cache.for_catch_up(), turn: Default::default() }
 }

@@ -171,7 +171,7 @@ impl BrokerServer {
         let write_path = WritePath::start(&context, cache.clone(), in_flight, settled);
         rpc.set_put_share(write_path.produce.ingest.put_share().clone());
         let uploads = write_path.upload_counters.clone();
-        let repairer = start_compaction(&context, &shard_services, &cache, uploads, &mut background);
+        let repairer = start_compaction(&context, &shard_services, rpc, &cache, uploads, &mut background);
         let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache, repairer);
         let admin = services.admin.clone();
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));

@@ -1,4 +1,4 @@
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -15,7 +15,7 @@ use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
 use crate::cost::CostLedger;
 use crate::ingest::PutShare;
-use crate::lifecycle::{handle_referenced_objects, handle_settled_watermark};
+use crate::lifecycle::{JobRunner, handle_referenced_objects, handle_settled_watermark};
 use crate::metadata::{Cluster, Incarnation, RELEASE, RootStateMachine};
 use crate::replica::{LocalShards, StateCopies, handle_follow_request, handle_read_index, handle_replica_query};
 use crate::rpc::{self, RpcResponse};
@@ -30,6 +30,7 @@ pub(super) struct RpcService {
     store: Arc<FencedStore>,
     handlers: OnceLock<RpcHandlers>,
     cache: OnceLock<Arc<Cache>>,
+    job_runner: OnceLock<Weak<JobRunner>>,
     put_share: OnceLock<PutShare>,
     history: OnceLock<Arc<HistoryRecorder>>,
 }
@@ -56,6 +57,7 @@ impl RpcService {
             root,
             handlers: OnceLock::new(),
             cache: OnceLock::new(),
+            job_runner: OnceLock::new(),
             put_share: OnceLock::new(),
             history: OnceLock::new(),
         }
@@ -79,6 +81,11 @@ impl RpcService {
         if self.history.set(history).is_err() {
             tracing::error!("the history was set twice");
         }
+    }
+
+    /// From now on, this broker runs compaction jobs for others.
+    pub fn set_job_runner(&self, runner: &Arc<JobRunner>) {
+        self.job_runner.get_or_init(|| Arc::downgrade(runner));
     }
 
     /// From now on, other brokers of the zone may read from this broker's cache.
@@ -118,6 +125,10 @@ impl Service for RpcService {
                 }
                 .boxed()
             }
+            rpc::COMPACT => match self.job_runner.get().and_then(Weak::upgrade) {
+                Some(runner) => runner.handle_request(body).map(|response| response.encode()).boxed(),
+                None => ready(NOT_LEADER.encode()).boxed(),
+            },
             rpc::PROPOSE_ROOT_ENTRY => {
                 let cluster = handlers.cluster.clone();
                 async move { cluster.handle_root_entry(caller.identity, body).await.encode() }.boxed()

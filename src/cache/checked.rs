@@ -9,6 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::cache::pages::page_layout;
 use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, CacheError, GET_ATTEMPTS_MAX};
 use crate::storage::{ChunkedBytes, StorageError, buckets_of_key, retry};
@@ -112,7 +113,7 @@ impl Cache {
     ) -> Result<StoredCopies, CacheError> {
         let source = &*self.fetcher.source;
         let key = &source.paths.key(object);
-        let _permit = source.budget(self.fetcher.purpose).acquire().await.expect("never closed");
+        let _permit = self.fetcher.acquire(Some(u64::MAX)).await;
         let deadline = Instant::now() + source.get_timeout;
         let mut reads = FuturesUnordered::new();
         for bucket in buckets_of_key(&*source.store, key) {
@@ -151,6 +152,9 @@ impl Cache {
         self.damaged.withdraw(object, range.start);
         for part in self.layout.parts(range) {
             self.parts.cache.remove(&PartKey { name, part });
+        }
+        for page in page_layout().parts(range) {
+            self.parts.cache.remove(&PartKey::of_page(name, page));
         }
         for block in self.blocks.parts(range) {
             self.parts.cache.memory().remove(&PartKey::of_block(name, block));

@@ -1,17 +1,21 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use foyer::{HybridCacheProperties, Location};
+use foyer::{Hint, HybridCacheProperties, Location};
 use milepost_raft::NodeId;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
 use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
-use crate::types::ByteRange;
+use crate::types::{ByteRange, ObjectKind};
+
+/// The permits of a budget for a whole part. A shorter fetch that catches up takes fewer, at least one.
+const PERMITS_PER_PART: usize = 8;
 
 /// The purpose of a fetch. Each has its own budget, so that none delays another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,8 +37,15 @@ pub(super) struct FetchSource {
     pub zone_peers: Arc<dyn ZonePeers>,
     pub get_timeout: Duration,
     store_hedger: Hedger,
+    /// Its GETs are longer, and would delay the hedging of the others.
+    catch_up_hedger: Hedger,
     peer_hedger: Hedger,
+    part_bytes: u64,
+    pub added_bytes: AtomicU64,
+    /// The length of a write-ahead object is unknown until it is fetched.
+    pub usual_object_bytes: AtomicU64,
     pub metrics: CacheMetrics,
+    queue: Mutex<()>,
     tail: Semaphore,
     catch_up: Semaphore,
     zone_peer_tail: Semaphore,
@@ -49,6 +60,9 @@ impl FetchSource {
         config: &CacheConfig,
     ) -> FetchSource {
         let store_hedger = Hedger::new(config.hedging);
+        let mut catch_up_hedger = Hedger::new(config.hedging);
+        catch_up_hedger.metrics = store_hedger.metrics.clone();
+        let budget = |parts: usize| Semaphore::new(parts * PERMITS_PER_PART);
         let peer_hedger = Hedger::new(config.hedging);
         let metrics = CacheMetrics::new(store_hedger.metrics.clone(), peer_hedger.metrics.clone());
         FetchSource {
@@ -57,16 +71,21 @@ impl FetchSource {
             zone_peers,
             get_timeout: config.get_timeout,
             store_hedger,
+            catch_up_hedger,
             peer_hedger,
+            part_bytes: config.object_whole_bytes_max,
+            added_bytes: AtomicU64::new(0),
+            usual_object_bytes: AtomicU64::new(config.object_whole_bytes_max),
             metrics,
-            tail: Semaphore::new(config.gets_max),
-            catch_up: Semaphore::new(config.catch_up_gets_max),
-            zone_peer_tail: Semaphore::new(config.gets_max.div_ceil(2)),
-            zone_peer_catch_up: Semaphore::new(config.catch_up_gets_max.div_ceil(2)),
+            queue: Mutex::default(),
+            tail: budget(config.gets_max),
+            catch_up: budget(config.catch_up_gets_max),
+            zone_peer_tail: budget(config.gets_max.div_ceil(2)),
+            zone_peer_catch_up: budget(config.catch_up_gets_max.div_ceil(2)),
         }
     }
 
-    pub fn budget(&self, purpose: FetchPurpose) -> &Semaphore {
+    fn budget(&self, purpose: FetchPurpose) -> &Semaphore {
         match purpose {
             FetchPurpose::Tail => &self.tail,
             FetchPurpose::CatchUp => &self.catch_up,
@@ -84,6 +103,35 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
+    fn is_catching_up(&self) -> bool {
+        matches!(self.purpose, FetchPurpose::CatchUp | FetchPurpose::ZonePeer { catch_up: true })
+    }
+
+    /// `bytes` is `None` for a whole write-ahead object.
+    pub async fn acquire(&self, bytes: Option<u64>) -> SemaphorePermit<'_> {
+        let FetchSource { part_bytes, queue, usual_object_bytes, .. } = &*self.source;
+        // The estimate is read at the head of the queue, when earlier fetches have improved it.
+        let _head = if self.purpose == FetchPurpose::CatchUp { Some(queue.lock().await) } else { None };
+        let bytes = if self.is_catching_up() { bytes.unwrap_or(usual_object_bytes.load(Relaxed)) } else { *part_bytes };
+        let permits = (bytes.clamp(1, *part_bytes) * PERMITS_PER_PART as u64).div_ceil(*part_bytes);
+        self.source.budget(self.purpose).acquire_many(permits as u32).await.expect("never closed")
+    }
+
+    /// Reads exactly this range, from the owner if one is given.
+    pub async fn read_range(
+        &self,
+        owner: Option<NodeId>,
+        name: ObjectName,
+        range: ByteRange,
+    ) -> Result<Bytes, StorageError> {
+        let deadline = Instant::now() + self.source.get_timeout;
+        let _permit = retry::with_deadline("get", deadline, async { Ok(self.acquire(Some(range.len)).await) }).await?;
+        match owner {
+            Some(owner) => self.read_from_peer(owner, name, range, deadline).await,
+            None => self.read_from_store(name, range, deadline).await,
+        }
+    }
+
     /// Fetches the part or block with this range. A part is empty if its owner returns it in blocks.
     pub async fn fetch(
         self,
@@ -91,18 +139,27 @@ impl Fetcher {
         range: ByteRange,
     ) -> Result<(CachedBytes, HybridCacheProperties), StorageError> {
         let deadline = Instant::now() + self.source.get_timeout;
-        let permit = async { Ok(self.source.budget(self.purpose).acquire().await.expect("never closed")) };
+        let FetchSource { added_bytes, usual_object_bytes, .. } = &*self.source;
+        let is_whole =
+            key.part == 0 && matches!(key.name, ObjectName::Batches(of) if of.kind == ObjectKind::WriteAhead);
+        let permit = async { Ok(self.acquire((!is_whole).then_some(range.len)).await) };
         let _permit = retry::with_deadline("get", deadline, permit).await?;
         // The owner keeps the part on its disk.
-        let in_memory_only =
-            |bytes: Bytes| (bytes.into(), HybridCacheProperties::default().with_location(Location::InMem));
-        if key.is_block() {
-            return self.read_block(key.name, range, deadline).await.map(in_memory_only);
+        let (bytes, location) = if key.is_block() {
+            (self.read_block(key.name, range, deadline).await?, Location::InMem)
+        } else if let Some(bytes) = self.read_from_peers(key.name, range, deadline).await {
+            (bytes, Location::InMem)
+        } else {
+            (self.read_from_store(key.name, range, deadline).await?, Location::Default)
+        };
+        let len = bytes.len() as u64;
+        if !self.is_catching_up() {
+            added_bytes.fetch_add(len, Relaxed);
+        } else if is_whole && len > 0 {
+            usual_object_bytes.store(len.max(usual_object_bytes.load(Relaxed) / 4 * 3), Relaxed);
         }
-        if let Some(bytes) = self.read_from_peers(key.name, range, deadline).await {
-            return Ok(in_memory_only(bytes));
-        }
-        Ok((self.read_from_store(key.name, range, deadline).await?.into(), HybridCacheProperties::default()))
+        let hint = if self.is_catching_up() { Hint::Low } else { Hint::Normal };
+        Ok((bytes.into(), HybridCacheProperties::default().with_location(location).with_hint(hint)))
     }
 
     /// Reads a block from the owner of its object. Without hedging, because the owner has already loaded the part.
@@ -162,14 +219,15 @@ impl Fetcher {
         range: ByteRange,
         deadline: Instant,
     ) -> Result<Bytes, StorageError> {
-        let FetchSource { store, paths, store_hedger, metrics, .. } = &*self.source;
+        let FetchSource { store, paths, store_hedger, catch_up_hedger, metrics, .. } = &*self.source;
+        let hedger = if self.is_catching_up() { catch_up_hedger } else { store_hedger };
         let key = paths.key(name);
         let get = || {
             metrics.gets.inc();
             store.get_range(&key, range)
         };
         let first = retry::with_retries("get", GET_ATTEMPTS_MAX, deadline, get);
-        let bytes = store_hedger.run(first, || retry::with_deadline("get", deadline, get())).await?;
+        let bytes = hedger.run(first, || retry::with_deadline("get", deadline, get())).await?;
         metrics.store_reads.inc();
         metrics.get_bytes.inc_by(bytes.len() as u64);
         metrics.objects_fetched.inc_by((range.start == 0).into());

@@ -10,7 +10,7 @@
 //! The first reader of an object that fits the head fetches the whole object in one GET, without a HEAD request,
 //! because the rest is usually read soon. In each zone one broker owns the object: the one that wrote it, or one that
 //! all brokers of the zone compute. The others read the blocks that they need from the owner, and whole parts from the
-//! store if the owner is slow or unavailable.
+//! store if the owner is slow or unavailable. Fetch and log cleaning read compacted objects by pages instead (`pages.rs`).
 //!
 //! - **In**: the name of an object and a byte range, or an object that was just written.
 //! - **Out**: slices of the cached buffers.
@@ -19,7 +19,7 @@
 //!   separate budgets, so they do not delay readers at the end of a partition.
 //! - **Never**: writes to the store, caches errors, patches or parses record batches.
 //! - **Limits**: `capacity_bytes` of entries in memory. In addition those in transfer (at most `gets_max` heads, and
-//!   another `catch_up_gets_max`; half of both again for other brokers), and the bytes that readers still hold;
+//!   the bytes of another `catch_up_gets_max`; half of both again for other brokers), and the bytes that readers still hold;
 //!   [`SERVED_PARTS_MAX`] parts being read for other brokers; [`RANGE_PARTS_MAX`] parts in one range; the capacity of
 //!   the disk tier.
 //!
@@ -38,13 +38,17 @@
 //!
 //! **There are four budgets for fetches**: tail, catch-up (a reader with more pointers ahead of it), and the same two
 //! for other brokers. So no backfill, local or remote, delays readers at the end of a partition. PUTs have no common
-//! budget with them, only the network. Memory is not split, because S3-FIFO keeps a scan within its small queue.
+//! budget with them, only the network. Catch-up budgets count bytes, so more short reads run at once.
+//!
+//! **Eviction is LRU, and half of the memory is kept from readers that catch up.** Rejected: S3-FIFO, which first evicts
+//! what was not read yet: the bytes of read-ahead, and new objects that wait for compaction.
 
 mod checked;
 mod damaged_objects;
 mod error;
 mod fetcher;
 mod metrics;
+mod pages;
 mod part_cache;
 mod part_key;
 mod part_layout;
@@ -52,6 +56,7 @@ mod serve;
 mod zone_peers;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -63,17 +68,20 @@ pub(crate) use checked::StoredCopies;
 pub(crate) use damaged_objects::DamagedObjects;
 pub use error::{CacheError, CacheOpenError};
 pub use metrics::CacheMetrics;
+pub(crate) use pages::join_ranges;
 pub use part_cache::DiskCacheConfig;
 pub use part_layout::DEFAULT_LAYOUT;
 pub use zone_peers::{ClusterZonePeers, PartReadRequest, ZonePeers};
 
 use crate::cache::checked::{CachedBytes, CheckedRanges};
 use crate::cache::fetcher::{FetchPurpose, FetchSource, Fetcher};
+use crate::cache::pages::PageLoads;
 use crate::cache::part_cache::PartCache;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
 use crate::config::Config;
 use crate::metrics::{FetchStage, MemoryUsage, RequestTrace};
+use crate::runtime::in_own_task;
 use crate::storage::{ChunkedBytes, HedgeConfig, ObjectName, ObjectPaths, ObjectStore, StorageError};
 use crate::types::ByteRange;
 
@@ -102,7 +110,7 @@ pub struct CacheConfig {
     pub block_bytes: u64,
     /// The most concurrent fetches for readers at the end of a partition.
     pub gets_max: usize,
-    /// The most concurrent fetches for readers that catch up.
+    /// The most concurrent fetches of whole parts for readers that catch up.
     pub catch_up_gets_max: usize,
     /// Time limit for one part, retries included.
     pub get_timeout: Duration,
@@ -154,6 +162,8 @@ pub struct Cache {
     /// All blocks have the same length.
     blocks: PartLayout,
     fetcher: Fetcher,
+    uses_pages: bool,
+    page_loads: PageLoads,
     serve_permits: Arc<Semaphore>,
     damaged: Arc<DamagedObjects>,
     failure_log: Arc<LogLimit>,
@@ -182,7 +192,8 @@ impl Cache {
         let source = Arc::new(FetchSource::new(store, paths, zone_peers, &config));
         let fetcher = Fetcher { source, purpose: FetchPurpose::Tail };
         let serve_permits = Arc::new(Semaphore::new(SERVED_PARTS_MAX));
-        Ok(Cache { parts, layout, blocks, fetcher, damaged, serve_permits, failure_log: Arc::default() })
+        let (uses_pages, page_loads, failure_log) = Default::default();
+        Ok(Cache { parts, layout, blocks, fetcher, uses_pages, page_loads, damaged, serve_permits, failure_log })
     }
 
     /// Returns a handle on the same cache with a separate budget for fetches, so that reading old data does not delay
@@ -213,10 +224,21 @@ impl Cache {
         MemoryUsage { budget: "cache", bytes: memory.usage(), limit_bytes: memory.capacity() }
     }
 
+    /// All bytes of new objects that have entered the memory: written ones, and those of readers at the end of a partition.
+    pub(crate) fn added_bytes(&self) -> u64 {
+        self.fetcher.source.added_bytes.load(Relaxed)
+    }
+
+    /// About the largest of the last objects that readers have caught up through.
+    pub(crate) fn usual_object_bytes(&self) -> u64 {
+        self.fetcher.source.usual_object_bytes.load(Relaxed)
+    }
+
     /// Caches an object that this broker has just written. Must be called before others can refer to the object.
     pub fn insert(&self, object: impl Into<ObjectName>, bytes: impl Into<ChunkedBytes>) {
         let name = object.into();
         let bytes = bytes.into();
+        self.fetcher.source.added_bytes.fetch_add(bytes.memory_bytes() as u64, Relaxed);
         if bytes.len() as u64 <= self.layout.head_bytes {
             self.parts.cache.insert(PartKey { name, part: 0 }, CachedBytes { bytes, checked: CheckedRanges::All });
             return;
@@ -272,6 +294,9 @@ impl Cache {
         let parts = self.layout.parts(range);
         if parts.end - parts.start > RANGE_PARTS_MAX {
             return Err(self.out_of_range(name, range));
+        }
+        if self.has_pages(name) {
+            return Box::pin(self.slices_of_pages(name, range)).await;
         }
         let slices = try_join_all(parts.map(|part| self.slices_of_part(name, part, range))).await?;
         Ok(slices.into_iter().flatten().collect())
@@ -355,15 +380,19 @@ impl Cache {
             Err(error) => error,
         };
         RequestTrace::record_source(FetchStage::Get);
-        let cache_error = |error| CacheError::from_store(self.fetcher.source.paths.key(key.name), range, error);
+        let cache_error = |error| self.store_error(key.name, range, error);
         match error.downcast_ref::<StorageError>() {
             Some(error) => Err(cache_error(error.clone())),
             // The error is not from a fetch, but from the disk tier. Reads must not depend on that.
             None => {
                 tracing::warn!(%error, "disk cache read failed");
-                self.fetcher.clone().fetch(key, range).await.map(|(bytes, _)| bytes).map_err(cache_error)
+                in_own_task(self.fetcher.clone().fetch(key, range)).await.map(|(bytes, _)| bytes).map_err(cache_error)
             }
         }
+    }
+
+    fn store_error(&self, name: ObjectName, range: ByteRange, error: StorageError) -> CacheError {
+        CacheError::from_store(self.fetcher.source.paths.key(name), range, error)
     }
 
     fn out_of_range(&self, name: ObjectName, range: ByteRange) -> CacheError {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foyer::{
     BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCache, HybridCacheBuilder, HybridCacheProperties,
-    PsyncIoEngineConfig, RecoverMode, S3FifoConfig,
+    LruConfig, PsyncIoEngineConfig, RecoverMode,
 };
 
 use crate::cache::CacheOpenError;
@@ -56,7 +56,7 @@ impl PartCache {
             .with_flush_on_close(false)
             .memory(capacity_bytes)
             .with_shards(shards)
-            .with_eviction_config(S3FifoConfig::default())
+            .with_eviction_config(LruConfig { high_priority_pool_ratio: 0.5 })
             .with_weighter(|_: &PartKey, cached: &CachedBytes| ENTRY_BYTES + cached.bytes.memory_bytes())
             .storage();
         let Some(disk) = disk else {

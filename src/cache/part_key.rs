@@ -11,8 +11,10 @@ const PACKED_BYTES_MAX: usize = 64;
 
 /// Blocks have numbers from here on, so that they differ from parts.
 const FIRST_BLOCK: u64 = 1 << 63;
+/// The same for pages.
+const FIRST_PAGE: u64 = 1 << 62;
 
-/// Identifies one part of one object, in memory and on disk, or one block in memory.
+/// Identifies one part or page of one object, in memory and on disk, or one block in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct PartKey {
     pub name: ObjectName,
@@ -58,6 +60,10 @@ pub(super) fn decode_object_name(r: &mut VarintReader) -> Result<ObjectName, Mal
 impl PartKey {
     pub fn of_block(name: ObjectName, block: u64) -> PartKey {
         PartKey { name, part: FIRST_BLOCK | block }
+    }
+
+    pub fn of_page(name: ObjectName, page: u64) -> PartKey {
+        PartKey { name, part: FIRST_PAGE | page }
     }
 
     pub fn is_block(&self) -> bool {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::ArgMatches;
+use clap::parser::ValueSource;
 use serde::Serialize;
 
 use crate::cli::snapshot::read_cluster;
@@ -22,18 +23,28 @@ const ZONAL_ZONES_MIN: f64 = 3.0;
 
 /// Runs `milepost cost` without `--cloud`.
 pub async fn run(args: CostArgs) -> anyhow::Result<()> {
-    run_in(Cloud::Aws, args).await
+    run_in(Cloud::Aws, true, args).await
 }
 
 /// The value of `--cloud` in the whole command line.
-pub(crate) fn cloud(matches: &ArgMatches) -> Cloud {
+fn cloud(matches: &ArgMatches) -> Cloud {
     *matches.subcommand_matches("cost").and_then(|cost| cost.get_one("cloud")).unwrap_or(&Cloud::Aws)
 }
 
-pub(crate) async fn run_in(cloud: Cloud, args: CostArgs) -> anyhow::Result<()> {
+/// `matches` is the whole command line.
+pub(crate) async fn run_with(matches: &ArgMatches, args: CostArgs) -> anyhow::Result<()> {
+    let batch_size = matches.subcommand_matches("cost").and_then(|cost| cost.value_source("batch_kb"));
+    run_in(cloud(matches), batch_size == Some(ValueSource::CommandLine), args).await
+}
+
+async fn run_in(cloud: Cloud, has_batch_size: bool, args: CostArgs) -> anyhow::Result<()> {
     if let Some(mb_per_second) = args.mb_per_second {
         let prices = cloud.list_prices().with_file(args.planned.prices_file.as_deref())?;
-        let planned = planned_cost(cluster_spec(mb_per_second, &args.planned)?, cloud, &prices);
+        let mut cluster = cluster_spec(mb_per_second, &args.planned)?;
+        if !has_batch_size {
+            cluster.batch_bytes = model::lingering_batch_bytes(&cluster);
+        }
+        let planned = planned_cost(cluster, cloud, &prices);
         return print_report(&planned, args.json, format_planned);
     }
     let snapshot = read_cluster(&args.cluster).await?;
@@ -134,7 +145,7 @@ fn cluster_spec(mb_per_second: f64, args: &PlannedArgs) -> anyhow::Result<Cluste
 }
 
 fn planned_cost(cluster: ClusterSpec, cloud: Cloud, prices: &Prices) -> PlannedCost {
-    let milepost = model::milepost(&cluster);
+    let milepost = model::milepost_with_compaction(&cluster);
     let zonal = (cloud == Cloud::Aws && cluster.zones >= ZONAL_ZONES_MIN).then(|| milepost.with_copies(cluster.zones));
     let systems = [
         ("Milepost", Some(milepost), StorageClass::Regional),
@@ -154,7 +165,7 @@ fn planned_cost(cluster: ClusterSpec, cloud: Cloud, prices: &Prices) -> PlannedC
         Some(SystemCost { system, dollars_per_month: by_kind.total(), by_kind, dollars_per_gb, per_second })
     });
     let mut day_retained = TopicUsage::default();
-    day_retained.regional.stored_byte_seconds = milepost.uploaded_bytes * 86_400.0;
+    day_retained.regional.stored_byte_seconds = model::milepost(&cluster).uploaded_bytes * 86_400.0;
     let storage_dollars_per_month_and_day_retained = monthly(&day_retained).storage;
     PlannedCost { cluster, systems: systems.collect(), storage_dollars_per_month_and_day_retained }
 }
@@ -173,7 +184,7 @@ fn format_planned(planned: &PlannedCost) -> String {
     format!(
         "Requests and cross-zone traffic cost ${:.2} a month (MB/s: {}, brokers: {brokers}, zones: {zones}).\n\n{}\n\
          Each day of retention adds ${:.2} a month for storage.\n\
-         Not included: machines, Kafka's disks, object compaction.\n{remark}",
+         Not included: machines, Kafka's disks, log cleaning, replays.\n{remark}",
         planned.systems[0].dollars_per_month,
         bytes_per_second / 1e6,
         table(&["SYSTEM", "$/MONTH", "PUT", "GET", "CROSS-ZONE", "$/GB", "PUTS/S"], &rows.collect::<Vec<_>>()),

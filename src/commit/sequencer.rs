@@ -38,6 +38,7 @@ pub struct Sequencer {
     /// Proposals that are not applied yet. They return whether they were applied.
     in_flight: FuturesUnordered<BoxFuture<'static, bool>>,
     failed: bool,
+    committed_objects: Arc<AtomicU64>,
     throttle_ms: Arc<AtomicU64>,
 }
 
@@ -68,6 +69,7 @@ pub struct Sequencers {
     root: Arc<RootStateMachine>,
     handles: RwLock<HashMap<ShardId, SequencerHandle>>,
     pub(super) gap_detector: Arc<GapDetector>,
+    committed_objects: Arc<AtomicU64>,
 }
 
 impl Sequencers {
@@ -88,6 +90,7 @@ impl Sequencers {
             proposed: HashMap::new(),
             in_flight: FuturesUnordered::new(),
             failed: false,
+            committed_objects: self.committed_objects.clone(),
             throttle_ms,
         };
         tokio::spawn(sequencer.run(requests));
@@ -99,6 +102,11 @@ impl Sequencers {
         if let Some(handle) = self.handles.read().expect("no writer panics").get(&shard) {
             handle.throttle_ms.store(time.as_millis() as u64, Ordering::Relaxed);
         }
+    }
+
+    /// The appends that this broker has proposed as a leader.
+    pub(crate) fn committed_objects(&self) -> u64 {
+        self.committed_objects.load(Ordering::Relaxed)
     }
 
     /// Stops the sequencer of a shard that this broker no longer replicates.
@@ -192,6 +200,7 @@ impl Sequencer {
                 }
                 let throttle_time = Duration::from_millis(self.throttle_ms.load(Ordering::Relaxed));
                 if self.propose(encode_append_entry(now_ms(), &encoded_append), throttle_time, respond_to).await {
+                    self.committed_objects.fetch_add(1, Ordering::Relaxed);
                     let proposed = self.proposed.entry(object.broker).or_default();
                     *proposed = (*proposed).max((object.epoch, object.sequence));
                 }

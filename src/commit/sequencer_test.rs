@@ -65,6 +65,7 @@ async fn requests_stay_queued_while_too_many_proposals_are_in_flight() {
     let (apply, applied) = oneshot::channel();
     let stuck = (1..PROPOSALS_IN_FLIGHT_MAX).map(|_| std::future::pending().boxed());
     let sequencer = Sequencer {
+        committed_objects: Arc::default(),
         root: Arc::default(),
         shard,
         term: 0,

@@ -101,7 +101,9 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         group_share_partition_max_record_locks: settings.group_share_partition_max_record_locks.unwrap_or(2000),
         compacted_object_bytes: settings.compacted_object_bytes.map_or(32 * MIB, |size| size.0),
         compaction_delay_max: duration(settings.compaction_delay_max, Duration::from_secs(600)),
-        cleaner_map_bytes: settings.cleaner_map_bytes.map_or(64 * MIB, |size| size.0),
+        cleaner_map_bytes: settings
+            .cleaner_map_bytes
+            .map_or((buffers.memory_bytes_max / 4).clamp(MIB, 16_384 * MIB), |size| size.0),
         lifecycle_cost_percent: settings.lifecycle_cost_percent.unwrap_or(100.0),
         gc_interval: duration(settings.gc_interval, Duration::from_secs(3600)),
         erase_interval: duration(settings.erase_interval, Duration::from_secs(7 * 24 * 3600)),

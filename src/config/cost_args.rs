@@ -48,7 +48,7 @@ pub struct PlannedArgs {
     /// Consumers in all groups
     #[arg(long, default_value_t = 0)]
     pub group_members: u32,
-    /// Size of the batches of producers
+    /// Size of the batches of producers. Without this flag, a light load has smaller ones, down to one record of 1 KB
     #[arg(long, default_value_t = 16.0, value_parser = positive)]
     pub batch_kb: f64,
     /// Producers are idempotent

@@ -171,7 +171,8 @@ settings! {
     compacted_object_bytes: ByteSize,
     /// Records are compacted after this time at the latest [default: 10min]
     compaction_delay_max: HumanDuration,
-    /// Memory for the keys of a log cleaning pass, 27 bytes each. More new keys need several passes [default: 64MiB]
+    /// Memory for the keys of a log cleaning pass, 27 bytes each. More new keys need several passes
+    /// [default: a quarter of `memory_bytes_max`]
     cleaner_map_bytes: ByteSize,
     /// Limit for the price of compaction requests, in percent of the price of the PUT requests for new records
     /// [default: 100]

@@ -101,6 +101,16 @@ const FENCE_CHECK_SECONDS: f64 = 4.0;
 /// Estimate: stored bytes per byte of record values, because of batch headers, record headers and the object index.
 const STORED_PER_RECORD_BYTE: f64 = 1.02;
 
+/// Object compaction with default settings (`lifecycle/shard_compactor.rs`).
+const COMPACTED_OBJECT_BYTES: f64 = (32 << 20) as f64;
+const WINDOW_BYTES: f64 = 3.0 * COMPACTED_OBJECT_BYTES;
+const MERGE_GET_BYTES: f64 = COMPACTED_OBJECT_BYTES / 16.0;
+const COMPACTION_DELAY_SECONDS: f64 = 600.0;
+/// The default `linger.ms` of the Java producer and of librdkafka.
+const LINGER_SECONDS: f64 = 0.005;
+/// Assumed.
+const RECORD_BYTES: f64 = 1000.0;
+
 /// Estimate: bytes sent per byte of record values, because of headers and acknowledgements.
 const KAFKA_OVERHEAD: f64 = 1.03;
 
@@ -145,6 +155,29 @@ pub fn milepost(cluster: &ClusterSpec) -> ClusterCosts {
         uploaded_bytes: bytes_per_second * STORED_PER_RECORD_BYTE,
         retrieved_bytes: gets * object_bytes * STORED_PER_RECORD_BYTE,
     }
+}
+
+/// [`milepost`], and the requests of object compaction with default settings. Short extents are merged once.
+pub(crate) fn milepost_with_compaction(cluster: &ClusterSpec) -> ClusterCosts {
+    let costs = milepost(cluster);
+    let (bytes, objects) = (costs.uploaded_bytes, cluster.bytes_per_second / costs.object_bytes);
+    let windows = (bytes / WINDOW_BYTES).max(1.0 / COMPACTION_DELAY_SECONDS);
+    let is_merged = bytes / windows / cluster.partitions < COMPACTED_OBJECT_BYTES / 2.0;
+    let merged_bytes = if is_merged { bytes } else { 0.0 };
+    // Consumers leave the objects in the caches.
+    let uncached = if cluster.fan_out > 0.0 { 0.0 } else { (cluster.zones - 1.0) / cluster.zones };
+    ClusterCosts {
+        puts: costs.puts + windows.max((bytes + merged_bytes) / COMPACTED_OBJECT_BYTES),
+        gets: costs.gets + uncached * objects + merged_bytes / MERGE_GET_BYTES,
+        uploaded_bytes: 2.0 * bytes + merged_bytes,
+        retrieved_bytes: costs.retrieved_bytes + uncached * bytes + merged_bytes,
+        ..costs
+    }
+}
+
+/// The size of batches if each zone has a producer that does not wait until they are full.
+pub(crate) fn lingering_batch_bytes(cluster: &ClusterSpec) -> f64 {
+    (cluster.bytes_per_second / cluster.zones * LINGER_SECONDS).max(RECORD_BYTES).min(cluster.batch_bytes)
 }
 
 /// Classic Kafka: producers and consumers connect to partition leaders in any zone, and followers fetch from them.

@@ -1,10 +1,10 @@
-//! Extents, as Fetch and `milepost repair` read them.
+//! Extents, as Fetch and `milepost repair` read them, and the jobs that write them.
 
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use milepost_test_support::golden;
 
 use super::unchanged;
-use crate::lifecycle::{KnownAborts, rebuild};
+use crate::lifecycle::{JobRequest, KnownAborts, decode_extents, rebuild};
 use crate::shard::BatchPointer;
 use crate::storage::layout::Footer;
 use crate::types::{LeaderEpoch, ObjectId, Offset};
@@ -33,4 +33,16 @@ fn any_bytes_are_rebuilt_to_an_extent_with_all_offsets() {
         assert_eq!(rebuilt.blocks.last().unwrap().block.pointer().last_offset, extent.last_offset);
     });
     fuzz.finish("extents");
+}
+
+#[test]
+fn any_bytes_are_a_compaction_job_or_an_error() {
+    let [request, response] = ["lifecycle/job_request", "lifecycle/job_response"].map(golden::read);
+    let inputs = JobRequest::decode(&request).unwrap().inputs;
+    let mut fuzz = Fuzzer::new(7);
+    fuzz.run("job", &[request, response], AllocationLimit { base: 16 << 10, factor: 128 }, unchanged, |bytes| {
+        assert!(JobRequest::decode(&bytes).iter().flat_map(|job| &job.inputs).all(|of| !of.input.pointers.is_empty()));
+        assert!(decode_extents(&inputs, &bytes).iter().all(|extents| extents.len() == inputs.len()));
+    });
+    fuzz.finish("compaction jobs");
 }

@@ -109,13 +109,15 @@ impl<I: Iterator<Item = Bytes>> UnreadBatches<I> {
 pub(super) struct ResponseBatches {
     limits: ReadLimits,
     pub out: BufList,
+    /// After the last batch in `out`.
+    pub next_offset: Option<Offset>,
     /// The latest batch, if it has no records.
     skipped: Option<PlacedBatch>,
 }
 
 impl ResponseBatches {
     pub fn new(limits: ReadLimits) -> ResponseBatches {
-        ResponseBatches { limits, out: BufList::new(), skipped: None }
+        ResponseBatches { limits, out: BufList::new(), next_offset: None, skipped: None }
     }
 
     /// Appends the block's batches from `offset` on, as long as they fit. Returns whether there is room for the next
@@ -147,6 +149,7 @@ impl ResponseBatches {
         let fits = may_exceed_limit || self.out.len() + batch.bytes.len() <= self.limits.bytes_max;
         if fits {
             batch.append_to(&mut self.out)?;
+            self.next_offset = Some(batch.last_offset() + 1);
         }
         Ok(fits)
     }

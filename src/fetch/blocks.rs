@@ -207,7 +207,8 @@ pub(crate) async fn load_index(cache: &Cache, pointer: &BatchPointer) -> Result<
         return Ok(index);
     }
     // The damage may be in the length.
-    let is_intact = |head: &Bytes| decode(head).is_ok();
+    let extent = *pointer;
+    let is_intact = move |head: &Bytes| read_index(&extent, head).is_ok();
     decode(&Box::pin(read_again(cache, pointer.object, first(4 + INDEX_BYTES_MAX), is_intact)).await?)
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::messages::FetchRequest;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::batch::BufList;
 use crate::cache::Cache;
@@ -13,21 +13,25 @@ use crate::controller::ServedBytes;
 use crate::cost::ObjectAccess;
 use crate::fetch::locate::{self, PartitionLocation};
 use crate::fetch::offsets_topic_warning::OffsetsTopicWarning;
-use crate::fetch::partition_set::{PartitionSet, RequestedPartition};
+use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::read::{FetchedRecords, LoadError, ReadLimits, read_records};
+use crate::fetch::read_ahead::{ReadAhead, ServedRead};
+use crate::fetch::redirect::preferred_replica;
+use crate::fetch::replay::{Replay, begins_with_extent, keep_whole_extents, known_ranges};
 use crate::fetch::request::{FetchParams, session_request};
+use crate::fetch::response::{aborted_transactions, by_topic, empty_response, error_response, without_records};
 use crate::fetch::session::{FetchSessions, SessionChanges, SessionFetch};
 use crate::fetch::session_watch::{SessionWatch, Visibility};
 use crate::fetch::timestamp_search::TimestampSearcher;
 use crate::fetch::wait_for_data::{LocationResult, LookupResult, build_query, wait_for_data};
 use crate::metadata::{Cluster, Topic};
 use crate::metrics::RequestTrace;
-use crate::protocol::fetch::{AbortedTransaction, FetchPartition, FetchResponse, FetchTopic};
+use crate::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
 use crate::protocol::{self, ErrorCode, fetch};
-use crate::replica::{AbortedProducer, FetchedPointers, QueryKind, QueryResponse, ReplicaReader};
+use crate::replica::{FetchedPointers, QueryKind, QueryResponse, ReplicaReader};
 use crate::security::Permissions;
 use crate::server::ClientMeter;
-use crate::types::{BrokerId, ResponseMemory};
+use crate::types::ResponseMemory;
 use crate::zone::{self, ZoneMapping};
 
 /// Queries for one partition of a request after the first. If all of them find only empty batches, the last of these is
@@ -35,6 +39,10 @@ use crate::zone::{self, ZoneMapping};
 const FURTHER_QUERIES_MAX: usize = 16;
 /// Each of them covers thousands of empty extents, however few bytes the client has requested.
 const FURTHER_QUERY_BYTES_MIN: usize = 1 << 20;
+/// A response with only extents waits this long for all of them. Otherwise each further request would start more GETs.
+const REPLAY_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A response may have this many bytes of extents, however small the cache is.
+const REPLAY_BYTES_MIN: usize = 4 << 20;
 
 /// Serves the APIs that read partitions.
 pub struct FetchService {
@@ -43,6 +51,7 @@ pub struct FetchService {
     cache: Arc<Cache>,
     /// The same cache, with a separate budget for GETs.
     catch_up_cache: Cache,
+    read_ahead: Arc<ReadAhead>,
     zones: ZoneMapping,
     sessions: FetchSessions,
     served_bytes: Arc<ServedBytes>,
@@ -60,7 +69,8 @@ impl FetchService {
         served_bytes: Arc<ServedBytes>,
         object_access: Arc<ObjectAccess>,
     ) -> Self {
-        let catch_up_cache = cache.for_catch_up();
+        let catch_up_cache = cache.for_catch_up().by_pages();
+        let read_ahead = Arc::new(ReadAhead::new(catch_up_cache.clone(), replicas.clone()));
         let timestamp_searcher = TimestampSearcher::new(cache.clone());
         let sessions = FetchSessions::default();
         FetchService {
@@ -68,6 +78,7 @@ impl FetchService {
             replicas,
             cache,
             catch_up_cache,
+            read_ahead,
             zones,
             sessions,
             served_bytes,
@@ -133,17 +144,19 @@ impl FetchService {
             let located = locations.iter().filter_map(|location| location.ok());
             SessionWatch::start(&self.replicas, found, located, visibility)
         });
-        let lookups = RequestTrace::measure_wait(wait_for_data(&self.replicas, &params, &locations, deadline)).await;
+        let mut lookups =
+            RequestTrace::measure_wait(wait_for_data(&self.replicas, &params, &locations, deadline)).await;
         let has_nothing = |lookup: &LookupResult| {
             lookup.as_ref().is_ok_and(|fetched| fetched.pointers.is_empty() && !fetched.is_ahead)
         };
         let has_no_data = lookups.iter().all(has_nothing);
+        self.limit_replays(&mut params, &mut lookups);
         let (bytes, is_catching_up) = expected_bytes(&params, &lookups);
         if bytes > 0 {
             // The pool grants fewer bytes only if these are too large a share of its memory.
             params.bytes_max = memory.acquire(bytes, is_catching_up).await;
         }
-        let mut partitions = self.read_partitions(&params, &locations, lookups).await;
+        let mut partitions = self.read_partitions(&params, &locations, lookups, client).await;
         if !memory.resize(partitions.iter().map(|(_, p)| p.records.len()).sum()) {
             // The first batch is larger than the acquired memory, and there is no memory for it now. The client
             // retries.
@@ -200,6 +213,18 @@ impl FetchService {
         fetch::encode(version, response)
     }
 
+    fn limit_replays(&self, params: &mut FetchParams, lookups: &mut [LookupResult]) {
+        let replays = params.partitions().iter().zip(lookups).filter_map(|(requested, lookup)| {
+            let fetched = lookup.as_mut().ok().filter(|fetched| begins_with_extent(fetched))?;
+            Some(Replay { fetched, offset: requested.offset, bytes_max: requested.bytes_max })
+        });
+        let replays: Vec<Replay<'_>> = replays.collect();
+        if !replays.is_empty() {
+            params.bytes_max = params.bytes_max.min(REPLAY_BYTES_MIN.max(self.cache.preload_bytes_max() as usize));
+            keep_whole_extents(replays, params.bytes_max);
+        }
+    }
+
     /// Reads all partitions in parallel, within the limits of the request. The first partition with records returns at
     /// least one batch. When there are `bytes_min` bytes, the partitions that still wait for the store are returned
     /// without records; their bytes will be in the cache for the next request. Returns each partition with its position.
@@ -208,77 +233,77 @@ impl FetchService {
         params: &FetchParams,
         locations: &[LocationResult],
         lookups: Vec<LookupResult>,
+        client: &ClientMeter,
     ) -> Vec<(usize, FetchPartition)> {
         let mut remaining_bytes = params.bytes_max;
-        let mut has_records = false;
+        let (mut has_records, mut has_only_extents) = (false, true);
         let mut partitions = Vec::with_capacity(lookups.len());
-        let mut reads = FuturesUnordered::new();
+        let (mut reads, mut ranges) = (FuturesUnordered::new(), Vec::new());
         let mut lookups: Vec<(usize, LookupResult)> = lookups.into_iter().enumerate().collect();
         lookups.rotate_left(params.fetch.first);
         for (slot, (position, lookup)) in lookups.into_iter().enumerate() {
             let requested = &params.partitions()[position];
-            let location = &locations[position];
-            let has_pointers = lookup.as_ref().is_ok_and(|fetched| !fetched.pointers.is_empty());
-            let is_complete = !has_pointers && params.other_zone.is_none();
-            let limits = ReadLimits {
-                bytes_max: requested.bytes_max.min(remaining_bytes),
-                allow_large_first_batch: has_pointers && !has_records,
+            let (location, fetched) = match (&locations[position], lookup) {
+                (Ok(location), Ok(fetched)) => (location, fetched),
+                (&Err(e), _) | (_, Err(e)) => {
+                    partitions.push((position, FetchPartition::failed(requested.index, e)));
+                    continue;
+                }
             };
-            if let Ok(fetched) = &lookup {
-                remaining_bytes = remaining_bytes.saturating_sub(stored_bytes(fetched).min(limits.bytes_max));
-            }
-            has_records |= has_pointers;
-            let without_records = match &lookup {
-                Ok(fetched) => without_records(params, requested, fetched),
-                Err(e) => FetchPartition::failed(requested.index, *e),
-            };
-            partitions.push((position, without_records));
+            let preferred_read_replica = params.other_zone.as_ref().and_then(|zone| {
+                let follows_redirects = client.record_redirect(location.partition, requested.offset);
+                preferred_replica(&self.cluster.view(), zone, location, follows_redirects)
+            });
+            let empty = without_records(params, requested, &fetched);
+            partitions.push((position, FetchPartition { preferred_read_replica, ..empty }));
+            let bytes_max = requested.bytes_max.min(remaining_bytes);
             // Consumers of many partitions wait for most of them, so these must be cheap.
-            if is_complete {
+            if fetched.pointers.is_empty() || preferred_read_replica.is_some() || bytes_max == 0 && has_records {
                 continue;
             }
-            let read = self.read_partition(params, requested, location, lookup, limits);
-            reads.push(read.map(move |partition| (slot, partition)));
+            let limits = ReadLimits { bytes_max, allow_large_first_batch: !has_records };
+            remaining_bytes -= stored_bytes(&fetched).min(bytes_max);
+            has_records = true;
+            has_only_extents &= begins_with_extent(&fetched);
+            ranges.extend(known_ranges(&fetched, requested.offset, bytes_max));
+            reads.push(self.read_partition(params, requested, location, fetched, limits).map(move |read| (slot, read)));
         }
-        let mut bytes = 0;
-        loop {
-            let is_enough = bytes >= params.bytes_min.max(1);
-            let read = if is_enough { reads.next().now_or_never().flatten() } else { reads.next().await };
-            let Some((slot, partition)) = read else { return partitions };
+        self.catch_up_cache.preload(ranges.into_iter());
+        let (mut bytes, mut served, deadline) = (0, Vec::new(), Instant::now() + REPLAY_WAIT_MAX);
+        while let Some((slot, (partition, read))) = match (bytes >= params.bytes_min.max(1), has_only_extents) {
+            (false, _) => reads.next().await,
+            (true, true) => timeout_at(deadline, reads.next()).await.ok().flatten(),
+            (true, false) => reads.next().now_or_never().flatten(),
+        } {
             bytes += partition.records.len();
             partitions[slot].1 = partition;
+            served.extend(read);
         }
+        self.read_ahead.continue_after(served);
+        partitions
     }
 
     async fn read_partition(
         &self,
         params: &FetchParams,
         requested: &RequestedPartition,
-        location: &LocationResult,
-        lookup: LookupResult,
+        location: &PartitionLocation,
+        mut fetched: FetchedPointers,
         limits: ReadLimits,
-    ) -> FetchPartition {
-        let (location, mut fetched) = match (location, lookup) {
-            (Ok(location), Ok(fetched)) => (location, fetched),
-            (Err(e), _) => return FetchPartition::failed(requested.index, *e),
-            (_, Err(e)) => return FetchPartition::failed(requested.index, e),
-        };
-        if let Some(preferred) = self.preferred_replica(params, location) {
-            let partition = without_records(params, requested, &fetched);
-            return FetchPartition { preferred_read_replica: Some(preferred), ..partition };
-        }
-        if limits.bytes_max == 0 && !limits.allow_large_first_batch {
-            return without_records(params, requested, &fetched);
-        }
+    ) -> (FetchPartition, Option<ServedRead>) {
         let records = self.read_from_pointers(params, requested, location, &mut fetched, limits).await;
         let partition = without_records(params, requested, &fetched);
         match records {
-            Ok(FetchedRecords { batches, aborted, .. }) => {
-                self.object_access.add_read(location.partition.topic, &fetched.pointers, batches.len() as u64);
+            Ok(FetchedRecords { batches, aborted, next_offset, .. }) => {
+                let (location, offset, bytes) = (*location, requested.offset, batches.len() as u64);
+                self.object_access.add_read(location.partition.topic, &fetched.pointers, bytes);
                 let aborted_transactions = params.read_committed.then(|| aborted_transactions(&aborted));
-                FetchPartition { records: batches, aborted_transactions, ..partition }
+                let is_last = next_offset >= Some(fetched.high_watermark);
+                let next_offset = next_offset.filter(|_| fetched.is_catching_up());
+                let read = next_offset.map(|next_offset| ServedRead { location, offset, next_offset, bytes, is_last });
+                (FetchPartition { records: batches, aborted_transactions, ..partition }, read)
             }
-            Err(error) => FetchPartition { error: error.into(), ..partition },
+            Err(error) => (FetchPartition { error: error.into(), ..partition }, None),
         }
     }
 
@@ -340,17 +365,6 @@ impl FetchService {
         let zone = self.zones.resolve(rack, &zone::known_zones(&view)).filter(|zone| *zone != local.zone)?;
         Some(zone.to_owned())
     }
-
-    /// Returns a live replica in the reader's rack if this broker is not there (KIP-392). The partitions are assigned
-    /// in turn to the voters in that zone, so it may not be the serving broker.
-    fn preferred_replica(&self, params: &FetchParams, location: &PartitionLocation) -> Option<BrokerId> {
-        let reader_zone = params.other_zone.as_ref()?;
-        let view = self.cluster.view();
-        let voters = view.shard(location.shard)?.voters.iter().filter_map(|node| view.broker_by_node(*node));
-        let candidates: Vec<(BrokerId, bool)> =
-            voters.filter(|b| b.zone == *reader_zone).map(|b| (b.id, b.alive)).collect();
-        zone::pick_broker(&candidates, &location.partition)
-    }
 }
 
 /// Returns how many record bytes the response may have, and whether the client is far behind the end of a log.
@@ -363,46 +377,4 @@ fn expected_bytes(params: &FetchParams, lookups: &[LookupResult]) -> (usize, boo
 /// The total length of the pointers' batches.
 fn stored_bytes(fetched: &FetchedPointers) -> usize {
     fetched.pointers.iter().map(|pointer| pointer.len as usize).sum()
-}
-
-/// A partition of the response with watermarks and aborted transactions, but no records.
-fn without_records(params: &FetchParams, requested: &RequestedPartition, fetched: &FetchedPointers) -> FetchPartition {
-    FetchPartition {
-        high_watermark: fetched.high_watermark,
-        last_stable_offset: fetched.last_stable_offset,
-        log_start_offset: fetched.log_start_offset,
-        aborted_transactions: params.read_committed.then(|| aborted_transactions(&fetched.aborted)),
-        ..FetchPartition::failed(requested.index, ErrorCode::None)
-    }
-}
-
-fn aborted_transactions(producers: &[AbortedProducer]) -> Vec<AbortedTransaction> {
-    let transaction = |producer: &AbortedProducer| AbortedTransaction {
-        producer_id: producer.producer_id,
-        first_offset: producer.first_offset,
-    };
-    producers.iter().map(transaction).collect()
-}
-
-fn by_topic(requested: &PartitionSet, partitions: Vec<(usize, FetchPartition)>) -> Vec<FetchTopic> {
-    let mut indexes = vec![None; requested.topics.len()];
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for (position, partition) in partitions {
-        let topic = requested.partitions[position].topic;
-        let index = *indexes[topic].get_or_insert_with(|| {
-            topics.push(FetchTopic { topic: requested.topics[topic].clone(), partitions: Vec::new() });
-            topics.len() - 1
-        });
-        topics[index].partitions.push(partition);
-    }
-    topics
-}
-
-fn empty_response() -> FetchResponse {
-    let topics = Vec::new();
-    FetchResponse { throttle_time_ms: 0, error: ErrorCode::None, session_id: 0, topics, node_endpoints: Vec::new() }
-}
-
-fn error_response(error: ErrorCode) -> FetchResponse {
-    FetchResponse { error, ..empty_response() }
 }

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::stream::{self, StreamExt};
 use tracing::{error, warn};
 
 use crate::batch::{BatchError, BufList, build};
@@ -53,6 +53,8 @@ pub(crate) struct FetchedRecords {
     pub aborted: Vec<AbortedProducer>,
     /// Set if the pointers had only empty batches, and the log continues at this offset.
     pub continue_at: Option<Offset>,
+    /// After the last batch.
+    pub next_offset: Option<Offset>,
 }
 
 /// Loads the batches of a block from the cache, checks them, and reports damage. The end marker of a transaction is
@@ -65,7 +67,8 @@ pub(crate) async fn load_batches(cache: &Cache, block: &Block) -> Result<Chunked
         return Ok(marker.into());
     }
     let (object, range) = (pointer.object, pointer.byte_range());
-    let is_intact = |bytes: &Bytes| check_block(block, bytes).is_ok();
+    let block = *block;
+    let is_intact = move |bytes: &Bytes| check_block(&block, bytes).is_ok();
     match cache.get_checked(object, range, is_intact).await.map_err(|e| load_error(cache, object, range, e))? {
         Some(bytes) => Ok(bytes),
         // Boxed, because it is rare and would enlarge the future of every read.
@@ -108,6 +111,8 @@ pub(crate) async fn load_unshared(cache: &Cache, block: &Block) -> Result<Chunke
 
 /// Limit of blocks loaded in parallel for one partition: enough to overlap GETs, few enough to limit memory.
 const PARALLEL_LOADS_MAX: usize = 8;
+/// The same for readers that catch up, whose short blocks keep no parts in memory.
+const CATCH_UP_LOADS_MAX: usize = 64;
 
 /// The aborted transactions from the shard state and from the indexes of extents that begin at `last_offset` or before, each
 /// of them once, ordered by first offset.
@@ -137,34 +142,32 @@ pub(crate) async fn read_records(
     };
     let mut batches = ResponseBatches::new(limits);
     let mut pointers = &fetched.pointers[..];
+    let is_catching_up = fetched.is_catching_up();
+    let loads_max = if is_catching_up { CATCH_UP_LOADS_MAX } else { PARALLEL_LOADS_MAX };
     // Repeats only after blocks that have no records.
     loop {
         let ExtentIndex { blocks, aborted } = locate_blocks(cache, pointers, offset, limits.bytes_max).await?;
         let last_offset = blocks.last().map_or(offset, |block| block.pointer().last_offset);
         let mut has_room = true;
-        'blocks: for blocks in blocks.chunks(simulated::limit("parallel_loads", PARALLEL_LOADS_MAX, 1..=2)) {
-            let loads = blocks.iter().map(async |block| {
-                if fetched.is_catching_up() {
-                    load_unshared(cache, block).await
-                } else {
-                    load_batches(cache, block).await
-                }
-            });
-            for (block, bytes) in blocks.iter().zip(join_all(loads).await) {
-                has_room = match bytes {
-                    Ok(bytes) => batches.append_block(block, bytes, offset).map_err(corrupt)?,
-                    // Return the batches before the failed one.
-                    Err(_) if !batches.out.is_empty() => false,
-                    Err(error) => return Err(error),
-                };
-                if !has_room {
-                    break 'blocks;
-                }
-            }
+        cache.preload(blocks.iter().map(|block| (block.pointer().object, block.pointer().byte_range())));
+        let load = |block: Block| async move {
+            let loaded =
+                if is_catching_up { load_unshared(cache, &block).await } else { load_batches(cache, &block).await };
+            (block, loaded)
+        };
+        let has_blocks = !blocks.is_empty();
+        let mut loads = stream::iter(blocks).map(load).buffered(simulated::limit("parallel_loads", loads_max, 1..=2));
+        while has_room && let Some((block, bytes)) = loads.next().await {
+            has_room = match bytes {
+                Ok(bytes) => batches.append_block(&block, bytes, offset).map_err(corrupt)?,
+                // Return the batches before the failed one.
+                Err(_) if !batches.out.is_empty() => false,
+                Err(error) => return Err(error),
+            };
         }
         offset = last_offset + 1;
         pointers = &pointers[pointers.partition_point(|pointer| pointer.last_offset < offset)..];
-        let found_nothing = has_room && batches.out.is_empty() && !blocks.is_empty();
+        let found_nothing = has_room && batches.out.is_empty() && has_blocks;
         if found_nothing && !pointers.is_empty() {
             continue;
         }
@@ -174,6 +177,6 @@ pub(crate) async fn read_records(
         }
         let aborted = merge_aborted(&fetched.aborted, aborted, last_offset);
         let continue_at = (found_nothing && fetched.has_more).then_some(offset);
-        return Ok(FetchedRecords { batches: batches.out, aborted, continue_at });
+        return Ok(FetchedRecords { batches: batches.out, aborted, continue_at, next_offset: batches.next_offset });
     }
 }

@@ -16,6 +16,7 @@ use crate::cache::{Cache, CacheError, StoredCopies};
 use crate::fetch::assemble::split_batches;
 use crate::fetch::blocks::Block;
 use crate::fetch::read::{LoadError, load_error};
+use crate::runtime::in_own_task;
 use crate::storage::crc32c;
 use crate::types::{ByteRange, ObjectId};
 
@@ -59,7 +60,7 @@ pub(super) async fn read_again(
     cache: &Cache,
     object: ObjectId,
     range: ByteRange,
-    is_intact: impl Fn(&Bytes) -> bool,
+    is_intact: impl Fn(&Bytes) -> bool + Send + 'static,
 ) -> Result<Bytes, LoadError> {
     if cache.damaged().report_age(object, range.start).is_some_and(|age| age < READ_AGAIN_INTERVAL) {
         return Err(LoadError::Corrupt);
@@ -76,7 +77,8 @@ pub(super) async fn read_again(
         cache.damaged().remember_failure(object, range.start, error.clone(), READ_AGAIN_INTERVAL);
         load_error(cache, object, range, error)
     };
-    match cache.read_copies(object, range, is_intact).await.map_err(failed)? {
+    let own = cache.clone();
+    match in_own_task(async move { own.read_copies(object, range, is_intact).await }).await.map_err(failed)? {
         StoredCopies::Intact(bytes) => {
             cache.evict_damaged(object, range);
             Ok(bytes)

@@ -18,6 +18,11 @@ const QUEUE_MAX: usize = 1024;
 /// heavy: there are fewer and larger objects.
 pub const LIGHT_REQUESTS_MAX: usize = 4;
 
+/// Load is also heavy above this mean rate, however few requests it has.
+const LIGHT_BYTES_PER_SECOND: f64 = 256e3;
+/// The time over which that mean is taken.
+const LIGHT_SECONDS: f64 = 10.0;
+
 #[derive(Debug, Clone, Copy)]
 pub struct IngestConfig {
     /// Limit for PUT requests; `None` if requests are free.
@@ -145,6 +150,8 @@ struct Buffer {
     /// Urgent Produce requests in this buffer.
     requests: usize,
     previous_requests: usize,
+    /// The moving average of bytes per second when the previous buffer was sealed, and that time.
+    byte_rate: (f64, Instant),
     /// Closed when the upload of the previous buffer has ended.
     previous_upload: watch::Receiver<()>,
     /// For the buffers of all classes.
@@ -173,6 +180,7 @@ impl Buffer {
             started: Instant::now(),
             requests: 0,
             previous_requests: 0,
+            byte_rate: (0.0, Instant::now()),
             previous_upload: watch::channel(()).1,
             upload_slots,
             uploads,
@@ -263,7 +271,13 @@ impl Buffer {
 
     fn is_light(&self) -> bool {
         let is_free = self.config.put_budget.is_none();
-        self.is_previous_stored() && (is_free || self.requests.max(self.previous_requests) <= LIGHT_REQUESTS_MAX)
+        let has_few_requests = self.requests.max(self.previous_requests) <= LIGHT_REQUESTS_MAX;
+        self.is_previous_stored() && (is_free || has_few_requests && self.byte_rate() <= LIGHT_BYTES_PER_SECOND)
+    }
+
+    fn byte_rate(&self) -> f64 {
+        let (rate, time) = self.byte_rate;
+        rate * (-time.elapsed().as_secs_f64() / LIGHT_SECONDS).exp()
     }
 
     fn is_previous_stored(&self) -> bool {
@@ -303,7 +317,9 @@ impl Buffer {
         if !std::mem::take(&mut self.has_token) {
             self.budget().take_fraction(Instant::now());
         }
-        self.bytes = 0;
+        // Limited, so that light load is recognized within seconds after a heavy one.
+        let rate = (self.byte_rate() + self.bytes as f64 / LIGHT_SECONDS).min(1.5 * LIGHT_BYTES_PER_SECOND);
+        (self.byte_rate, self.bytes) = ((rate, Instant::now()), 0);
         self.previous_requests = std::mem::take(&mut self.requests);
         let (ended, previous_upload) = watch::channel(());
         self.previous_upload = previous_upload;

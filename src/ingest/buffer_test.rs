@@ -279,3 +279,18 @@ async fn latencies_for_the_same_price() {
         println!("| {puts_per_second} | 55 / 200 ms | {} | {} | {} |", one.await, two.await, four.await);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn few_large_requests_do_not_spend_the_saved_puts() {
+    let load = Load::with_s3_budget();
+    let large = batch(&[NewRecord::value(&[0; 65_536], 0)], &BatchOptions::default());
+    for _ in 0..1500 {
+        let batch = validate(large.clone(), &BatchRules::default()).unwrap().remove(0);
+        let pending = PendingBatch { batch, ..sent_batch(&load.in_flight).0 };
+        load.ingest.submit(StorageClass::Regional, urgent(pending)).await.unwrap();
+        sleep(Duration::from_millis(20)).await;
+    }
+    assert!(load.objects() < 40 * PER_SECOND, "{} objects in 30 s", load.objects());
+    sleep(Duration::from_secs(5)).await;
+    assert!(load.run(1, Duration::from_secs(5)).await <= PUT + COMMIT + ROUNDING, "light load follows");
+}

@@ -10,8 +10,9 @@
 //! At a steady rate, the number of PUT requests stays within max(budget, bytes ÷ `object_bytes`).
 //! The default of 10 per second costs about $131 a month per broker when fully used (S3 Standard, $0.005 per 1,000).
 //! Unused requests are saved for up to
-//! an hour: 36,000, or $0.18. They are spent under **light load**: the previous object is stored, and neither it nor
-//! the next one has more than [`LIGHT_REQUESTS_MAX`] Produce requests. So a client that waits for each record waits for
+//! an hour: 36,000, or $0.18. They are spent under **light load**: the previous object is stored, neither it nor
+//! the next one has more than [`LIGHT_REQUESTS_MAX`] Produce requests, and the broker receives at most
+//! `LIGHT_BYTES_PER_SECOND`. So a client that waits for each record waits for
 //! PUT and commit only. Heavier load gets larger objects, which adds at most 1/budget to its latency.
 //!
 //! A budget in dollars a month saves the requests of 25 hours. Heavy load spends what exceeds one hour, at up to four

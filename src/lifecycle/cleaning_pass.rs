@@ -1,27 +1,29 @@
-//! One pass of the log cleaner over a partition: loads its extents, and publishes what remains of them.
+//! One pass of the log cleaner over a partition: loads its extents, and returns what remains of them.
 
 use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::batch::BufList;
-use crate::fetch::{Block, LoadError, load_batches, load_index};
+use crate::fetch::{LoadError, load_batches, load_index};
+use crate::lifecycle::cleaned_extents::{CleanedExtents, CleanerOutput};
 use crate::lifecycle::cleaner::LogCleaner;
-use crate::lifecycle::compacted_object::LoadedInput;
-use crate::lifecycle::compaction_planner::{CompactionInput, extents};
-use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::lifecycle::log_cleaner::{
     AbortRepair, AbortedTransaction, CleaningError, CleaningPlan, FilterStats, KeyMapping, KeyOffsetMap, LogFilter,
     MappingStatus, PassOptions, StoredRange,
 };
+use crate::lifecycle::merge_planner::extents;
 use crate::lifecycle::publisher::PublishError;
 use crate::runtime::spawn_blocking;
-use crate::shard::{AbortedTxn, BatchPointer, CleaningProgress, CompleteCleaning, PartitionState, ShardEntry};
+use crate::shard::{AbortedTxn, BatchPointer, CleaningProgress, PartitionState};
 use crate::simulated::has_mutant;
-use crate::types::{ShardId, Timestamp};
+use crate::types::{Offset, ShardId, Timestamp};
+
+/// The blocks of an extent that are requested together, and the extents that are requested before they are needed.
+const READ_AHEAD: usize = 16;
 
 /// A partition of a shard that this broker leads in `term`.
 pub(super) struct LedPartition {
@@ -57,22 +59,14 @@ pub(super) enum PassError {
     NoProgress,
 }
 
-/// While it exists, object compaction plans no merges for the partition.
 pub(super) struct Pass<'a> {
     cleaner: &'a LogCleaner,
     led: &'a LedPartition,
     extents: Vec<BatchPointer>,
 }
 
-impl Drop for Pass<'_> {
-    fn drop(&mut self) {
-        self.cleaner.publisher.set_in_cleaning(None);
-    }
-}
-
 impl<'a> Pass<'a> {
     pub fn begin(cleaner: &'a LogCleaner, led: &'a LedPartition) -> Pass<'a> {
-        cleaner.publisher.set_in_cleaning(Some((led.shard, led.partition.slot)));
         Pass { cleaner, led, extents: extents(&led.partition) }
     }
 
@@ -101,7 +95,9 @@ impl<'a> Pass<'a> {
             let Some(remaining) = remaining else { continue };
             let mut repaired = CleanedExtents::default();
             repaired.push(extent, remaining, loaded.in_index);
-            self.publish(repaired).await?;
+            let mut output = CleanerOutput::default();
+            output.add(self.led, repaired);
+            output.publish(self.cleaner, self.led).await?;
             is_changed = true;
             warn!(
                 partition = ?self.led.partition.id,
@@ -115,6 +111,7 @@ impl<'a> Pass<'a> {
 
     /// Removes the outdated records. Joins only extents of the same period of `extent_time_max` ms. The periods are fixed,
     /// because otherwise each pass could make an extent a little newer, and its first records would never expire.
+    /// The result is valid when `output` is published.
     pub async fn clean(
         &self,
         plan: &CleaningPlan,
@@ -122,8 +119,8 @@ impl<'a> Pass<'a> {
         map: KeyOffsetMap,
         extent_time_max: Timestamp,
         earlier_limit: Option<usize>,
-    ) -> Result<(), PassError> {
-        let LedPartition { shard, term, partition } = self.led;
+        output: &mut CleanerOutput,
+    ) -> Result<CleaningProgress, PassError> {
         let period = |extent: &BatchPointer| extent.max_timestamp / extent_time_max;
         let mut filter = self.map_keys(plan, KeyMapping::new(plan, options, map)).await?;
         filter.set_earlier_limit(earlier_limit);
@@ -131,8 +128,7 @@ impl<'a> Pass<'a> {
         let mut progress = CleaningProgress { first_dirty: end, next_delete_horizon: None };
         let mut cleaned = CleanedExtents::default();
         for extent in self.extents.iter().take_while(|extent| extent.base_offset < end) {
-            self.cleaner.budget.spend_on_read(extent);
-            let loaded = self.load(extent).await?;
+            let loaded = self.load_in_order(extent, end).await?;
             let (stats, remaining);
             (filter, (stats, remaining)) = loaded.process(filter, filter_range).await?;
             self.report(extent, &stats);
@@ -144,32 +140,28 @@ impl<'a> Pass<'a> {
             aborted.retain(|txn| txn.last_offset >= end && !has_mutant("cleaner"));
             let is_changed = remaining != loaded.bytes || aborted != loaded.in_index;
             if !is_changed || cleaned.extents.first().is_some_and(|first| period(first) != period(extent)) {
-                self.publish(take(&mut cleaned)).await?;
+                output.add(self.led, take(&mut cleaned));
             }
             if is_changed {
                 cleaned.push(extent, remaining, aborted);
             }
             if cleaned.bytes >= self.cleaner.object_bytes / 2 {
-                self.publish(take(&mut cleaned)).await?;
+                output.add(self.led, take(&mut cleaned));
+            }
+            if output.bytes >= self.cleaner.object_bytes / 2 {
+                output.publish(self.cleaner, self.led).await?;
             }
         }
-        self.publish(cleaned).await?;
-        if progress == partition.cleaning {
-            return Err(PassError::NoProgress);
-        }
-        let entry = ShardEntry::CompleteCleaning(CompleteCleaning { term: *term, slot: partition.slot, progress });
-        self.cleaner.publisher.propose(*shard, entry).await?;
-        debug!(partition = ?partition.id, first_dirty = end.0, "partition cleaned");
-        Ok(())
+        output.add(self.led, cleaned);
+        Ok(progress)
     }
 
     /// Reads the keys of the dirty extents.
     async fn map_keys(&self, plan: &CleaningPlan, mut mapping: KeyMapping) -> Result<LogFilter, PassError> {
         let is_dirty = |extent: &&BatchPointer| extent.last_offset >= plan.first_dirty && extent.base_offset < plan.end;
         for extent in self.extents.iter().filter(is_dirty) {
-            self.cleaner.budget.spend_on_read(extent);
             let status;
-            (mapping, status) = self.load(extent).await?.process(mapping, KeyMapping::add).await?;
+            (mapping, status) = self.load_in_order(extent, plan.end).await?.process(mapping, KeyMapping::add).await?;
             if status == MappingStatus::Complete {
                 break;
             }
@@ -193,33 +185,32 @@ impl<'a> Pass<'a> {
         }
     }
 
+    /// Also requests the next short extents below `end`, and charges the budget.
+    async fn load_in_order(&self, extent: &BatchPointer, end: Offset) -> Result<LoadedExtent, PassError> {
+        let cache = &self.cleaner.catch_up_cache;
+        let following = &self.extents[self.extents.partition_point(|other| other.base_offset < extent.base_offset)..];
+        let is_wanted = |next: &&BatchPointer| next.base_offset < end && next.len < cache.preload_bytes_max() / 32;
+        let wanted = following.iter().take(READ_AHEAD).take_while(is_wanted);
+        let gets = cache.preload(wanted.map(|next| (next.object, next.byte_range())));
+        let loaded = self.load(extent).await?;
+        self.cleaner.budget.spend_on_requests(0, gets + loaded.gets);
+        Ok(loaded)
+    }
+
     async fn load(&self, extent: &BatchPointer) -> Result<LoadedExtent, PassError> {
         let (cache, partition) = (&self.cleaner.catch_up_cache, &self.led.partition);
         let index = load_index(cache, extent).await.map_err(PassError::Load)?;
         let mut bytes = BytesMut::with_capacity(extent.len as usize);
-        for block in index.blocks {
-            bytes.extend(load_batches(cache, &block).await.map_err(PassError::Load)?.into_chunks());
+        let mut gets = 0;
+        for blocks in index.blocks.chunks(READ_AHEAD) {
+            gets += cache.preload(blocks.iter().map(|block| (extent.object, block.pointer().byte_range())));
+            for block in blocks {
+                bytes.extend(load_batches(cache, block).await.map_err(PassError::Load)?.into_chunks());
+            }
         }
         self.cleaner.publisher.object_access.add_read(partition.id.topic, &[*extent], extent.len);
         let in_state = partition.transactions.aborted_between(extent.base_offset, extent.last_offset + 1);
-        Ok(LoadedExtent { extent: *extent, bytes: bytes.freeze(), in_index: index.aborted, in_state })
-    }
-
-    /// Writes cleaned extents as one new extent, which replaces them.
-    async fn publish(&self, cleaned: CleanedExtents) -> Result<(), PassError> {
-        let CleanedExtents { extents, blocks, mut aborted, level, .. } = cleaned;
-        if extents.is_empty() {
-            return Ok(());
-        }
-        // A transaction with records in several extents is in the index of each.
-        aborted.sort_unstable_by_key(|txn| txn.last_offset);
-        aborted.dedup();
-        let LedPartition { shard, term, partition } = self.led;
-        let input = CompactionInput { slot: partition.slot, pointers: extents };
-        let loaded = vec![LoadedInput { partition: partition.id, input, blocks, aborted }];
-        self.cleaner.budget.spend_on_put();
-        let published = self.cleaner.publisher.publish(*shard, *term, level, loaded).await?;
-        if published.replaced == 1 { Ok(()) } else { Err(PassError::PointersChanged) }
+        Ok(LoadedExtent { extent: *extent, bytes: bytes.freeze(), in_index: index.aborted, in_state, gets })
     }
 }
 
@@ -229,6 +220,7 @@ struct LoadedExtent {
     bytes: Bytes,
     in_index: Vec<AbortedTxn>,
     in_state: Vec<AbortedTxn>,
+    gets: usize,
 }
 
 impl LoadedExtent {
@@ -254,28 +246,6 @@ fn filter_range(filter: &mut LogFilter, range: &StoredRange<'_>) -> Result<(Filt
     let mut out = BufList::new();
     let stats = filter.filter(range, &mut out)?;
     Ok((stats, out.into_chunks().concat().into()))
-}
-
-/// Adjacent extents after cleaning.
-#[derive(Default)]
-struct CleanedExtents {
-    extents: Vec<BatchPointer>,
-    /// The remaining batches of each extent.
-    blocks: Vec<LoadedBlock>,
-    aborted: Vec<AbortedTxn>,
-    bytes: u64,
-    /// The highest level of the extents.
-    level: u8,
-}
-
-impl CleanedExtents {
-    fn push(&mut self, extent: &BatchPointer, remaining: Bytes, aborted: Vec<AbortedTxn>) {
-        self.bytes += remaining.len() as u64;
-        self.level = self.level.max(extent.level);
-        self.extents.push(*extent);
-        self.aborted.extend(aborted);
-        self.blocks.push(LoadedBlock { block: Block::of_batches(*extent), bytes: remaining.into() });
-    }
 }
 
 impl From<AbortedTxn> for AbortedTransaction {

@@ -2,23 +2,33 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use tracing::error;
 
-use crate::cache::{Cache, DEFAULT_LAYOUT, StoredCopies};
+use crate::cache::{Cache, StoredCopies, join_ranges};
 use crate::cost::ObjectAccess;
-use crate::fetch::{Block, LoadError, check_block, load_batches, load_error, load_index};
+use crate::fetch::{Block, LoadError, check_block, load_batches, load_error, load_index, read_index};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
 use crate::lifecycle::salvage::{Piece, into_blocks, salvage};
+use crate::metadata::slice_of;
 use crate::shard::{AbortedTxn, BatchPointer, Extent, ShardState};
 use crate::simulated;
 use crate::storage::ChunkedBytes;
 use crate::storage::layout::{LayoutError, ObjectBuilder, Section};
 use crate::types::{ByteRange, FormatLevel, Partition, ShardId};
 
-/// Objects that a job reads at the same time. Several ranges of one object would only wait for the same GET.
-const OBJECT_READS_MAX: usize = 8;
+/// Objects that a job reads at the same time.
+const OBJECT_READS_MAX: usize = 16;
 
 /// A new extent, and the number of pointers that it replaces.
 pub type BuiltExtent = (Extent, usize);
+
+/// The input of a new extent before its batches are loaded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct JobInput {
+    pub partition: Partition,
+    pub input: CompactionInput,
+    /// Those in the state of the shard. Extents have others in their indexes.
+    pub aborted: Vec<AbortedTxn>,
+}
 
 /// The input of a new extent with its batches.
 pub(crate) struct LoadedInput {
@@ -30,39 +40,42 @@ pub(crate) struct LoadedInput {
     pub aborted: Vec<AbortedTxn>,
 }
 
-/// Loads the batches of all inputs, which were planned from `state`. Reads them in the order of the source objects, because
-/// a write-ahead object has batches of many partitions. Damaged batches are copied, so that they do not hold up their
-/// partition. An input is left out if bytes are missing, which may return, or if only an index, an offset or
-/// a leader epoch is damaged.
-///
-/// A shared part of the cache stays in memory until the job has ended. So the job shares write-ahead objects only while the
-/// unused bytes in their parts are at most as many as its own bytes. It copies the batches of all other objects.
+/// The inputs, which were planned from `state`, with all that another broker needs to load their batches.
+pub(super) fn describe_inputs(state: &ShardState, inputs: Vec<CompactionInput>) -> Vec<JobInput> {
+    let describe = |input: CompactionInput| {
+        let partition = state.partition_in_slot(input.slot)?;
+        let aborted = partition.transactions.aborted_between(input.base_offset(), input.last_offset() + 1);
+        Some(JobInput { partition: partition.id, input, aborted })
+    };
+    inputs.into_iter().filter_map(describe).collect()
+}
+
+/// See [`load_job`].
 pub(crate) async fn load_inputs(
     cache: &Cache,
     access: &ObjectAccess,
     state: &ShardState,
     inputs: Vec<CompactionInput>,
 ) -> Vec<LoadedInput> {
+    load_job(cache, access, describe_inputs(state, inputs)).await
+}
+
+/// Loads the batches of all inputs. Reads them by source object, because an object has batches of many partitions.
+/// Damaged batches are copied, so that they do not hold up their partition. An input is left out if bytes are missing,
+/// which may return, or if only an index, an offset or a leader epoch is damaged.
+pub(super) async fn load_job(cache: &Cache, access: &ObjectAccess, inputs: Vec<JobInput>) -> Vec<LoadedInput> {
     let mut reads: Vec<(usize, BatchPointer)> = Vec::new();
-    for (index, input) in inputs.iter().enumerate() {
+    for (index, JobInput { input, .. }) in inputs.iter().enumerate() {
         reads.extend(input.pointers.iter().map(|pointer| (index, *pointer)));
     }
-    reads.sort_unstable_by_key(|(_, pointer)| (pointer.object, pointer.start));
-    let mut unused_bytes_left: u64 = inputs.iter().map(CompactionInput::bytes).sum();
-    let mut loads = Vec::new();
-    for of_object in reads.chunk_by(|(_, a), (_, b)| a.object == b.object) {
-        let shared = SharedRange::of(of_object).filter(|shared| shared.unused_bytes <= unused_bytes_left);
-        unused_bytes_left -= shared.as_ref().map_or(0, |shared| shared.unused_bytes);
-        loads.push(load_object(cache, of_object, shared));
-    }
+    reads.sort_unstable_by_key(|(_, pointer)| (pointer.control.is_some(), pointer.object, pointer.start));
+    let by_object = reads.chunk_by(|(_, a), (_, b)| a.object == b.object && a.control.is_some() == b.control.is_some());
+    let loads: Vec<_> = by_object.map(|reads| load_object(cache, reads)).collect();
     let reads_max = simulated::limit("compaction_object_reads", OBJECT_READS_MAX, 1..=2);
     let mut results = stream::iter(loads).buffer_unordered(reads_max).flat_map(stream::iter);
-    let with_partition = |input: CompactionInput| {
-        let partition = state.partition_in_slot(input.slot)?;
-        let aborted = partition.transactions.aborted_between(input.base_offset(), input.last_offset() + 1);
-        Some(LoadedInput { partition: partition.id, input, blocks: Vec::new(), aborted })
-    };
-    let mut loaded: Vec<Option<LoadedInput>> = inputs.into_iter().map(with_partition).collect();
+    let empty =
+        |JobInput { partition, input, aborted }| Some(LoadedInput { partition, input, blocks: Vec::new(), aborted });
+    let mut loaded: Vec<Option<LoadedInput>> = inputs.into_iter().map(empty).collect();
     let mut first_failure = None;
     while let Some((index, pointer, result)) = results.next().await {
         match result {
@@ -96,73 +109,57 @@ pub(crate) async fn load_inputs(
 /// The blocks of a pointer, and the aborted transactions in its index.
 type LoadedPointer = (Vec<LoadedBlock>, Vec<AbortedTxn>);
 
-/// The range of a write-ahead object with all batches that a job reads from it.
-struct SharedRange {
-    range: ByteRange,
-    /// The other bytes in the cache part that contains the range. Does not count spare bytes of request frames.
-    unused_bytes: u64,
-}
-
-impl SharedRange {
-    /// `None` if the pointers need an index, or more than one part.
-    fn of(reads: &[(usize, BatchPointer)]) -> Option<SharedRange> {
-        let pointers = || reads.iter().map(|(_, pointer)| pointer);
-        if pointers().any(|pointer| pointer.level > 0 || pointer.control.is_some()) {
-            return None;
-        }
-        let start = pointers().map(|pointer| pointer.start).min()?;
-        let end = pointers().map(|pointer| pointer.byte_range().end()).max()?;
-        let range = ByteRange::from(start..end);
-        let part = DEFAULT_LAYOUT.range(DEFAULT_LAYOUT.part_containing(range)?);
-        Some(SharedRange { range, unused_bytes: part.len.saturating_sub(pointers().map(|pointer| pointer.len).sum()) })
-    }
-}
-
 /// Loads the batches that a job needs from one source object. Returns each read with its result.
 async fn load_object(
     cache: &Cache,
     reads: &[(usize, BatchPointer)],
-    shared: Option<SharedRange>,
 ) -> Vec<(usize, BatchPointer, Result<LoadedPointer, LoadError>)> {
+    let BatchPointer { object, control, .. } = reads[0].1;
     // The cache does not store failures, so each further read of the object would wait for its own timeout.
     let mut object_error = None;
-    // One read for all pointers. After an eviction, further reads would keep a second copy of the part in memory.
-    if let Some(SharedRange { range, .. }) = shared {
-        let is_intact = |bytes: &Bytes| {
-            reads.iter().all(|(_, pointer)| {
-                let start = (pointer.start - range.start) as usize;
-                check_block(&Block::of_batches(*pointer), &bytes.slice(start..start + pointer.len as usize)).is_ok()
-            })
-        };
-        let object = reads[0].1.object;
-        match cache.get_checked(object, range, is_intact).await {
-            Ok(Some(bytes)) => {
-                let share = |&(index, pointer): &(usize, BatchPointer)| {
-                    let start = (pointer.start - range.start) as usize;
-                    let bytes = bytes.slices(start..start + pointer.len as usize).collect();
-                    (index, pointer, Ok((vec![LoadedBlock { block: Block::of_batches(pointer), bytes }], Vec::new())))
-                };
-                return reads.iter().map(share).collect();
-            }
-            // The ranges of some pointers may be intact.
-            Ok(None) => {}
-            Err(error) => object_error = Some(load_error(cache, object, range, error)),
-        }
-    }
     let mut results = Vec::with_capacity(reads.len());
-    for &(index, pointer) in reads {
-        let result = match object_error {
-            Some(error) => Err(error),
-            None => copy_pointer(cache, &pointer).await,
-        };
-        if let Err(error @ (LoadError::Unavailable | LoadError::NotFound | LoadError::Refused)) = result {
-            object_error = Some(error);
+    for range in join_ranges(reads.iter().map(|(_, pointer)| pointer.byte_range())) {
+        let mut bytes = ChunkedBytes::default();
+        if object_error.is_none() && control.is_none() {
+            match cache.read_once(object, range).await.map_err(|e| load_error(cache, object, range, e)) {
+                Ok(read) => bytes = read,
+                // The ranges of some pointers may be intact.
+                Err(LoadError::Corrupt) => {}
+                Err(error) => object_error = Some(error),
+            }
         }
-        results.push((index, pointer, result));
+        let unread = &reads[results.len()..];
+        for &(index, pointer) in unread.iter().take_while(|(_, pointer)| range.contains(&pointer.byte_range())) {
+            let result = match (copy_intact(&bytes, range, &pointer), object_error) {
+                (Some(intact), _) => Ok(intact),
+                (None, Some(error)) => Err(error),
+                (None, None) => copy_pointer(cache, &pointer).await,
+            };
+            if let Err(error @ (LoadError::Unavailable | LoadError::NotFound | LoadError::Refused)) = result {
+                object_error = Some(error);
+            }
+            results.push((index, pointer, result));
+        }
     }
+    assert_eq!(results.len(), reads.len(), "each pointer is in a range");
     results
 }
 
+/// Takes a pointer's batches from the bytes of a range. They are copied, so that a job keeps only its own bytes in memory.
+fn copy_intact(bytes: &ChunkedBytes, range: ByteRange, pointer: &BatchPointer) -> Option<LoadedPointer> {
+    let start = (pointer.start - range.start) as usize;
+    let own: ChunkedBytes = bytes.slices(start..start.checked_add(pointer.len as usize)?).collect();
+    let own = (own.len() as u64 == pointer.len).then(|| own.copy_to_bytes())?;
+    let index = read_index(pointer, &own).ok()?;
+    let check = |block: Block| {
+        let start = (block.pointer().start - pointer.start) as usize;
+        let bytes = own.slice(start..start + block.pointer().len as usize);
+        check_block(&block, &bytes).ok().map(|()| LoadedBlock { block, bytes: bytes.into() })
+    };
+    Some((index.blocks.into_iter().map(check).collect::<Option<_>>()?, index.aborted))
+}
+
+/// Builds a transaction marker, or reads block by block and reports damage.
 async fn copy_pointer(cache: &Cache, pointer: &BatchPointer) -> Result<LoadedPointer, LoadError> {
     let mut loaded = Vec::new();
     let index = load_index(cache, pointer).await?;
@@ -192,14 +189,24 @@ async fn copy_damaged(cache: &Cache, block: Block) -> Result<Vec<LoadedBlock>, L
     Ok(into_blocks(block.pointer(), pieces.ok_or(LoadError::Corrupt)?))
 }
 
+/// The order of extents in an object. A broker serves adjacent slices, so one GET reads all its extents of a topic.
+pub(super) fn serving_order(partition: Partition) -> impl Ord {
+    (partition.topic, slice_of(&partition), partition.index)
+}
+
 /// Builds the object and the extents in it. A partition with corrupt batches is left out.
 pub(crate) fn assemble(
     shard: ShardId,
     mut loaded: Vec<LoadedInput>,
     format: FormatLevel,
 ) -> Result<(ChunkedBytes, Vec<BuiltExtent>), LayoutError> {
-    loaded.sort_unstable_by_key(|loaded| loaded.partition);
-    let mut builder = ObjectBuilder::new();
+    let mut builder = if format >= FormatLevel::SECOND {
+        loaded.sort_unstable_by_key(|loaded| serving_order(loaded.partition));
+        ObjectBuilder::for_any_order()
+    } else {
+        loaded.sort_unstable_by_key(|loaded| loaded.partition);
+        ObjectBuilder::new()
+    };
     let mut inputs = Vec::new();
     for LoadedInput { partition, input, blocks, aborted } in loaded {
         match build_extent(shard, partition, input.base_offset(), &aborted, &blocks, format) {
@@ -267,27 +274,14 @@ mod tests {
     async fn load_cached(object: &Bytes, inputs: Vec<CompactionInput>) -> Vec<LoadedInput> {
         let (cache, _) = cache_of_hanging_store().await;
         inputs[0].pointers.iter().for_each(|pointer| cache.insert(pointer.object, object.clone()));
+        load_inputs(&cache, &ObjectAccess::default(), &state(), inputs).await
+    }
+
+    fn state() -> ShardState {
         let mut state = ShardState::default();
-        let create = CreatePartitions { partitions: (0..inputs.len() as i32).collect(), ..CreatePartitions::default() };
+        let create = CreatePartitions { partitions: (0..100).collect(), ..CreatePartitions::default() };
         state.apply(1, &ShardEntry::CreatePartitions(create).encode()).unwrap();
-        load_inputs(&cache, &ObjectAccess::default(), &state, inputs).await
-    }
-
-    /// A job reads the first `len` bytes of three objects. Returns for each whether the job shares its buffer.
-    async fn shared_objects(len: u64) -> Vec<bool> {
-        let object = Bytes::from(vec![0; 7 * MIB as usize]);
-        let mut inputs = inputs(1, 3);
-        inputs[0].pointers.iter_mut().for_each(|pointer| pointer.len = len);
-        let loaded = load_cached(&object, inputs).await;
-        loaded[0].blocks.iter().map(|block| block.bytes.to_bytes().as_ptr() == object.as_ptr()).collect()
-    }
-
-    #[tokio::test]
-    async fn a_job_shares_parts_while_their_unused_bytes_are_at_most_as_many_as_its_own() {
-        assert_eq!(shared_objects(4 * MIB).await, [true; 3]);
-        // The job has 6 MiB, and each part of 8 MiB has as many unused bytes.
-        assert_eq!(shared_objects(2 * MIB).await, [true, false, false]);
-        assert_eq!(shared_objects(MIB).await, [false; 3]);
+        state
     }
 
     #[tokio::test(start_paused = true)]
@@ -310,7 +304,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn several_objects_are_read_at_once_however_many_partitions_they_have() {
         let (cache, store) = cache_of_hanging_store().await;
-        let state = ShardState::default();
+        let state = state();
         let access = ObjectAccess::default();
         let load = load_inputs(&cache, &access, &state, inputs(50, 20));
         assert!(timeout(Duration::from_millis(100), load).await.is_err());
@@ -322,7 +316,7 @@ mod tests {
         let load_time = async |partitions| {
             let (cache, _) = cache_of_hanging_store().await;
             let started = Instant::now();
-            load_inputs(&cache, &ObjectAccess::default(), &ShardState::default(), inputs(partitions, 1)).await;
+            load_inputs(&cache, &ObjectAccess::default(), &state(), inputs(partitions, 1)).await;
             started.elapsed()
         };
         assert!(load_time(100).await < 2 * load_time(1).await);

@@ -1,18 +1,12 @@
 //! Selects the pointers of the next compaction jobs of a shard. Pure.
 //!
-//! | job | input | starts when |
-//! |---|---|---|
-//! | level 0 to 1 | the oldest write-ahead objects, with the pointers of all partitions into them | there are enough bytes or pointers for an object, or they wait for too long |
-//! | level n to n + 1 | [`MERGE_EXTENTS`] adjacent extents of one level, for partitions of one retention class | a partition has twice that many, or they fill an object |
-//! | release of objects | the extents in the emptiest objects of one level and retention class | on average less than half of these objects is still referenced |
-//!
-//! New records and extents are compacted at the same time, and each of them fills several objects if it has fallen behind:
-//! otherwise a slow PUT limits a shard to one object at a time.
-//!
-//! The last job is needed because an object is only deleted as a whole: a partition with few records would keep the
-//! expired or merged records of all others.
+//! A **window** is the oldest write-ahead objects that no job has, with the pointers of all partitions into them. Its jobs
+//! divide the partitions among them, so a larger window gives larger extents. It is due when it has enough bytes or
+//! pointers, or has waited for too long. `merge_planner.rs` has the jobs for extents.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,39 +14,21 @@ use foldhash::fast::FixedState;
 
 use crate::cache::DEFAULT_LAYOUT;
 use crate::dynamic_config::{ConfigResolver, split_list};
+use crate::lifecycle::merge_planner::extent_jobs;
 use crate::lifecycle::retention::RetentionPolicy;
 use crate::metadata::Topic;
 use crate::shard::{BatchPointer, PartitionState, ShardState};
 use crate::simulated::limit;
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, Offset, Slot, Timestamp, TopicId};
+use crate::types::{BrokerEpoch, BrokerId, Offset, Slot, Timestamp, TopicId};
 
-/// Extents of one level that become one extent of the next. So a partition has at most about twice as many per level.
-pub const MERGE_EXTENTS: usize = 16;
+/// This many pointers are a window even if they are small, to limit the memory of the replicas.
+pub(super) const POINTERS_MAX: usize = 100_000;
 
-/// Objects that the jobs of one kind may fill at the same time.
-const OBJECTS_MAX: u64 = 3;
-
-/// This many pointers are compacted even if they are small, to limit the memory of the replicas.
-const POINTERS_MAX: usize = 100_000;
-
-/// Objects of one level and retention class that may be nearly empty.
-const EMPTY_OBJECTS_MAX: u64 = 2 * MERGE_EXTENTS as u64;
+/// So are this many objects, to limit the time of a job.
+const WINDOW_OBJECTS_MAX: usize = 4096;
 
 /// The most pointers that one extent replaces, because a log entry must not delay the following ones.
 pub const REPLACED_POINTERS_MAX: usize = 16 * 1024;
-
-/// A merged extent covers at most this part of the retention time, because it expires as a whole.
-const RETENTION_TIME_FRACTION: Timestamp = 8;
-/// But it may always cover this time.
-const EXTENT_TIME_MIN: Timestamp = 600_000;
-
-fn merge_extents() -> usize {
-    limit("merge_extents", MERGE_EXTENTS, 2..=4)
-}
-
-fn objects_max() -> u64 {
-    limit("objects_per_round", OBJECTS_MAX as usize, 1..=2) as u64
-}
 
 /// Pointers of several partitions that one object replaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,23 +71,6 @@ impl CompactionInput {
     }
 }
 
-/// Extents of topics in different classes never share an object above level 1, so that an object does not stay for the
-/// sake of a few records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RetentionClass {
-    is_deleted: bool,
-    /// The retention time as a power of four; `None` without a limit.
-    time_log4: Option<u32>,
-}
-
-impl RetentionClass {
-    fn of(policy: Option<&RetentionPolicy>) -> RetentionClass {
-        let time = policy.and_then(|policy| policy.time_ms);
-        let time_log4 = time.map(|time| time.max(1).ilog2() / 2);
-        RetentionClass { is_deleted: policy.is_some(), time_log4 }
-    }
-}
-
 /// Input of the planner in addition to the state of the shard.
 pub struct PlannerInput<'a> {
     /// Topics without a policy are never deleted by retention.
@@ -131,20 +90,58 @@ pub struct PlannerInput<'a> {
 }
 
 impl PlannerInput<'_> {
-    fn partitions<'s>(&self, state: &'s ShardState) -> impl Iterator<Item = &'s Arc<PartitionState>> {
+    pub(super) fn partitions<'s>(&self, state: &'s ShardState) -> impl Iterator<Item = &'s Arc<PartitionState>> {
         state.partitions().filter(|partition| !self.unreadable.contains(&partition.slot))
     }
 }
 
-/// The jobs that are due. They can run at the same time, because no two of them have a pointer in common.
+/// Jobs that are due if none is running. They can run at the same time, and end in any order.
 pub fn next_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJob> {
-    let mut jobs = first_level_jobs(state, input);
-    if !input.includes_extents {
-        return jobs;
+    let size = WindowSize { bytes_min: input.object_bytes, bytes_max: 3 * input.object_bytes };
+    let mut jobs = next_window(state, input, size, &RunningOffsets::default());
+    if input.includes_extents {
+        jobs.extend(extent_jobs(state, input, None));
     }
-    let merges = merge_jobs(state, input);
-    jobs.extend(if merges.is_empty() { release_jobs(state, input) } else { merges });
+    let mut seen = HashSet::new();
+    jobs.retain_mut(|job| {
+        job.inputs.retain(|input| seen.insert((job.level, input.slot)));
+        !job.inputs.is_empty()
+    });
     jobs
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct WindowSize {
+    /// Less is enough if each partition fills an object.
+    pub bytes_min: u64,
+    pub bytes_max: u64,
+}
+
+/// The offsets of each partition that unpublished jobs of level 1 have.
+#[derive(Debug, Default)]
+pub(super) struct RunningOffsets(HashMap<Slot, Range<Offset>, FixedState>);
+
+impl RunningOffsets {
+    /// Jobs must be added in their order.
+    pub fn add(&mut self, job: &CompactionJob) {
+        for input in &job.inputs {
+            self.0.entry(input.slot).or_insert(input.base_offset()..input.base_offset()).end = input.last_offset() + 1;
+        }
+    }
+
+    /// Where the next window begins. `None` after a failed job, until the later ones have ended too.
+    fn next_offset(&self, partition: &PartitionState) -> Option<Offset> {
+        let first = first_write_ahead(partition)?;
+        self.0
+            .get(&partition.slot)
+            .map_or(Some(first), |running| (running.start <= first).then(|| running.end.max(first)))
+    }
+}
+
+/// The next extent of level 1 must begin here: no extent may follow a pointer into a write-ahead object.
+pub(super) fn first_write_ahead(partition: &PartitionState) -> Option<Offset> {
+    let mut pointers = partition.pointers.from_write_ahead();
+    pointers.find(|pointer| pointer.last_offset >= partition.log_start_offset).map(|pointer| pointer.base_offset)
 }
 
 /// `max.compaction.lag.ms` of a topic with `cleanup.policy=compact`.
@@ -159,252 +156,166 @@ pub(super) fn cleaning_lag_max(topic: &Topic, resolver: ConfigResolver<'_>) -> O
 pub(super) fn shortest_delay(state: &ShardState, lags: &HashMap<TopicId, Duration>, delay_max: Duration) -> Duration {
     let lag_if_waiting = |partition: &Arc<PartitionState>| {
         let lag = *lags.get(&partition.id.topic).filter(|lag| **lag < delay_max)?;
-        waiting_pointers(state, partition).next().map(|_| lag)
+        waiting_pointers(state, partition, first_write_ahead(partition)?).next().map(|_| lag)
     };
     state.partitions().filter_map(lag_if_waiting).min().unwrap_or(delay_max)
 }
 
+/// Whether retention removes the records of a partition long before `delay_max`, so that compacting them is wasted.
+pub(super) fn is_short_lived(partition: &PartitionState, input: &PlannerInput<'_>, now: Timestamp) -> bool {
+    let soon = Timestamp::try_from(input.delay_max.as_millis() / 2).unwrap_or(Timestamp::MAX);
+    let retention = input.policies.get(&partition.id.topic).and_then(|policy| policy.time_ms);
+    // A first record with a wrong timestamp keeps all others.
+    let expires = |first: BatchPointer| first.level == 0 && (0..=now).contains(&first.max_timestamp);
+    retention.is_some_and(|time| time <= soon) && partition.pointers.first().is_some_and(expires)
+}
+
 /// Whether there are settled pointers into write-ahead objects, which a job could compact.
-pub fn has_waiting_pointers(state: &ShardState, input: &PlannerInput<'_>) -> bool {
-    let is_stored = |pointer: BatchPointer| pointer.control.is_none();
-    input.partitions(state).any(|partition| waiting_pointers(state, partition).any(is_stored))
+pub(super) fn has_waiting_pointers(state: &ShardState, input: &PlannerInput<'_>, running: &RunningOffsets) -> bool {
+    input.partitions(state).any(|partition| {
+        let from = running.next_offset(partition);
+        from.is_some_and(|from| waiting_pointers(state, partition, from).any(|pointer| pointer.control.is_none()))
+    })
 }
 
 /// The pointers of a partition that can become an extent of level 1.
 fn waiting_pointers<'a>(
     state: &'a ShardState,
     partition: &'a PartitionState,
+    from: Offset,
 ) -> impl Iterator<Item = BatchPointer> + 'a {
-    let end = partition.first_unstable_offset();
-    let is_waiting =
-        move |pointer: &BatchPointer| pointer.level == 0 && pointer.last_offset < end && state.is_settled(pointer);
-    let pointers = partition.pointers.from_write_ahead();
-    pointers.skip_while(|pointer| pointer.last_offset < partition.log_start_offset).take_while(is_waiting)
+    partition.stable_pointers(from).take_while(|pointer| pointer.level == 0 && state.is_settled(pointer))
+}
+
+fn pointers_max() -> usize {
+    limit("waiting_pointers", POINTERS_MAX, 4..=64)
 }
 
 /// Whether a job for this many waiting pointers is due.
-fn is_due(pointers: usize, bytes: u64, input: &PlannerInput<'_>) -> bool {
-    let pointers_max = limit("waiting_pointers", POINTERS_MAX, 4..=64);
-    pointers > 0 && (bytes >= input.object_bytes || pointers >= pointers_max || input.waited >= input.delay_max)
+fn is_due(pointers: usize, has_bytes: bool, input: &PlannerInput<'_>) -> bool {
+    pointers > 0 && (has_bytes || pointers >= pointers_max() || input.waited >= input.delay_max)
 }
 
-fn first_level_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJob> {
-    // Fast, but it includes pointers that cannot be compacted yet.
+/// The jobs of the next window, if it is due. They must be published in this order, after the running ones.
+pub(super) fn next_window(
+    state: &ShardState,
+    input: &PlannerInput<'_>,
+    size: WindowSize,
+    running: &RunningOffsets,
+) -> Vec<CompactionJob> {
+    // Fast, but it includes pointers that cannot be compacted now.
     let totals = input.partitions(state).map(|partition| partition.pointers.write_ahead_totals());
     let (pointers, bytes) = totals.fold((0, 0u64), |sum, of| (sum.0 + of.0, sum.1.saturating_add(of.1)));
-    if !is_due(pointers, bytes, input) {
+    if !is_due(pointers, bytes >= size.bytes_min.min(input.object_bytes), input) {
         return Vec::new();
     }
-    let mut bytes_by_object: HashMap<(BrokerId, BrokerEpoch, u64), u64, FixedState> = HashMap::default();
-    let (mut bytes, mut pointers) = (0, 0);
-    for partition in input.partitions(state) {
-        for pointer in waiting_pointers(state, partition).filter(|pointer| pointer.control.is_none()) {
-            let object = pointer.object;
-            debug_assert_eq!(object.kind, ObjectKind::WriteAhead);
-            *bytes_by_object.entry((object.broker, object.epoch, object.sequence)).or_default() += pointer.len;
-            bytes += pointer.len;
-            pointers += 1;
-        }
-    }
-    if !is_due(pointers, bytes, input) {
+    let mut waiting: Vec<_> = input.partitions(state).filter_map(|p| Some((p, running.next_offset(p)?))).collect();
+    // The order of sections in a write-ahead object, so that a job needs one range of it.
+    waiting.sort_unstable_by_key(|(partition, _)| partition.id);
+    let logs = waiting.iter().map(|(partition, from)| waiting_pointers(state, partition, *from));
+    let window = Window::of_oldest(logs, size.bytes_max);
+    let inputs = waiting.iter().zip(window.by_partition).filter(|(_, pointers)| !pointers.is_empty());
+    let inputs: Vec<_> = inputs.map(|((p, _), pointers)| CompactionInput { slot: p.slot, pointers }).collect();
+    let bytes_min = size.bytes_min.min(input.object_bytes.saturating_mul(inputs.len() as u64));
+    if !is_due(window.pointers, window.is_full || window.bytes >= bytes_min, input) {
         return Vec::new();
     }
-    // The waiting bytes of each object, by the broker that wrote it.
-    let mut objects: BTreeMap<BrokerId, BTreeMap<(BrokerEpoch, u64), u64>> = BTreeMap::new();
-    for ((broker, epoch, sequence), bytes) in bytes_by_object {
-        objects.entry(broker).or_default().insert((epoch, sequence), bytes);
-    }
-    let new_objects = (bytes / input.object_bytes).clamp(1, objects_max());
-    let newest = newest_objects(&objects, new_objects * input.object_bytes);
-    let is_old = |pointer: &BatchPointer| {
-        let object = pointer.object;
-        let is_old = || newest.get(&object.broker).is_some_and(|newest| (object.epoch, object.sequence) <= *newest);
-        pointer.control.is_some() || is_old()
-    };
-    let select = |is_included: &dyn Fn(&BatchPointer) -> bool| {
-        let inputs = input.partitions(state).filter_map(|partition| {
-            let pointers: Vec<BatchPointer> = waiting_pointers(state, partition).take_while(is_included).collect();
-            (!pointers.is_empty()).then(|| CompactionInput { slot: partition.slot, pointers })
-        });
-        fill_objects(1, inputs, input.object_bytes)
-    };
-    // Held batches are appended late. So each partition may begin with a newer object, while the oldest ones come later.
-    Some(select(&is_old)).filter(|jobs| !jobs.is_empty()).unwrap_or_else(|| select(&|_| true))
+    fill_objects(1, inputs.iter().flat_map(|whole| split(whole, input.object_bytes)).collect(), input.object_bytes)
 }
 
-/// For each broker the newest object among the oldest `max_bytes`. Objects are taken in turn from all brokers, oldest
-/// first, so that the jobs read each of them completely. At least one of each broker, because the pointers of a partition
-/// are only replaced in order, and the first one may be of any broker.
-fn newest_objects(
-    objects: &BTreeMap<BrokerId, BTreeMap<(BrokerEpoch, u64), u64>>,
-    max_bytes: u64,
-) -> BTreeMap<BrokerId, (BrokerEpoch, u64)> {
-    let mut newest = BTreeMap::new();
-    let mut bytes = 0;
-    let mut remaining: Vec<_> = objects.iter().map(|(broker, objects)| (*broker, objects.iter())).collect();
-    while !remaining.is_empty() {
-        remaining.retain_mut(|(broker, objects)| {
-            let has_room = bytes < max_bytes || !newest.contains_key(broker);
-            let Some((object, len)) = objects.next().filter(|_| has_room) else { return false };
-            newest.insert(*broker, *object);
-            bytes += len;
-            true
-        });
-    }
-    newest
+#[derive(Default)]
+struct Window {
+    by_partition: Vec<Vec<BatchPointer>>,
+    /// Without transaction markers.
+    pointers: usize,
+    bytes: u64,
+    is_full: bool,
 }
 
-/// Distributes the inputs over at most [`OBJECTS_MAX`] objects of this level. They have about the same length, because the
-/// next jobs wait for the slowest PUT. Inputs without a place are left out, but never the first one.
-fn fill_objects(level: u8, inputs: impl Iterator<Item = CompactionInput>, object_bytes: u64) -> Vec<CompactionJob> {
-    let inputs: Vec<CompactionInput> = inputs.map(|input| limit_pointers(input, object_bytes)).collect();
-    let total: u64 = inputs.iter().map(CompactionInput::bytes).sum();
-    // Inputs that were selected for three objects are often slightly smaller than three.
-    let objects = ((total + object_bytes / 4) / object_bytes).clamp(1, objects_max()) as usize;
-    let mut jobs: Vec<CompactionJob> = Vec::new();
-    let mut bytes = 0;
-    for input in inputs {
-        let is_full = bytes + input.bytes() > object_bytes + object_bytes / 4;
-        let has_share = jobs.len() < objects && bytes >= total / objects as u64;
-        if jobs.is_empty() || is_full || has_share {
-            if jobs.len() == objects {
-                break;
+/// The objects of one broker, by epoch and sequence.
+#[derive(Default)]
+struct WriterQueue {
+    newest_included: Option<(BrokerEpoch, u64)>,
+    /// The partitions that continue with a later object.
+    blocked: BinaryHeap<Reverse<((BrokerEpoch, u64), usize)>>,
+}
+
+impl Window {
+    /// Adds the oldest object of each broker in turn, so that the jobs read most objects completely. Takes time only for
+    /// the pointers in the result, however far compaction is behind.
+    fn of_oldest(logs: impl Iterator<Item = impl Iterator<Item = BatchPointer>>, bytes_max: u64) -> Window {
+        let mut logs: Vec<_> = logs.map(Iterator::peekable).collect();
+        let mut window = Window { by_partition: vec![Vec::new(); logs.len()], ..Window::default() };
+        let mut writers: BTreeMap<BrokerId, WriterQueue> = BTreeMap::new();
+        let (mut unblocked, mut objects) = (Vec::from_iter(0..logs.len()), 0);
+        while !unblocked.is_empty() && !window.is_full {
+            for position in unblocked.drain(..) {
+                while let Some(pointer) = logs[position].peek() {
+                    if pointer.control.is_none() {
+                        let writer = writers.entry(pointer.object.broker).or_default();
+                        let object = (pointer.object.epoch, pointer.object.sequence);
+                        if Some(object) > writer.newest_included {
+                            writer.blocked.push(Reverse((object, position)));
+                            break;
+                        }
+                        window.pointers += 1;
+                        window.bytes += pointer.len;
+                    }
+                    window.by_partition[position].extend(logs[position].next());
+                }
             }
+            window.is_full = window.bytes >= bytes_max
+                || window.pointers >= pointers_max()
+                || objects >= limit("window_objects", WINDOW_OBJECTS_MAX, 8..=32);
+            for writer in writers.values_mut() {
+                let Some(&Reverse((oldest, _))) = writer.blocked.peek() else { continue };
+                writer.newest_included = Some(oldest);
+                objects += 1;
+                while writer.blocked.peek().is_some_and(|Reverse((object, _))| *object == oldest) {
+                    unblocked.extend(writer.blocked.pop().map(|Reverse((_, position))| position));
+                }
+            }
+        }
+        window
+    }
+}
+
+/// The length of equal parts of `total` that fit into objects. These may be a quarter larger than `object_bytes`.
+fn equal_share(total: u64, object_bytes: u64) -> u64 {
+    total.div_ceil(total.saturating_sub(object_bytes / 4).div_ceil(object_bytes).max(1)).max(1)
+}
+
+/// Divides the pointers into inputs that fit into an object and into a log entry.
+pub(super) fn split(input: &CompactionInput, object_bytes: u64) -> impl Iterator<Item = CompactionInput> {
+    let share = equal_share(input.bytes(), object_bytes);
+    let pointers_max = limit("pointers_per_extent", REPLACED_POINTERS_MAX, 4..=32);
+    let (mut bytes, mut count) = (0, 0);
+    let parts = input.pointers.split_inclusive(move |pointer| {
+        (bytes, count) = (bytes + pointer.len, count + 1);
+        let is_last = bytes >= share || count == pointers_max;
+        if is_last {
+            (bytes, count) = (0, 0);
+        }
+        is_last
+    });
+    parts.map(|pointers| CompactionInput { slot: input.slot, pointers: pointers.to_vec() })
+}
+
+/// Distributes the inputs, in their order, over objects of this level. An object has at most one extent of a partition.
+pub(super) fn fill_objects(level: u8, inputs: Vec<CompactionInput>, object_bytes: u64) -> Vec<CompactionJob> {
+    let share = equal_share(inputs.iter().map(CompactionInput::bytes).sum(), object_bytes);
+    let mut jobs: Vec<CompactionJob> = Vec::new();
+    let (mut bytes, mut slots) = (0, HashSet::new());
+    for input in inputs {
+        let is_full = bytes >= share || bytes + input.bytes() > object_bytes.saturating_add(object_bytes / 4);
+        if jobs.is_empty() || is_full || !slots.insert(input.slot) {
             jobs.push(CompactionJob { level, inputs: Vec::new() });
-            bytes = 0;
+            (bytes, slots) = (0, HashSet::from([input.slot]));
         }
         bytes += input.bytes();
         jobs.last_mut().expect("not empty").inputs.push(input);
     }
     jobs
-}
-
-/// Keeps the first pointers, as many as fit into an object and into a log entry.
-fn limit_pointers(mut input: CompactionInput, object_bytes: u64) -> CompactionInput {
-    let mut bytes = 0;
-    let fits = |pointer: &&BatchPointer| {
-        let fits = bytes < object_bytes;
-        bytes += pointer.len;
-        fits
-    };
-    let pointers_max = limit("pointers_per_extent", REPLACED_POINTERS_MAX, 4..=32);
-    let fitting = input.pointers.iter().take(pointers_max).take_while(fits).count();
-    input.pointers.truncate(fitting);
-    input
-}
-
-fn merge_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJob> {
-    // By class and level: the inputs, their bytes, and whether a partition has many extents.
-    let mut candidates: BTreeMap<(RetentionClass, u8), (Vec<CompactionInput>, u64, bool)> = BTreeMap::new();
-    let may_merge = |partition: &&Arc<PartitionState>| {
-        Some(partition.slot) != input.in_cleaning && partition.pointers.len() >= merge_extents()
-    };
-    for partition in input.partitions(state).filter(may_merge) {
-        let policy = input.policies.get(&partition.id.topic);
-        let Some((extents, is_urgent)) = mergeable_extents(partition, policy, input.object_bytes) else { continue };
-        let merged = CompactionInput { slot: partition.slot, pointers: extents };
-        let class = (RetentionClass::of(policy), merged.pointers[0].level);
-        let (inputs, bytes, has_urgent) = candidates.entry(class).or_default();
-        *bytes += merged.bytes();
-        *has_urgent |= is_urgent;
-        inputs.push(merged);
-    }
-    let is_due =
-        |(_, bytes, has_urgent): &(Vec<CompactionInput>, u64, bool)| *has_urgent || *bytes >= input.object_bytes;
-    let due = candidates.into_iter().find(|(_, candidate)| is_due(candidate));
-    due.map(|((_, level), (inputs, ..))| fill_objects(level + 1, inputs.into_iter(), input.object_bytes))
-        .unwrap_or_default()
-}
-
-/// The oldest [`MERGE_EXTENTS`] adjacent extents that may become one, from the longest run of extents of one level. Also
-/// returns whether that run has twice as many.
-fn mergeable_extents(
-    partition: &PartitionState,
-    policy: Option<&RetentionPolicy>,
-    object_bytes: u64,
-) -> Option<(Vec<BatchPointer>, bool)> {
-    let extents = extents(partition);
-    let is_small = |extent: &BatchPointer| is_small(extent, object_bytes);
-    let runs = extents.chunk_by(|a, b| a.level == b.level && is_small(a) && is_small(b));
-    // A single wrong timestamp must not prevent all later merges.
-    let is_short = |extents: &&[BatchPointer]| covers_short_time(extents, policy);
-    let mergeable = runs.filter_map(|run| Some((run.windows(merge_extents()).find(is_short)?, run.len())));
-    let (extents, run_len) = mergeable.max_by_key(|(_, run_len)| *run_len)?;
-    Some((extents.to_vec(), run_len >= 2 * merge_extents()))
-}
-
-/// The compacted part of a partition, which can be merged and cleaned. Write-ahead objects also contain other partitions.
-pub(super) fn extents(partition: &PartitionState) -> Vec<BatchPointer> {
-    partition.stable_pointers(partition.log_start_offset).take_while(|pointer| pointer.level != 0).collect()
-}
-
-/// Larger extents are not merged again.
-fn is_small(extent: &BatchPointer, object_bytes: u64) -> bool {
-    extent.len < object_bytes / 2 && extent.level < u8::MAX
-}
-
-/// Whether one extent may cover the time of all of these.
-fn covers_short_time(extents: &[BatchPointer], policy: Option<&RetentionPolicy>) -> bool {
-    let times = extents.iter().map(|extent| extent.max_timestamp);
-    let (oldest, newest) = (times.clone().min().unwrap_or_default(), times.max().unwrap_or_default());
-    newest.saturating_sub(oldest) <= extent_time_max(policy)
-}
-
-/// The time that one extent may cover, in ms.
-pub(super) fn extent_time_max(policy: Option<&RetentionPolicy>) -> Timestamp {
-    policy
-        .and_then(|policy| policy.time_ms)
-        .map_or(Timestamp::MAX, |time| (time / RETENTION_TIME_FRACTION).max(EXTENT_TIME_MIN))
-}
-
-/// Moves the extents in nearly empty objects to the next level, so that the objects can be deleted.
-///
-/// The shard does not know the length of an object, but a full one has `object_bytes`. If there are more than twice the
-/// objects that the referenced bytes need, at least [`EMPTY_OBJECTS_MAX`] of them are less than half full.
-fn release_jobs(state: &ShardState, input: &PlannerInput<'_>) -> Vec<CompactionJob> {
-    let class_of = |partition: &PartitionState| RetentionClass::of(input.policies.get(&partition.id.topic));
-    let partitions = || input.partitions(state).filter(|partition| Some(partition.slot) != input.in_cleaning);
-    let mut groups: BTreeMap<(RetentionClass, u8), HashMap<ObjectId, u64, FixedState>> = BTreeMap::new();
-    for partition in partitions() {
-        let class = class_of(partition);
-        for extent in extents(partition) {
-            *groups.entry((class, extent.level)).or_default().entry(extent.object).or_default() += extent.len;
-        }
-    }
-    let is_due = |objects: &HashMap<ObjectId, u64, FixedState>| {
-        let empty_max = limit("empty_objects", EMPTY_OBJECTS_MAX as usize, 4..=8) as u64;
-        objects.len() as u64 > empty_max + 2 * objects.values().sum::<u64>() / input.object_bytes
-    };
-    let due = groups.into_iter().find(|((_, level), objects)| *level < u8::MAX && is_due(objects));
-    let Some(((class, level), objects)) = due else { return Vec::new() };
-    let mut emptiest: Vec<(u64, ObjectId)> = objects.into_iter().map(|(object, bytes)| (bytes, object)).collect();
-    emptiest.sort_unstable();
-    let emptiest: HashSet<ObjectId> = emptiest.into_iter().take(merge_extents()).map(|(_, object)| object).collect();
-    let of_class = partitions().filter(|partition| class_of(partition) == class);
-    let inputs = of_class.filter_map(|partition| {
-        let policy = input.policies.get(&partition.id.topic);
-        let pointers = released_extents(&extents(partition), level, &emptiest, policy, input.object_bytes)?;
-        Some(CompactionInput { slot: partition.slot, pointers })
-    });
-    fill_objects(level + 1, inputs, input.object_bytes)
-}
-
-/// The first adjacent extents of this level, up to the last one in the released objects. So the extents of a partition
-/// are moved in order.
-fn released_extents(
-    extents: &[BatchPointer],
-    level: u8,
-    released: &HashSet<ObjectId>,
-    policy: Option<&RetentionPolicy>,
-    object_bytes: u64,
-) -> Option<Vec<BatchPointer>> {
-    let is_movable = |extent: &BatchPointer| extent.level == level && is_small(extent, object_bytes);
-    let mut runs = extents.chunk_by(|a, b| is_movable(a) && is_movable(b)).filter(|run| is_movable(&run[0]));
-    runs.find_map(|run| {
-        let end = run.iter().rposition(|extent| released.contains(&extent.object))? + 1;
-        let fitting = (1..=end).rev().find(|end| covers_short_time(&run[..*end], policy))?;
-        Some(run[..fitting].to_vec())
-    })
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 use super::*;
+use crate::lifecycle::merge_planner::RetentionClass;
+use crate::lifecycle::workers::Workers;
+use crate::metadata::sample;
 use crate::shard::{
     BatchMetadata, BrokerFence, CreatePartitions, EntryOutcome, Extent, ObjectAppend, PartitionBatches,
     ReplacePointers, ShardEntry,
 };
-use crate::types::{ByteRange, ObjectId};
+use crate::types::{ByteRange, ObjectId, ObjectKind};
 
 const TERM: u64 = 1;
 const OBJECT_BYTES: u64 = 1_000;
@@ -60,24 +63,28 @@ impl Shard {
         self.apply(ShardEntry::FenceBrokers(vec![fence]));
     }
 
+    fn input(&self, waited: u64) -> PlannerInput<'_> {
+        PlannerInput {
+            policies: &self.policies,
+            object_bytes: OBJECT_BYTES,
+            waited: Duration::from_secs(waited),
+            delay_max: Duration::from_secs(600),
+            unreadable: &self.unreadable,
+            includes_extents: true,
+            in_cleaning: self.in_cleaning,
+        }
+    }
+
     fn plan(&self, waited: u64) -> Vec<CompactionJob> {
-        let delay_max = Duration::from_secs(600);
-        let waited = Duration::from_secs(waited);
-        let Shard { policies, unreadable, in_cleaning, .. } = self;
-        let object_bytes = OBJECT_BYTES;
-        let in_cleaning = *in_cleaning;
-        next_jobs(
-            &self.state,
-            &PlannerInput {
-                policies,
-                object_bytes,
-                waited,
-                delay_max,
-                unreadable,
-                includes_extents: true,
-                in_cleaning,
-            },
-        )
+        next_jobs(&self.state, &self.input(waited))
+    }
+
+    /// The next window of this many objects.
+    fn window(&self, objects: u64, unpublished: &[CompactionJob]) -> Vec<CompactionJob> {
+        let mut running = RunningOffsets::default();
+        unpublished.iter().for_each(|job| running.add(job));
+        let size = WindowSize { bytes_min: objects * OBJECT_BYTES, bytes_max: objects * OBJECT_BYTES };
+        next_window(&self.state, &self.input(0), size, &running)
     }
 
     /// Plans and publishes jobs until nothing is due.
@@ -136,7 +143,7 @@ fn reads_the_oldest_objects_of_all_brokers_completely() {
     shard.settle(0, 3);
     shard.settle(1, 3);
     // Four objects of 300 B fill the new one.
-    let jobs = shard.plan(0);
+    let jobs = shard.window(1, &[]);
     assert_eq!(ranges(jobs.clone()), [(0, 0, 3), (1, 0, 3), (2, 0, 3)]);
     shard.publish(&jobs[0]);
     assert_eq!(ranges(shard.plan(600)), [(0, 4, 5), (1, 4, 5), (2, 4, 5)]);
@@ -149,7 +156,7 @@ fn a_shard_that_has_fallen_behind_fills_several_objects_at_the_same_time() {
     let slots: Vec<u32> = (0..20).collect();
     let levels = |jobs: &[CompactionJob]| jobs.iter().map(|job| job.level).collect::<Vec<_>>();
     for round in 0..16 {
-        (0..5).for_each(|_| shard.append(0, &slots, 5, 0));
+        (0..5).for_each(|_| shard.append(0, &slots, 1, 0));
         shard.settle(0, 5 * (round + 1));
         let jobs = shard.plan(600);
         assert_eq!(levels(&jobs), [1]);
@@ -157,12 +164,12 @@ fn a_shard_that_has_fallen_behind_fills_several_objects_at_the_same_time() {
     }
     (0..50).for_each(|_| shard.append(0, &slots, 5, 0));
     shard.settle(0, 130);
-    // 5,000 bytes are new, and 8,000 can be merged.
+    // 5,000 bytes are new, and 1,600 can be merged.
     let jobs = shard.plan(0);
-    assert_eq!(levels(&jobs), [1, 1, 1, 2, 2, 2]);
+    assert_eq!(levels(&jobs), [1, 1, 1, 2, 2]);
     for job in &jobs {
         let bytes: u64 = job.inputs.iter().map(CompactionInput::bytes).sum();
-        assert!((900..=1250).contains(&bytes), "{bytes}");
+        assert!((800..=1250).contains(&bytes), "{bytes}");
         shard.publish(job);
     }
 }
@@ -180,6 +187,19 @@ fn a_partition_keeps_a_bounded_number_of_extents() {
     // Fewer than twice 16 for each of three levels.
     assert!(extents_max <= 96, "{extents_max}");
     assert_eq!(shard.plan(600), []);
+}
+
+#[test]
+fn extents_that_read_well_are_not_merged() {
+    for (len, jobs) in [(6, 1), (7, 0)] {
+        let mut shard = Shard::new(1);
+        for round in 1..=32 {
+            shard.append(0, &[0], len, 0);
+            shard.settle(0, round);
+            shard.publish(&shard.plan(600)[0].clone());
+        }
+        assert_eq!(shard.plan(600).len(), jobs);
+    }
 }
 
 /// Otherwise the job has no input, and the same job is planned again and again.
@@ -201,19 +221,20 @@ fn an_unreadable_partition_does_not_stop_the_others() {
     shard.append(0, &[0], 1_000, 0);
     shard.append(0, &[1], 10, 0);
     shard.settle(0, 2);
-    assert_eq!(ranges(shard.plan(600)), [(0, 0, 0)]);
+    assert_eq!(ranges(shard.window(1, &[])), [(0, 0, 0)]);
     shard.unreadable.insert(Slot(0));
     assert_eq!(ranges(shard.plan(0)), []);
     assert_eq!(ranges(shard.plan(600)), [(1, 0, 0)]);
 }
 
 #[test]
-fn one_log_entry_replaces_a_bounded_number_of_pointers() {
+fn a_window_has_a_bounded_number_of_objects() {
     let mut shard = Shard::new(1);
-    let count = REPLACED_POINTERS_MAX as u64 + 10;
+    let count = WINDOW_OBJECTS_MAX as u64 + 10;
     (0..count).for_each(|_| shard.append(0, &[0], 0, 0));
     shard.settle(0, count);
-    assert_eq!(shard.plan(600)[0].inputs[0].pointers.len(), REPLACED_POINTERS_MAX);
+    assert_eq!(shard.plan(0), []);
+    assert_eq!(shard.plan(600)[0].inputs[0].pointers.len(), WINDOW_OBJECTS_MAX);
 }
 
 #[test]
@@ -329,8 +350,64 @@ fn many_small_pointers_are_due_and_are_replaced_in_several_steps() {
         includes_extents: false,
         in_cleaning: None,
     };
-    assert_eq!([POINTERS_MAX - 1, POINTERS_MAX].map(|pointers| is_due(pointers, 1, &input)), [false, true]);
+    assert_eq!([POINTERS_MAX - 1, POINTERS_MAX].map(|pointers| is_due(pointers, false, &input)), [false, true]);
     let pointer = shard.state.partition_in_slot(Slot(0)).unwrap().pointers.first().unwrap();
     let waiting = CompactionInput { slot: Slot(0), pointers: vec![pointer; POINTERS_MAX] };
-    assert_eq!(limit_pointers(waiting, u64::MAX).pointers.len(), REPLACED_POINTERS_MAX);
+    assert_eq!(split(&waiting, u64::MAX).next().unwrap().pointers.len(), REPLACED_POINTERS_MAX);
+}
+
+#[test]
+fn windows_follow_the_running_jobs_of_a_partition_unless_one_has_failed() {
+    let mut shard = Shard::new(1);
+    (0..8).for_each(|_| shard.append(0, &[0], 500, 0));
+    shard.settle(0, 8);
+    let jobs = shard.window(2, &[]);
+    assert_eq!((jobs.len(), ranges(jobs.clone())), (2, vec![(0, 0, 1), (0, 2, 3)]));
+    assert_eq!(ranges(shard.window(1, &jobs)), [(0, 4, 5)]);
+    assert_eq!(shard.window(1, &jobs[1..]), []);
+    shard.publish(&jobs[0]);
+    assert_eq!(ranges(shard.window(1, &jobs[1..])), [(0, 4, 5)]);
+}
+
+#[test]
+fn records_that_are_about_to_expire_are_not_rewritten() {
+    const HOUR: i64 = 3_600_000;
+    let mut shard = Shard::new(1);
+    shard.append(0, &[0], 1, 5);
+    for (time, now, expected) in [(300_000, 5, true), (300_000, 4, false), (300_001, 5, false), (9 * HOUR, 5, false)] {
+        shard.policies.insert(TopicId::default(), RetentionPolicy { time_ms: Some(time), bytes: None });
+        assert_eq!(is_short_lived(shard.state.partition_in_slot(Slot(0)).unwrap(), &shard.input(0), now), expected);
+    }
+    for round in 1..=32 {
+        shard.append(0, &[0], 1, 5);
+        shard.settle(0, round);
+        shard.publish(&shard.plan(600)[0].clone());
+    }
+    assert_eq!([5, 6].map(|ms| extent_jobs(&shard.state, &shard.input(0), Some(8 * HOUR + ms)).len()), [2, 0]);
+}
+
+#[test]
+fn a_window_goes_to_the_zone_that_wrote_it_unless_that_is_busy_or_has_failed() {
+    let mut shard = Shard::new(2);
+    shard.append(3, &[0, 1], 1_000, 0);
+    shard.settle(3, 1);
+    let (jobs, view) = (shard.window(2, &[]), sample::upgraded_brokers(&["a", "a", "b", "b"]));
+    let mut workers = Workers::new(BrokerId(0), 2);
+    let running: Vec<_> = (0..3).flat_map(|_| workers.assign_window(&view, &jobs)).collect();
+    assert!(running.into_iter().map(|job| job.broker.0).eq([2, 3, 2, 3, 0, 1]));
+    workers.pause(BrokerId(2), tokio::time::Instant::now() + Duration::from_secs(600));
+    assert!(workers.assign_window(&view, &jobs).iter().all(|job| job.broker == BrokerId(3)));
+    assert_eq!(workers.available(&sample::brokers(&["a", "b"])), [BrokerId(0)], "at format level 1");
+}
+
+#[test]
+fn the_objects_of_an_unreadable_partition_do_not_keep_others_from_their_release() {
+    let mut shard = Shard::new(2);
+    for round in 0..80 {
+        shard.append(0, &[round % 2], 10 + round % 2, 0);
+        shard.settle(0, u64::from(round) + 1);
+        shard.publish(&shard.plan(600)[0].clone());
+    }
+    shard.unreadable.insert(Slot(0));
+    assert_eq!(ranges(shard.plan(600)), [(1, 0, 15)]);
 }

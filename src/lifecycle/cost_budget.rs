@@ -3,21 +3,19 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
-use crate::cache::DEFAULT_LAYOUT;
+use crate::cache::join_ranges;
 use crate::config::Cloud;
 use crate::lifecycle::compaction_planner::CompactionJob;
 use crate::lifecycle::metrics::CompactionMetrics;
-use crate::shard::BatchPointer;
 use crate::upload::UploadCounters;
 
 /// May be spent before the first upload, so that a broker that has just started can compact.
 const INITIAL_PUTS: u64 = 2_000;
 
-/// May be spent in any case: $0.10 a day. The leader of a shard compacts the objects of all brokers, and may receive no
-/// records itself.
+/// May be spent in any case, also while no records arrive: $0.10 a day.
 const BUDGET_PER_SECOND: f64 = 1e8 / 86_400.0;
 
-/// From this number of pointers on, a shard is compacted even if the budget is exhausted, because replicas keep all
+/// From this number of write-ahead pointers on, a shard is compacted even if the budget is exhausted, because replicas keep all
 /// pointers in memory.
 pub(super) const POINTERS_REGARDLESS_OF_COST: usize = 1_000_000;
 
@@ -42,7 +40,9 @@ impl CostBudget {
 
     /// What compaction may have spent until now.
     fn earned(&self) -> u64 {
-        let puts = self.price(self.uploads.objects.load(Ordering::Relaxed), 0);
+        // A leader pays for the objects of all brokers, and may receive no records itself.
+        let committed = self.metrics.committed_objects.load(Ordering::Relaxed);
+        let puts = self.price(committed.max(self.uploads.objects.load(Ordering::Relaxed)), 0);
         let exempt = self.started.elapsed().as_secs_f64() * BUDGET_PER_SECOND;
         self.price(INITIAL_PUTS, 0) + (puts as f64 * self.percent / 100.0 + exempt) as u64
     }
@@ -50,6 +50,14 @@ impl CostBudget {
     /// Whether a shard with this number of pointers may be compacted now.
     pub fn allows_jobs(&self, pointers: usize) -> bool {
         !self.is_exhausted() || pointers >= POINTERS_REGARDLESS_OF_COST
+    }
+
+    /// Up to a quarter of the budget, merges may borrow a little from windows. Beyond that they leave as much for them.
+    pub(super) fn allows_merges(&self) -> bool {
+        let (spent, earned, margin) =
+            (self.metrics.spent.load(Ordering::Relaxed), self.earned(), self.price(INITIAL_PUTS / 2, 0));
+        let has_share = self.metrics.spent_on_merges.load(Ordering::Relaxed) >= earned / 4;
+        if has_share { spent + margin < earned } else { spent < earned + margin }
     }
 
     fn is_exhausted(&self) -> bool {
@@ -63,14 +71,24 @@ impl CostBudget {
         self.metrics.spent.fetch_add(self.price(1, job.gets()), Ordering::Relaxed);
     }
 
-    /// Adds the price of reading an extent that is not in the cache.
-    pub(super) fn spend_on_read(&self, extent: &BatchPointer) {
-        let gets = DEFAULT_LAYOUT.parts(extent.byte_range()).count() as u64;
-        self.metrics.spent.fetch_add(self.price(0, gets), Ordering::Relaxed);
+    /// Adds the price of one merge, or of the jobs of a window, whose zone reads each write-ahead object once.
+    pub(super) fn spend_on_jobs(&self, jobs: &[CompactionJob]) {
+        let pointers = jobs.iter().flat_map(|job| &job.inputs).flat_map(|input| &input.pointers);
+        let mut stored: Vec<_> = pointers.filter(|pointer| pointer.control.is_none()).collect();
+        stored.sort_unstable_by_key(|pointer| (pointer.object, pointer.start));
+        let gets = stored.chunk_by(|a, b| a.object == b.object).map(|of_object| match of_object[0].level {
+            0 => 1,
+            _ => join_ranges(of_object.iter().map(|extent| extent.byte_range())).len(),
+        });
+        let gets: usize = gets.sum();
+        self.spend_on_requests(jobs.len(), gets);
+        if jobs.iter().any(|job| job.level > 1) {
+            self.metrics.spent_on_merges.fetch_add(self.price(1, gets as u64), Ordering::Relaxed);
+        }
     }
 
-    pub(super) fn spend_on_put(&self) {
-        self.metrics.spent.fetch_add(self.price(1, 0), Ordering::Relaxed);
+    pub(super) fn spend_on_requests(&self, puts: usize, gets: usize) {
+        self.metrics.spent.fetch_add(self.price(puts as u64, gets as u64), Ordering::Relaxed);
     }
 }
 
@@ -85,6 +103,22 @@ mod tests {
         assert_eq!(budget.price(1, 2), 5_800);
         budget.metrics.cloud.set(Cloud::Azure).unwrap();
         assert_eq!(budget.price(1, 2), 7_050);
+    }
+
+    #[test]
+    fn a_leader_without_producers_earns_from_the_objects_of_others() {
+        let budget =
+            CostBudget { uploads: Arc::default(), percent: 100.0, metrics: Arc::default(), started: Instant::now() };
+        budget.spend_on_requests(2_000, 0);
+        assert!(budget.allows_merges(), "windows cannot take their part");
+        (0..1_000).for_each(|_| budget.spend_on_jobs(&[CompactionJob { level: 2, inputs: Vec::new() }]));
+        let allowed = [0, 1_500, 2_500].map(|objects| {
+            budget.metrics.committed_objects.store(objects, Ordering::Relaxed);
+            (budget.allows_jobs(0), budget.allows_merges())
+        });
+        assert_eq!(allowed, [(false, false), (true, false), (true, true)]);
+        budget.spend_on_requests(3_000, 0);
+        assert!(!budget.allows_merges(), "the debt is limited");
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,8 +5,8 @@
 //! 2. It rewrites each extent with records below the log start offset.
 //! 3. It rewrites each compacted object with a section that no partition references.
 //!
-//! The order matters. After the second phase no job can copy an older deleted record to an object that the third has
-//! passed. For the same reason the steps of a pass run between the rounds of the [`Compactor`], when no job is running.
+//! The order matters. No job that begins after the second phase can copy an older deleted record. A job that began
+//! before can, even if its extent replaces nothing. So the third phase waits for these jobs before it lists the objects.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use crate::batch::BatchError;
@@ -23,10 +23,12 @@ use crate::fetch::{LoadError, load_batches, load_index};
 use crate::lifecycle::cleaner::earlier_limit;
 use crate::lifecycle::compacted_object::{LoadedInput, load_inputs};
 use crate::lifecycle::compaction_planner::CompactionInput;
-use crate::lifecycle::compactor::Compactor;
+use crate::lifecycle::compactor::{Compactor, TICK};
 use crate::lifecycle::erasure_plan::{self as plan, LiveExtent};
+use crate::lifecycle::job_runner::JobRunner;
 use crate::lifecycle::metrics::ErasureMetrics;
 use crate::lifecycle::publisher::PublishError;
+use crate::lifecycle::running_jobs::JobNumber;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::lifecycle::trim::{self, LogStart};
 use crate::replica::LocalShard;
@@ -37,12 +39,14 @@ use crate::storage::StorageError;
 use crate::storage::store_requests::retried;
 use crate::types::{FormatLevel, ObjectId, Offset, Partition, ShardId, Slot, TopicId, with_causes};
 
-/// Object compaction continues after the first step that ends later than this.
+/// Merges continue after the first step that ends later than this.
 const TURN: Duration = Duration::from_secs(1);
-/// While object compaction has jobs, it gets this many times as long as the last turn.
+/// While merges run, they get this many times as long as the last turn.
 const COMPACTION_SHARE: u32 = 4;
 /// Partitions or objects that one step checks.
 const STEP_CHECKS_MAX: usize = 256;
+/// Each step of the third phase reads all extents of the shard. So steps grow, if it would need more than this many.
+const STEPS_MAX: usize = 4096;
 /// After this many attempts a step skips the failed partitions or objects.
 const ATTEMPTS_MAX: u32 = 3;
 /// The first phase waits this long, in addition to twice `compaction_delay_max`: the default limit of a transaction.
@@ -65,14 +69,14 @@ enum EraseError {
 }
 
 pub(super) struct Eraser<'a> {
-    compactor: &'a Compactor,
+    runner: &'a JobRunner,
     /// Zero disables erasure.
     interval: Duration,
     metrics: Arc<ErasureMetrics>,
     passes: HashMap<ShardId, Pass>,
     /// Counts steps, so that the shards take turns.
     steps: usize,
-    /// Until then only an idle compactor gives erasure a turn.
+    /// Until then erasure gets a turn only while no merge runs.
     next_turn: Instant,
     earlier_limits: TopicConfigs<usize>,
 }
@@ -83,17 +87,21 @@ struct Pass {
     term: u64,
     /// The offsets that the first phase waits for, and since when.
     write_ahead: Option<(Vec<(Slot, Offset)>, Instant)>,
+    /// The third phase waits for the jobs before this one.
+    first_later_job: Option<JobNumber>,
+    have_jobs_ended: bool,
     /// The objects of the third phase. It would not end if it included later ones.
     objects: Option<Arc<[ObjectId]>>,
     failed_attempts: u32,
 }
 
 impl<'a> Eraser<'a> {
-    pub fn new(compactor: &'a Compactor, interval: Duration, metrics: Arc<ErasureMetrics>) -> Eraser<'a> {
+    pub fn new(runner: &'a JobRunner, interval: Duration, metrics: Arc<ErasureMetrics>) -> Eraser<'a> {
+        let compactor = &runner.compactor;
         let earlier_limits =
             TopicConfigs::new(compactor.cluster.clone(), compactor.static_configs.clone(), earlier_limit);
         Eraser {
-            compactor,
+            runner,
             interval,
             metrics,
             passes: HashMap::new(),
@@ -103,32 +111,52 @@ impl<'a> Eraser<'a> {
         }
     }
 
-    /// Whether a pass waits for object compaction, which must then ignore its budget.
-    pub fn waits_for(&self, shard: ShardId) -> bool {
-        self.passes.get(&shard).is_some_and(|pass| pass.write_ahead.is_some())
+    pub async fn run(mut self) {
+        loop {
+            let is_merging = self.runner.merges.try_write().is_err();
+            let has_work = self.take_turn(&self.runner.compactor.led_shards(), is_merging).await;
+            let waiting = self.passes.iter().filter(|(_, pass)| pass.write_ahead.is_some());
+            *self.runner.awaited_by_erasure.lock().expect("no holder panics") = waiting.map(|(id, _)| *id).collect();
+            if !has_work {
+                sleep(TICK).await;
+            }
+        }
     }
 
     /// Continues the passes of the shards that this broker leads. Returns true if the turn ended with work left.
-    pub async fn take_turn(&mut self, led: &[Arc<LocalShard>], is_compacting: bool) -> bool {
-        if self.interval.is_zero() || self.compactor.cluster.format_level() < FormatLevel::SECOND {
+    async fn take_turn(&mut self, led: &[Arc<LocalShard>], is_merging: bool) -> bool {
+        if self.interval.is_zero() || self.runner.compactor.cluster.format_level() < FormatLevel::SECOND {
             return false;
         }
         self.passes.retain(|id, _| led.iter().any(|shard| shard.id == *id));
         let progress = led.iter().filter_map(|shard| shard.replica().read(ShardState::erasure));
         self.metrics.set_erased_before(progress.map(|progress| progress.erased_before).min());
-        let (started, mut paused) = (Instant::now(), HashSet::new());
-        if is_compacting && started < self.next_turn {
+        let (mut started, mut paused, mut without_merges) = (Instant::now(), HashSet::new(), None);
+        if is_merging && started < self.next_turn {
             return false;
         }
         while paused.len() < led.len() && started.elapsed() < TURN {
             self.steps += 1;
             let shard = &led[self.steps % led.len()];
+            // A merge of the same extents would make the step fail.
+            if without_merges.is_none() && self.may_rewrite(shard) {
+                without_merges = Some(self.runner.merges.write().await);
+                started = Instant::now();
+            }
             if !paused.contains(&shard.id) && !self.step(shard).await {
                 paused.insert(shard.id);
             }
         }
         self.next_turn = Instant::now() + started.elapsed() * COMPACTION_SHARE;
         paused.len() < led.len()
+    }
+
+    fn may_rewrite(&self, shard: &LocalShard) -> bool {
+        match shard.replica().read(ShardState::erasure).map(|progress| progress.position) {
+            Some(ErasurePosition::Partition(_)) => true,
+            Some(ErasurePosition::Object(_)) => self.passes.get(&shard.id).is_some_and(|pass| pass.have_jobs_ended),
+            _ => false,
+        }
     }
 
     /// Returns whether the progress of the shard has changed.
@@ -151,8 +179,7 @@ impl<'a> Eraser<'a> {
             }),
             Some(last) if last.position == ErasurePosition::End => plan::next_pass(last, now, self.interval),
             Some(last) => {
-                let step =
-                    Step { compactor: self.compactor, shard, term, state, earlier_limits: self.earlier_limits.get() };
+                let step = Step { runner: self.runner, shard, term, state, earlier_limits: self.earlier_limits.get() };
                 let next = step.run(last, &mut pass).await;
                 if next.is_none_or(|next| next.position != ErasurePosition::End) {
                     self.passes.insert(shard.id, pass);
@@ -162,7 +189,7 @@ impl<'a> Eraser<'a> {
         };
         let Some(progress) = next else { return false };
         let entry = ShardEntry::AdvanceErasure(AdvanceErasure { term, progress });
-        if let Err(e) = self.compactor.publisher.propose(shard.id, entry).await {
+        if let Err(e) = self.runner.compactor.publisher.propose(shard.id, entry).await {
             debug!(shard = shard.id.0, error = with_causes(&e), "the progress of erasure was not saved");
             return false;
         }
@@ -176,7 +203,7 @@ impl<'a> Eraser<'a> {
 
 /// A part of a pass that is planned from one state.
 struct Step<'a> {
-    compactor: &'a Compactor,
+    runner: &'a JobRunner,
     shard: &'a LocalShard,
     term: u64,
     state: ShardState,
@@ -192,11 +219,24 @@ impl Step<'_> {
                 return Some(plan::advance(last, ErasurePosition::Partition(Slot(0)), !is_compacted));
             }
             ErasurePosition::Partition(from) => self.trim_partitions(from).await,
+            ErasurePosition::Object(_) if !pass.have_jobs_ended => {
+                pass.have_jobs_ended = self.have_earlier_jobs_ended(last, pass).await;
+                return pass.have_jobs_ended.then_some(last);
+            }
             ErasurePosition::Object(from) => self.release_objects(from, pass).await,
             ErasurePosition::End => return None,
         };
         pass.failed_attempts = if is_complete { 0 } else { (pass.failed_attempts + 1) % ATTEMPTS_MAX };
         (pass.failed_attempts == 0).then(|| plan::advance(last, position, !is_complete))
+    }
+
+    async fn have_earlier_jobs_ended(&self, progress: ErasureProgress, pass: &mut Pass) -> bool {
+        let publisher = &self.runner.compactor.publisher;
+        let first_later = *pass.first_later_job.get_or_insert_with(|| publisher.jobs().next_number());
+        // This entry follows those of jobs that have ended with an unknown outcome.
+        let entry = ShardEntry::AdvanceErasure(AdvanceErasure { term: self.term, progress });
+        !publisher.jobs().has_any_before(self.shard.id, first_later)
+            && publisher.propose(self.shard.id, entry).await.is_ok()
     }
 
     /// `None` while the pass waits. Then whether all pointers were replaced.
@@ -207,7 +247,7 @@ impl Step<'_> {
         let wait = Duration::from_secs(limit("erasure_wait_seconds", WAIT_SECONDS_MAX, 1..=10) as u64);
         let partitions = ends.len();
         if partitions > 0 {
-            if since.elapsed() < wait.saturating_add(self.compactor.delay_max.saturating_mul(2)) {
+            if since.elapsed() < wait.saturating_add(self.runner.compactor.delay_max.saturating_mul(2)) {
                 return None;
             }
             warn!(shard = self.shard.id.0, partitions, "erasure failed: records are still in write-ahead objects");
@@ -232,7 +272,8 @@ impl Step<'_> {
         let select = move || {
             let objects = known.unwrap_or_else(|| plan::compacted_objects(&state).into());
             let first = objects.partition_point(|object| *object < from);
-            let end = objects.len().min(first + checks_max());
+            let end =
+                objects.len().min(first + checks_max().max(objects.len() / limit("erasure_steps", STEPS_MAX, 2..=8)));
             (plan::extents_in(&state, &objects[first..end]), objects.get(end).copied(), objects)
         };
         let Ok((extents, after, objects)) = spawn_blocking(select).await else {
@@ -247,13 +288,13 @@ impl Step<'_> {
 
     /// Awaits the check of each item, until the turn ends or as many objects need a rewrite as the memory allows. Returns
     /// the number of processed items, and whether all succeeded. A failed check ends the step, and is retried
-    /// alone, so that an outage of the store neither blocks object compaction nor skips many items.
+    /// alone, so that an outage of the store neither blocks merges nor skips many items.
     async fn check_and_rewrite(
         &self,
         items: &[Vec<LiveExtent>],
         checks: Vec<impl Future<Output = Result<bool, EraseError>>>,
     ) -> (usize, bool) {
-        let (started, jobs_max) = (Instant::now(), self.compactor.jobs_max);
+        let (started, jobs_max) = (Instant::now(), self.runner.compactor.jobs_max);
         let mut results = stream::iter(checks).buffered(jobs_max);
         let (mut checked, mut is_complete) = (0, true);
         let (mut found, mut objects) = (Vec::new(), HashSet::new());
@@ -270,7 +311,7 @@ impl Step<'_> {
                 }
             }
             checked += 1;
-            if started.elapsed() >= TURN {
+            if started.elapsed() >= TURN * items.len().div_ceil(STEP_CHECKS_MAX) as u32 {
                 break;
             }
         }
@@ -285,7 +326,7 @@ impl Step<'_> {
     }
 
     async fn has_deleted_records(&self, extent: LiveExtent) -> Result<bool, EraseError> {
-        let cache = &self.compactor.catch_up_cache;
+        let cache = &self.runner.compactor.catch_up_cache;
         let index = load_index(cache, &extent.pointer).await.map_err(EraseError::Load)?;
         let Some(block) = index.blocks.first().filter(|block| block.pointer().last_offset >= extent.log_start) else {
             return Ok(true);
@@ -310,7 +351,7 @@ impl Step<'_> {
     /// Not through the cache, which would fetch megabytes of records with the footer.
     async fn has_unreferenced_bytes(&self, extents: &[LiveExtent]) -> Result<bool, EraseError> {
         let Some(range) = plan::footer_range(extents) else { return Ok(true) };
-        let publisher = &self.compactor.publisher;
+        let publisher = &self.runner.compactor.publisher;
         let key = publisher.paths.key(extents[0].pointer.object);
         match retried("get", || publisher.store.get_range(&key, range)).await {
             Err(StorageError::OutOfRange { .. }) => Ok(true),
@@ -320,7 +361,8 @@ impl Step<'_> {
 
     /// Copies extents of one object to a new one of the same level, without the records below their log start offsets.
     async fn rewrite(&self, extents: &[LiveExtent]) -> Result<(), EraseError> {
-        let Compactor { catch_up_cache, publisher, .. } = self.compactor;
+        let Compactor { catch_up_cache, publisher, .. } = &self.runner.compactor;
+        let _memory = self.runner.acquire_memory().await;
         let input = |extent: &LiveExtent| CompactionInput { slot: extent.slot, pointers: vec![extent.pointer] };
         let inputs = extents.iter().map(input).collect();
         let mut loaded = load_inputs(catch_up_cache, &publisher.object_access, &self.state, inputs).await;
@@ -333,13 +375,14 @@ impl Step<'_> {
             (loaded.iter_mut().map(trim).fold(Ok(()), Result::and), loaded)
         };
         let (trimmed, loaded) = spawn_blocking(trim_all).await?;
-        let published = self.compactor.publish(self.shard, self.term, extents[0].pointer.level, loaded).await?;
+        let stored = self.runner.store_loaded(self.shard.id, self.term, loaded).await?;
+        let replaced = self.runner.publish(self.shard, extents[0].pointer.level, stored).await?;
         trimmed?;
-        if published.replaced == extents.len() as u64 { Ok(()) } else { Err(EraseError::NotReplaced) }
+        if replaced == extents.len() { Ok(()) } else { Err(EraseError::NotReplaced) }
     }
 
     fn report(&self, extents: &[LiveExtent], error: &EraseError) {
-        let key = self.compactor.publisher.paths.key(extents[0].pointer.object);
+        let key = self.runner.compactor.publisher.paths.key(extents[0].pointer.object);
         warn!(shard = self.shard.id.0, %key, error = with_causes(error), "erasure failed, retrying later");
     }
 }

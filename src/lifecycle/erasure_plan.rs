@@ -1,6 +1,6 @@
 //! When a pass of erasure is due, and which extents it looks at next. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,12 +64,17 @@ pub(super) fn partly_deleted_extents(state: &ShardState, from: Slot) -> impl Ite
 
 /// In ascending order.
 pub(super) fn compacted_objects(state: &ShardState) -> Vec<ObjectId> {
-    live_extents(state).map(|extent| extent.pointer.object).collect::<BTreeSet<_>>().into_iter().collect()
+    let mut objects: Vec<ObjectId> = live_extents(state).map(|extent| extent.pointer.object).collect();
+    objects.sort_unstable();
+    objects.dedup();
+    objects
 }
 
 /// The extents in these objects, which are in ascending order. Objects without any are left out.
 pub(super) fn extents_in(state: &ShardState, objects: &[ObjectId]) -> Vec<Vec<LiveExtent>> {
-    by_object(live_extents(state).filter(|extent| objects.binary_search(&extent.pointer.object).is_ok()))
+    let bounds = objects.first()..=objects.last();
+    let is_selected = |object: &ObjectId| bounds.contains(&Some(object)) && objects.binary_search(object).is_ok();
+    by_object(live_extents(state).filter(|extent| is_selected(&extent.pointer.object)))
 }
 
 /// In the order of the objects, and of the positions in them.

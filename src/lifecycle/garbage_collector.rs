@@ -3,7 +3,7 @@
 //!
 //! A cycle collects the settled watermarks, writes them to all shards, and then requests all references from the leader
 //! of each shard. From then on, no shard accepts a new reference to a settled object. Compacted objects have no
-//! watermark. They must be in the listing of the previous cycle, and the leader that wrote one reports it until its
+//! watermark. They must be in the listing of the previous cycle, and the leader that named one reports it until its
 //! job has ended. So in both cases an object without references stays without references, and a late DELETE is harmless.
 //! This does not depend on clocks.
 //!
@@ -11,7 +11,7 @@
 //! The references may be those of an old or copied cluster, so each cycle claims the bucket first (`ownership.rs`).
 //! An object also stays while a restore point needs it (`restore_window.rs`).
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -26,7 +26,7 @@ use crate::commit::with_shard;
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
 use crate::lifecycle::ownership::{BucketOwnership, OwnershipError};
 use crate::lifecycle::publisher::UnpublishedObjects;
-use crate::lifecycle::referenced_objects::ReferencedObjects;
+use crate::lifecycle::referenced_objects::{ObjectBitmap, ReferencedObjects};
 use crate::lifecycle::restore_window::RestoreWindow;
 use crate::lifecycle::settled_watermarks::SettledWatermarks;
 use crate::lifecycle::sweep::Sweep;
@@ -44,7 +44,7 @@ use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, Shar
 const TICK: Duration = Duration::from_secs(1);
 const REFERENCES_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than the timeout of the upload of a compacted object.
+/// Longer than the timeout of the upload of a compacted object, and of a job on another broker.
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(150);
 /// Missing objects that one cycle confirms and reports.
 const MISSING_MAX: usize = 1000;
@@ -113,7 +113,7 @@ impl Cycle {
     }
 
     /// Whether the object can be deleted, because it had no reference in this cycle and in the previous one.
-    fn is_garbage(&self, previous: &Cycle, object: &ObjectId, listed: &ListedObject) -> bool {
+    pub fn is_garbage(&self, previous: &Cycle, object: &ObjectId, listed: &ListedObject) -> bool {
         (object.kind != ObjectKind::Compacted || previous.listed.contains(object))
             && previous.is_unreferenced(object, listed)
             && self.is_unreferenced(object, listed)
@@ -307,17 +307,18 @@ pub async fn handle_referenced_objects(shard: &LocalShard, unpublished: &Unpubli
     // Before the state is read, so that an object that is published in the meantime is in one of them.
     let unpublished = unpublished.of_shard(shard.id, leadership.term);
     let state = shard.replica().read(ShardState::clone);
-    let encode = move || {
-        let mut objects: HashSet<ObjectId> = unpublished.into_iter().collect();
-        state.referenced_objects(|object| {
-            objects.insert(object);
-        });
-        let mut out = BytesMut::new();
-        varint::put(&mut out, state.partitions().map(|partition| partition.pointers.stored_bytes()).sum());
-        objects.into_iter().collect::<ReferencedObjects>().put(&mut out);
-        Bytes::from(out)
-    };
-    spawn_blocking(encode).await.map_or(RpcResponse::OutcomeUnknown, RpcResponse::Done)
+    let encoded = spawn_blocking(move || encode_references(&state, &unpublished)).await;
+    encoded.map_or(RpcResponse::OutcomeUnknown, RpcResponse::Done)
+}
+
+pub(super) fn encode_references(state: &ShardState, unpublished: &[ObjectId]) -> Bytes {
+    let mut objects = ObjectBitmap::default();
+    unpublished.iter().for_each(|object| objects.insert(*object));
+    state.referenced_objects(|object| objects.insert(object));
+    let mut out = BytesMut::new();
+    varint::put(&mut out, state.partitions().map(|partition| partition.pointers.stored_bytes()).sum());
+    objects.into_ranges().put(&mut out);
+    out.freeze()
 }
 
 #[cfg(test)]

@@ -5,14 +5,17 @@ use milepost_test_support::golden;
 
 use crate::batch::build::{BatchOptions, NewRecord, batch};
 use crate::fetch::{Block, BlockEntry, check_block, encode_index, split_extent};
+use crate::lifecycle::compacted_object::{JobInput, LoadedInput, assemble};
+use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
+use crate::lifecycle::job_wire::{JobRequest, decode_extents, encode_extents};
 use crate::lifecycle::referenced_objects::ReferencedObjects;
 use crate::lifecycle::settled_watermarks::{decode_watermark, encode_watermark};
 use crate::shard::{AbortedTxn, BatchPointer};
 use crate::storage::layout::{Footer, ObjectBuilder};
 use crate::types::varint::VarintReader;
 use crate::types::{
-    BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, ObjectId, ObjectKind, Offset, Partition, ShardId, TopicId,
+    BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, ObjectId, ObjectKind, Offset, Partition, ShardId, Slot, TopicId,
 };
 
 const TIME: i64 = 1_700_000_000_000;
@@ -111,4 +114,40 @@ fn referenced_objects_keep_their_bytes() {
 fn a_settled_watermark_keeps_its_bytes() {
     golden::check("lifecycle/settled_watermark", &encode_watermark(BrokerEpoch(300), 70_000));
     assert_eq!(decode_watermark(&golden::read("lifecycle/settled_watermark")), Ok((BrokerEpoch(300), 70_000)));
+}
+
+#[test]
+fn a_job_for_a_worker_and_its_object_keep_their_bytes() {
+    let bytes = batch(&[NewRecord::new(b"key", b"value", TIME)], &BatchOptions::default());
+    let source = pointer(300, 300, bytes.len() as u64);
+    let inputs = [0, 1, 2].map(|index| JobInput {
+        partition: Partition { topic: TopicId::from_bytes([7; 16]), index },
+        input: CompactionInput { slot: Slot(index as u32), pointers: vec![source] },
+        aborted: ABORTED.into(),
+    });
+    let (shard, object) = (ShardId(1), extent(0, 0).object);
+    golden::check("lifecycle/job_request", &JobRequest::encode(shard, object, &inputs));
+    let request = golden::read("lifecycle/job_request");
+    assert_eq!(JobRequest::decode(&request), Ok(JobRequest { shard, object, inputs: inputs.to_vec() }));
+    assert!((0..request.len()).all(|len| JobRequest::decode(&request[..len]).is_err()));
+
+    let load = |JobInput { partition, input, aborted }| {
+        let blocks = vec![LoadedBlock { block: Block::of_batches(source), bytes: bytes.clone().into() }];
+        LoadedInput { partition, input, blocks, aborted }
+    };
+    let build = |format| assemble(shard, inputs.clone().map(load).into(), format).unwrap();
+    let order = |object: &[u8]| {
+        let footer = Footer::parse(object, object.len() as u64).unwrap();
+        (footer.version, footer.sections.iter().map(|section| section.partition.index).collect::<Vec<_>>())
+    };
+    assert_eq!(order(&build(FormatLevel::FIRST).0.to_bytes()), (1, vec![0, 1, 2]));
+    let (object, mut extents) = build(FormatLevel::SECOND);
+    golden::check("lifecycle/object_in_serving_order", &object.to_bytes());
+    assert_eq!(order(&golden::read("lifecycle/object_in_serving_order")), (2, vec![0, 2, 1]));
+
+    golden::check("lifecycle/job_response", &encode_extents(extents.clone()));
+    let response = golden::read("lifecycle/job_response");
+    extents.swap(1, 2);
+    assert_eq!(decode_extents(&inputs, &response), Ok(extents));
+    assert!((0..response.len()).all(|len| decode_extents(&inputs, &response[..len]).is_err()));
 }

@@ -39,6 +39,10 @@ pub struct CompactionMetrics {
     pub budget: AtomicU64,
     /// Both are list prices of this cloud, or of AWS if it is not set.
     pub(crate) cloud: OnceLock<Cloud>,
+    /// A part of `spent`.
+    pub(crate) spent_on_merges: AtomicU64,
+    /// Write-ahead objects of all brokers, counted once for each shard that this one leads.
+    pub(crate) committed_objects: AtomicU64,
     /// Shards with so many batch pointers that they are compacted regardless of the budget.
     pub shards_ignoring_budget: AtomicU64,
     /// Shards with so many batch pointers that their producers are throttled.

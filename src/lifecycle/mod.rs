@@ -13,14 +13,16 @@
 //! controller:    settled watermarks of all brokers ─▶ all shards
 //!                references of all shards, listing ─▶ garbage collection ─▶ DELETE
 //! shard leader:  retention ─▶ log start offsets
-//!                object compaction: many small ranges ─▶ one object ─▶ extents
+//!                object compaction: many small ranges ─▶ one object, written by any broker ─▶ extents
 //!                log cleaning: extents ─▶ extents without outdated records
 //!                erasure: objects with deleted and live records ─▶ objects with the live ones
 //! ```
 
 mod claim;
+mod cleaned_extents;
 mod cleaner;
 mod cleaning_pass;
+mod cleaning_planner;
 mod compacted_object;
 mod compaction_planner;
 mod compactor;
@@ -31,7 +33,10 @@ mod extent_builder;
 mod garbage_collector;
 #[cfg(test)]
 mod golden_test;
+mod job_runner;
+mod job_wire;
 pub mod log_cleaner;
+mod merge_planner;
 mod metrics;
 mod ownership;
 mod publisher;
@@ -41,22 +46,29 @@ mod repair;
 mod restore_window;
 mod retention;
 mod retention_lookups;
+mod running_jobs;
 mod salvage;
+#[cfg(test)]
+mod scale_test;
 mod settled_watermarks;
+mod shard_compactor;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod store_clock;
 mod sweep;
 mod topic_configs;
 mod trim;
+mod workers;
 
 pub use cleaner::LogCleaner;
 #[cfg(test)]
 pub(crate) use compacted_object::{assemble, load_inputs};
 pub use compaction_planner::{CompactionInput, CompactionJob, PlannerInput, next_jobs};
+pub(crate) use compactor::run_compaction;
 pub use compactor::{Compactor, concurrent_jobs};
 pub use cost_budget::CostBudget;
 pub use garbage_collector::{GarbageCollector, handle_referenced_objects};
+pub(crate) use job_runner::JobRunner;
 pub use metrics::LifecycleMetrics;
 pub(crate) use ownership::BucketOwnership;
 pub use publisher::{ObjectPublisher, UnpublishedObjects, by_entry};
@@ -68,6 +80,7 @@ pub use settled_watermarks::{advance_settled_watermarks, handle_settled_watermar
 #[cfg(test)]
 pub(crate) use {
     compacted_object::LoadedInput,
+    job_wire::{JobRequest, decode_extents},
     rebuild::{KnownAborts, rebuild},
     repair::{RepairError, plan_repair},
 };

@@ -1,6 +1,6 @@
 //! Stores compacted objects, and replaces pointers by extents in them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,14 +11,15 @@ use crate::commit::{Sequencers, decode_outcome};
 use crate::cost::ObjectAccess;
 use crate::lifecycle::compacted_object::{BuiltExtent, LoadedInput, assemble};
 use crate::lifecycle::compaction_planner::REPLACED_POINTERS_MAX;
+use crate::lifecycle::running_jobs::RunningJobs;
 use crate::metadata::Cluster;
 use crate::rpc::RpcResponse;
 use crate::runtime::spawn_blocking;
 use crate::shard::{EntryOutcome, Extent, ReplacePointers, ShardEntry, Slot};
 use crate::simulated;
 use crate::storage::layout::LayoutError;
-use crate::storage::{Durable, ObjectPaths, ObjectStore, StorageError};
-use crate::types::{ObjectId, ObjectKind, ShardId};
+use crate::storage::{ChunkedBytes, Durable, ObjectPaths, ObjectStore, StorageError};
+use crate::types::{ObjectId, ObjectKind, ShardId, TopicId};
 
 /// The most extents of one log entry.
 const EXTENTS_PER_ENTRY: usize = 1024;
@@ -27,6 +28,7 @@ const EXTENTS_PER_ENTRY: usize = 1024;
 #[derive(Debug, Default)]
 pub struct UnpublishedObjects {
     by_shard: Mutex<HashMap<ShardId, (u64, BTreeSet<ObjectId>)>>,
+    jobs: RunningJobs,
 }
 
 impl UnpublishedObjects {
@@ -57,16 +59,36 @@ impl UnpublishedObjects {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Published {
-    /// Length of the object; 0 if all batches were corrupt.
-    pub bytes: u64,
-    /// Pointers that the extents should replace.
-    pub pointers: u64,
-    /// Extents that have replaced their pointers. The pointers of the others have changed in the meantime.
-    pub replaced: u64,
-    /// The partitions whose batches are intact.
-    pub slots: Vec<Slot>,
+/// The name of a new object, which any broker may write. Garbage collection keeps the object until this is dropped, and
+/// nothing else can publish it. So a PUT that ends later leaves only garbage.
+pub(super) struct ReservedObject {
+    pub id: ObjectId,
+    shard: ShardId,
+    term: u64,
+    unpublished: Arc<UnpublishedObjects>,
+    /// Then the object stays protected for the rest of the term.
+    may_still_commit: bool,
+}
+
+impl Drop for ReservedObject {
+    fn drop(&mut self) {
+        if !self.may_still_commit {
+            self.unpublished.remove(self.shard, self.id);
+        }
+    }
+}
+
+pub(super) struct BuiltObject {
+    bytes: ChunkedBytes,
+    topics: Vec<(TopicId, u64)>,
+    /// Without the partitions with corrupt batches.
+    pub extents: Vec<BuiltExtent>,
+}
+
+/// Extents whose PUT has succeeded, on this broker or on another one.
+pub(super) struct StoredExtents {
+    pub object: ReservedObject,
+    pub extents: Vec<BuiltExtent>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -107,25 +129,46 @@ impl ObjectPublisher {
         &*self.store
     }
 
-    /// The partition of this shard that is being cleaned.
-    pub(super) fn partition_in_cleaning(&self, shard: ShardId) -> Option<Slot> {
-        let in_cleaning = *self.in_cleaning.lock().expect("no holder panics");
-        in_cleaning.filter(|(id, _)| *id == shard).map(|(_, slot)| slot)
+    pub(super) fn jobs(&self) -> &RunningJobs {
+        &self.unpublished.jobs
     }
 
-    pub(super) fn set_in_cleaning(&self, partition: Option<(ShardId, Slot)>) {
-        *self.in_cleaning.lock().expect("no holder panics") = partition;
+    /// The partitions of this shard that are being cleaned.
+    pub(super) fn partitions_in_cleaning(&self, shard: ShardId) -> HashSet<Slot> {
+        let of_caller = self.in_cleaning.lock().expect("no holder panics").filter(|(id, _)| *id == shard);
+        self.jobs().cleaned_partitions(shard).into_iter().chain(of_caller.map(|(_, slot)| slot)).collect()
     }
 
-    /// Writes the extents as one object of this level. Then replaces the pointers, if `term` has not ended. Partitions with
-    /// corrupt batches are left out.
+    /// [`Self::store_extents`], then [`Self::replace_pointers`].
     pub(super) async fn publish(
         &self,
         shard: ShardId,
         term: u64,
         level: u8,
         loaded: Vec<LoadedInput>,
-    ) -> Result<Published, PublishError> {
+    ) -> Result<Vec<Slot>, PublishError> {
+        self.replace_pointers(self.store_extents(shard, term, loaded).await?, level).await
+    }
+
+    /// Writes the extents as one object. Partitions with corrupt batches are left out.
+    pub(super) async fn store_extents(
+        &self,
+        shard: ShardId,
+        term: u64,
+        loaded: Vec<LoadedInput>,
+    ) -> Result<StoredExtents, PublishError> {
+        let built = self.build(shard, loaded).await?;
+        let object = self.reserve(shard, term);
+        if built.extents.is_empty() {
+            // Garbage collection would report it as missing.
+            self.unpublished.remove(shard, object.id);
+        } else {
+            self.put(object.id, &built).await?;
+        }
+        Ok(StoredExtents { object, extents: built.extents })
+    }
+
+    pub(super) async fn build(&self, shard: ShardId, loaded: Vec<LoadedInput>) -> Result<BuiltObject, PublishError> {
         let topics = loaded.iter().map(|input| {
             (input.partition.topic, input.blocks.iter().map(|block| block.bytes.len() as u64).sum::<u64>())
         });
@@ -133,10 +176,11 @@ impl ObjectPublisher {
         let format = self.cluster.format_level();
         let assembled = spawn_blocking(move || assemble(shard, loaded, format)).await;
         let (bytes, extents) = assembled.map_err(|_| PublishError::Assembly)??;
-        if extents.is_empty() {
-            return Ok(Published::default());
-        }
-        let object = ObjectId {
+        Ok(BuiltObject { bytes, topics, extents })
+    }
+
+    pub(super) fn reserve(&self, shard: ShardId, term: u64) -> ReservedObject {
+        let id = ObjectId {
             broker: self.cluster.broker_id(),
             epoch: self.cluster.epoch(),
             sequence: 1 + self.last_sequence.fetch_add(1, Ordering::Relaxed),
@@ -144,42 +188,29 @@ impl ObjectPublisher {
             kind: ObjectKind::Compacted,
             ..ObjectId::default()
         };
-        let mut published = Published {
-            bytes: bytes.len() as u64,
-            pointers: extents.iter().map(|(_, pointers)| *pointers as u64).sum(),
-            slots: extents.iter().map(|(extent, _)| extent.slot).collect(),
-            replaced: 0,
-        };
-        self.unpublished.add(shard, term, object);
-        let stored = Durable::put(&*self.store, &self.paths, object, bytes, Instant::now() + self.put_timeout).await;
-        self.object_access.add_written(object, topics);
-        let replaced = match stored {
-            Ok(object) => self.replace_pointers(shard, term, level, &object, extents).await,
-            Err(e) => Err(e.into()),
-        };
-        if !replaced.as_ref().is_err_and(PublishError::may_still_commit) {
-            self.unpublished.remove(shard, object);
-        }
-        published.replaced = replaced?;
-        Ok(published)
+        self.unpublished.add(shard, term, id);
+        ReservedObject { id, shard, term, unpublished: self.unpublished.clone(), may_still_commit: false }
     }
 
-    /// Returns the number of extents that have replaced their pointers.
-    async fn replace_pointers(
-        &self,
-        shard: ShardId,
-        term: u64,
-        level: u8,
-        object: &Durable<ObjectId>,
-        extents: Vec<BuiltExtent>,
-    ) -> Result<u64, PublishError> {
-        let mut replaced = 0;
+    pub(super) async fn put(&self, id: ObjectId, built: &BuiltObject) -> Result<Durable<ObjectId>, PublishError> {
+        let deadline = Instant::now() + self.put_timeout;
+        let stored = Durable::put(&*self.store, &self.paths, id, built.bytes.clone(), deadline).await;
+        self.object_access.add_written(id, built.topics.iter().copied());
+        Ok(stored?)
+    }
+
+    /// Replaces the pointers, if the term has not ended. Returns the partitions whose pointers had not changed.
+    pub(super) async fn replace_pointers(&self, stored: StoredExtents, level: u8) -> Result<Vec<Slot>, PublishError> {
+        let StoredExtents { mut object, extents } = stored;
+        let mut replaced = Vec::new();
         for extents in by_entry(extents) {
-            let entry = ReplacePointers { term, object: *object.id(), level, extents };
-            if let Some(EntryOutcome::PointersReplaced(results)) =
-                self.propose(shard, ShardEntry::ReplacePointers(entry)).await?
-            {
-                replaced += results.into_iter().filter(|is_replaced| *is_replaced).count() as u64;
+            let slots: Vec<Slot> = extents.iter().map(|extent| extent.slot).collect();
+            let entry = ReplacePointers { term: object.term, object: object.id, level, extents };
+            object.may_still_commit = true;
+            let outcome = self.propose(object.shard, ShardEntry::ReplacePointers(entry)).await;
+            object.may_still_commit = outcome.as_ref().is_err_and(PublishError::may_still_commit);
+            if let Some(EntryOutcome::PointersReplaced(results)) = outcome? {
+                replaced.extend(slots.into_iter().zip(results).filter_map(|(slot, is_done)| is_done.then_some(slot)));
             }
         }
         Ok(replaced)

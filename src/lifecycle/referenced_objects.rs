@@ -1,6 +1,7 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::BytesMut;
+use foldhash::fast::FixedState;
 
 use crate::types::varint::{self, MalformedBytes, VarintReader};
 use crate::types::{BrokerEpoch, BrokerId, ObjectId};
@@ -99,19 +100,38 @@ impl ReferencedObjects {
     }
 }
 
-impl FromIterator<ObjectId> for ReferencedObjects {
-    fn from_iter<I: IntoIterator<Item = ObjectId>>(objects: I) -> Self {
+/// Collects objects in any order and with repetitions. It has a bit for each, because there may be tens of millions.
+#[derive(Default)]
+pub(super) struct ObjectBitmap(HashMap<(Writer, u64), u64, FixedState>);
+
+impl ObjectBitmap {
+    pub fn insert(&mut self, object: ObjectId) {
+        let (broker, epoch, sequence, attempt) = object.to_packed();
+        *self.0.entry(((broker, epoch, attempt), sequence / 64)).or_default() |= 1 << (sequence % 64);
+    }
+
+    pub fn into_ranges(self) -> ReferencedObjects {
         let mut referenced = ReferencedObjects::default();
-        let mut all: Vec<_> = objects.into_iter().map(|object| object.to_packed()).collect();
-        all.sort_unstable_by_key(|(broker, epoch, sequence, attempt)| (*broker, *epoch, *attempt, *sequence));
-        for (broker, epoch, sequence, attempt) in all {
-            let ranges = referenced.ranges.entry((broker, epoch, attempt)).or_default();
-            match ranges.last_mut() {
-                Some((_, last)) if sequence <= last.saturating_add(1) => *last = sequence,
-                _ => ranges.push((sequence, sequence)),
+        let mut words = Vec::from_iter(self.0);
+        words.sort_unstable();
+        for ((writer, word), bits) in words {
+            let ranges = referenced.ranges.entry(writer).or_default();
+            for sequence in (0..64).filter(|bit| bits >> bit & 1 == 1).map(|bit| word * 64 + bit) {
+                match ranges.last_mut() {
+                    Some((_, last)) if sequence == *last + 1 => *last = sequence,
+                    _ => ranges.push((sequence, sequence)),
+                }
             }
         }
         referenced
+    }
+}
+
+impl FromIterator<ObjectId> for ReferencedObjects {
+    fn from_iter<I: IntoIterator<Item = ObjectId>>(objects: I) -> Self {
+        let mut bitmap = ObjectBitmap::default();
+        objects.into_iter().for_each(|object| bitmap.insert(object));
+        bitmap.into_ranges()
     }
 }
 
@@ -126,7 +146,7 @@ mod tests {
     use crate::types::ObjectKind;
 
     fn object() -> impl Strategy<Value = ObjectId> {
-        (-1i32..2, 0u64..2, prop_oneof![0u64..30, u64::MAX - 2..=u64::MAX], 0u16..2, any::<bool>()).prop_map(
+        (-1i32..2, 0u64..2, prop_oneof![0u64..10, 55u64..75, u64::MAX - 2..=u64::MAX], 0u16..2, any::<bool>()).prop_map(
             |(broker, epoch, sequence, attempt, is_compacted)| ObjectId {
                 broker: BrokerId(broker),
                 epoch: BrokerEpoch(epoch),

@@ -89,6 +89,7 @@ impl Repairer {
         if !leadership.is_ready {
             return Err(RepairError::NotLeader);
         }
+        let _job = self.publisher.jobs().begin(shard.id);
         let state = shard.replica().read(ShardState::clone);
         let Some(partition) = state.partition(&location.partition) else { return Ok(None) };
         let Some(pointer) = pointer_at(partition, offset).filter(|p| p.control.is_none()) else { return Ok(None) };
@@ -100,8 +101,7 @@ impl Repairer {
         if accept_loss {
             plan.damage.check_format(self.publisher.cluster.format_level())?;
             let replacement = vec![plan.replacement.ok_or(RepairError::EarlierDamage)?];
-            if self.publisher.publish(shard.id, leadership.term, pointer.level.max(1), replacement).await?.replaced == 0
-            {
+            if self.publisher.publish(shard.id, leadership.term, pointer.level.max(1), replacement).await?.is_empty() {
                 return Err(RepairError::NotReplaced);
             }
             warn!(partition = ?partition.id, %key, lost = ?plan.damage.lost, "damaged batches replaced");
@@ -144,7 +144,10 @@ pub(crate) async fn plan_repair(
     let is_missing = second.is_empty();
     copies.extend(second);
     // A cache may still have what the store has lost.
-    copies.extend(cache.get_range(pointer.object, pointer.byte_range()).await.ok().map(|bytes| bytes.to_bytes()));
+    for cache in [cache, &cache.by_pages()] {
+        let cached = cache.get_range(pointer.object, pointer.byte_range()).await.ok().map(|bytes| bytes.to_bytes());
+        copies.extend(cached.filter(|cached| !copies.contains(cached)));
+    }
     let rebuilt = spawn_blocking(move || rebuild(&pointer, &copies, known)).await;
     let Rebuilt { mut blocks, mut aborted, lost } = rebuilt.map_err(|_| PublishError::Assembly)?;
 

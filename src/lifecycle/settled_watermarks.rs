@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use crate::commit::{SettledTracker, with_shard};
@@ -27,19 +27,31 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// and registers with a new epoch when it is restarted.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(600);
 
-/// Collects and writes the watermarks at this interval. Runs on every broker; works only while this broker leads the root
-/// shard.
+/// The interval under load, so that object compaction finds the objects in the caches.
+const BUSY_INTERVAL: Duration = Duration::from_secs(2);
+/// It applies while any broker writes this many objects per second.
+const BUSY_OBJECTS_MIN: f64 = 5.0;
+
+/// Collects and writes the watermarks at this interval, or more often. Runs on every broker; works only while this broker
+/// leads the root shard.
 pub async fn advance_settled_watermarks(cluster: Cluster, shards: Arc<LocalShards>, every: Duration) {
-    let mut ticks = interval(every);
+    let (mut next, mut last) = (Instant::now(), Instant::now());
     let mut watermarks = SettledWatermarks::new(cluster, shards);
     loop {
-        ticks.tick().await;
+        sleep_until(next).await;
+        let elapsed = std::mem::replace(&mut last, Instant::now()).elapsed();
+        next = last + every;
         if !watermarks.cluster.root().leadership().borrow().is_ready {
             watermarks.follow();
             continue;
         }
+        let before = watermarks.collected.clone();
         if !watermarks.collect().await {
             continue;
+        }
+        let mut objects = before.iter().map(|(broker, (_, from))| watermarks.collected[broker].1.saturating_sub(*from));
+        if objects.any(|objects| objects as f64 >= BUSY_OBJECTS_MIN * elapsed.as_secs_f64()) {
+            next = last + every.min(BUSY_INTERVAL);
         }
         let ids: Vec<ShardId> = watermarks.cluster.view().shards().map(|shard| shard.id).collect();
         for (shard, e) in watermarks.send_to_shards(&ids).await {

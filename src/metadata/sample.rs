@@ -15,7 +15,7 @@ use crate::metadata::addresses::AddressBook;
 use crate::metadata::{
     Cluster, ListenerEndpoint, NewTopic, RegistrationRequest, RootEntry, RootResponse, RootState, RootStateMachine,
 };
-use crate::types::{BrokerEpoch, BrokerId, ROOT_SHARD, ShardId, TopicId};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, ROOT_SHARD, ShardId, TopicId};
 
 /// The listener of all brokers.
 pub const LISTENER: &str = "PLAINTEXT";
@@ -28,6 +28,21 @@ pub fn topic_id(byte: u8) -> TopicId {
     TopicId::from_bytes([byte; 16])
 }
 
+/// As [`brokers`], at the latest format level.
+pub fn upgraded_brokers(zones: &[&str]) -> RootState {
+    let mut view = RootState::default();
+    for (broker, zone) in (0..).zip(zones) {
+        register(
+            &mut view,
+            broker,
+            zone,
+            &format!("dir{broker}"),
+            FormatRange { min: FormatLevel::FIRST, max: FormatLevel::LATEST },
+        );
+    }
+    view
+}
+
 /// Registers a broker, marks it as ready and returns its node id.
 pub fn join(view: &mut RootState, broker: i32, zone: &str) -> NodeId {
     join_with_directory(view, broker, zone, &format!("dir{broker}"))
@@ -35,6 +50,10 @@ pub fn join(view: &mut RootState, broker: i32, zone: &str) -> NodeId {
 
 /// As [`join`], from this data directory. It replaces the broker's former one, which is declared lost.
 pub fn join_with_directory(view: &mut RootState, broker: i32, zone: &str, directory: &str) -> NodeId {
+    register(view, broker, zone, directory, FormatRange::default())
+}
+
+fn register(view: &mut RootState, broker: i32, zone: &str, directory: &str, format_levels: FormatRange) -> NodeId {
     let id = BrokerId(broker);
     let RootResponse::Node(node) = view.apply(RootEntry::AllocateNodeId { directory: directory.into() }) else {
         unreachable!("a node id is always issued")
@@ -52,6 +71,7 @@ pub fn join_with_directory(view: &mut RootState, broker: i32, zone: &str, direct
         internal_address: "h:1".into(),
         listeners: vec![ListenerEndpoint { listener: LISTENER.into(), host: format!("host{broker}"), port: 9092 }],
         lost_node,
+        format_levels,
         ..RegistrationRequest::default()
     };
     let RootResponse::Epoch(epoch) = view.apply(RootEntry::RegisterBroker(registration)) else {

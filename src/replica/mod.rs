@@ -34,6 +34,7 @@ mod wire_test;
 
 pub use leader_candidates::LeaderCandidates;
 pub use local_shards::{LocalShard, LocalShards};
+pub(crate) use query::bytes_from_offset;
 #[cfg(test)]
 pub(crate) use query::evaluate;
 pub use query::{

@@ -100,13 +100,13 @@ pub struct FetchedPointers {
 }
 
 impl FetchedPointers {
-    /// Whether the reader is far behind the end of the log. Records are only compacted minutes after they were written.
+    /// Whether the reader is far behind the end of the log. Records are only compacted seconds or minutes after they were written.
     pub fn is_catching_up(&self) -> bool {
         self.has_more || self.pointers.first().is_some_and(|pointer| pointer.level > 0)
     }
 
     /// Keeps the first pointers. `bytes` and `aborted` still cover all of them.
-    pub(super) fn truncate(&mut self, pointers_max: usize) {
+    pub(crate) fn truncate(&mut self, pointers_max: usize) {
         self.has_more |= self.pointers.len() > pointers_max;
         self.pointers.truncate(pointers_max);
     }
@@ -243,7 +243,7 @@ fn fetch(
 }
 
 /// Estimated size of a pointer's records from `offset` on, assuming records of equal size. At least one byte.
-pub(super) fn bytes_from_offset(pointer: &BatchPointer, offset: Offset) -> usize {
+pub(crate) fn bytes_from_offset(pointer: &BatchPointer, offset: Offset) -> usize {
     // Pointers from other brokers are not validated, so nothing here may overflow.
     let offsets_from = |first: Offset| pointer.last_offset.0.saturating_sub(first.0).saturating_add(1).max(1) as u128;
     let all = offsets_from(pointer.base_offset);

@@ -128,6 +128,8 @@ request_kinds! {
     ARCHIVE_CHECKPOINT = 35, "archive_checkpoint", Brokers, FormatLevel::SECOND;
     /// Returns the progress of the log archive. Any broker responds; only the controller knows all of it.
     ARCHIVE_STATUS = 36, "archive_status", BrokersAndReaders, FormatLevel::SECOND;
+    /// Makes a broker write a compacted object for the leader of a shard. Returns the ranges of its extents.
+    COMPACT = 37, "compact", Brokers, FormatLevel::SECOND;
     /// Acquires, acknowledges and releases records for members of share groups.
     SHARE_GROUP = 46, "share_group", Brokers;
     /// Returns its body.
@@ -252,7 +254,9 @@ pub async fn call_leader_once(
     let mut leader_hint = None;
     while Instant::now() < deadline {
         if let Some(target) = leader_hint.take().or_else(&mut next_candidate) {
-            let attempt_timeout = ATTEMPT_TIMEOUT.min(deadline - Instant::now());
+            // The references of a large shard take seconds.
+            let attempt_timeout = if kind == REFERENCED_OBJECTS { timeout / 2 } else { ATTEMPT_TIMEOUT };
+            let attempt_timeout = attempt_timeout.min(deadline - Instant::now());
             match node.call(target, kind, body.clone(), attempt_timeout).await.map(RpcResponse::decode) {
                 Ok(Ok(RpcResponse::Done(body))) => return Ok(body),
                 Ok(Ok(RpcResponse::NotLeader { leader })) => leader_hint = leader.filter(|leader| *leader != target),

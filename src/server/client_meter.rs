@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milepost_raft::{SocketMeter, WireBytes};
 
-use crate::types::TopicId;
+use crate::server::redirects::Redirects;
+use crate::types::{Offset, Partition, TopicId};
 
 /// Longer client ids and racks are truncated. A client may send 32 KiB of each.
 const NAME_BYTES_MAX: usize = 512;
@@ -35,6 +36,7 @@ pub struct ClientMeter {
     client_id: OnceLock<Box<str>>,
     rack: OnceLock<Box<str>>,
     topics: Mutex<BTreeMap<TopicId, RecordBytes>>,
+    redirects: Mutex<Redirects>,
     is_active: AtomicBool,
 }
 
@@ -47,6 +49,7 @@ impl ClientMeter {
             client_id: OnceLock::new(),
             rack: OnceLock::new(),
             topics: Mutex::default(),
+            redirects: Mutex::default(),
             is_active: AtomicBool::new(false),
         }
     }
@@ -67,6 +70,11 @@ impl ClientMeter {
 
     pub fn set_rack(&self, rack: &str) {
         set_once(&self.rack, rack);
+    }
+
+    /// Records a redirect to another broker. Returns whether the client follows them.
+    pub(crate) fn record_redirect(&self, partition: Partition, offset: Offset) -> bool {
+        self.redirects.lock().expect("no holder panics").record(partition, offset)
     }
 
     pub fn add_received(&self, topic: TopicId, bytes: usize) {

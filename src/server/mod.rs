@@ -49,6 +49,7 @@ mod listener;
 mod memory;
 mod memory_pool;
 mod metrics;
+mod redirects;
 pub(crate) mod request_reader;
 mod response_writer;
 mod sasl_gate;

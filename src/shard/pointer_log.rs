@@ -208,7 +208,7 @@ impl PointerLog {
 
     /// The pointers in order, beginning with the one that contains `offset`.
     pub fn from_offset(&self, offset: Offset) -> impl Iterator<Item = BatchPointer> + '_ {
-        let pages = self.pages.iter().skip(self.page_of(offset));
+        let pages = (self.page_of(offset)..self.pages.len()).map(|position| &self.pages[position]);
         pages.flat_map(|page| page.iter()).chain(self.newest).skip_while(move |p| p.last_offset < offset)
     }
 

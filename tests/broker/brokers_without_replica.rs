@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{
     ReservedPort, T0, TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, config, idempotent_options,
-    record_batch, str_bytes, wait_for_metadata, wait_for_replicas,
+    record_batch, str_bytes, wait_for_metadata, wait_for_replicas, wait_until,
 };
 
 const CLIENT_IDS: [&str; 4] = ["app,zone=z0", "app,zone=z1", "app,zone=z2", "app,zone=z3"];
@@ -286,12 +286,17 @@ async fn remote_reads_continue_with_another_replica_when_one_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_preferred_read_replica_is_a_replica_in_the_readers_rack() {
+async fn the_preferred_read_replica_is_the_serving_broker_in_the_readers_rack() {
     let cluster = FourBrokers::start().await;
     let at = cluster.replicas()[0];
     let near = cluster.replicas()[1];
     let mut client = cluster.client(at).await;
     produce_records(&cluster.topic, &mut client, 1).await;
+    let rack = &CLIENT_IDS[cluster.without_replica]["app,zone=".len()..];
+    wait_for_metadata(cluster.broker(at), |view| {
+        view.shards().all(|shard| shard.partition_count == 0 || shard.serving.contains_key(rack))
+    })
+    .await;
     let mut hint = async |rack: usize| {
         let request = cluster
             .topic
@@ -301,9 +306,10 @@ async fn the_preferred_read_replica_is_a_replica_in_the_readers_rack() {
         let partition = &response.responses[0].partitions[0];
         (partition.preferred_read_replica.0, batches(partition).len())
     };
+    assert_eq!(hint(cluster.without_replica).await, (cluster.without_replica as i32, 0));
     assert_eq!(hint(near).await, (near as i32, 0));
     assert_eq!(hint(at).await, (-1, 1), "this broker is in the rack itself");
-    assert_eq!(hint(cluster.without_replica).await, (-1, 1), "the only broker in the rack has no replica");
+    wait_until("records for a client that ignores it", async || hint(cluster.without_replica).await == (-1, 1)).await;
     cluster.stop().await;
 }
 

@@ -239,6 +239,11 @@ async fn producers_are_throttled_until_object_compaction_has_caught_up() {
     wait_until("throttled producers", async || throttled_shards().await == 1.0).await;
     store.refuses_compacted.store(false, Ordering::Relaxed);
     wait_until("object compaction", async || throttled_shards().await == 0.0).await;
+    while levels(&broker).len() < 5 {
+        assert_eq!(topic.produce_records(&mut client, 1).await.error_code, 0);
+        wait_until("object compaction", async || !levels(&broker).contains(&0)).await;
+    }
+    assert_eq!(throttled_shards().await, 0.0, "extents do not count");
     broker.shut_down().await;
 }
 

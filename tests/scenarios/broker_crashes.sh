@@ -7,7 +7,7 @@
 #
 # Settings: SEED (random by default), RATE=500 (records per second and writer), KINDS="kill empty freeze stop",
 # PROFILE=dev. With LIFECYCLE=1, object compaction, log cleaning and garbage collection run every second, and
-# compacted_topic.py checks a compacted topic.
+# compacted_topic.py checks a compacted topic. PUTs then take 300 ms, so that faults hit running jobs.
 #
 # Only one broker is down at a time: the next fault waits until every broker sees all three, and every shard has three
 # voters with the complete log.
@@ -62,6 +62,7 @@ build_rdkafka_cases || fail "building the client"
 if [ -n "${LIFECYCLE:-}" ]; then
     install_python || fail "installing the Python clients"
     export MILEPOST_COMPACTION_DELAY_MAX=1s MILEPOST_GC_INTERVAL=1s
+    CLUSTER_S3_ARGS=${CLUSTER_S3_ARGS:---put-latency-ms 300}
 fi
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 if [ -n "${LIFECYCLE:-}" ]; then
@@ -97,6 +98,7 @@ cat "$TEST_DIR/run.out"
 "$RDKAFKA_HISTORY" check --history "$HISTORY_FILE" --faults "$FAULTS" || fail "checking the history, with SEED=$SEED"
 if [ -n "${LIFECYCLE:-}" ]; then
     kill "$KEY_WRITER" && wait "$KEY_WRITER" || fail "the compacted topic, with SEED=$SEED"
+    echo "jobs whose worker failed: $(cat "$CLUSTER_DIR"/logs/broker-*.log | grep -c 'failed at a worker')"
 fi
 audit || fail "auditing the store, with SEED=$SEED"
 for n in 1 2 3; do

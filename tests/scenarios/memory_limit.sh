@@ -2,7 +2,7 @@
 # Runs the load benchmark and the tests with very many connections, with each broker in a control group of 1 GiB. The
 # brokers get no setting for memory. Prints their peaks. None may be killed or exceed the limit.
 #
-#   tests/scenarios/memory_limit.sh [CASE…]     cases: throughput slow-store connections hostile
+#   tests/scenarios/memory_limit.sh [CASE…]     cases: throughput slow-store connections hostile replays
 #
 # Settings: LIMIT_MIB=1024, MB=300 (`--mb` of the benchmark), SECONDS_EACH=20, CGROUP (a directory in which control
 # groups with a memory limit can be created; found by default), CLUSTER_PREBUILT=DIR (also with the benchmark `load`).
@@ -12,7 +12,7 @@ export PROFILE=release SECONDS_EACH=${SECONDS_EACH:-20}
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 
 CASES=("$@")
-[ "${#CASES[@]}" -gt 0 ] || CASES=(throughput slow-store connections hostile)
+[ "${#CASES[@]}" -gt 0 ] || CASES=(throughput slow-store connections hostile replays)
 SCENARIOS=$CLUSTER_ROOT/tests/scenarios
 
 load() { # SCENARIO
@@ -50,6 +50,7 @@ for case in "${CASES[@]}"; do
     case $case in
     throughput | slow-store) load "$case" ;;
     connections) scenario many_connections.sh ;;
+    replays) limited env CLUSTER_PREBUILT="$TEST_DIR/bin" "$CLUSTER_ROOT/benches/sustained/run.sh" ten-replays --seconds 60 ;;
     hostile) scenario hostile_connections.sh ;;
     *) fail "no such case: $case" ;;
     esac || failed+=("$case")

@@ -333,7 +333,7 @@ impl SimulatedCluster {
     }
 
     pub fn open_store(&self, config: &Config, misses_fence: &Arc<AtomicBool>) -> Arc<dyn ObjectStore> {
-        self.setup.buckets().combine(config, |bucket| self.store.open(bucket, misses_fence.clone()))
+        self.setup.buckets().combine(config, |bucket| self.store.open(bucket, config.broker_id, misses_fence.clone()))
     }
 
     pub fn config(&self, broker: i32) -> Config {

@@ -98,12 +98,16 @@ fn job_crash_name(step: JobStep) -> &'static str {
         JobStep::BeforePut => "leader crash before the PUT of a compaction job",
         JobStep::AfterPut => "leader crash after the PUT of a compaction job",
         JobStep::Publishing => "leader crash while a compaction job is published",
+        JobStep::WorkerBeforePut => "worker crash before the PUT of a compaction job",
+        JobStep::WorkerAfterPut => "worker crash after the PUT of a compaction job",
     }
 }
 
 /// The names of all faults except those of the store.
 pub fn fault_names() -> impl Iterator<Item = &'static str> {
-    let job_crashes = [JobStep::BeforePut, JobStep::AfterPut, JobStep::Publishing].map(job_crash_name);
+    let job_crashes =
+        [JobStep::BeforePut, JobStep::AfterPut, JobStep::Publishing, JobStep::WorkerBeforePut, JobStep::WorkerAfterPut]
+            .map(job_crash_name);
     CLUSTER_FAULTS.iter().map(|(fault, _)| fault.name()).chain(job_crashes).chain([TORN_WRITE, UNEXPECTED_EXIT])
 }
 
@@ -113,6 +117,8 @@ const STORE_FAULT_RATE: f64 = 0.25;
 const LIFECYCLE_FAULT_RATE: f64 = 0.1;
 /// Probability of a crash at each step of a compaction job, if no broker is stopped.
 const JOB_CRASH_RATE: f64 = 0.03;
+/// Higher, because only some jobs leave their leader.
+const WORKER_CRASH_RATE: f64 = 0.1;
 
 /// The action that ends a fault.
 enum FaultEnd {
@@ -187,10 +193,11 @@ impl FaultInjector {
         let due: Vec<_> = self.scheduled_ends.extract_if(.., |(at, _)| *at <= now).collect();
         due.into_iter().for_each(|(_, end)| self.end_fault(sim, end));
         for (broker, step) in self.cluster.store.take_job_steps() {
+            let is_worker = matches!(step, JobStep::WorkerBeforePut | JobStep::WorkerAfterPut);
             if new_faults
                 && self.cluster.mutant.is_none()
                 && self.stopped_brokers.is_empty()
-                && self.rng.random_bool(JOB_CRASH_RATE)
+                && self.rng.random_bool(if is_worker { WORKER_CRASH_RATE } else { JOB_CRASH_RATE })
             {
                 tracing::warn!(fault = job_crash_name(step), broker = broker.0, "fault started");
                 self.count(job_crash_name(step));

@@ -147,6 +147,9 @@ pub enum JobStep {
     AfterPut,
     /// The broker has received the response, and proposes the entry that replaces the pointers.
     Publishing,
+    /// The first two steps on a worker that is not the leader.
+    WorkerBeforePut,
+    WorkerAfterPut,
 }
 
 /// One of the buckets. They have the same faults.
@@ -155,6 +158,8 @@ pub struct SimulatedStore {
     /// The regional bucket, then those of the zones.
     pub buckets: Arc<[InMemoryStore; 4]>,
     bucket: usize,
+    /// The broker that has opened it.
+    broker: BrokerId,
     /// While it is set, HEAD requests for a fence hang.
     misses_fence: Arc<AtomicBool>,
     loses_objects: bool,
@@ -195,13 +200,20 @@ impl SimulatedStore {
             put_counts: BTreeMap::new(),
             has_owner_conflict: false,
         };
-        let (buckets, bucket, misses_fence) = Default::default();
-        Arc::new(SimulatedStore { buckets, bucket, misses_fence, loses_objects, state: Arc::new(Mutex::new(state)) })
+        let (buckets, bucket, broker, misses_fence) = Default::default();
+        Arc::new(SimulatedStore {
+            buckets,
+            bucket,
+            broker,
+            misses_fence,
+            loses_objects,
+            state: Arc::new(Mutex::new(state)),
+        })
     }
 
     /// A bucket for one process.
-    pub fn open(&self, bucket: usize, misses_fence: Arc<AtomicBool>) -> Arc<SimulatedStore> {
-        Arc::new(SimulatedStore { bucket, misses_fence, ..self.clone() })
+    pub fn open(&self, bucket: usize, broker: BrokerId, misses_fence: Arc<AtomicBool>) -> Arc<SimulatedStore> {
+        Arc::new(SimulatedStore { bucket, broker, misses_fence, ..self.clone() })
     }
 
     fn objects(&self) -> &InMemoryStore {
@@ -365,13 +377,13 @@ impl SimulatedStore {
         let due: Vec<_> = self.with_state(|state| state.delayed_puts.extract_if(.., |(at, ..)| *at <= now).collect());
         for (_, bucket, key, bytes) in due {
             // The caller received its response long ago.
-            let result = self.open(bucket, Arc::default()).put_now(&key, bytes).await;
+            let result = self.open(bucket, self.broker, Arc::default()).put_now(&key, bytes).await;
             tracing::debug!(%key, ?result, "delayed PUT took effect");
         }
         let due: Vec<_> =
             self.with_state(|state| state.delayed_deletes.extract_if(.., |(at, ..)| *at <= now).collect());
         for (_, bucket, keys) in due {
-            let result = self.open(bucket, Arc::default()).delete_now(&keys).await;
+            let result = self.open(bucket, self.broker, Arc::default()).delete_now(&keys).await;
             tracing::debug!(keys = keys.len(), ?result, "delayed DELETE took effect");
         }
     }
@@ -400,8 +412,12 @@ impl ObjectStore for SimulatedStore {
             return self.put_with_faults(key, bytes).await;
         };
         let record = |step| self.with_state(|state| state.job_steps.push((compacted.broker, step)));
+        let worker = Some(self.broker).filter(|worker| *worker != compacted.broker);
+        let record_at_worker = |step| self.with_state(|state| state.job_steps.extend(worker.map(|id| (id, step))));
+        record_at_worker(JobStep::WorkerBeforePut);
         record(JobStep::BeforePut);
         self.put_with_faults(key, bytes).await?;
+        record_at_worker(JobStep::WorkerAfterPut);
         record(JobStep::AfterPut);
         // Longer than a step of the simulation, so that the broker can crash before it receives the response.
         sleep(Duration::from_millis(3)).await;

@@ -37,10 +37,12 @@ impl FormatTime for SimulatedClock {
 }
 
 /// Names of counted events, each with the log message that it is counted by.
-const COUNTED_MESSAGES: [(&str, &str); 6] = [
+const COUNTED_MESSAGES: [(&str, &str); 8] = [
     ("snapshots written", "snapshot written"),
     ("snapshots installed", "installing snapshot from leader"),
     ("compaction jobs", "pointers compacted"),
+    ("compaction jobs at workers", "compacted object stored by a worker"),
+    ("compaction jobs that failed there", "compaction job failed at a worker"),
     ("cleaning passes", "partition cleaned"),
     ("retention entries", "expired records removed"),
     ("garbage collection cycles", "garbage collection complete"),

@@ -57,6 +57,18 @@ pub fn advertised_replicas(
     shards.filter_map(advertise).collect()
 }
 
+/// Adds the brokers that Fetch may name as preferred read replicas to a client in this zone (`fetch/redirect.rs`).
+pub(crate) fn add_read_replicas(shards: &mut HashMap<ShardId, AdvertisedReplicas>, view: &RootState, zone: &str) {
+    for (id, shard) in shards {
+        for range in view.shard(*id).and_then(|shard| shard.serving.get(zone)).into_iter().flatten() {
+            if !shard.replicas.contains(&range.broker) && view.broker(range.broker).is_some_and(|broker| broker.alive) {
+                shard.replicas.push(range.broker);
+                shard.live.push(range.broker);
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +133,16 @@ mod tests {
         assert_eq!((partitions_of(&in_c, BrokerId(2)), partitions_of(&in_c, BrokerId(3))), (1500, 1500));
         let replicas = advertised_replicas(&view, Some("c"), [(ShardId(1), None)].into_iter());
         assert_eq!(replicas[&ShardId(1)].replicas, [BrokerId(0), BrokerId(1)], "they are not listed as replicas");
+    }
+
+    #[test]
+    fn a_client_with_a_rack_sees_the_serving_brokers_of_its_zone_as_replicas() {
+        let mut view = sample::cluster(&["a", "b"]);
+        sample::join(&mut view, 2, "b");
+        assign(&mut view, "b", &[1, 2]);
+        let mut shards = advertised_replicas(&view, None, [(ShardId(1), None)].into_iter());
+        add_read_replicas(&mut shards, &view, "b");
+        assert_eq!(shards[&ShardId(1)].replicas, [0, 1, 2].map(BrokerId));
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub(super) mod latency;
 pub(super) mod overview;
 mod problems;
 pub(super) mod recovery;
+mod savings;
 mod shards;
 pub(super) mod topic;
 pub(super) mod topics;

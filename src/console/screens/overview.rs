@@ -67,6 +67,7 @@ impl Screen for Overview {
         if let Some(recovery) = &recovery {
             problems.check_recovery(recovery);
         }
+        problems.check_cost(&histories);
         problems.check_clients(&histories, groups.as_deref().ok());
         let mut problems = problems.found;
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));

@@ -1,7 +1,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::storage::crc::crc32c_of_slices;
-use crate::storage::layout::{FOOTER_BYTES_MAX, LayoutError, Section, TRAILER_BYTES, VARINT_BYTES_MAX, trailer};
+use crate::storage::layout::{
+    FOOTER_BYTES_MAX, LayoutError, Section, TRAILER_BYTES, VARINT_BYTES_MAX, VERSION, VERSION_WITH_ANY_ORDER, trailer,
+};
 use crate::storage::{ChunkedBytes, OBJECT_BYTES_MAX};
 use crate::types::{ByteRange, Partition, ShardId, Timestamp, TopicId, varint};
 
@@ -35,11 +37,17 @@ pub struct ObjectBuilder {
     /// Of all sections.
     slices: Vec<Bytes>,
     bytes: u64,
+    allows_any_order: bool,
 }
 
 impl ObjectBuilder {
     pub fn new() -> Self {
         ObjectBuilder::default()
+    }
+
+    /// Accepts the partitions of a shard in any order. Needs format level 2.
+    pub(crate) fn for_any_order() -> Self {
+        ObjectBuilder { allows_any_order: true, ..ObjectBuilder::default() }
     }
 
     /// Total length of all sections so far.
@@ -55,7 +63,10 @@ impl ObjectBuilder {
     /// [`LayoutError::InvalidInput`] if the section is empty, does not follow the previous one in the order (shard,
     /// topic, index), has a negative partition index, or would make the object too large.
     pub fn push(&mut self, contents: SectionContents) -> Result<(), LayoutError> {
-        if self.sections.last().is_some_and(|last| (last.shard, last.partition) >= (contents.shard, contents.partition))
+        if self
+            .sections
+            .last()
+            .is_some_and(|last| !last.may_precede(contents.shard, contents.partition, self.allows_any_order))
         {
             return Err(LayoutError::InvalidInput("sections are out of order"));
         }
@@ -93,7 +104,8 @@ impl ObjectBuilder {
     pub fn finish(self) -> (ChunkedBytes, Vec<Section>) {
         let mut index = BytesMut::new();
         put_footer(&mut index, &self.topics(), &self.sections);
-        index.put_slice(&trailer(&index));
+        let is_sorted = self.sections.is_sorted_by(|a, b| a.may_precede(b.shard, b.partition, false));
+        index.put_slice(&trailer(&index, if is_sorted { VERSION } else { VERSION_WITH_ANY_ORDER }));
         let is_short = |slice: &Bytes| slice.len() < SHARED_SLICE_BYTES_MIN;
         let copied_bytes: usize = self.slices.iter().filter(|slice| is_short(slice)).map(Bytes::len).sum();
         let mut copied = BytesMut::with_capacity(copied_bytes + index.len());

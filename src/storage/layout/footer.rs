@@ -1,5 +1,7 @@
 use crate::storage::layout::footer_reader::FooterReader;
-use crate::storage::layout::{FOOTER_BYTES_MAX, LayoutError, MAGIC, Section, TRAILER_BYTES, VERSION, footer_crc32c};
+use crate::storage::layout::{
+    FOOTER_BYTES_MAX, LayoutError, MAGIC, Section, TRAILER_BYTES, VERSION, VERSION_WITH_ANY_ORDER, footer_crc32c,
+};
 use crate::types::{ByteRange, Partition, ShardId, TopicId};
 
 /// The shortest entry of a section in the footer: eight varints of one byte and a checksum.
@@ -38,7 +40,7 @@ impl Footer {
         let footer_len = word(0) as usize;
         let crc = word(4);
         let version = word(8);
-        if version != VERSION {
+        if version != VERSION && version != VERSION_WITH_ANY_ORDER {
             return Err(LayoutError::UnsupportedVersion { version });
         }
         let index_bytes = (footer_len + TRAILER_BYTES) as u64;
@@ -53,6 +55,9 @@ impl Footer {
             return Err(LayoutError::Malformed("the footer does not match its checksum"));
         }
         let sections = read_sections(footer)?;
+        if !sections.is_sorted_by(|a, b| a.may_precede(b.shard, b.partition, version == VERSION_WITH_ANY_ORDER)) {
+            return Err(LayoutError::Malformed("sections are out of order"));
+        }
         if sections.last().map_or(0, |last| last.range.end()) != object_len - index_bytes {
             return Err(LayoutError::Malformed("the sections do not fill the object"));
         }
@@ -101,9 +106,6 @@ fn read_section(
     let topic: usize = reader.varint_as("a topic is outside the table")?;
     let topic = *topics.get(topic).ok_or(LayoutError::Malformed("a topic is outside the table"))?;
     let partition = Partition { topic, index: reader.varint_as("a partition index is too large")? };
-    if previous.is_some_and(|p| (p.shard, p.partition) >= (shard, partition)) {
-        return Err(LayoutError::Malformed("sections are out of order"));
-    }
     let range = ByteRange::new(previous.map_or(0, |p| p.range.end()), reader.varint()?);
     // A saturated sum does not match the object's length, which the caller checks.
     if range.len == 0 {

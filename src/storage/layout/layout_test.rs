@@ -117,8 +117,8 @@ fn a_newer_version_is_unsupported() {
     let (object, _) = sample();
     let mut newer = object.to_vec();
     let at = newer.len() - 8;
-    newer[at] = 2;
-    assert_eq!(parse(&newer), Err(LayoutError::UnsupportedVersion { version: 2 }));
+    newer[at] = 3;
+    assert_eq!(parse(&newer), Err(LayoutError::UnsupportedVersion { version: 3 }));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn the_builder_refuses_invalid_sections() {
 fn with_valid_checksum(footer: &[u8], records_bytes: usize) -> Vec<u8> {
     let mut object = vec![0; records_bytes];
     object.extend_from_slice(footer);
-    object.extend_from_slice(&trailer(footer));
+    object.extend_from_slice(&trailer(footer, VERSION));
     object
 }
 

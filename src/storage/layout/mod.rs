@@ -14,6 +14,8 @@
 //! partition index), so the partitions of a shard are adjacent and each has one section. Start offsets are not stored:
 //! each is the sum of the previous lengths, so sections can neither overlap nor leave gaps.
 //!
+//! Version 2 (format level 2) allows any order of the partitions of a shard. Only compacted objects need it.
+//!
 //! - **In**: bytes with their counts and timestamps; or the last bytes of a stored object.
 //! - **Out**: an object that shares the long slices and has a copy of the others; or the checked index of the object.
 //! - **Never**: interprets the bytes of a section.
@@ -31,6 +33,7 @@ use crate::storage::{CONCAT_BYTES_MIN, ChunkedBytes, concat_crc32c, crc32c};
 use crate::types::{ByteRange, Partition, ShardId, Timestamp};
 
 pub const VERSION: u32 = 1;
+const VERSION_WITH_ANY_ORDER: u32 = 2;
 pub const TRAILER_BYTES: usize = 16;
 
 /// The longest footer that is parsed. 100,000 partitions take less than 4 MiB.
@@ -54,6 +57,12 @@ pub struct Section {
     pub crc32c: u32,
 }
 
+impl Section {
+    fn may_precede(&self, shard: ShardId, partition: Partition, allows_any_order: bool) -> bool {
+        (self.shard, self.partition) < (shard, partition) || allows_any_order && self.shard == shard
+    }
+}
+
 /// Errors of reading or building an object's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutError {
@@ -64,7 +73,7 @@ pub enum LayoutError {
     #[error("no trailer of a write-ahead object at the end")]
     UnknownFormat,
     /// Written by a newer Milepost.
-    #[error("format version {version}, this version supports {VERSION}")]
+    #[error("format version {version}, this version supports up to {VERSION_WITH_ANY_ORDER}")]
     UnsupportedVersion { version: u32 },
     #[error("{0}")]
     Malformed(&'static str),
@@ -95,11 +104,11 @@ fn footer_crc32c(footer: &[u8], version: u32) -> u32 {
     digest.finalize() as u32
 }
 
-fn trailer(footer: &[u8]) -> [u8; TRAILER_BYTES] {
+fn trailer(footer: &[u8], version: u32) -> [u8; TRAILER_BYTES] {
     let mut trailer = [0; TRAILER_BYTES];
     trailer[..4].copy_from_slice(&(footer.len() as u32).to_le_bytes());
-    trailer[4..8].copy_from_slice(&footer_crc32c(footer, VERSION).to_le_bytes());
-    trailer[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    trailer[4..8].copy_from_slice(&footer_crc32c(footer, version).to_le_bytes());
+    trailer[8..12].copy_from_slice(&version.to_le_bytes());
     trailer[12..].copy_from_slice(&MAGIC);
     trailer
 }
@@ -109,7 +118,7 @@ fn trailer(footer: &[u8]) -> [u8; TRAILER_BYTES] {
 pub(crate) fn fix_trailer(object: &mut Vec<u8>) {
     let Some(at) = object.len().checked_sub(TRAILER_BYTES) else { return };
     let claimed_len = u32::from_le_bytes(object[at..at + 4].try_into().expect("four bytes")) as usize;
-    let trailer = trailer(&object[at - claimed_len.min(at)..at]);
+    let trailer = trailer(&object[at - claimed_len.min(at)..at], VERSION);
     object.truncate(at);
     object.extend_from_slice(&trailer);
 }

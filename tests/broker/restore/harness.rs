@@ -113,7 +113,7 @@ impl Bucket {
     }
 
     pub async fn keys(&self, part: &str) -> Vec<ObjectKey> {
-        keys(&self.store.objects, part).await
+        keys(&*self.store.objects, part).await
     }
 
     pub async fn wait_for_deletion(&self, key: &ObjectKey) {

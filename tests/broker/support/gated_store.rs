@@ -1,6 +1,6 @@
 //! A store whose requests a test holds or fails by their keys.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use async_trait::async_trait;
@@ -18,7 +18,7 @@ use crate::support::TEST_TIMEOUT;
 #[derive(Debug, Default)]
 pub struct GatedStore {
     /// Requests to this store pass no gate.
-    pub objects: InMemoryStore,
+    pub objects: Arc<InMemoryStore>,
     gates: Mutex<Vec<(StoreOperation, &'static str, mpsc::UnboundedSender<HeldRequest>)>>,
 }
 
@@ -48,6 +48,10 @@ impl HeldRequest {
 }
 
 impl GatedStore {
+    pub fn new(objects: Arc<InMemoryStore>) -> GatedStore {
+        GatedStore { objects, gates: Mutex::default() }
+    }
+
     /// Holds the PUTs, GETs or DELETEs of keys that contain `part`.
     pub fn hold(&self, operation: StoreOperation, part: &'static str) -> Gate {
         let (sender, receiver) = mpsc::unbounded_channel();
