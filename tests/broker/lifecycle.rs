@@ -215,9 +215,9 @@ async fn log_cleaning_is_charged_to_the_cost_budget() {
     let cost = async || read_gauge(metrics, "milepost_compaction_cost_dollars").await;
     let cost_before = cost().await;
     assert_eq!(alter(&mut client, TOPIC_RESOURCE, TOPIC, ("min.cleanable.dirty.ratio", SET, "0")).await, 0);
+    // Before the first Fetch, which would fill the cache and save the cleaner its GET.
+    wait_until("the price of a PUT and a GET", async || cost().await - cost_before > 5.3e-6).await;
     wait_for_keys(&mut client, &topic, "ab").await;
-    // One PUT and at least one GET.
-    assert!(cost().await - cost_before > 5.3e-6);
     broker.shut_down().await;
 }
 
