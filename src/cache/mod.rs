@@ -41,7 +41,7 @@
 //! budget with them, only the network. Catch-up budgets count bytes, so more short reads run at once.
 //!
 //! **Eviction is LRU, and half of the memory is kept from readers that catch up.** Rejected: S3-FIFO, which first evicts
-//! what was not read yet: the bytes of read-ahead, and new objects that wait for compaction.
+//! unread entries: read-ahead, and new objects that wait for compaction.
 
 mod checked;
 mod damaged_objects;

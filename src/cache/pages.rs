@@ -1,4 +1,4 @@
-//! Reads that fit what is needed of a compacted object. A reader usually wants few of its extents, so whole parts would be
+//! Range reads of compacted objects. A reader usually wants few of its extents, so whole parts would be
 //! mostly wasted. The cache keeps short **pages** instead, and one GET loads many adjacent ones.
 //!
 //! Pages do not pass between brokers: in each zone, one broker serves a partition.
@@ -157,13 +157,15 @@ impl Cache {
         result
     }
 
-    /// `None` unless the disk tier has all pages.
+    /// `None` unless the disk tier has all pages, and the fetch budget allows the read in time.
     async fn read_from_disk(&self, name: ObjectName, range: ByteRange) -> Option<Vec<CachedBytes>> {
         let disk = self.parts.cache.is_hybrid().then(|| self.parts.cache.storage())?;
-        let _permit = self.fetcher.acquire(Some(range.len)).await;
+        let permit = self.fetcher.acquire(Some(range.len));
+        let _permit = tokio::time::timeout(self.fetcher.source.get_timeout, permit).await.ok()?;
         let mut found = Vec::new();
         for page in page_layout().parts(range) {
-            found.push(match disk.load(&PartKey::of_page(name, page)).await.ok()? {
+            let loaded = disk.load(&PartKey::of_page(name, page)).await;
+            found.push(match loaded.inspect_err(|error| tracing::warn!(%error, "disk cache read failed")).ok()? {
                 Load::Entry { value, .. } => value,
                 Load::Piece { piece, .. } => piece.value().clone(),
                 Load::Throttled | Load::Miss => return None,
@@ -173,7 +175,7 @@ impl Cache {
         Some(found)
     }
 
-    /// Reads bytes that nobody will read again, and keeps them out of this broker's cache. Only the owner of a write-ahead
+    /// Reads a range without adding it to this broker's cache. Only the owner of a write-ahead
     /// object loads all of it, because other jobs need the rest. The result may be shorter if the object is.
     pub(crate) async fn read_once(&self, object: ObjectId, range: ByteRange) -> Result<ChunkedBytes, CacheError> {
         let name = object.into();

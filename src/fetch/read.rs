@@ -111,7 +111,7 @@ pub(crate) async fn load_unshared(cache: &Cache, block: &Block) -> Result<Chunke
 
 /// Limit of blocks loaded in parallel for one partition: enough to overlap GETs, few enough to limit memory.
 const PARALLEL_LOADS_MAX: usize = 8;
-/// The same for readers that catch up, whose short blocks keep no parts in memory.
+/// The limit for catch-up reads. It is higher because a short block does not pin a whole part in memory.
 const CATCH_UP_LOADS_MAX: usize = 64;
 
 /// The aborted transactions from the shard state and from the indexes of extents that begin at `last_offset` or before, each

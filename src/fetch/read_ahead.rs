@@ -22,7 +22,7 @@ use crate::types::{ByteRange, LeaderEpoch, ObjectId, Offset, Partition};
 
 /// Further readers get no read-ahead.
 const STREAMS_MAX: usize = 16_384;
-/// Nor do further responses, while that of so many is running.
+/// Limit of concurrent read-ahead tasks. Further responses start none.
 const TASKS_MAX: usize = 64;
 /// A stream ends after one to two such times without a read.
 const IDLE_MAX: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Collects what the passes of the log cleaner leave of their extents, so that many partitions share an object.
+//! Collects the output of log cleaner passes, so that many partitions share an object.
 
 use std::collections::{HashMap, HashSet};
 
@@ -68,7 +68,7 @@ impl CleanerOutput {
         self.bytes = 0;
         for mut inputs in std::mem::take(&mut self.objects) {
             inputs.retain(|of| !self.failed.contains(&of.input.slot));
-            // Not the highest of all partitions: levels would spread between them, and rise for ever.
+            // Use the minimum: with the maximum, partitions that share an object would raise each other's level without bound.
             let levels = inputs.iter().filter_map(|of| of.input.pointers.iter().map(|extent| extent.level).max());
             let Some(level) = levels.min() else { continue };
             self.failed.extend(inputs.iter().map(|of| of.input.slot));

@@ -139,7 +139,7 @@ impl LogCleaner {
         for (led, planned_end, result) in passes {
             let published = output.publish(self, &led).await;
             let result = result.and_then(|progress| published.map(|()| progress));
-            // A pass with a full key map continues at once.
+            // No pause if the pass ended early because the key map was full.
             if result.as_ref().is_ok_and(|progress| progress.first_dirty >= planned_end) {
                 history.pauses.cleaned.insert(led.partition.id, Instant::now());
             }

@@ -1,4 +1,4 @@
-//! One pass of the log cleaner over a partition: loads its extents, and returns what remains of them.
+//! One pass of the log cleaner over a partition: loads its extents, and returns the retained batches.
 
 use std::mem::take;
 use std::sync::Arc;

@@ -86,9 +86,9 @@ pub(super) fn next_group(
     due.sort_unstable_by_key(|due| serving_order(due.partition.id));
     let dirty_bytes: f64 = due.iter().map(|due| due.bytes as f64 * due.plan.dirty_ratio).sum();
     let has_enough = dirty_bytes as u64 >= bytes_max / DIRTY_FRACTION;
-    let may_lead = |due: &DuePartition| has_enough || due.is_overdue || !pauses.cleaned.contains_key(&due.partition.id);
-    let leaders = due.iter().enumerate().filter(|(_, due)| may_lead(due));
-    let Some((first, _)) = leaders.max_by(|(_, a), (_, b)| a.plan.dirty_ratio.total_cmp(&b.plan.dirty_ratio)) else {
+    let is_ready = |due: &DuePartition| has_enough || due.is_overdue || !pauses.cleaned.contains_key(&due.partition.id);
+    let candidates = due.iter().enumerate().filter(|(_, due)| is_ready(due));
+    let Some((first, _)) = candidates.max_by(|(_, a), (_, b)| a.plan.dirty_ratio.total_cmp(&b.plan.dirty_ratio)) else {
         return Vec::new();
     };
     due.rotate_left(first);

@@ -152,8 +152,8 @@ fn reads_the_oldest_objects_of_all_brokers_completely() {
 /// Otherwise a slow PUT limits a shard to one object at a time.
 #[test]
 fn a_shard_that_has_fallen_behind_fills_several_objects_at_the_same_time() {
-    let mut shard = Shard::new(20);
-    let slots: Vec<u32> = (0..20).collect();
+    let mut shard = Shard::new(40);
+    let slots: Vec<u32> = (0..40).collect();
     let levels = |jobs: &[CompactionJob]| jobs.iter().map(|job| job.level).collect::<Vec<_>>();
     for round in 0..16 {
         (0..5).for_each(|_| shard.append(0, &slots, 1, 0));
@@ -164,12 +164,12 @@ fn a_shard_that_has_fallen_behind_fills_several_objects_at_the_same_time() {
     }
     (0..50).for_each(|_| shard.append(0, &slots, 5, 0));
     shard.settle(0, 130);
-    // 5,000 bytes are new, and 1,600 can be merged.
+    // 10,000 bytes are new, and 3,200 can be merged.
     let jobs = shard.plan(0);
-    assert_eq!(levels(&jobs), [1, 1, 1, 2, 2]);
+    assert_eq!(levels(&jobs), [1, 1, 1, 2, 2, 2]);
     for job in &jobs {
         let bytes: u64 = job.inputs.iter().map(CompactionInput::bytes).sum();
-        assert!((800..=1250).contains(&bytes), "{bytes}");
+        assert!((900..=1250).contains(&bytes), "{bytes}");
         shard.publish(job);
     }
 }

@@ -71,7 +71,7 @@ impl CostBudget {
         self.metrics.spent.fetch_add(self.price(1, job.gets()), Ordering::Relaxed);
     }
 
-    /// Adds the price of one merge, or of the jobs of a window, whose zone reads each write-ahead object once.
+    /// Adds the price of one merge, or of the jobs of a window. A window reads each write-ahead object once.
     pub(super) fn spend_on_jobs(&self, jobs: &[CompactionJob]) {
         let pointers = jobs.iter().flat_map(|job| &job.inputs).flat_map(|input| &input.pointers);
         let mut stored: Vec<_> = pointers.filter(|pointer| pointer.control.is_none()).collect();

@@ -33,13 +33,13 @@ use crate::types::{BrokerId, Offset, ShardId, Slot, with_causes};
 /// Damaged batches are copied only after this many times `compaction_delay_max`. Until then the store may return the
 /// right bytes again, or an operator may restore the object.
 const DAMAGE_DELAYS: u32 = 6;
-/// Workers that may fail at a job before the leader stores what it can read.
+/// Workers to try for a job. Then the leader runs it, and skips unreadable inputs.
 const WORKERS_TRIED_MAX: usize = 2;
 /// A worker gets no job for this long after a failure, and for [`FAILURE_FACTOR`] times the time that was lost.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 const FAILURE_FACTOR: u32 = 4;
 
-/// What the tasks of all shards and the eraser share.
+/// Runs the compaction jobs of all shards and of the eraser.
 pub(crate) struct JobRunner {
     pub(super) compactor: Compactor,
     pub(super) policies: Mutex<TopicConfigs<RetentionPolicy>>,

@@ -298,7 +298,7 @@ pub(super) fn has_room<'a>(unpublished: impl ExactSizeIterator<Item = &'a Compac
             < QUEUE_FACTOR * POINTERS_MAX
 }
 
-/// Extents do not count: producers cannot help that they are retained.
+/// Extents do not count: their number depends on retention, so throttling producers would not reduce it.
 pub(super) fn write_ahead_pointers(state: &ShardState) -> usize {
     state.partitions().map(|partition| partition.pointers.write_ahead_totals().0).sum()
 }
