@@ -2,10 +2,11 @@
 //! after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::error;
 
@@ -17,6 +18,7 @@ use crate::types::ObjectId;
 
 /// Further places are ignored until there is room.
 const PLACES_MAX: usize = 10_000;
+const SEARCHES_MAX: usize = 8;
 
 /// How long a reader's report counts if no replica of this broker references the bytes. A reader that still needs them
 /// repeats it.
@@ -40,6 +42,8 @@ pub(crate) struct DamagedObjects {
     failed_reads: Mutex<BTreeMap<Place, (Instant, CacheError)>>,
     /// Reads of damaged bytes for which a bucket had an intact copy.
     pub recovered_reads: Counter,
+    /// Limits the searches for an intact copy, which outlive their readers.
+    pub searches: Arc<Semaphore>,
 }
 
 impl DamagedObjects {
@@ -49,6 +53,7 @@ impl DamagedObjects {
             places: Mutex::default(),
             failed_reads: Mutex::default(),
             recovered_reads: Counter::default(),
+            searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
         }
     }
 

@@ -16,7 +16,6 @@ use crate::cache::{Cache, CacheError, StoredCopies};
 use crate::fetch::assemble::split_batches;
 use crate::fetch::blocks::Block;
 use crate::fetch::read::{LoadError, load_error};
-use crate::runtime::in_own_task;
 use crate::storage::crc32c;
 use crate::types::{ByteRange, ObjectId};
 
@@ -72,13 +71,27 @@ pub(super) async fn read_again(
             LoadError::Refused
         });
     }
+    // A Fetch drops this future as soon as another partition has records.
+    let (permit, cache) = (cache.damaged().searches.clone().acquire_owned().await, cache.clone());
+    let search = tokio::spawn(async move {
+        let _permit = permit;
+        find_intact(&cache, object, range, is_intact).await
+    });
+    search.await.unwrap_or(Err(LoadError::Unavailable))
+}
+
+async fn find_intact(
+    cache: &Cache,
+    object: ObjectId,
+    range: ByteRange,
+    is_intact: impl Fn(&Bytes) -> bool,
+) -> Result<Bytes, LoadError> {
     let failed = |error: CacheError| {
         warn!(?object, start = range.start, "damaged bytes were read, and a bucket that may have an intact copy fails");
         cache.damaged().remember_failure(object, range.start, error.clone(), READ_AGAIN_INTERVAL);
         load_error(cache, object, range, error)
     };
-    let own = cache.clone();
-    match in_own_task(async move { own.read_copies(object, range, is_intact).await }).await.map_err(failed)? {
+    match cache.read_copies(object, range, is_intact).await.map_err(failed)? {
         StoredCopies::Intact(bytes) => {
             cache.evict_damaged(object, range);
             Ok(bytes)

@@ -52,12 +52,13 @@ impl CostBudget {
         !self.is_exhausted() || pointers >= POINTERS_REGARDLESS_OF_COST
     }
 
-    /// Up to a quarter of the budget, merges may borrow a little from windows. Beyond that they leave as much for them.
+    /// A quarter of the budget is for merges, whatever windows spend. Beyond that they leave a margin for windows.
     pub(super) fn allows_merges(&self) -> bool {
         let (spent, earned, margin) =
             (self.metrics.spent.load(Ordering::Relaxed), self.earned(), self.price(INITIAL_PUTS / 2, 0));
-        let has_share = self.metrics.spent_on_merges.load(Ordering::Relaxed) >= earned / 4;
-        if has_share { spent + margin < earned } else { spent < earned + margin }
+        // They save little of an unused quarter, or they could later shut out windows for days.
+        let merged = self.metrics.spent_on_merges.fetch_max((earned / 4).saturating_sub(margin), Ordering::Relaxed);
+        merged < earned / 4 || spent + margin < earned
     }
 
     fn is_exhausted(&self) -> bool {
@@ -118,7 +119,22 @@ mod tests {
         });
         assert_eq!(allowed, [(false, false), (true, false), (true, true)]);
         budget.spend_on_requests(3_000, 0);
+        (0..126).for_each(|_| budget.spend_on_jobs(&[CompactionJob { level: 2, inputs: Vec::new() }]));
         assert!(!budget.allows_merges(), "the debt is limited");
+    }
+
+    #[test]
+    fn merges_keep_their_quarter_beside_a_debt_but_save_little_of_it() {
+        let budget =
+            CostBudget { uploads: Arc::default(), percent: 100.0, metrics: Arc::default(), started: Instant::now() };
+        budget.metrics.committed_objects.store(1_000_000, Ordering::Relaxed);
+        budget.spend_on_requests(2_000_000, 0);
+        let mut merges = 0;
+        while budget.allows_merges() {
+            budget.spend_on_jobs(&[CompactionJob { level: 2, inputs: Vec::new() }]);
+            merges += 1;
+        }
+        assert!((1_000..1_010).contains(&merges), "{merges}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# What each release has stored opens whole: as it is, after the format level was raised, and after more writes and a restart.
+# What each release has stored opens whole: as it is, compacted at its own format level, after that level was raised, and after
+# more writes and a restart.
 #
 #   tests/promises/stored_data.sh                     checks every tests/golden/releases/*/data.tar.gz
 #   tests/promises/stored_data.sh RELEASE BINARY      records that archive with a release, and what it read from it
@@ -42,6 +43,11 @@ check() { # RELEASE
     local content=$RELEASES/$1/content.json
     mkdir "$TEST_DIR/$1"
     tar -C "$TEST_DIR/$1" --no-same-owner -xzf "$RELEASES/$1/data.tar.gz" || fail "unpacking the data of $1"
+    cp -a "$TEST_DIR/$1" "$TEST_DIR/$1-own-level"
+    start "$TEST_DIR/$1-own-level" "--compaction-delay-max 1s --gc-interval 1s"
+    client compare-compacted "$content"
+    audit || fail "audit after compaction at the level of $1"
+    cluster_stop
     start "$TEST_DIR/$1"
     client compare "$content"
     audit || fail "audit"
