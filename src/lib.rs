@@ -45,6 +45,7 @@ pub mod controller;
 pub mod cost;
 #[doc(hidden)]
 pub mod dynamic_config;
+mod journal;
 #[doc(hidden)]
 pub mod metadata;
 #[doc(hidden)]

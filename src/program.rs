@@ -95,7 +95,8 @@ async fn serve(config: Config) -> anyhow::Result<()> {
         Some(reason) => error!(target: TARGET, reason, "broker failed, shutting down"),
         None => info!(target: TARGET, "stopping"),
     }
-    broker.shut_down().await;
+    let unstored = broker.stop().await.err();
+    let failed = failed.into_iter().chain(unstored).reduce(|first, second| format!("{first}; {second}"));
     if let Some(systemd) = systemd {
         systemd.await?;
     }

@@ -48,6 +48,8 @@ nav:
       - docs/migration.md
   - Operate:
       - docs/operations.md
+      - docs/storage-classes.md
+      - docs/clients.md
       - docs/recovery.md
       - docs/console.md
       - docs/cost.md

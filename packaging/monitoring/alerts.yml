@@ -87,6 +87,24 @@ groups:
           summary: Objects of {{ $labels.job }} are damaged or missing in the store.
           runbook: docs/runbooks.md#milepostobjectsdamaged
 
+      # A segment is usually stored after a second.
+      - alert: MilepostJournalSegmentOld
+        expr: milepost_journal_oldest_segment_seconds > 10
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: Acknowledged records on {{ $labels.instance }} do not reach the bucket.
+          runbook: docs/runbooks.md#milepostjournalsegmentold
+
+      # A starting broker counts its files until it has read them.
+      - alert: MilepostJournalFileDamaged
+        expr: milepost_journal_damaged_files > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: A journal file of {{ $labels.instance }} is damaged or cannot be read.
+          runbook: docs/runbooks.md#milepostjournalfiledamaged
+
       - alert: MilepostCompactionStalled
         expr: |
           max by (namespace, job) (milepost_write_ahead_pointer_age_seconds)
@@ -215,6 +233,23 @@ groups:
         annotations:
           summary: An expiration rule of the bucket {{ $labels.bucket }} will delete objects of the cluster.
           runbook: docs/runbooks.md#milepostbucketexpiresobjects
+
+      # A restart of the backup may cause a few fallbacks.
+      - alert: MilepostJournalFallsBack
+        expr: rate(milepost_journal_fallbacks_total[5m]) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Journal topics use the bucket on {{ $labels.instance }}, so producers wait longer.
+          runbook: docs/runbooks.md#milepostjournalfallsback
+
+      # A broker that crashes cannot count what it loses.
+      - alert: MilepostEarlyRecordsLost
+        expr: increase(milepost_early_records_lost_total[1h]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: Records that {{ $labels.instance }} acknowledged early may be lost.
+          runbook: docs/runbooks.md#milepostearlyrecordslost
 
       # Only with the setting cost_plan_dollars_per_month. A month has 730 hours.
       - alert: MilepostCostAbovePlan

@@ -443,3 +443,67 @@ tests:
             exp_annotations:
               summary: The certificate of listener SSL at a expires soon.
               runbook: docs/runbooks.md#milepostcertificateexpiressoon
+
+  - name: a segment that stays on disk pages, a short outage of the store does not
+    interval: 1m
+    input_series:
+      - {series: 'milepost_journal_oldest_segment_seconds{job="m",instance="a"}', values: 1 30 1 20+60x5 1x5}
+      - {series: 'milepost_journal_oldest_segment_seconds{job="m",instance="b"}', values: 1x14}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MilepostJournalSegmentOld, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MilepostJournalSegmentOld
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, instance: a}
+            exp_annotations:
+              summary: Acknowledged records on a do not reach the bucket.
+              runbook: docs/runbooks.md#milepostjournalsegmentold
+      - {eval_time: 11m, alertname: MilepostJournalSegmentOld, exp_alerts: []}
+
+  - name: a damaged journal file pages until it is removed
+    interval: 1m
+    input_series:
+      - {series: 'milepost_journal_damaged_files{job="m",instance="a"}', values: 1 0 1x5 0x5}
+      - {series: 'milepost_journal_damaged_files{job="m",instance="b"}', values: 0x13}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MilepostJournalFileDamaged, exp_alerts: []}
+      - eval_time: 4m
+        alertname: MilepostJournalFileDamaged
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, instance: a}
+            exp_annotations:
+              summary: A journal file of a is damaged or cannot be read.
+              runbook: docs/runbooks.md#milepostjournalfiledamaged
+      - {eval_time: 10m, alertname: MilepostJournalFileDamaged, exp_alerts: []}
+
+  - name: lasting fallbacks of the journal are reported, those of a restart are not
+    interval: 1m
+    input_series:
+      - {series: 'milepost_journal_fallbacks_total{job="m",instance="a"}', values: 0+100x25 2500x15}
+      - {series: 'milepost_journal_fallbacks_total{job="m",instance="b"}', values: 0 0 0 50x38}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MilepostJournalFallsBack, exp_alerts: []}
+      - eval_time: 20m
+        alertname: MilepostJournalFallsBack
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: Journal topics use the bucket on a, so producers wait longer.
+              runbook: docs/runbooks.md#milepostjournalfallsback
+      - {eval_time: 35m, alertname: MilepostJournalFallsBack, exp_alerts: []}
+
+  - name: lost early records are reported for an hour, a reset of the counter is not
+    interval: 1m
+    input_series:
+      - {series: 'milepost_early_records_lost_total{job="m",instance="a"}', values: 0 0 0 7x70}
+      - {series: 'milepost_early_records_lost_total{job="m",instance="b"}', values: 5 5 0x70}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MilepostEarlyRecordsLost, exp_alerts: []}
+      - eval_time: 4m
+        alertname: MilepostEarlyRecordsLost
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: Records that a acknowledged early may be lost.
+              runbook: docs/runbooks.md#milepostearlyrecordslost
+      - {eval_time: 70m, alertname: MilepostEarlyRecordsLost, exp_alerts: []}

@@ -1,6 +1,6 @@
 //! Replaces files and threads in a simulated cluster. One process simulates one cluster.
 //!
-//! Only the disk of the log is simulated, because the log is the only file that is written first and synced later.
+//! Only the disks of the log and of the broker's journal are simulated: their files are written first and synced later.
 //! Everything else in a data directory is synced before it is used, and is stored in real files.
 
 use std::collections::BTreeMap;
@@ -50,4 +50,13 @@ pub fn cut_power(dir: &Path, mut keep: impl FnMut(usize) -> usize) {
 /// Replaces every disk below `dir` with an empty one.
 pub fn erase_disks(dir: &Path) {
     disks().retain(|path, _| !path.starts_with(dir));
+}
+
+/// The files of a disk, each with the number of its bytes that every power failure keeps.
+pub fn synced_lengths(dir: &Path) -> Vec<(String, usize)> {
+    use crate::LogDisk;
+    let Some(disk) = disks().get(dir).cloned() else { return Vec::new() };
+    let synced = disk.crash(|_| 0);
+    let with_len = |name: String| (name.clone(), synced.read(&name).map_or(0, |bytes| bytes.len()));
+    disk.list().into_iter().flatten().map(with_len).collect()
 }

@@ -34,6 +34,9 @@ pub async fn end_txn(context: &RequestContext, version: i16, body: Bytes) -> Api
     } else {
         let term_on_arrival = transactions.coordinator_term(id);
         let call = async {
+            if commit && let Err(error) = transactions.store_records(id, producer).await {
+                return TransactionResponse::Failed(error);
+            }
             // While the request waited, the producer may have begun its next transaction at another coordinator.
             if transactions.coordinator_term(id) != term_on_arrival {
                 return TransactionResponse::Failed(ErrorCode::NotCoordinator);

@@ -2,7 +2,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 
 use crate::api::{ApiResult, RequestContext};
-use crate::produce::{ProduceFrame, ProduceOutcome};
+use crate::metadata::RootState;
+use crate::produce::{ProduceFrame, ProduceOutcome, ProducingClient};
 use crate::server::{RequestOutcome, ResponseFuture};
 
 /// Produce (API 0). Returns when the batches are accepted. The returned future waits for their commit results.
@@ -11,8 +12,10 @@ use crate::server::{RequestOutcome, ResponseFuture};
 /// The body does not follow the protocol.
 pub async fn produce(context: &RequestContext, version: i16, body: Bytes) -> ApiResult<ResponseFuture> {
     let frame = ProduceFrame { bytes: context.frame_bytes, memory: context.request_memory.clone() };
-    let results =
-        context.services.produce.start(version, body, frame, &context.permissions, &context.connection.meter).await?;
+    let zone =
+        |view: &RootState| context.client.zone(view, &context.services.admin.config.zone_mapping).map(str::to_owned);
+    let client = ProducingClient { permissions: &context.permissions, meter: &context.connection.meter, zone: &zone };
+    let results = context.services.produce.start_for(client, version, body, frame).await?;
     let outcome = results.map(|outcome| match outcome {
         Ok(ProduceOutcome::Response(body)) => RequestOutcome::Response(body),
         Ok(ProduceOutcome::NoResponse) => RequestOutcome::NoResponse,

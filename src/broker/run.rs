@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
-use tracing::info;
+use tracing::{error, info};
 
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
 use crate::archive::Archive;
@@ -31,9 +31,10 @@ use crate::coordinator::transaction::TransactionConfig;
 use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{FetchService, prefetch};
+use crate::journal::{Journal, RunningSegments, Segments};
 use crate::lifecycle::{Repairer, advance_settled_watermarks};
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
-use crate::produce::ProduceService;
+use crate::produce::{EarlyAcks, ProduceService};
 use crate::quota::Quotas;
 use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, ShardReplica, StateCopies};
 use crate::server::{KafkaServer, ServerLimits};
@@ -56,6 +57,8 @@ pub(super) struct BrokerContext {
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub recovery: Recovery,
+    pub journal: Arc<Journal>,
+    pub early: Arc<EarlyAcks>,
     pub served_bytes: Arc<ServedBytes>,
     pub cost: Arc<CostLedger>,
     pub readiness: Readiness,
@@ -72,6 +75,8 @@ pub struct BrokerServer {
     server: Arc<KafkaServer>,
     listeners: JoinHandle<()>,
     uploader: JoinHandle<()>,
+    segments: RunningSegments,
+    early: Arc<EarlyAcks>,
     background: Vec<JoinHandle<()>>,
     readiness: Readiness,
     http: Option<HttpServer>,
@@ -123,11 +128,14 @@ impl BrokerServer {
         storage::probe_at_start(&*store, Instant::now() + PROBE_TIMEOUT).await?;
         // Before joining, so that a start changes nothing in the cluster if another process listens at an address.
         let clients = ClientListeners::bind(&config).await?;
+        let segments = Segments::start(store.clone(), config.journal_dir.clone(), config.journal_bytes).await;
         let JoinedCluster { cluster, rpc, paths, store, archive, repair } =
             join_cluster(&config, &store, &clients, &keys, &report_wait).await?;
         let shards: Arc<LocalShards> = Arc::default();
         let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));
         let context = BrokerContext {
+            journal: Arc::new(Journal::new(cluster.clone(), paths.clone(), store.clone(), segments.0.clone())),
+            early: Arc::new(EarlyAcks::new(cluster.clone())),
             cost: Arc::new(CostLedger::new(&config, store.clone())),
             config,
             cluster,
@@ -138,7 +146,7 @@ impl BrokerServer {
             served_bytes: Arc::default(),
             readiness,
         };
-        Self::start_services(context, &rpc, repair, clients, http).await
+        Self::start_services(context, &rpc, repair, segments, clients, http).await
     }
 
     /// Starts all components, from the shards to the client listeners.
@@ -146,6 +154,7 @@ impl BrokerServer {
         context: BrokerContext,
         rpc: &RpcService,
         repair: Option<JoinHandle<()>>,
+        segments: RunningSegments,
         clients: ClientListeners,
         http: Option<HttpServer>,
     ) -> Result<BrokerServer, StartError> {
@@ -211,6 +220,8 @@ impl BrokerServer {
             server,
             listeners,
             uploader: write_path.uploader,
+            segments,
+            early: context.early.clone(),
             background,
             readiness: readiness.clone(),
             http,
@@ -252,6 +263,13 @@ impl BrokerServer {
     /// Moves leadership and clients to other brokers, then shuts down in reverse order: the remaining clients are
     /// disconnected after their pending responses, and uploads finish.
     pub async fn shut_down(self) {
+        if let Err(reason) = self.stop().await {
+            error!(reason, "not all acknowledged records are in the bucket");
+        }
+    }
+
+    /// As [`BrokerServer::shut_down`]. Fails if acknowledged records could not be stored.
+    pub(crate) async fn stop(self) -> Result<(), String> {
         self.readiness.set(ReadinessState::Stopping);
         self.recovery.archive_before_stop(&self.cluster).await;
         move_leadership_and_clients(&self.cluster, self.server).await;
@@ -261,12 +279,15 @@ impl BrokerServer {
         // is dropped, and the uploader ends after its last commit.
         let _ = self.listeners.await;
         self.http.iter().for_each(HttpServer::detach);
-        let _ = timeout(PUT_TIMEOUT, self.uploader).await;
+        let deadline = Instant::now() + PUT_TIMEOUT;
+        let (_, early) = futures::join!(timeout(PUT_TIMEOUT, self.uploader), self.early.finish(PUT_TIMEOUT));
+        let journal = self.segments.0.stop(deadline - Instant::now()).await;
         self.background.iter().for_each(JoinHandle::abort);
         self.cluster.node().shutdown().await;
         if let Some(http) = self.http {
             http.close().await;
         }
+        journal.and(early)
     }
 }
 
@@ -279,6 +300,8 @@ fn rpc_handlers(
     let BrokerContext { config, cluster, shards, served_bytes, cost, recovery, .. } = context;
     RpcHandlers {
         archive: recovery.archive.clone(),
+        journal: context.journal.clone(),
+        early: context.early.clone(),
         cluster: cluster.clone(),
         shards: shards.clone(),
         shard_services: shard_services.clone(),
@@ -347,7 +370,9 @@ async fn stop_on_error<T>(
 async fn open_cache(context: &BrokerContext) -> Result<Arc<Cache>, StartError> {
     let BrokerContext { config, cluster, store, paths, .. } = context;
     let zone_peers = Arc::new(ClusterZonePeers::new(cluster.clone()));
-    Ok(Arc::new(Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await?))
+    let cache = Arc::new(Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await?);
+    cache.connect_journal(&context.journal);
+    Ok(cache)
 }
 
 /// Accepts clients as soon as the replicas have caught up and Metadata responses list this broker. A replica

@@ -8,15 +8,17 @@ use milepost_raft::{Caller, PeerIdentity, Service};
 use crate::archive::Archive;
 use crate::broker::shard_services::ShardServices;
 use crate::cache::Cache;
-use crate::commit::{InFlightBarrier, SettledTracker, handle_slots_request, split_shard};
+use crate::commit::{InFlightBarrier, SettledTracker, handle_slots_request, handle_store_transaction, split_shard};
 use crate::config::EffectiveSetting;
 use crate::console::HistoryRecorder;
 use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
 use crate::cost::CostLedger;
 use crate::ingest::PutShare;
+use crate::journal::Journal;
 use crate::lifecycle::{JobRunner, handle_referenced_objects, handle_settled_watermark};
 use crate::metadata::{Cluster, Incarnation, RELEASE, RootStateMachine};
+use crate::produce::EarlyAcks;
 use crate::replica::{LocalShards, StateCopies, handle_follow_request, handle_read_index, handle_replica_query};
 use crate::rpc::{self, RpcResponse};
 use crate::status;
@@ -37,6 +39,8 @@ pub(super) struct RpcService {
 
 pub(super) struct RpcHandlers {
     pub archive: Arc<Archive>,
+    pub journal: Arc<Journal>,
+    pub early: Arc<EarlyAcks>,
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
     pub shard_services: ShardServices,
@@ -117,6 +121,10 @@ impl Service for RpcService {
             rpc::ARCHIVE_ROUND..=rpc::ARCHIVE_STATUS => {
                 handlers.archive.clone().handle_request(kind, body).map(|response| response.encode()).boxed()
             }
+            rpc::JOURNAL_APPEND..=rpc::JOURNAL_RELEASE => {
+                encoded(handlers.journal.clone().handle_request(caller.node, kind, body))
+            }
+            rpc::DRAIN_EARLY => encoded(handlers.early.clone().handle_drain(body)),
             rpc::READ_OBJECT => {
                 let cache = self.cache.get().cloned();
                 async move {
@@ -157,14 +165,7 @@ impl Service for RpcService {
                 }
                 ready(handlers.served_bytes.report(put_share.configured_per_second()).encode()).boxed()
             }
-            rpc::DRAIN_IN_FLIGHT => {
-                let drained = handlers.in_flight.drain();
-                async move {
-                    drained.await;
-                    RpcResponse::Done(Bytes::new()).encode()
-                }
-                .boxed()
-            }
+            rpc::DRAIN_IN_FLIGHT => encoded(handlers.in_flight.drain().map(|()| RpcResponse::Done(Bytes::new()))),
             rpc::SETTLED_WATERMARK => {
                 ready(handle_settled_watermark(&handlers.cluster, &handlers.settled).encode()).boxed()
             }
@@ -239,6 +240,10 @@ impl RpcHandlers {
                 let cluster = self.cluster.clone();
                 async move { sequencers.write_txn_markers(&shard, &cluster, body).await.encode() }.boxed()
             }
+            rpc::STORE_TRANSACTION => {
+                let (cluster, journal) = (self.cluster.clone(), self.journal.clone());
+                encoded(async move { handle_store_transaction(&cluster, &journal, &shard, &body).await })
+            }
             rpc::VERIFY_TRANSACTION => {
                 let transactions = self.shard_services.transactions.clone();
                 async move { handle_verify(&transactions, &shard, body).await.encode() }.boxed()
@@ -255,6 +260,10 @@ impl RpcHandlers {
             _ => ready(RpcResponse::Rejected(format!("unknown request kind {kind}")).encode()).boxed(),
         }
     }
+}
+
+fn encoded(response: impl Future<Output = RpcResponse> + Send + 'static) -> BoxFuture<'static, Bytes> {
+    response.map(|response| response.encode()).boxed()
 }
 
 fn await_response(response: tokio::sync::oneshot::Receiver<RpcResponse>) -> BoxFuture<'static, Bytes> {

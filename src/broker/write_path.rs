@@ -1,6 +1,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -12,10 +14,10 @@ use crate::commit::{
 use crate::coordinator::transaction::TransactionVerifier;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::ingest::{Ingest, IngestConfig};
-use crate::produce::{ProduceService, Recompressor, StrictMemory, TopicProduceConfigs};
+use crate::produce::{ProduceService, Recompressor, Routes, StrictMemory, TopicProduceConfigs};
 use crate::storage::{HedgeConfig, HedgeMetrics, Hedger};
-use crate::types::StorageClass;
-use crate::upload::{FailedSequences, UploadConfig, UploadCounters, UploadFailureLog, Uploader};
+use crate::types::{FormatLevel, StorageClass, Stream};
+use crate::upload::{ChunkWriter, FailedSequences, UploadConfig, UploadCounters, UploadFailureLog, Uploader};
 
 /// Timeout of an upload. Kafka producers wait 30 s by default.
 pub(super) const PUT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,6 +25,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 const _: () = assert!(PUT_TIMEOUT.as_secs() + COMMIT_TIMEOUT.as_secs() <= PREDECESSOR_WAIT_MAX.as_secs());
 /// Sealed buffers that wait for the uploader. With only one, the next buffer keeps growing in the meantime.
 const SEALED_QUEUE: usize = 1;
+/// Requests that wait for the next chunk.
+const CHUNK_QUEUE: usize = 1024;
 
 /// The running write path: produce, ingest, upload and commit.
 pub(super) struct WritePath {
@@ -41,13 +45,18 @@ impl WritePath {
         in_flight: Arc<InFlightBarrier>,
         settled: Arc<SettledTracker>,
     ) -> WritePath {
-        let BrokerContext { config, cluster, shards, store, paths, served_bytes, .. } = context;
+        let BrokerContext { config, cluster, shards, store, paths, served_bytes, journal, early, .. } = context;
         let failed_sequences = Arc::new(FailedSequences::default());
         let lanes = Arc::new(CommitLanes::new(cluster.clone(), shards.clone()));
         let upload_counters = Arc::new(UploadCounters::default());
-        let hedger = Hedger::new(HedgeConfig::from_percent(config.hedge_percent));
-        let put_hedges = hedger.metrics.clone();
-        let uploader = Uploader {
+        let put_hedges = HedgeMetrics::default();
+        // Each stream has its own usual latency.
+        let hedger = || {
+            let mut hedger = Hedger::new(HedgeConfig::from_percent(config.hedge_percent));
+            hedger.metrics = put_hedges.clone();
+            hedger
+        };
+        let uploader = || Uploader {
             config: UploadConfig {
                 broker: config.broker_id,
                 epoch: cluster.epoch(),
@@ -56,23 +65,36 @@ impl WritePath {
             },
             store: store.clone(),
             paths: paths.clone(),
-            hedger,
-            cache,
+            hedger: hedger(),
+            cache: cache.clone(),
             lanes: lanes.clone(),
-            settled,
+            settled: settled.clone(),
             failed_sequences: failed_sequences.clone(),
             counters: upload_counters.clone(),
             served_bytes: served_bytes.clone(),
             object_access: context.cost.object_access().clone(),
             failure_log: UploadFailureLog::default(),
         };
-        let (sealed, buffers) = mpsc::channel(SEALED_QUEUE);
-        let uploader = tokio::spawn(uploader.run(buffers));
-        let classes = StorageClass::ALL.into_iter().filter(|class| config.store.has_class(*class));
+        let (chunks, calls) = mpsc::channel(CHUNK_QUEUE);
+        let mut tasks =
+            vec![tokio::spawn(ChunkWriter::new(uploader(), journal.clone(), config.object_bytes).run(calls))];
+        let mut start = |stream| {
+            let (sealed, buffers) = mpsc::channel(SEALED_QUEUE);
+            tasks.push(tokio::spawn(uploader().run_stream(stream, buffers)));
+            sealed
+        };
+        let main = start(Stream::Main);
+        let has_streams =
+            cluster.format_level() >= FormatLevel::SECOND && config.store.has_class(StorageClass::Regional);
+        let classes = StorageClass::ALL.into_iter().filter(|class| config.store.has_class(*class)).map(|class| {
+            (class, if class == StorageClass::Zonal && has_streams { start(Stream::Zonal) } else { main.clone() })
+        });
         let produce = ProduceService {
             cluster: cluster.clone(),
             slots: Arc::new(SlotResolver::new(cluster.clone(), shards.clone())),
-            ingest: Ingest::start(IngestConfig::from(config), classes, sealed),
+            ingest: Ingest::start_with_uploaders(IngestConfig::from(config), classes),
+            routes: Routes::new(config, cluster.clone(), journal.clone(), chunks),
+            early: early.clone(),
             failed_sequences,
             lanes: lanes.clone(),
             in_flight,
@@ -83,6 +105,7 @@ impl WritePath {
             verifier: Arc::new(TransactionVerifier::new(cluster.clone(), shards.clone())),
             txn_markers: TxnMarkerClient::new(cluster.clone(), shards.clone()),
         };
+        let uploader = tokio::spawn(join_all(tasks).map(drop));
         WritePath { produce: Arc::new(produce), lanes, uploader, upload_counters, put_hedges }
     }
 }

@@ -115,6 +115,11 @@ impl Cache {
         let key = &source.paths.key(object);
         let _permit = self.fetcher.acquire(Some(u64::MAX)).await;
         let deadline = Instant::now() + source.get_timeout;
+        // First, because a segment moves from the journals to the bucket.
+        let in_journal = match self.journal_for(object.into()) {
+            Some((journal, id)) => Box::pin(journal.search(id, range)).await,
+            None => Ok(None),
+        };
         let mut reads = FuturesUnordered::new();
         for bucket in buckets_of_key(&*source.store, key) {
             let get = move || {
@@ -134,6 +139,11 @@ impl Cache {
                 Err(error) => failure = Some(CacheError::from_store(key.clone(), range, bucket.annotate_error(error))),
             }
         }
+        match in_journal {
+            Ok(Some(bytes)) if is_intact(&bytes) => return Ok(StoredCopies::Intact(bytes)),
+            Err(error) if copies.is_empty() => failure = Some(CacheError::Unavailable(error)),
+            _ => {}
+        }
         failure.map_or(Ok(StoredCopies::Damaged(copies)), Err)
     }
 
@@ -150,6 +160,7 @@ impl Cache {
         warn!(%key, start = range.start, "damaged bytes were read, but a bucket has an intact copy");
         self.damaged.recovered_reads.inc();
         self.damaged.withdraw(object, range.start);
+        self.parts.cache.memory().remove(&PartKey::of_range(name, range));
         for part in self.layout.parts(range) {
             self.parts.cache.remove(&PartKey { name, part });
         }

@@ -1,5 +1,5 @@
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
+use crate::journal::Journal;
 use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
 use crate::types::{ByteRange, ObjectKind};
 
@@ -35,6 +36,7 @@ pub(super) struct FetchSource {
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub zone_peers: Arc<dyn ZonePeers>,
+    pub journal: OnceLock<Weak<Journal>>,
     pub get_timeout: Duration,
     store_hedger: Hedger,
     /// Its GETs are longer, and would delay the hedging of the others.
@@ -69,6 +71,7 @@ impl FetchSource {
             store,
             paths,
             zone_peers,
+            journal: OnceLock::new(),
             get_timeout: config.get_timeout,
             store_hedger,
             catch_up_hedger,

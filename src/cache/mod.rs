@@ -52,6 +52,7 @@ mod pages;
 mod part_cache;
 mod part_key;
 mod part_layout;
+mod segments;
 mod serve;
 mod zone_peers;
 
@@ -255,7 +256,7 @@ impl Cache {
     /// Fetches the missing bytes of a range that will be read soon. Errors are ignored; the reader will get them.
     pub async fn prefetch(&self, object: impl Into<ObjectName>, range: ByteRange) {
         let name = object.into();
-        if range.len == 0 {
+        if range.len == 0 || self.journal_for(name).is_some_and(|(journal, id)| journal.is_recent(id)) {
             return;
         }
         for part in self.layout.parts(range).take(RANGE_PARTS_MAX as usize) {
@@ -298,7 +299,14 @@ impl Cache {
         if self.has_pages(name) {
             return Box::pin(self.slices_of_pages(name, range)).await;
         }
-        let slices = try_join_all(parts.map(|part| self.slices_of_part(name, part, range))).await?;
+        match self.journal_for(name) {
+            Some((journal, id)) => Box::pin(self.slices_of_segment(journal, id, range)).await,
+            None => self.slices_of_parts(name, range).await,
+        }
+    }
+
+    async fn slices_of_parts(&self, name: ObjectName, range: ByteRange) -> Result<Vec<Slice>, CacheError> {
+        let slices = try_join_all(self.layout.parts(range).map(|part| self.slices_of_part(name, part, range))).await?;
         Ok(slices.into_iter().flatten().collect())
     }
 

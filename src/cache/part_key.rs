@@ -4,7 +4,7 @@ use bytes::BufMut;
 
 use crate::storage::ObjectName;
 use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, ShardId};
+use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ShardId};
 
 /// The longest encoded key: a type byte and five numbers of up to ten bytes, rounded up.
 const PACKED_BYTES_MAX: usize = 64;
@@ -13,6 +13,8 @@ const PACKED_BYTES_MAX: usize = 64;
 const FIRST_BLOCK: u64 = 1 << 63;
 /// The same for pages.
 const FIRST_PAGE: u64 = 1 << 62;
+/// The same for ranges of segments. Start and length take 30 bits each.
+const FIRST_RANGE: u64 = 1 << 61;
 
 /// Identifies one part or page of one object, in memory and on disk, or one block in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -64,6 +66,10 @@ impl PartKey {
 
     pub fn of_page(name: ObjectName, page: u64) -> PartKey {
         PartKey { name, part: FIRST_PAGE | page }
+    }
+
+    pub fn of_range(name: ObjectName, range: ByteRange) -> PartKey {
+        PartKey { name, part: FIRST_RANGE | range.start << 30 | range.len }
     }
 
     pub fn is_block(&self) -> bool {

@@ -147,11 +147,17 @@ fn cluster_spec(mb_per_second: f64, args: &PlannedArgs) -> anyhow::Result<Cluste
 fn planned_cost(cluster: ClusterSpec, cloud: Cloud, prices: &Prices) -> PlannedCost {
     let milepost = model::milepost_with_compaction(&cluster);
     let zonal = (cloud == Cloud::Aws && cluster.zones >= ZONAL_ZONES_MIN).then(|| milepost.with_copies(cluster.zones));
+    // The journal needs a second broker as its backup.
+    let journal = (cluster.brokers > 1.0).then(|| model::journal(&cluster));
+    let price = |costs: &ClusterCosts| costs.usage(StorageClass::Regional).priced(prices).total();
+    let auto = journal.map(|journal| if price(&journal) <= price(&milepost) { journal } else { milepost });
     let systems = [
         ("Milepost", Some(milepost), StorageClass::Regional),
         ("Milepost, zonal buckets", zonal, StorageClass::Zonal),
         ("Apache Kafka", Some(model::kafka(&cluster, false)), StorageClass::Regional),
         ("Apache Kafka, follower fetching", Some(model::kafka(&cluster, true)), StorageClass::Regional),
+        ("Milepost, class journal", journal, StorageClass::Regional),
+        ("Milepost, class auto", auto, StorageClass::Regional),
     ];
     let monthly = |second: &TopicUsage| {
         let mut month = TopicUsage::default();
@@ -212,6 +218,18 @@ mod tests {
         for text in [plan(&[]), plan(&["--cloud=azure"])] {
             assert!(page.contains(&text), "{text}");
         }
+    }
+
+    #[test]
+    fn auto_costs_as_much_as_the_journal_at_light_load_and_as_the_bucket_at_heavy_load() {
+        let matches = Cli::command().get_matches_from(["milepost", "cost", "--mb-per-second=1"]);
+        let args = PlannedArgs::from_arg_matches(matches.subcommand_matches("cost").unwrap()).unwrap();
+        for (mb_per_second, is_journal_cheaper) in [(0.5, true), (50.0, false)] {
+            let planned = planned_cost(cluster_spec(mb_per_second, &args).unwrap(), Cloud::Aws, &Prices::default());
+            let [bucket, journal, auto] = [0, 4, 5].map(|row| planned.systems[row].dollars_per_month);
+            assert_eq!((journal < bucket, auto), (is_journal_cheaper, journal.min(bucket)));
+        }
+        assert!(!plan(&["--brokers=1"]).contains("journal"));
     }
 
     #[test]

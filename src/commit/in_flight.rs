@@ -84,12 +84,16 @@ pub type CommitResultReceiver = oneshot::Receiver<Result<CommitResult, CommitErr
 pub struct CommitResultSender {
     result: oneshot::Sender<Result<CommitResult, CommitError>>,
     _in_flight: InFlightGuard,
+    /// Dropped with the result.
+    pub(crate) guard: Option<Arc<dyn Send + Sync>>,
+    /// The client has its response already, so the batch must outlast timeouts.
+    pub(crate) is_early: bool,
 }
 
 impl CommitResultSender {
     pub fn channel(in_flight: &InFlightGuard) -> (CommitResultSender, CommitResultReceiver) {
         let (result, receiver) = oneshot::channel();
-        (CommitResultSender { result, _in_flight: in_flight.clone() }, receiver)
+        (CommitResultSender { result, _in_flight: in_flight.clone(), guard: None, is_early: false }, receiver)
     }
 
     pub fn send(self, result: Result<CommitResult, CommitError>) {

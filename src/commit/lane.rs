@@ -21,7 +21,7 @@ use crate::rpc::{self, RpcResponse};
 use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
 use crate::simulated;
 use crate::storage::Durable;
-use crate::types::{ObjectId, ShardId};
+use crate::types::{ObjectId, ShardId, Stream};
 
 /// Requests of one lane that are in flight. Must be less than
 /// [`OBJECTS_REMEMBERED_MAX`](crate::shard::OBJECTS_REMEMBERED_MAX).
@@ -30,6 +30,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A failover takes about a second. If the leader is unreachable for longer, the shard gets no new batches.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Batches that were acknowledged early get this much longer. It is limited, because an unsettled object holds up compaction
+/// in all shards.
+const EARLY_GRACE: Duration = Duration::from_secs(600);
 
 /// Why a batch has no [`CommitResult`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -77,15 +80,14 @@ impl From<Submission> for QueuedObject {
     }
 }
 
-/// The lanes of this broker: one for each shard, created when it is first used.
+/// The lanes of this broker: one for each shard and stream, created when it is first used.
 pub struct CommitLanes {
     cluster: Cluster,
     shards: Arc<LocalShards>,
-    lanes: Mutex<HashMap<ShardId, LaneHandle>>,
+    lanes: Mutex<HashMap<ShardId, Arc<[LaneHandle]>>>,
     fenced: Arc<watch::Sender<bool>>,
 }
 
-#[derive(Clone)]
 struct LaneHandle {
     queue: mpsc::UnboundedSender<QueuedObject>,
     stalled: Arc<AtomicBool>,
@@ -99,7 +101,8 @@ impl CommitLanes {
     /// Enqueues the next object for a shard. Object sequences must be ascending. The `in_flight` permits limit the
     /// queue.
     pub fn submit(&self, shard: ShardId, submission: Submission) {
-        if let Err(mpsc::error::SendError(object)) = self.lane(shard).queue.send(submission.into()) {
+        let lane = &self.lanes_of(shard)[submission.object.id().stream() as usize];
+        if let Err(mpsc::error::SendError(object)) = lane.queue.send(submission.into()) {
             send_to_all(object.batches, Err(CommitError::OutcomeUnknown));
         }
     }
@@ -107,7 +110,7 @@ impl CommitLanes {
     /// Whether the shard has had no reachable leader for some time. Batches for it would only occupy memory that other
     /// shards need.
     pub fn is_stalled(&self, shard: ShardId) -> bool {
-        self.lane(shard).stalled.load(Ordering::Relaxed)
+        self.lanes_of(shard).iter().any(|lane| lane.stalled.load(Ordering::Relaxed))
     }
 
     /// Returns when a shard has fenced this broker because of a newer broker epoch. None of its objects is accepted any
@@ -116,20 +119,20 @@ impl CommitLanes {
         let _ = self.fenced.subscribe().wait_for(|fenced| *fenced).await;
     }
 
-    fn lane(&self, shard: ShardId) -> LaneHandle {
+    fn lanes_of(&self, shard: ShardId) -> Arc<[LaneHandle]> {
         let mut lanes = self.lanes.lock().expect("no holder panics");
         if !lanes.contains_key(&shard) {
             let view = self.cluster.view();
             lanes.retain(|id, _| !view.was_dropped(*id));
         }
-        let lane = lanes.entry(shard).or_insert_with(|| {
+        let start = |_| {
             let (queue, objects) = mpsc::unbounded_channel();
             let stalled = Arc::new(AtomicBool::new(false));
             let route = ShardRoute { shard, cluster: self.cluster.clone(), shards: self.shards.clone() };
             tokio::spawn(CommitLane::new(route, stalled.clone(), self.fenced.clone()).run(objects));
             LaneHandle { queue, stalled }
-        });
-        lane.clone()
+        };
+        lanes.entry(shard).or_insert_with(|| Stream::ALL.map(start).into()).clone()
     }
 }
 
@@ -222,7 +225,7 @@ impl CommitLane {
         while self.calls.len() < simulated::limit("lane_requests", IN_FLIGHT_MAX, 1..=4).min(self.queue.len()) {
             let next = self.calls.len();
             let previous_sequence = match next.checked_sub(1) {
-                Some(previous) => self.queue[previous].object.id().sequence,
+                Some(previous) => self.queue[previous].object.id().position(),
                 None => self.last_sequence,
             };
             let body = self.queue[next].encode_request(self.route.shard, previous_sequence);
@@ -283,7 +286,7 @@ impl CommitLane {
         self.mark_reachable();
         self.candidates.reset();
         let Some(first) = self.queue.pop_front() else { return };
-        let previous_sequence = std::mem::replace(&mut self.last_sequence, first.object.id().sequence);
+        let previous_sequence = std::mem::replace(&mut self.last_sequence, first.object.id().position());
         if results.contains(&CommitResult::Held) {
             let body = first.encode_request(self.route.shard, previous_sequence);
             tokio::spawn(wait_for_held_batches(self.route.clone(), first, results, body));
@@ -340,19 +343,35 @@ impl CommitLane {
     }
 
     fn remove_expired(&mut self) {
-        while let Some(expired) = self.queue.pop_front_if(|object| object.deadline <= Instant::now()) {
-            warn!(shard = self.route.shard.0, sequence = expired.object.id().sequence, "commit timed out");
-            send_to_all(expired.batches, Err(CommitError::OutcomeUnknown));
-        }
+        self.queue.retain_mut(|object| object.deadline > Instant::now() || object.expire(self.route.shard));
     }
 }
 
 impl QueuedObject {
+    /// Gives up the partitions without early batches, and returns whether others are left. If the shard has applied the
+    /// whole object, it ignores the shorter request.
+    fn expire(&mut self, shard: ShardId) -> bool {
+        let (mut batches, count) = (std::mem::take(&mut self.batches).into_iter(), self.parts.len());
+        self.parts.retain(|part| {
+            let mut of_part: Vec<_> = batches.by_ref().take(part.batches.len()).collect();
+            let stays = self.deadline.elapsed() < EARLY_GRACE && of_part.iter().any(MergedBatch::is_early);
+            if stays {
+                self.batches.append(&mut of_part);
+            }
+            send_to_all(of_part, Err(CommitError::OutcomeUnknown));
+            stays
+        });
+        if self.parts.len() < count {
+            warn!(shard = shard.0, sequence = self.object.id().sequence, "commit timed out");
+        }
+        !self.parts.is_empty()
+    }
+
     fn encode_request(&self, shard: ShardId, previous_sequence: u64) -> Bytes {
         let object = *self.object.id();
         // The encoding needs previous ≤ current. If the previous sequence is wrong, the response contains the right
         // one.
-        let previous_sequence = previous_sequence.min(object.sequence);
+        let previous_sequence = previous_sequence.min(object.position());
         with_shard(shard, &ObjectAppend { object, previous_sequence, parts: self.parts.clone() }.encode())
     }
 }

@@ -13,6 +13,10 @@ struct MergedPart {
 }
 
 impl MergedBatch {
+    pub fn is_early(&self) -> bool {
+        self.0.iter().any(|part| part.result_sender.is_early)
+    }
+
     pub fn send_result(self, result: Result<CommitResult, CommitError>) {
         for MergedPart { offset_delta, result_sender } in self.0 {
             let result_of_part = result.map(|result| match result {

@@ -4,7 +4,7 @@
 //!   all other entries for a shard's log ([`Sequencers::propose`]): transaction markers ([`TxnMarkerClient`]), new log
 //!   start offsets ([`delete_records()`]), changes of coordinators.
 //! - **Out**: a [`CommitResult`](crate::shard::CommitResult) for each batch, from applied state only.
-//! - **Promises**: a shard gets the objects of this broker in the order of their sequences. A request without a
+//! - **Promises**: a shard gets the objects of each stream of this broker in order. A request without a
 //!   response is repeated for the same object and gets the first results. An unknown outcome is never reported as a
 //!   failure.
 //! - **Never**: reads record bytes; assigns offsets. Applying an entry does.
@@ -27,6 +27,7 @@ mod producer_expiry;
 mod sequencer;
 mod settled_watermark;
 mod slot_resolver;
+mod stored_transactions;
 mod txn_markers;
 mod wire;
 
@@ -45,6 +46,7 @@ pub use settled_watermark::{ObjectInFlight, SettledTracker};
 #[cfg(test)]
 pub(crate) use slot_resolver::decode_slots;
 pub use slot_resolver::{SlotError, SlotResolver, handle_slots_request};
+pub(crate) use stored_transactions::{handle_store_transaction, store_transaction};
 #[cfg(test)]
 pub(crate) use txn_markers::decode_txn_marker;
 pub use txn_markers::{TxnMarker, TxnMarkerClient};

@@ -18,11 +18,13 @@ use crate::runtime::now_ms;
 use crate::shard::entry::encode_append_entry;
 use crate::shard::{EntryOutcome, ObjectAppend, ShardEntry};
 use crate::simulated;
-use crate::types::{BrokerEpoch, BrokerId, ShardId};
+use crate::types::{BrokerEpoch, BrokerId, ShardId, Stream};
 
 /// Requests in the queue of one shard. Further ones get `NotLeader` and are retried.
 const QUEUE_MAX: usize = 4096;
 const PROPOSALS_IN_FLIGHT_MAX: usize = 512;
+/// For the budget of compaction, a segment counts as the PUTs that it replaces by default.
+const OBJECTS_PER_SEGMENT: u64 = 10;
 
 /// The task that proposes all entries of a shard while this broker leads it.
 ///
@@ -33,8 +35,8 @@ pub struct Sequencer {
     root: Arc<RootStateMachine>,
     shard: Arc<LocalShard>,
     term: u64,
-    /// For each broker the epoch and sequence of the latest proposed object, which may not be applied yet.
-    proposed: HashMap<BrokerId, (BrokerEpoch, u64)>,
+    /// For each stream the epoch and position of the latest proposed object, which may not be applied yet.
+    proposed: HashMap<(BrokerId, Stream), (BrokerEpoch, u64)>,
     /// Proposals that are not applied yet. They return whether they were applied.
     in_flight: FuturesUnordered<BoxFuture<'static, bool>>,
     failed: bool,
@@ -200,9 +202,11 @@ impl Sequencer {
                 }
                 let throttle_time = Duration::from_millis(self.throttle_ms.load(Ordering::Relaxed));
                 if self.propose(encode_append_entry(now_ms(), &encoded_append), throttle_time, respond_to).await {
-                    self.committed_objects.fetch_add(1, Ordering::Relaxed);
-                    let proposed = self.proposed.entry(object.broker).or_default();
-                    *proposed = (*proposed).max((object.epoch, object.sequence));
+                    let is_first = append.previous_sequence < object.stored().position();
+                    let objects = if object.is_segment() { u64::from(is_first) * OBJECTS_PER_SEGMENT } else { 1 };
+                    self.committed_objects.fetch_add(objects, Ordering::Relaxed);
+                    let proposed = self.proposed.entry((object.broker, object.stream())).or_default();
+                    *proposed = (*proposed).max((object.epoch, object.position()));
                 }
             }
             SequencerRequest::Entry { payload, respond_to } => {
@@ -218,13 +222,14 @@ impl Sequencer {
     /// [`EntryOutcome::ObjectOutOfOrder`] if an earlier object of the broker is missing.
     fn check_order(&self, append: &ObjectAppend) -> Result<(), EntryOutcome> {
         let object = append.object;
-        let applied = self.shard.replica().read(|state| state.last_object_sequence(object.broker, object.epoch));
+        let applied =
+            self.shard.replica().read(|state| state.last_position(object.broker, object.epoch, object.stream()));
         let Some(applied) = applied else { return Ok(()) };
-        let last_sequence = match self.proposed.get(&object.broker) {
+        let last_sequence = match self.proposed.get(&(object.broker, object.stream())) {
             Some((epoch, proposed)) if *epoch == object.epoch => applied.max(*proposed),
             _ => applied,
         };
-        if append.previous_sequence != last_sequence && object.sequence > last_sequence {
+        if append.previous_sequence != last_sequence && object.position() > last_sequence {
             return Err(EntryOutcome::ObjectOutOfOrder { last_sequence });
         }
         Ok(())

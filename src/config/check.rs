@@ -68,6 +68,8 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         store,
         store_compare_every: duration(settings.store_compare_every, Duration::from_secs(3600)),
         seeds,
+        journal_dir: settings.journal_dir.unwrap_or_else(|| data_dir.join("journal")),
+        journal_bytes: settings.journal_bytes.map_or(buffers.memory_bytes_max / 4, |size| size.0),
         data_dir,
         lost_node: settings.lost_node.map(NodeId),
         puts_per_second,
@@ -395,6 +397,7 @@ fn check_transactions(config: &Config) -> Result<(), ConfigError> {
 
 fn check_sizes(config: &Config) -> Result<(), ConfigError> {
     require(config.message_max_bytes >= 61, "message_max_bytes", "must be at least 61, the size of an empty batch")?;
+    require(config.journal_bytes >= 1, "journal_bytes", "must be more than 0")?;
     require(config.object_bytes >= 1, "object_bytes", "must be more than 0")?;
     require(
         config.request_bytes_max <= i32::MAX as usize,

@@ -154,6 +154,8 @@ const VALUES: &[SettingValue] = &[
     ("archive_key_file", "/keys", "\"/keys\""),
     ("auto_restore", "true", "true"),
     ("deleted_topic_retention", "2days", "\"2days\""),
+    ("journal_dir", "/journal", "\"/journal\""),
+    ("journal_bytes", "3MiB", "\"3MiB\""),
     ("offsets_retention", "2days", "\"2days\""),
     ("offsets_topic_partitions", "10", "10"),
     ("transaction_max_timeout", "1h", "\"1h\""),

@@ -132,6 +132,8 @@ pub struct Config {
     pub archive_key_file: Option<PathBuf>,
     pub auto_restore: bool,
     pub deleted_topic_retention: Duration,
+    pub journal_dir: PathBuf,
+    pub journal_bytes: usize,
     pub offsets_retention: Duration,
     pub offsets_topic_partitions: i32,
     pub transaction_max_timeout: Duration,

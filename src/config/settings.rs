@@ -167,6 +167,12 @@ settings! {
     auto_restore: bool,
     /// How long a deleted topic can be undeleted; 0s to remove it immediately [default: 1day]
     deleted_topic_retention: HumanDuration,
+    /// Directory for the records of journal topics until the bucket has them, on a disk that keeps them in a power
+    /// failure [default: <data_dir>/journal]
+    journal_dir: PathBuf,
+    /// Limit for these records, on disk and also in memory. Beyond it, new ones wait for the bucket
+    /// [default: a quarter of `memory_bytes_max`]
+    journal_bytes: ByteSize,
     /// Size of compacted objects [default: 32MiB]
     compacted_object_bytes: ByteSize,
     /// Records are compacted after this time at the latest [default: 10min]

@@ -243,6 +243,24 @@ components:
         produce_stages: &stages { type: array, items: { type: object, properties: { stage: *string, durations: *durations } } }
         fetch_stages: *stages
         put_advice: *string
+        limited_producers:
+          type: array
+          maxItems: 50
+          description: Producers that their window has limited in the last minute
+          items:
+            type: object
+            properties:
+              client_id: *string
+              address: *string
+              topic: { type: string, description: The topic with most of its recent bytes }
+              window:
+                type: object
+                properties:
+                  cause: { enum: [full_batches, one_partition_per_request] }
+                  requests: *integer
+                  batch_bytes: *integer
+                  latency_seconds: *number
+              fix: *string
         brokers:
           type: array
           items: { type: object, properties: { broker: *integer, produce: *durations, fetch: *durations, puts_per_second: *number } }
@@ -344,6 +362,35 @@ components:
                   damaged_objects: *integer
                   bucket_conflict: *boolean
                   certificate_seconds_left: *optional_integer
+        journals:
+          type: array
+          description: Of the brokers that have responded
+          items:
+            type: object
+            properties:
+              broker: *integer
+              falls_back: { type: boolean, description: Journal topics have used the bucket in the last minute }
+              loses_early_records: { type: boolean, description: In the last hour }
+              status:
+                type: object
+                description: Counts are since the start of the broker
+                properties:
+                  journal_bytes: *integer
+                  journal_bytes_max: *integer
+                  oldest_segment_seconds: *number
+                  damaged_files: *integer
+                  obstacle: { type: [string, "null"], description: Why journal topics would use the bucket now }
+                  fallbacks: *integer
+                  chunks: *integer
+                  written_bytes: *integer
+                  segments: *integer
+                  failed_appends: *integer
+                  served_bytes: *integer
+                  auto_uses_journal: *boolean
+                  auto_changes: *integer
+                  auto_reason: { type: [string, "null"], description: Null until a topic of the class auto gets records }
+                  early_records: *integer
+                  early_records_lost: *integer
         shards:
           type: array
           description: As in `milepost cluster --json`, with the last three fields in addition

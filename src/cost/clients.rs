@@ -14,7 +14,7 @@ use crate::zone::{self, ClientOrigin, ZoneMapping};
 pub const MISALIGNED_CLIENTS_MAX: usize = 1000;
 
 /// A client is no longer listed after this time without records across zones. Its rate is a mean over about this time.
-const LISTED_SECONDS: f64 = 60.0;
+pub(super) const LISTED_SECONDS: f64 = 60.0;
 
 /// Why the records of a client cross zones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ impl<'a> Zones<'a> {
 }
 
 /// Replaces the characters that could control a terminal or change the direction of text.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.chars().map(|c| if c == ' ' || c.is_ascii_graphic() { c } else { '?' }).collect()
 }
 

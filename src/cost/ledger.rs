@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::config::{Config, Prices};
-use crate::cost::accounts::{Accounts, Charges, NO_TOPIC, Weights};
+use crate::cost::accounts::{Accounts, Charges, NO_TOPIC, TopicNames, Weights};
 use crate::cost::clients::{Crossing, MisalignedClients, Zones};
+use crate::cost::limited_producers::{LimitedProducer, LimitedProducers};
 use crate::cost::objects::PendingRequests;
 use crate::cost::stored::{BucketLayout, StoredBytes, stored_by_topic};
 use crate::cost::usage::add_zone_bytes;
@@ -19,7 +20,7 @@ use crate::metadata::{Cluster, RootState};
 use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
 use crate::runtime::spawn_blocking;
-use crate::server::{ActiveClients, ClientMeter};
+use crate::server::{ActiveClients, ClientMeter, ClientTraffic};
 use crate::storage::{BucketRef, ObjectStore, buckets};
 use crate::types::{StorageClass, TopicId};
 use crate::zone::{self, ZoneMapping};
@@ -74,8 +75,26 @@ pub(super) struct LedgerState {
     /// By zone of the client.
     pub client_wire_bytes: BTreeMap<(String, Crossing), WireBytes>,
     pub misaligned: MisalignedClients,
-    /// The weights of all frames that were sent to other zones: those without batch pointers, and those that may have some.
-    frame_weights: [u64; 2],
+    pub limited: LimitedProducers,
+    /// The weights of all frames that were sent to other zones, by [`FrameContent`].
+    frame_weights: [u64; 3],
+}
+
+/// What the frames of a kind of request may contain.
+enum FrameContent {
+    Other,
+    Pointers,
+    Records,
+}
+
+impl FrameContent {
+    fn of(kind: u8) -> FrameContent {
+        match kind {
+            rpc::COMMIT | rpc::FOLLOW_REPLICA | APPEND_KIND => FrameContent::Pointers,
+            rpc::JOURNAL_APPEND | rpc::JOURNAL_READ => FrameContent::Records,
+            _ => FrameContent::Other,
+        }
+    }
 }
 
 impl CostLedger {
@@ -89,7 +108,8 @@ impl CostLedger {
             client_bytes: ZoneBytes::new(),
             client_wire_bytes: BTreeMap::new(),
             misaligned: MisalignedClients::default(),
-            frame_weights: [0; 2],
+            limited: LimitedProducers::default(),
+            frame_weights: [0; 3],
         };
         CostLedger {
             store,
@@ -142,6 +162,10 @@ impl CostLedger {
     /// The most expensive one first.
     pub fn misaligned_clients(&self) -> Vec<MisalignedClient> {
         self.state().misaligned.list()
+    }
+
+    pub(crate) fn limited_producers(&self) -> Vec<LimitedProducer> {
+        self.state().limited.iter().cloned().collect()
     }
 
     /// Handles [`rpc::COST_REPORT`].
@@ -205,9 +229,12 @@ impl CostLedger {
         }
         state.charge_peers(&sources.cluster, &view, zones.local, &entries, &mut charges);
         for client in sources.clients.take() {
-            state.charge_client(&client, &zones, &self.prices, &mut charges);
+            let traffic = client.take();
+            state.list_if_limited(&client, &traffic, &names);
+            state.charge_client(&client, &traffic, &zones, &self.prices, &mut charges);
         }
         state.misaligned.advance(seconds);
+        state.limited.advance(seconds);
         let accounts = &mut state.accounts;
         accounts.charge(charges, &names);
         accounts.by_name.values_mut().for_each(|account| account.usage.add_scaled(&account.storage_rate, seconds));
@@ -246,7 +273,7 @@ fn or_unknown(zone: &str) -> &str {
 
 impl LedgerState {
     /// Charges the bytes that this broker has sent to brokers in other zones; these charge the other direction. The part of
-    /// the frames with commits and log entries is divided by `entries`.
+    /// the frames with commits and log entries is divided by `entries`, that of the journal by the bytes written to it.
     fn charge_peers(
         &mut self,
         cluster: &Cluster,
@@ -262,21 +289,41 @@ impl LedgerState {
             add_zone_bytes(&mut self.broker_bytes, or_unknown(local), or_unknown(zone_of(node)), bytes);
             crossed_bytes += if is_crossing(node) { bytes as f64 } else { 0.0 };
         }
-        let mut weights = [0; 2];
+        let mut weights = [0; 3];
         for traffic in cluster.node().traffic().into_iter().filter(|traffic| is_crossing(traffic.peer)) {
-            let has_pointers = matches!(traffic.kind, rpc::COMMIT | rpc::FOLLOW_REPLICA | APPEND_KIND);
-            weights[usize::from(has_pointers)] += traffic.bytes_sent + traffic.frames_sent * FRAME_OVERHEAD_BYTES;
+            weights[FrameContent::of(traffic.kind) as usize] +=
+                traffic.bytes_sent + traffic.frames_sent * FRAME_OVERHEAD_BYTES;
         }
         let previous = std::mem::replace(&mut self.frame_weights, weights);
-        let [others, pointers] = [0, 1].map(|index| weights[index].saturating_sub(previous[index]) as f64);
-        let pointer_bytes = crossed_bytes * (pointers / (others + pointers).max(1.0));
+        let [others, pointers, records] = [0, 1, 2].map(|index| weights[index].saturating_sub(previous[index]) as f64);
+        let [pointer_bytes, record_bytes] =
+            [pointers, records].map(|weight| crossed_bytes * (weight / (others + pointers + records).max(1.0)));
         charges.divide(&TopicUsage { cross_zone_bytes: pointer_bytes, ..TopicUsage::default() }, entries);
-        charges.of(NO_TOPIC).cross_zone_bytes += crossed_bytes - pointer_bytes;
+        // A broker that is only a backup sends nothing but acknowledgements, one for each commit.
+        let journal = self.pending.journal_weights();
+        let journal = if journal.is_empty() { entries } else { journal };
+        charges.divide(&TopicUsage { cross_zone_bytes: record_bytes, ..TopicUsage::default() }, journal);
+        charges.of(NO_TOPIC).cross_zone_bytes += (crossed_bytes - pointer_bytes - record_bytes).max(0.0);
+    }
+
+    fn list_if_limited(&mut self, client: &ClientMeter, traffic: &ClientTraffic, names: TopicNames) {
+        if let Some((topic, _)) = traffic.topics.iter().max_by_key(|(_, records)| records.received)
+            && let Some(window) = client.window.take_limit()
+            && let Some(topic) = names(*topic)
+        {
+            self.limited.add(client, topic, window);
+        }
     }
 
     /// Charges both directions of a connection to the topics of its records.
-    fn charge_client(&mut self, client: &ClientMeter, zones: &Zones, prices: &Prices, charges: &mut Charges) {
-        let traffic = client.take();
+    fn charge_client(
+        &mut self,
+        client: &ClientMeter,
+        traffic: &ClientTraffic,
+        zones: &Zones,
+        prices: &Prices,
+        charges: &mut Charges,
+    ) {
         let bytes = traffic.wire.received + traffic.wire.sent;
         let zone = zones.locate(client);
         let crossing = zones.crossing(zone);

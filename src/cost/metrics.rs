@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 use crate::cost::clients::Crossing;
 use crate::cost::ledger::bucket_class;
 use crate::cost::{CostLedger, TopicUsage};
+use crate::server::WindowCause;
 use crate::storage::{BucketSetting, RequestCount, buckets};
 
 impl CostLedger {
@@ -90,6 +91,12 @@ impl CostMetrics {
                 let labels = [("direction", direction), ("client_zone", zone.as_str()), ("crossing", crossing)];
                 ConstCounter::new(bytes).encode(metric.encode_family(&labels)?)?;
             }
+        }
+        let help = "Producers that their window of requests has limited in the last minute";
+        let mut metric = encoder.encode_descriptor("window_limited_producers", help, None, MetricType::Gauge)?;
+        for cause in WindowCause::ALL {
+            let count = state.limited.iter().filter(|producer| producer.window.cause == cause).count();
+            ConstGauge::new(count as i64).encode(metric.encode_family(&[("cause", cause.name())])?)?;
         }
         let help = "Clients in another or an unknown zone that have produced or consumed in the last minute";
         let metric = encoder.encode_descriptor("misaligned_clients", help, None, MetricType::Gauge)?;

@@ -3,13 +3,13 @@
 //! ```text
 //! counted                                  divided among topics by                 the rest
 //! requests for an object, per bucket   ─▶  bytes written to it, or read from it ─┐
-//! bytes of sockets to other zones      ─▶  log entries, or a client's records   ─┼─▶ (cluster)
+//! bytes of sockets to other zones      ─▶  log entries, or the records sent     ─┼─▶ (cluster)
 //! referenced bytes of the led shards   ─▶  their partitions                     ─┘
 //! ```
 //! - **In**: the requests of every bucket (`storage/counted.rs`), the kernel's counters of every socket, [`ObjectAccess`],
 //!   the local replicas, [`Prices`].
-//! - **Out**: the [`Usage`] of this broker since its start, its [`MisalignedClient`]s, metrics. The sum over all brokers
-//!   is the usage of the cluster. [`model`] computes the cost of a planned cluster.
+//! - **Out**: the [`Usage`] of this broker since its start, its [`MisalignedClient`]s and limited producers, metrics.
+//!   The sum over all brokers is the usage of the cluster. [`model`] computes the cost of a planned cluster.
 //! - **Promises**: counted amounts are only divided, never estimated again, so topics, [`OTHER_TOPICS`] and [`CLUSTER`]
 //!   add up to what was counted. No counter decreases. Amounts appear within five seconds.
 //! - **Never**: sends anything to other brokers; stores anything on disk; delays a request.
@@ -19,6 +19,7 @@
 mod accounts;
 mod clients;
 mod ledger;
+mod limited_producers;
 mod metrics;
 pub mod model;
 mod objects;
@@ -28,6 +29,7 @@ mod usage;
 pub use accounts::TOPICS_MAX;
 pub use clients::{MISALIGNED_CLIENTS_MAX, MisalignedClient, Misalignment};
 pub use ledger::{CostLedger, CostReport, CostSources};
+pub(crate) use limited_producers::LimitedProducer;
 pub use objects::ObjectAccess;
 pub use usage::{Dollars, SECONDS_PER_MONTH, StoreUsage, TopicUsage, Usage, ZoneBytes};
 

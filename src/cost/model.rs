@@ -111,6 +111,11 @@ const LINGER_SECONDS: f64 = 0.005;
 /// Assumed.
 const RECORD_BYTES: f64 = 1000.0;
 
+/// The writer stores a segment of the journal after this time.
+const SEGMENT_SECONDS: f64 = 1.0;
+/// Estimate: the request and the response that copy a chunk to another broker, and the index of the chunk.
+const CHUNK_BYTES: f64 = 3.0 * HEADER_BYTES + 200.0;
+
 /// Estimate: bytes sent per byte of record values, because of headers and acknowledgements.
 const KAFKA_OVERHEAD: f64 = 1.03;
 
@@ -172,6 +177,22 @@ pub(crate) fn milepost_with_compaction(cluster: &ClusterSpec) -> ClusterCosts {
         uploaded_bytes: 2.0 * bytes + merged_bytes,
         retrieved_bytes: costs.retrieved_bytes + uncached * bytes + merged_bytes,
         ..costs
+    }
+}
+
+/// The storage class `journal`: the requests of segments, the commits of chunks, and the copies of chunks for the backup
+/// and for the consumers of the remaining zones. A broker writes one chunk for each `linger.ms`.
+pub(crate) fn journal(cluster: &ClusterSpec) -> ClusterCosts {
+    let segments = milepost_with_compaction(&ClusterSpec { flush_seconds: SEGMENT_SECONDS, ..*cluster });
+    let chunks = milepost(&ClusterSpec { flush_seconds: LINGER_SECONDS, ..*cluster });
+    let backups = (cluster.zones - 1.0).min(1.0);
+    // A zone gets only the records that it consumes.
+    let copies = backups + (cluster.zones - 1.0 - backups) * (cluster.fan_out / cluster.zones).min(1.0);
+    let copied_ratio = copies * (STORED_PER_RECORD_BYTE + CHUNK_BYTES / chunks.object_bytes);
+    ClusterCosts {
+        cross_zone_ratio_above_idle: chunks.cross_zone_ratio_above_idle + copied_ratio,
+        cross_zone_bytes: chunks.cross_zone_bytes + copied_ratio * cluster.bytes_per_second,
+        ..segments
     }
 }
 

@@ -15,6 +15,9 @@ const ACCESSES_MAX: usize = 200_000;
 /// Requests wait this many seconds for an access to their object. A prefetch ends before its reader begins.
 const WAIT_TICKS_MAX: u32 = 3;
 
+/// The contents of a segment are kept for this many seconds after its last chunk, because its PUT comes later.
+const SEGMENT_TICKS_MAX: u32 = 15;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Direction {
     Write,
@@ -74,11 +77,20 @@ struct ObjectRequests {
     contents: Weights,
 }
 
+/// The bytes of each topic that this broker has written to a segment of the journal.
+#[derive(Debug, Default)]
+struct SegmentContents {
+    weights: Weights,
+    idle_ticks: u32,
+}
+
 /// Requests that have ended, but are not charged yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
     by_object: BTreeMap<(Direction, ObjectId), ObjectRequests>,
     without_object: TopicUsage,
+    segments: BTreeMap<ObjectId, SegmentContents>,
+    journal_weights: Weights,
 }
 
 impl PendingRequests {
@@ -113,6 +125,29 @@ impl PendingRequests {
         }
     }
 
+    /// The bytes of each topic in the last second with writes to the journal. Empty if that is long ago.
+    pub fn journal_weights(&self) -> &Weights {
+        &self.journal_weights
+    }
+
+    fn add_chunks(&mut self, accesses: &[Access]) {
+        self.segments.retain(|_, segment| {
+            segment.idle_ticks += 1;
+            segment.idle_ticks <= SEGMENT_TICKS_MAX
+        });
+        let mut written = Weights::new();
+        for access in accesses.iter().filter(|a| a.direction == Direction::Write && a.object.is_segment()) {
+            let segment = self.segments.entry(without_attempt(access.object)).or_default();
+            segment.idle_ticks = 0;
+            for weights in [&mut segment.weights, &mut written] {
+                *weights.entry(access.topic).or_default() += access.bytes as f64;
+            }
+        }
+        if !written.is_empty() || self.segments.is_empty() {
+            self.journal_weights = written;
+        }
+    }
+
     /// Charges the requests for the accessed objects. An object that is not accessed in time was fetched for other brokers
     /// of the zone: its GETs are divided by its contents. Other requests without an access, such as late zonal copies, are
     /// divided by all accesses in the same direction.
@@ -120,6 +155,7 @@ impl PendingRequests {
     /// Returns the topics of the written objects, with a weight of 1 for each object.
     pub fn charge(&mut self, accesses: Vec<Access>, charges: &mut Charges) -> Weights {
         charges.of(NO_TOPIC).add(&std::mem::take(&mut self.without_object));
+        self.add_chunks(&accesses);
         let mut of_objects: BTreeMap<(Direction, ObjectId), Weights> = BTreeMap::new();
         let mut of_all: [Weights; 2] = Default::default();
         for Access { direction, object, topic, bytes } in accesses {
@@ -131,7 +167,8 @@ impl PendingRequests {
         let mut unmatched = [TopicUsage::default(); 2];
         self.by_object.retain(|key, ObjectRequests { usage, waited_ticks, contents }| {
             *waited_ticks += 1;
-            match of_objects.get(key) {
+            let segment = self.segments.get(&key.1).filter(|_| key.0 == Direction::Write);
+            match segment.map(|segment| &segment.weights).or(of_objects.get(key)) {
                 Some(weights) => charges.divide(usage, weights),
                 None if *waited_ticks <= WAIT_TICKS_MAX => return true,
                 None if contents.is_empty() => unmatched[key.0 as usize].add(usage),
@@ -156,6 +193,24 @@ mod tests {
 
     fn object(sequence: u64, attempt: u16) -> ObjectId {
         ObjectId { sequence, attempt, ..ObjectId::default() }
+    }
+
+    #[test]
+    fn the_put_of_a_segment_and_the_traffic_of_the_journal_belong_to_the_topics_of_its_chunks() {
+        let [a, b, direct] = [1, 2, 3].map(|byte| TopicId::from_bytes([byte; 16]));
+        let segment = object(1, 8192);
+        let (mut pending, access, mut charges) = <(PendingRequests, ObjectAccess, Charges)>::default();
+        for chunk in [Some((a, 300)), Some((b, 100)), None] {
+            access.add_written(segment, chunk);
+            access.add_written(object(2, 1), [(direct, 5000)]);
+            pending.charge(access.take(), &mut charges);
+        }
+        assert_eq!(*pending.journal_weights(), [(b, 100.0)].into());
+        let put = ((Some(segment), StoreOperation::Put), RequestCount { requests: 1, bytes: 0 });
+        pending.add(StorageClass::Regional, [put].into());
+        (0..SEGMENT_TICKS_MAX).for_each(|_| drop(pending.charge(Vec::new(), &mut charges)));
+        assert_eq!([a, b, direct, NO_TOPIC].map(|topic| charges.of(topic).regional.puts), [0.75, 0.25, 0.0, 0.0]);
+        assert!(pending.segments.is_empty() && pending.journal_weights().is_empty());
     }
 
     #[test]

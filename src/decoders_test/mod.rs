@@ -5,6 +5,7 @@ mod archive;
 mod client_bytes;
 mod extents;
 mod internal_bytes;
+mod journal;
 
 use milepost_test_support::fuzz::CountingAllocator;
 

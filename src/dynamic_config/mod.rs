@@ -19,6 +19,7 @@ pub mod security;
 mod share;
 mod static_configs;
 pub mod topic;
+pub(crate) mod topic_class;
 mod validator;
 
 pub(crate) use inactive::warn_of_inactive;
@@ -26,6 +27,7 @@ pub use resolver::ConfigResolver;
 pub use share::{ShareDeliveryConfig, ShareOffsetReset};
 pub use static_configs::StaticBrokerConfigs;
 pub use topic::{LATENCY, STORAGE_CLASS, TOPIC_CONFIGS};
+pub(crate) use topic_class::TopicClass;
 use validator::ConfigValidator;
 
 use crate::metadata::Configs;

@@ -16,7 +16,7 @@ const NO_LIMIT: &str = "9223372036854775807";
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
 const LATENCIES: &[&str] = &["normal", "relaxed"];
-const CLASSES: &[&str] = &["regional", "zonal"];
+const CLASSES: &[&str] = &["regional", "zonal", "journal", "auto"];
 const POLICIES: &[&str] = &["compact", "delete"];
 
 #[rustfmt::skip]
@@ -43,7 +43,7 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
     define("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", Long, NO_LIMIT, AtLeast(0), "How far a record's timestamp can be in the past."),
     define("message.timestamp.type", "log.message.timestamp.type", Text, "CreateTime", OneOf(TIMESTAMPS), "Whether records have the producer's timestamp or that of the append."),
     define(LATENCY, LATENCY, Text, "normal", OneOf(LATENCIES), "Relaxed records wait up to a second for an object with other records, which saves requests."),
-    define(STORAGE_CLASS, STORAGE_CLASS, Text, "regional", OneOf(CLASSES), "Whether records are stored in the regional bucket or in a bucket per zone."),
+    define(STORAGE_CLASS, STORAGE_CLASS, Text, "regional", OneOf(CLASSES), "Where records are when they are acknowledged: in the regional bucket, in a bucket per zone, or in the journals of two brokers. `auto` takes the journal while it is cheaper."),
     define("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Double, "0.5", Ratio, "Smallest ratio of uncompacted bytes for compaction."),
     define("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long, "0", AtLeast(0), "Shortest time until a record is compacted."),
     define("min.insync.replicas", "min.insync.replicas", Int, "1", AtLeast(1), "Live replicas that an append with acks=all requires."),
@@ -65,6 +65,7 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
 /// Further configs. The length of [`TOPIC_CONFIGS`] is part of its released type.
 #[rustfmt::skip]
 static ADDED_CONFIGS: &[ConfigDef] = &[
+    define(super::topic_class::EARLY_ACKS, "", Boolean, "false", Any, "Requests with acks=1 are acknowledged before their records are stored, without an offset. A crash loses the last ones."),
     define(STRICT_CONFIG, "", Boolean, "false", Any, "Records and group offsets are acknowledged when the log archive has them, so a restore changes no offset."),
 ];
 

@@ -99,16 +99,22 @@ impl Ingest {
         classes: impl IntoIterator<Item = StorageClass>,
         uploads: mpsc::Sender<SealedBuffer>,
     ) -> Ingest {
+        Ingest::start_with_uploaders(config, classes.into_iter().map(|class| (class, uploads.clone())))
+    }
+
+    pub(crate) fn start_with_uploaders(
+        config: IngestConfig,
+        classes: impl IntoIterator<Item = (StorageClass, mpsc::Sender<SealedBuffer>)>,
+    ) -> Ingest {
         let budget = match config.put_budget {
             Some(budget) => PutTokenBucket::new(budget.per_second, budget.capacity, Instant::now()),
             None => PutTokenBucket::for_free_requests(Instant::now()),
         };
         let budget = Arc::new(Mutex::new(budget));
         let put_share = PutShare(config.put_budget.map(|_| budget.clone()));
-        let upload_slots = Arc::new(Semaphore::new(PARTIAL_UPLOADS_MAX));
-        let start = |class| {
+        let start = |(class, uploads)| {
             let (queue, calls) = mpsc::channel(QUEUE_MAX);
-            let buffer = Buffer::new(class, config, budget.clone(), upload_slots.clone(), uploads.clone());
+            let buffer = Buffer::new(class, config, budget.clone(), uploads);
             tokio::spawn(buffer.run(calls));
             (class, queue)
         };
@@ -154,7 +160,6 @@ struct Buffer {
     byte_rate: (f64, Instant),
     /// Closed when the upload of the previous buffer has ended.
     previous_upload: watch::Receiver<()>,
-    /// For the buffers of all classes.
     upload_slots: Arc<Semaphore>,
     uploads: mpsc::Sender<SealedBuffer>,
 }
@@ -164,7 +169,6 @@ impl Buffer {
         class: StorageClass,
         config: IngestConfig,
         budget: Arc<Mutex<PutTokenBucket>>,
-        upload_slots: Arc<Semaphore>,
         uploads: mpsc::Sender<SealedBuffer>,
     ) -> Buffer {
         Buffer {
@@ -182,7 +186,7 @@ impl Buffer {
             previous_requests: 0,
             byte_rate: (0.0, Instant::now()),
             previous_upload: watch::channel(()).1,
-            upload_slots,
+            upload_slots: Arc::new(Semaphore::new(PARTIAL_UPLOADS_MAX)),
             uploads,
         }
     }
@@ -251,7 +255,7 @@ impl Buffer {
         // Take the token now: otherwise two buffers could be sealed for one token.
         if !self.has_token {
             let is_light = self.is_light();
-            let taken = self.budget().try_take(Instant::now(), is_light);
+            let taken = self.budget().take_in_turn(self.class, Instant::now(), is_light);
             self.has_token = taken;
         }
         let may_seal = self.has_token || self.is_full();

@@ -2,6 +2,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::types::StorageClass;
+
 /// The most uploads that may start in a row while earlier ones are still running.
 const OVERLAPPING_MAX: f64 = 20.0;
 
@@ -32,6 +34,10 @@ pub struct PutTokenBucket {
     reserve: f64,
     overlapping: f64,
     refilled_at: Instant,
+    /// The class that found no token, and gets the next one.
+    waiting: Option<StorageClass>,
+    /// The class for which another one has taken that token.
+    granted: Option<StorageClass>,
 }
 
 impl PutTokenBucket {
@@ -47,6 +53,8 @@ impl PutTokenBucket {
             reserve,
             overlapping: OVERLAPPING_MAX,
             refilled_at: now,
+            waiting: None,
+            granted: None,
         }
     }
 
@@ -86,6 +94,20 @@ impl PutTokenBucket {
             self.overlapping -= 1.0;
         }
         true
+    }
+
+    /// Like [`PutTokenBucket::try_take`]. Classes that wait get the tokens in turn.
+    pub(super) fn take_in_turn(&mut self, class: StorageClass, now: Instant, is_light: bool) -> bool {
+        if self.granted.take_if(|granted| *granted == class).is_some() {
+            return true;
+        }
+        if self.granted.is_none() && self.waiting.is_some_and(|waiting| waiting != class) && self.try_take(now, false) {
+            self.granted = self.waiting.take();
+        }
+        let is_taken = self.try_take(now, is_light);
+        self.waiting =
+            if is_taken { self.waiting.filter(|waiting| *waiting != class) } else { self.waiting.or(Some(class)) };
+        is_taken
     }
 
     /// Takes the fraction of a token that has been refilled, for a request that cannot wait for the rest.
@@ -140,6 +162,18 @@ mod tests {
 
     /// Found by the simulation, where the clock stands still during a task: ingest slept for zero time in an endless
     /// loop.
+    #[test]
+    fn two_waiting_classes_get_equal_parts_whichever_asks_first() {
+        let start = Instant::now();
+        let (mut bucket, mut taken) = (PutTokenBucket::new(10.0, 2.0, start), [0, 0]);
+        for now in (0..10_050).map(|ms| start + Duration::from_millis(ms)) {
+            for class in StorageClass::ALL {
+                taken[class as usize] += u32::from(bucket.take_in_turn(class, now, false));
+            }
+        }
+        assert_eq!(taken, [51, 51]);
+    }
+
     #[test]
     fn the_time_until_a_token_is_never_zero_without_a_token() {
         let start = Instant::now();

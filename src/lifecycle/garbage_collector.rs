@@ -87,19 +87,22 @@ pub(super) struct Cycle {
 }
 
 impl Cycle {
+    fn is_settled(&self, object: &ObjectId) -> bool {
+        self.settled.get(&object.broker).is_some_and(|s| (object.epoch, object.sequence) < *s)
+    }
+
     /// Whether the object existed when this cycle collected the references, and had none.
     fn is_unreferenced(&self, object: &ObjectId, listed: &ListedObject) -> bool {
-        let is_settled = || self.settled.get(&object.broker).is_some_and(|s| (object.epoch, object.sequence) < *s);
         listed.last_modified < self.started
-            && (object.kind == ObjectKind::Compacted || is_settled())
+            && (object.kind == ObjectKind::Compacted || self.is_settled(object))
             && !self.referenced.contains(object)
     }
 
-    /// Referenced objects that should have been in the listing. A compacted object is referenced before its upload.
+    /// Referenced objects that should have been in the listing. Compacted objects and segments are referenced before their upload.
     fn unlisted(&self, previous: &Cycle) -> impl Iterator<Item = ObjectId> {
         let have_uploads_ended = previous.started + UPLOAD_TIME_MAX < self.started;
         let unlisted = self.referenced.without(&self.listed).filter(move |object| {
-            object.kind == ObjectKind::WriteAhead
+            object.kind == ObjectKind::WriteAhead && (!object.is_segment() || previous.is_settled(object))
                 || previous.listed.contains(object)
                 || have_uploads_ended && previous.referenced.contains(object)
         });

@@ -22,6 +22,8 @@ pub struct RootStateMachine {
     state: RwLock<Arc<RootState>>,
     /// Of the last entry in the state. Written under its lock.
     index: AtomicU64,
+    /// Of the last entry that may have changed a serving broker. Also written under that lock.
+    serving_index: AtomicU64,
 }
 
 impl RootStateMachine {
@@ -33,6 +35,12 @@ impl RootStateMachine {
     pub(crate) fn applied(&self) -> (u64, Arc<RootState>) {
         let state = self.state.read().expect("no writer panics");
         (self.index.load(Relaxed), state.clone())
+    }
+
+    /// The state, and the index since which it has had the same serving brokers.
+    pub(crate) fn serving(&self) -> (u64, Arc<RootState>) {
+        let state = self.state.read().expect("no writer panics");
+        (self.serving_index.load(Relaxed), state.clone())
     }
 
     /// # Errors
@@ -71,6 +79,15 @@ impl StateMachine for RootStateMachine {
     fn apply(&self, at: LogPosition, payload: Bytes) -> Result<RootResponse, StateMachineError> {
         let entry = RootEntry::decode(&payload).map_err(|e| StateMachineError(e.to_string()))?;
         let mut state = self.state.write().expect("no writer panics");
+        if let RootEntry::SetServing { .. }
+        | RootEntry::RegisterBroker(_)
+        | RootEntry::SetBrokerReady { .. }
+        | RootEntry::SetBrokerAlive { .. }
+        | RootEntry::DeregisterBroker { .. }
+        | RootEntry::RemoveBroker { .. } = entry
+        {
+            self.serving_index.store(at.index, Relaxed);
+        }
         let response = Arc::make_mut(&mut state).apply(entry);
         self.index.store(at.index, Relaxed);
         check_format_level(&state)?;
@@ -92,6 +109,7 @@ impl StateMachine for RootStateMachine {
         check_format_level(&state)?;
         let mut current = self.state.write().expect("no writer panics");
         *current = Arc::new(state);
+        self.serving_index.store(at.index, Relaxed);
         self.index.store(at.index, Relaxed);
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Accepts the batches of a Produce request, and waits for their commit results.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,24 +8,25 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use crate::batch::{ValidBatch, validate};
-use crate::commit::{CommitError, CommitResultReceiver, CommitResultSender, InFlightGuard, SlotError};
-use crate::ingest::{IngestCall, RELAXED_WAIT_MAX};
+use crate::commit::{CommitError, SlotError};
+use crate::dynamic_config::TopicClass;
+use crate::ingest::RELAXED_WAIT_MAX;
 use crate::metadata::{Topic, is_internal};
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::failure::ProduceFailure;
 use crate::produce::recompress::{RecompressError, RecompressionMemory};
 use crate::produce::response::{PartitionProduceResult, TopicProduceResult};
+use crate::produce::submit::PendingResults;
 use crate::produce::topic_config::TopicProduceConfig;
-use crate::produce::verify::{TransactionMembership, TransactionMemberships, is_transaction_denied};
-use crate::produce::{ProduceFrame, ProduceService, error_codes};
+use crate::produce::verify::is_transaction_denied;
+use crate::produce::{ProduceFrame, ProduceService, ProducingClient, error_codes};
 use crate::protocol::produce::{ProducePartition, ProduceRequest};
 use crate::protocol::{ErrorCode, TopicRef};
 use crate::runtime::now_ms;
 use crate::security::{Operation, Permissions};
-use crate::server::ClientMeter;
 use crate::shard::{CommitResult, Slot};
-use crate::types::{MemoryPermit, Offset, Partition, ShardId, StorageClass};
-use crate::upload::{PendingBatch, producer_sequence};
+use crate::types::{MemoryPermit, Offset, Partition, ShardId};
+use crate::upload::producer_sequence;
 
 /// The shortest wait for commit results. Applies if the timeout of the request is shorter, for example zero. Batches of
 /// relaxed topics may wait for a second before they are stored.
@@ -33,8 +34,7 @@ pub(super) const TIMEOUT_MIN: Duration = RELAXED_WAIT_MAX.saturating_add(Duratio
 
 /// State of one request while its partitions are validated.
 struct ValidationState {
-    /// The request has acks = -1, so `min.insync.replicas` applies.
-    all_acks: bool,
+    acks: i16,
     /// Shards that did not return the slot of a partition.
     unavailable_shards: HashSet<ShardId>,
     recompressed: RecompressionMemory,
@@ -42,8 +42,10 @@ struct ValidationState {
 
 /// The batches of one partition, after all checks have passed.
 pub(super) struct AcceptedPartition {
-    storage_class: StorageClass,
-    is_relaxed: bool,
+    pub class: TopicClass,
+    pub is_relaxed: bool,
+    /// The response need not wait for these batches.
+    pub is_early: bool,
     pub shard: ShardId,
     pub slot: Slot,
     pub partition: Partition,
@@ -57,13 +59,6 @@ pub(super) struct AcceptedTopic {
     partitions: Vec<(i32, Result<PendingResults, ProduceFailure>)>,
 }
 
-/// The outstanding commit results of one partition.
-struct PendingResults {
-    receivers: Vec<CommitResultReceiver>,
-    /// See [`TransactionMembership::unverified`].
-    unverified: bool,
-}
-
 impl ProduceService {
     /// Validates every partition, and submits all valid batches to ingest in the order of the request, with one call
     /// per storage class.
@@ -72,12 +67,12 @@ impl ProduceService {
         version: i16,
         request: ProduceRequest,
         frame: ProduceFrame,
-        permissions: &Permissions,
-        client: &ClientMeter,
+        client: ProducingClient<'_>,
     ) -> Vec<AcceptedTopic> {
+        let permissions = client.permissions;
         let in_flight = self.in_flight.enter();
         let mut validation = ValidationState {
-            all_acks: request.acks == -1,
+            acks: request.acks,
             unavailable_shards: HashSet::new(),
             recompressed: RecompressionMemory::default(),
         };
@@ -94,7 +89,7 @@ impl ProduceService {
             };
             if let Ok((resolved, _)) = &resolved {
                 let records = topic.partitions.iter().map(|partition| partition.records.len());
-                client.add_received(resolved.id, records.sum());
+                client.meter.add_received(resolved.id, records.sum());
             }
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
@@ -116,7 +111,9 @@ impl ProduceService {
             Some(recompressed) => Arc::new((frame.memory.clone(), recompressed)),
             None => frame.memory.clone(),
         };
-        let mut submission = IngestSubmission { in_flight, memory, calls: BTreeMap::new() };
+        let partitions =
+            validated.iter_mut().flat_map(|(_, _, partitions)| partitions).map(|(_, partition)| partition).collect();
+        let mut submission = self.begin_submission(client, partitions, in_flight, memory).await;
         let mut accepted = Vec::with_capacity(validated.len());
         for (topic, strict, partitions) in validated {
             let partitions = partitions.into_iter().map(|(index, partition)| {
@@ -126,15 +123,7 @@ impl ProduceService {
             let partitions = partitions.collect();
             accepted.push(AcceptedTopic { topic, strict, partitions });
         }
-        for (storage_class, mut call) in submission.calls {
-            if !is_recompressed {
-                frame.share_with_object(&mut call.batches);
-            }
-            RequestTrace::end_current_stage(ProduceStage::Admit);
-            call.trace = RequestTrace::current();
-            // During shutdown the batches are dropped, and their result receivers fail.
-            let _ = self.ingest.submit(storage_class, call).await;
-        }
+        self.submit(submission, (!is_recompressed).then_some(&frame)).await;
         accepted
     }
 
@@ -164,7 +153,7 @@ impl ProduceService {
         if is_internal(&topic.name) {
             return Err(ErrorCode::InvalidTopic.into());
         }
-        if !self.ingest.accepts(config.storage_class) {
+        if !self.ingest.accepts(config.class.bucket()) {
             // Retriable: another broker may have a store of this class.
             return Err(ErrorCode::KafkaStorageError.into());
         }
@@ -185,7 +174,7 @@ impl ProduceService {
         let partition = Partition { topic: topic.id, index };
         let shard = topic.placement[index as usize];
         let min_insync_replicas = config.min_insync_replicas;
-        if validation.all_acks && min_insync_replicas > 1 && !self.has_live_voters(shard, min_insync_replicas) {
+        if validation.acks == -1 && min_insync_replicas > 1 && !self.has_live_voters(shard, min_insync_replicas) {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
         if self.lanes.is_stalled(shard) || validation.unavailable_shards.contains(&shard) {
@@ -197,8 +186,18 @@ impl ProduceService {
             error_codes::slot_error_code(e)
         })?;
         batches.iter().try_for_each(|batch| self.check_sequence(partition, batch))?;
-        let (storage_class, is_relaxed) = (config.storage_class, config.is_relaxed);
-        Ok(AcceptedPartition { storage_class, is_relaxed, shard, slot, partition, batches })
+        let is_early = config.acknowledges_early
+            && validation.acks == 1
+            && batches.iter().all(|batch| producer_sequence(batch).is_none());
+        Ok(AcceptedPartition {
+            class: config.class,
+            is_relaxed: config.is_relaxed,
+            is_early,
+            shard,
+            slot,
+            partition,
+            batches,
+        })
     }
 
     /// Validates the batches, and recompresses them if the topic requires another codec.
@@ -256,46 +255,6 @@ impl ProduceService {
     }
 }
 
-/// The batches of one request that go to ingest, by storage class.
-struct IngestSubmission {
-    in_flight: InFlightGuard,
-    memory: MemoryPermit,
-    calls: BTreeMap<StorageClass, IngestCall>,
-}
-
-impl IngestSubmission {
-    /// Adds the batches of a partition, each with its transaction.
-    fn add(
-        &mut self,
-        accepted: AcceptedPartition,
-        memberships: &TransactionMemberships,
-    ) -> Result<PendingResults, ErrorCode> {
-        let AcceptedPartition { storage_class, is_relaxed, shard, slot, partition, batches } = accepted;
-        let membership_of = |batch: &ValidBatch| {
-            if !batch.header().attributes.is_transactional() {
-                return Ok(None);
-            }
-            memberships.get(&(batch.header().producer, partition)).copied().transpose()
-        };
-        let memberships: Vec<Option<TransactionMembership>> =
-            batches.iter().map(membership_of).collect::<Result<_, ErrorCode>>()?;
-        let unverified = memberships.iter().flatten().any(|membership| membership.unverified);
-        let call = self.calls.entry(storage_class).or_default();
-        call.is_urgent |= !is_relaxed;
-        let mut receivers = Vec::with_capacity(batches.len());
-        for (batch, membership) in batches.into_iter().zip(memberships) {
-            let (result_sender, receiver) = CommitResultSender::channel(&self.in_flight);
-            let transaction = membership.map(|membership| membership.transaction);
-            let memory = self.memory.clone();
-            let pending =
-                PendingBatch { shard, slot, partition, batch, transaction, result_sender, memory, spare_bytes: None };
-            call.batches.push(pending);
-            receivers.push(receiver);
-        }
-        Ok(PendingResults { receivers, unverified })
-    }
-}
-
 /// The result of a partition: the offset of its first batch, or the first error.
 async fn partition_result(
     index: i32,
@@ -335,6 +294,7 @@ async fn partition_result(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commit::CommitResultSender;
     use crate::commit::InFlightBarrier;
 
     #[tokio::test(start_paused = true)]

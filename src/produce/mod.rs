@@ -3,8 +3,8 @@
 //! - **In**: a Produce request of versions 3 to 13.
 //! - **Out**: valid batches to ingest; one result per partition to the client.
 //! - **Promises**: every batch is validated before it is stored (ingest accepts only
-//!   [`ValidBatch`](crate::batch::ValidBatch)). `acks=1` means the same as `acks=all`: the batch is durable in the
-//!   object store and its shard has applied the pointer. Only applied batches are acknowledged. A transactional batch
+//!   [`ValidBatch`](crate::batch::ValidBatch)). `acks=1` means the same as `acks=all`: the batch is durable, and
+//!   its shard has applied the pointer. Only topics with `milepost.acks.early` acknowledge before that. A transactional batch
 //!   is accepted after its transaction was verified ([`VerifyTransaction`]). A batch of a strict topic is acknowledged
 //!   when the log archive has its offset.
 //! - **Never**: decodes records, unless a topic config requires it; waits for a shard leader before it stores the
@@ -13,12 +13,16 @@
 //!   that wait for the log archive.
 
 mod accept;
+mod auto_class;
+mod early;
 pub(crate) mod error_codes;
 mod failure;
 mod frame;
 mod recompress;
 mod response;
+mod routes;
 mod strict;
+mod submit;
 mod topic_config;
 mod verify;
 
@@ -32,15 +36,17 @@ use tokio::time::Instant;
 use crate::batch::BufList;
 use crate::commit::{CommitLanes, InFlightBarrier, SlotResolver, TxnMarkerClient};
 use crate::ingest::Ingest;
-use crate::metadata::Cluster;
+use crate::metadata::{Cluster, RootState};
 use crate::protocol::{ErrorCode, ProtocolError, produce};
 use crate::replica::LocalShards;
 use crate::security::Permissions;
 use crate::server::ClientMeter;
 use crate::upload::FailedSequences;
 
+pub(crate) use early::EarlyAcks;
 pub use frame::ProduceFrame;
 pub use recompress::Recompressor;
+pub(crate) use routes::{ClassStatus, Routes};
 pub(crate) use strict::StrictMemory;
 pub use topic_config::TopicProduceConfigs;
 pub use verify::VerifyTransaction;
@@ -61,9 +67,18 @@ pub struct ProduceService {
     pub topic_configs: TopicProduceConfigs,
     pub recompressor: Recompressor,
     pub(crate) strict_memory: StrictMemory,
+    pub(crate) routes: Routes,
+    pub(crate) early: Arc<EarlyAcks>,
     pub shards: Arc<LocalShards>,
     pub verifier: Arc<dyn VerifyTransaction>,
     pub txn_markers: TxnMarkerClient,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct ProducingClient<'a> {
+    pub permissions: &'a Permissions,
+    pub meter: &'a ClientMeter,
+    pub zone: &'a (dyn Fn(&RootState) -> Option<String> + Sync),
 }
 
 /// The outcome of a Produce request.
@@ -89,13 +104,25 @@ impl ProduceService {
         permissions: &Permissions,
         client: &ClientMeter,
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
+        self.start_for(ProducingClient { permissions, meter: client, zone: &|_| None }, version, body, frame).await
+    }
+
+    pub(crate) async fn start_for(
+        self: &Arc<Self>,
+        client: ProducingClient<'_>,
+        version: i16,
+        body: Bytes,
+        frame: ProduceFrame,
+    ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         let request = produce::decode(version, body, &produce::ProduceLimits::default())?;
         let acks = request.acks;
+        let in_window = client.meter.window.enter(&request);
         let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).clamp(accept::TIMEOUT_MIN, TIMEOUT_MAX);
         let memory = frame.memory.clone();
-        let accepted = self.accept_request(version, request, frame, permissions, client).await;
+        let accepted = self.accept_request(version, request, frame, client).await;
         let this = self.clone();
         Ok(Box::pin(async move {
+            let _in_window = in_window;
             let deadline = Instant::now() + timeout;
             let mut topics = this.commit_results(accepted, deadline).await;
             // Other producers need this memory while the archive is stalled.

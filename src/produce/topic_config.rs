@@ -2,9 +2,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use crate::batch::{BatchRules, Codec, Compression, records};
-use crate::dynamic_config::{ConfigResolver, LATENCY, STORAGE_CLASS, StaticBrokerConfigs, split_list};
+use crate::dynamic_config::{ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, split_list, topic_class};
 use crate::metadata::{RootState, Topic};
-use crate::types::{BrokerId, StorageClass, Timestamp, TopicId};
+use crate::types::{BrokerId, Timestamp, TopicId};
 
 /// First Produce version that allows zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
@@ -16,7 +16,9 @@ pub(super) struct TopicProduceConfig {
     /// The limits for timestamps, relative to the time of the request.
     before_max_ms: Timestamp,
     after_max_ms: Timestamp,
-    pub storage_class: StorageClass,
+    pub class: TopicClass,
+    /// Requests with `acks=1` do not wait for the store.
+    pub acknowledges_early: bool,
     /// The batches wait for an object with others.
     pub is_relaxed: bool,
     /// The response waits for the log archive.
@@ -81,7 +83,8 @@ impl TopicProduceConfig {
             },
             before_max_ms: number("message.timestamp.before.max.ms"),
             after_max_ms: number("message.timestamp.after.max.ms"),
-            storage_class: StorageClass::from_name(text(STORAGE_CLASS)).unwrap_or(StorageClass::Regional),
+            class: TopicClass::of(&topic.configs, resolver),
+            acknowledges_early: topic_class::acknowledges_early(&topic.configs, resolver),
             is_relaxed: text(LATENCY) == "relaxed",
             is_strict: topic.is_strict(),
             min_insync_replicas: size("min.insync.replicas"),

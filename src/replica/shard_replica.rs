@@ -42,7 +42,7 @@ impl IncomingEntry {
         let first = parts.next()?;
         let last = parts.next_back().unwrap_or(first);
         let len: u64 = last.batches.iter().map(|batch| u64::from(batch.len)).sum();
-        Some((append.object, (first.start..last.start.saturating_add(len)).into()))
+        Some((append.object.stored(), (first.start..last.start.saturating_add(len)).into()))
     }
 }
 

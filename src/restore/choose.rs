@@ -128,7 +128,8 @@ impl Restore<'_> {
                 rebuilt => {
                     let Rebuilt { phase, report, .. } = rebuilt?;
                     readable = readable.max(Some((phase == ArchivePhase::Restorable, id)));
-                    phase == ArchivePhase::Restorable && (!is_copy || report.objects_missing == 0)
+                    phase == ArchivePhase::Restorable
+                        && (!is_copy || report.objects_missing == 0 && report.lost.is_empty())
                 }
             };
             if is_usable { high = position } else { low = position + 1 }

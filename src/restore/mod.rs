@@ -15,6 +15,8 @@
 mod automatic;
 mod brokers;
 mod choose;
+mod gaps;
+mod journal;
 mod objects;
 mod point;
 mod rebuild;

@@ -8,6 +8,7 @@ use futures::{StreamExt, stream};
 
 use crate::fetch::{Block, check_block, split_extent};
 use crate::restore::Restore;
+use crate::restore::journal::is_lost;
 use crate::shard::{BatchPointer, ShardState};
 use crate::storage::store_requests::{retried, visit_listed};
 use crate::storage::{ObjectName, StorageError, buckets_of_key};
@@ -85,6 +86,9 @@ impl Restore<'_> {
         for partition in state.partitions() {
             for pointer in partition.pointers.from_offset(partition.log_start_offset).filter(|p| p.control.is_none()) {
                 references.all.insert(pointer.object);
+                if is_lost(state, listing, &pointer) {
+                    continue;
+                }
                 if listing.get(&pointer.object).is_none_or(|stored| stored.len < pointer.byte_range().end()) {
                     references.missing.insert(pointer.object);
                 } else if is_deep {

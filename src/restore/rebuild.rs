@@ -1,32 +1,27 @@
 //! Builds the first state of the next incarnation from one restore point, a shard at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use milepost_raft::RaftNode;
-use tokio::time::Instant;
 
 use crate::archive::{ArchiveObject, Manifest, Segment, ShardLog};
-use crate::batch::offset_gap;
 use crate::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
 use crate::restore::brokers::FormerBrokers;
+use crate::restore::gaps::EmptyRanges;
+use crate::restore::journal::{JournalLosses, summarize};
 use crate::restore::objects::{Listing, References};
 use crate::restore::point::RestorePoint;
 use crate::restore::tail::{Tail, TailReader};
 use crate::restore::{PartitionGap, Restore, RestoreReport};
 use crate::runtime::now_ms;
-use crate::shard::{OffsetGap, RestoredPartition, ShardRestore, ShardState, invariants};
-use crate::simulated::limit;
-use crate::storage::layout::{ObjectBuilder, SectionContents};
-use crate::storage::{Durable, StorageError};
-use crate::types::{LeaderEpoch, ObjectId, Offset, Partition, ShardId};
+use crate::shard::{RestoredPartition, ShardRestore, ShardState, invariants};
+use crate::storage::StorageError;
+use crate::types::{LeaderEpoch, Offset, Partition, ShardId};
 
 /// Elections that a shard may have had after its last archived entry.
 const UNARCHIVED_TERMS: u64 = 1 << 16;
 /// Offsets that a partition may have assigned to records of which the bucket has no trace.
 const OFFSET_GAP: u64 = 1 << 30;
-const GAPS_PER_OBJECT: usize = 50_000;
-const PUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {
@@ -180,8 +175,11 @@ impl Rebuilder<'_> {
             self.result.report.add_loss(format!("{} of the tail is missing or damaged", restore.paths.key(*object)));
         }
         let is_exact = plan.is_exact && tail.unreadable.is_empty();
-        let gaps = self.gap_lengths(&state, &tail, is_exact);
-        let gaps = self.store_gaps(shard, &gaps).await?;
+        let Rebuilt { root, report, .. } = &mut self.result;
+        let JournalLosses { lost, uncertain } = JournalLosses::find(root, &state, plan.listing, &tail, report);
+        let gaps = self.gap_ranges(&state, &tail, is_exact, &uncertain);
+        let gaps = restore.store_gaps(shard, gaps, plan.survivors.is_some()).await?;
+        let lost = restore.store_gaps(shard, lost, plan.survivors.is_some()).await?;
         self.open_transactions.extend(state.open_transactions());
         let changes = ShardRestore {
             time: now_ms(),
@@ -189,7 +187,9 @@ impl Rebuilder<'_> {
             broker_epoch: restore.next.incarnation.first_epoch(),
             commits: &self.commits,
             is_exact,
-            gaps,
+            uncertain,
+            lost,
+            gaps: gaps.into_iter().filter_map(|(partition, of)| Some((partition, of.into_values().next()?))).collect(),
             tails: tail.batches,
         };
         let appended = state.restore(&changes, || self.result.root.issue_producer_id());
@@ -204,67 +204,46 @@ impl Rebuilder<'_> {
         Ok(state)
     }
 
-    /// The partitions that need a gap, in the order of their ids.
-    fn gap_lengths(&mut self, state: &ShardState, tail: &Tail, is_exact: bool) -> Vec<(Partition, i64)> {
+    /// The partitions that need a gap.
+    fn gap_ranges(
+        &mut self,
+        state: &ShardState,
+        tail: &Tail,
+        is_exact: bool,
+        uncertain: &BTreeSet<Partition>,
+    ) -> EmptyRanges {
         let Restore { bucket, next, options, .. } = self.restore;
         // Each incarnation since this point may have continued the partition, behind a gap of its own.
         let incarnations = i64::from(next.incarnation.0 - bucket.incarnation.0);
-        let unknown = if is_exact { 0 } else { options.offset_gap.unwrap_or(OFFSET_GAP) as i64 * incarnations };
+        let unknown = options.offset_gap.unwrap_or(OFFSET_GAP) as i64 * incarnations;
         let Rebuilt { root, report, ends, .. } = &mut self.result;
-        let mut gaps = Vec::new();
+        let mut gaps = EmptyRanges::new();
         for partition in state.partitions() {
             let (id, start) = (partition.id, partition.high_watermark);
             let Some(topic) = root.topic(id.topic).filter(|topic| !is_internal(&topic.name)) else { continue };
             let known = partition.unarchived_offsets(tail.batches.get(&id).map_or(&[], Vec::as_slice));
             let newer = self.plan.newer.and_then(|newer| newer.ends.get(&id)).filter(|end| **end >= start);
+            let unknown = if is_exact && !uncertain.contains(&id) { 0 } else { unknown };
             let end = newer.copied().unwrap_or(start + known + unknown);
             // The partitions of a deleted topic may have been removed, and created again by this restore.
             if !topic.deleting || start > Offset(0) {
                 ends.insert(id, end);
             }
+            let gap = || PartitionGap {
+                topic: topic.name.clone(),
+                partition: id.index,
+                first_offset: start.0,
+                end_offset: end.0,
+            };
+            if uncertain.contains(&id) && self.plan.newer.is_none() {
+                report.uncertain.push(gap());
+            }
             if end > start {
-                gaps.push((id, end - start));
-                let topic = topic.name.clone();
-                report.gaps.push(PartitionGap { topic, partition: id.index, first_offset: start.0, end_offset: end.0 });
+                gaps.entry(id).or_default().push(start..end);
+                report.gaps.push(gap());
             }
         }
-        gaps.sort_unstable();
         gaps
-    }
-
-    /// Writes the empty batches of the gaps as write-ahead objects.
-    async fn store_gaps(
-        &self,
-        shard: ShardId,
-        lengths: &[(Partition, i64)],
-    ) -> Result<BTreeMap<Partition, OffsetGap>, StorageError> {
-        let Restore { bucket, next, paths, .. } = self.restore;
-        let mut gaps = BTreeMap::new();
-        for lengths in lengths.chunks(limit("gaps per object", GAPS_PER_OBJECT, 1..=3)) {
-            let (epoch, sequence) = (next.incarnation.restore_epoch(), rand::random::<u64>() >> 16);
-            let object = ObjectId { epoch, sequence, attempt: 1, ..ObjectId::default() };
-            let mut builder = ObjectBuilder::new();
-            for &(partition, offsets) in lengths {
-                let (slices, start) = (offset_gap(offsets), builder.bytes());
-                let batch_count = slices.len() as u32;
-                let section = SectionContents {
-                    shard,
-                    partition,
-                    slices,
-                    crc32c: None,
-                    batch_count,
-                    record_count: 0,
-                    min_timestamp: -1,
-                    max_timestamp: -1,
-                };
-                builder.push(section).map_err(|e| StorageError::refused("restore", e))?;
-                gaps.insert(partition, OffsetGap { object, range: (start..builder.bytes()).into(), offsets });
-            }
-            if self.plan.survivors.is_some() {
-                Durable::put(&*bucket.store, paths, object, builder.finish().0, Instant::now() + PUT_TIMEOUT).await?;
-            }
-        }
-        Ok(gaps)
     }
 
     fn complete_report(&mut self) {
@@ -277,6 +256,7 @@ impl Rebuilder<'_> {
             (self.references.all.len(), self.references.missing.len());
         report.transactions_committed = self.open_transactions.intersection(&self.commits).count();
         report.transactions_aborted = self.open_transactions.len() - report.transactions_committed;
+        summarize(report, self.restore.options.execute);
         for object in &self.references.missing {
             report
                 .add_loss(format!("{} is missing or damaged (see `milepost repair`)", self.restore.paths.key(*object)));

@@ -34,6 +34,10 @@ pub struct RestoreReport {
     /// Shards that a broker had a later state of than the archive.
     pub shards_from_brokers: usize,
     pub gaps: Vec<PartitionGap>,
+    /// The records at these offsets were only in journals.
+    pub lost: Vec<PartitionGap>,
+    /// Journals may have had records with these offsets, of which the bucket has no trace.
+    pub uncertain: Vec<PartitionGap>,
     /// The first of the reasons why acknowledged data may be missing.
     pub losses: Vec<String>,
     pub warnings: Vec<String>,
@@ -87,6 +91,9 @@ impl fmt::Display for RestoreReport {
             )?;
             if self.shards_from_brokers > 0 {
                 writeln!(f, "survivors     {} shards are taken from running brokers", self.shards_from_brokers)?;
+            }
+            for PartitionGap { topic, partition, first_offset, end_offset } in &self.lost {
+                writeln!(f, "journal       {topic}-{partition} lacks offsets {first_offset} to {}", end_offset - 1)?;
             }
             self.warnings.iter().try_for_each(|warning| writeln!(f, "warning       {warning}"))?;
             self.losses.iter().try_for_each(|loss| writeln!(f, "loss          {loss}"))?;

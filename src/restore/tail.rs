@@ -11,8 +11,8 @@ use crate::restore::Restore;
 use crate::restore::objects::{CONCURRENT_READS, Listing, slice};
 use crate::shard::{BatchMetadata, ShardState, TailBatch};
 use crate::storage::StorageError;
-use crate::storage::layout::{Footer, LayoutError};
-use crate::types::{ByteRange, ObjectId, ObjectKind, Partition, ShardId, Timestamp};
+use crate::storage::layout::{Footer, LayoutError, segment};
+use crate::types::{ByteRange, ObjectId, ObjectKind, Partition, ShardId, Stream, Timestamp};
 use crate::upload::producer_sequence;
 
 /// Enough for the footer of 2,000 partitions.
@@ -25,6 +25,8 @@ pub(super) struct Tail {
     pub batches: BTreeMap<Partition, Vec<TailBatch>>,
     /// These may have more batches of the shard.
     pub unreadable: Vec<ObjectId>,
+    /// The partitions with a held batch that was only in journals.
+    pub in_lost_segments: BTreeSet<Partition>,
 }
 
 pub(super) struct TailReader<'a> {
@@ -48,9 +50,19 @@ impl<'a> TailReader<'a> {
         let ids = listing.keys().copied().filter(|id| id.kind == ObjectKind::WriteAhead && epochs.contains(&id.epoch));
         let mut objects = Vec::new();
         for of_broker in ids.collect::<Vec<_>>().chunk_by(|a, b| a.broker == b.broker) {
+            let first_time =
+                |attempts: &[ObjectId]| attempts.iter().map(|id| listing[id].time).min().unwrap_or(UNIX_EPOCH);
+            let by_sequence = of_broker.chunk_by(|a, b| (a.epoch, a.sequence) == (b.epoch, b.sequence));
+            let mut timed: Vec<_> = by_sequence.map(|attempts| (first_time(attempts), attempts)).collect();
+            // A segment may be stored long after it was written, which must not delay the later objects.
+            for next in (1..timed.len()).rev() {
+                if timed[next - 1].1[0].is_segment() {
+                    timed[next - 1].0 = timed[next - 1].0.min(timed[next].0);
+                }
+            }
             let mut time = UNIX_EPOCH;
-            for attempts in of_broker.chunk_by(|a, b| (a.epoch, a.sequence) == (b.epoch, b.sequence)) {
-                time = time.max(attempts.iter().map(|id| listing[id].time).min().unwrap_or(time));
+            for (stored, attempts) in timed {
+                time = time.max(stored);
                 objects.push((time, attempts.to_vec()));
             }
         }
@@ -68,17 +80,29 @@ impl<'a> TailReader<'a> {
         for (partition, object, range) in held_batches(state) {
             match restore.read_intact(object, range, |bytes| parse_batches(object, range.start, bytes)).await? {
                 Some(batches) => tail.batches.entry(partition).or_default().extend(batches),
+                None if state.may_be_in_journal(object) && !listing.contains_key(&object) => {
+                    _ = tail.in_lost_segments.insert(partition)
+                }
                 None => tail.unreadable.push(object),
             }
         }
+        let last_commit = |id: ObjectId| if id.is_segment() { id.chunk(Stream::CHUNKS_MAX - 1) } else { id };
         let may_have_batches =
-            |id| state.may_append(id) && self.shards_of.get(&id).is_none_or(|all| all.contains(&shard));
+            |id| state.may_append(last_commit(id)) && self.shards_of.get(&id).is_none_or(|all| all.contains(&shard));
         let candidates: Vec<Vec<ObjectId>> =
             self.objects.iter().filter(|ids| may_have_batches(ids[0])).cloned().collect();
         let mut left = candidates.len();
         let reads = stream::iter(candidates).map(|attempts| async move {
             for &id in &attempts {
-                if let Some(batches) = read_object(restore, id, listing[&id].len, shard).await? {
+                let len = listing[&id].len;
+                let batches = if id.is_segment() {
+                    restore
+                        .read_intact(id, ByteRange::new(0, len), |bytes| parse_segment(id, &bytes, shard, state))
+                        .await?
+                } else {
+                    read_object(restore, id, len, shard).await?
+                };
+                if let Some(batches) = batches {
                     return Ok((attempts[0], Some(batches)));
                 }
             }
@@ -105,7 +129,7 @@ impl<'a> TailReader<'a> {
 fn held_batches(state: &ShardState) -> Vec<(Partition, ObjectId, ByteRange)> {
     let held = state.partitions().flat_map(|partition| {
         let held = partition.producers().flat_map(|(_, producer)| &producer.held_batches);
-        held.map(|held| (partition.id, held.object_id(), ByteRange::new(held.start, held.len.into())))
+        held.map(|held| (partition.id, held.object_id().stored(), ByteRange::new(held.start, held.len.into())))
     });
     held.collect()
 }
@@ -140,6 +164,16 @@ async fn read_object(
         sections.iter().map(|section| Some((section.partition, parse_section(section.range)?))).collect()
     };
     Ok(restore.read_intact(id, range, parse).await?.map(|batches| (batches, shards)))
+}
+
+/// The state may have the first chunks already.
+fn parse_segment(id: ObjectId, bytes: &Bytes, shard: ShardId, state: &ShardState) -> Option<ObjectBatches> {
+    let chunks = segment::chunks(bytes).ok()?;
+    let new = (0..).zip(&chunks).filter(|(number, _)| state.may_append(id.chunk(*number)));
+    let sections = new.flat_map(|(_, sections)| sections).filter(|section| section.shard == shard);
+    let batches =
+        sections.map(|of| Some((of.partition, parse_batches(id, of.range.start, slice(bytes, 0, of.range))?)));
+    Some((batches.collect::<Option<_>>()?, chunks.iter().flatten().map(|section| section.shard).collect()))
 }
 
 fn parse_batches(object: ObjectId, mut end: u64, bytes: Bytes) -> Option<Vec<TailBatch>> {

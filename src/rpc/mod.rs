@@ -130,6 +130,18 @@ request_kinds! {
     ARCHIVE_STATUS = 36, "archive_status", BrokersAndReaders, FormatLevel::SECOND;
     /// Makes a broker write a compacted object for the leader of a shard. Returns the ranges of its extents.
     COMPACT = 37, "compact", Brokers, FormatLevel::SECOND;
+    /// A chunk for the backup of a journal. Returns when it is synced. Never repeated.
+    JOURNAL_APPEND = 38, "journal_append", Brokers, FormatLevel::SECOND;
+    /// Returns a range of a segment, if the broker's journal has it.
+    JOURNAL_READ = 39, "journal_read", Brokers, FormatLevel::SECOND;
+    /// Makes a writer close a segment. Returns when the bucket has it.
+    JOURNAL_FLUSH = 40, "journal_flush", Brokers, FormatLevel::SECOND;
+    /// Tells the backup that the bucket has a segment.
+    JOURNAL_RELEASE = 41, "journal_release", Brokers, FormatLevel::SECOND;
+    /// Returns when the bucket has the segments of an open transaction in a shard.
+    STORE_TRANSACTION = 42, "store_transaction", Brokers, FormatLevel::SECOND;
+    /// Returns when the early batches that a broker accepted before an index of the root shard have their results.
+    DRAIN_EARLY = 43, "drain_early", Brokers, FormatLevel::SECOND;
     /// Acquires, acknowledges and releases records for members of share groups.
     SHARE_GROUP = 46, "share_group", Brokers;
     /// Returns its body.

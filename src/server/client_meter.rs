@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milepost_raft::{SocketMeter, WireBytes};
 
+use crate::server::producer_window::ProducerWindow;
 use crate::server::redirects::Redirects;
 use crate::types::{Offset, Partition, TopicId};
 
@@ -33,6 +34,7 @@ pub struct ClientMeter {
     pub address: IpAddr,
     pub listener: Arc<str>,
     pub(super) socket: Arc<SocketMeter>,
+    pub(crate) window: ProducerWindow,
     client_id: OnceLock<Box<str>>,
     rack: OnceLock<Box<str>>,
     topics: Mutex<BTreeMap<TopicId, RecordBytes>>,
@@ -46,6 +48,7 @@ impl ClientMeter {
             address: address.to_canonical(),
             listener,
             socket: Arc::default(),
+            window: ProducerWindow::default(),
             client_id: OnceLock::new(),
             rack: OnceLock::new(),
             topics: Mutex::default(),

@@ -49,6 +49,7 @@ mod listener;
 mod memory;
 mod memory_pool;
 mod metrics;
+mod producer_window;
 mod redirects;
 pub(crate) mod request_reader;
 mod response_writer;
@@ -82,6 +83,7 @@ pub use client_meter::{ActiveClients, ClientMeter, ClientTraffic, RecordBytes};
 pub use jwks::{Jwks, JwksError};
 pub use listener::{KafkaServer, ListenerSecurity};
 pub use metrics::ServerMetrics;
+pub(crate) use producer_window::{WindowCause, WindowLimit};
 pub use sasl_gate::SaslGate;
 pub use sasl_policy::SaslPolicy;
 

@@ -14,7 +14,9 @@ use crate::share::SharePartitionEntry;
 use crate::transaction::TransactionEntry;
 use crate::txn_markers::WriteTxnMarkers;
 use milepost_types::varint::{self, MalformedBytes, VarintReader};
-use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId};
+use milepost_types::{
+    BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, Offset, Partition, Slot, Stream, Timestamp, TopicId,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardEntry {
@@ -288,7 +290,12 @@ fn read_transaction_entry(r: &mut VarintReader) -> Result<TransactionEntry, Shar
 /// An append entry with an already encoded [`ObjectAppend`]. The leader adds only the append time.
 pub fn encode_append_entry(append_time: Timestamp, encoded_append: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(encoded_append.len() + 12);
-    entry_kind::put(&mut out, entry_kind::APPEND);
+    match ObjectAppend::read_object(&mut VarintReader::new(encoded_append)) {
+        Ok(object) if object.stream() != Stream::Main => {
+            out.put_slice(&[entry_kind::APPEND, entry_kind::APPEND_TO_OTHER_STREAM])
+        }
+        _ => entry_kind::put(&mut out, entry_kind::APPEND),
+    }
     varint::put_signed(&mut out, append_time);
     out.put_slice(encoded_append);
     out.freeze()

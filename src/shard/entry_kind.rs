@@ -37,6 +37,9 @@ pub const RAISE_EPOCH_BASE: u8 = 53;
 #[cfg(feature = "test-format-level")]
 pub const TEST: u8 = 255;
 
+/// The version of an append outside the main stream. It has the same fields.
+pub(crate) const APPEND_TO_OTHER_STREAM: u8 = 3;
+
 /// The lowest format level at which entries of this kind and version may be written. `None` if this build cannot read
 /// them.
 pub fn min_level(kind: u8, version: u8) -> Option<FormatLevel> {
@@ -76,7 +79,7 @@ pub fn min_level(kind: u8, version: u8) -> Option<FormatLevel> {
             | COMPLETE_CLEANING,
             1,
         ) => Some(FormatLevel::FIRST),
-        (ADVANCE_ERASURE | RAISE_EPOCH_BASE, 1) => Some(FormatLevel::SECOND),
+        (ADVANCE_ERASURE | RAISE_EPOCH_BASE, 1) | (APPEND, APPEND_TO_OTHER_STREAM) => Some(FormatLevel::SECOND),
         #[cfg(feature = "test-format-level")]
         (TEST, 1) => Some(FormatLevel::TEST),
         _ => None,

@@ -49,6 +49,8 @@ mod restore_test;
 #[cfg(test)]
 mod state_test;
 #[cfg(test)]
+mod streams_test;
+#[cfg(test)]
 mod transactions_test;
 
 pub use cleaning::{CleaningProgress, CompleteCleaning};

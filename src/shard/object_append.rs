@@ -13,7 +13,7 @@ use milepost_types::{BrokerEpoch, BrokerId, ObjectId, Producer, Slot, Timestamp,
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectAppend {
     pub object: ObjectId,
-    /// Sequence of the previous object of the same broker epoch in this shard; 0 for the first.
+    /// [`ObjectId::position`] of the previous object of the same stream and broker epoch in this shard; 0 for the first.
     pub previous_sequence: u64,
     pub parts: Vec<PartitionBatches>,
 }
@@ -64,7 +64,7 @@ impl ObjectAppend {
         varint::put(&mut out, epoch.0);
         varint::put(&mut out, sequence);
         varint::put(&mut out, attempt.into());
-        varint::put(&mut out, sequence - self.previous_sequence);
+        varint::put(&mut out, self.object.position() - self.previous_sequence);
         let mut previous_slot = Slot(0);
         let mut previous_end = 0;
         let mut previous = PreviousBatches::default();
@@ -92,9 +92,13 @@ impl ObjectAppend {
         Ok(append)
     }
 
+    pub(super) fn read_object(r: &mut VarintReader) -> Result<ObjectId, MalformedBytes> {
+        Ok(ObjectId::from_packed((BrokerId(r.int()?), BrokerEpoch(r.u64()?), r.u64()?, r.int()?)))
+    }
+
     pub(super) fn read(r: &mut VarintReader) -> Result<ObjectAppend, MalformedBytes> {
-        let object = ObjectId::from_packed((BrokerId(r.int()?), BrokerEpoch(r.u64()?), r.u64()?, r.int()?));
-        let previous_sequence = object.sequence.checked_sub(r.u64()?).ok_or(MalformedBytes)?;
+        let object = ObjectAppend::read_object(r)?;
+        let previous_sequence = object.position().checked_sub(r.u64()?).ok_or(MalformedBytes)?;
         let mut slot = 0i64;
         let mut previous_end = 0u64;
         let mut previous = PreviousBatches::default();

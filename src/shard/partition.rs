@@ -379,7 +379,7 @@ impl PartitionState {
             base_offset,
             last_offset: end_offset - 1,
             leader_epoch,
-            object: location.object,
+            object: location.object.stored(),
             start: location.start,
             len: batch.len.into(),
             max_timestamp,

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milepost_types::{BrokerEpoch, BrokerId, ByteRange, LeaderEpoch, ObjectId, Partition, Producer, Timestamp};
+use milepost_types::{BrokerEpoch, BrokerId, ByteRange, LeaderEpoch, ObjectId, Offset, Partition, Producer, Timestamp};
 
 use super::ShardState;
 use crate::{BatchMetadata, BrokerFence, CreatePartitions, WriteTxnMarkers};
@@ -46,6 +46,10 @@ pub struct ShardRestore<'a> {
     pub commits: &'a BTreeSet<(i64, u64)>,
     /// Nothing that was acknowledged is missing. Otherwise producers are removed, because their next sequences are unknown.
     pub is_exact: bool,
+    /// These are not exact in any case, because journals may have had further records.
+    pub uncertain: BTreeSet<Partition>,
+    /// Replacements for the pointers with these base offsets, whose segments are lost.
+    pub lost: BTreeMap<Partition, BTreeMap<Offset, OffsetGap>>,
     pub gaps: BTreeMap<Partition, OffsetGap>,
     /// In the order of arrival.
     pub tails: BTreeMap<Partition, Vec<TailBatch>>,
@@ -63,9 +67,10 @@ impl ShardRestore<'_> {
 impl ShardState {
     /// Whether a later entry may have appended this write-ahead object.
     pub fn may_append(&self, object: ObjectId) -> bool {
-        let position = (object.epoch, object.sequence);
-        self.fences.get(&object.broker).is_none_or(|settled| position >= *settled)
-            && self.chains.get(&object.broker).is_none_or(|chain| position > (chain.epoch, chain.last_sequence))
+        self.fences.get(&object.broker).is_none_or(|settled| (object.epoch, object.sequence) >= *settled)
+            && self
+                .last_position(object.broker, object.epoch, object.stream())
+                .is_some_and(|last| object.position() > last)
     }
 
     /// Producer ids and numbers of the open transactions, with repetitions.
@@ -114,7 +119,9 @@ impl ShardState {
 
         let mut brokers: BTreeSet<BrokerId> = self.fences.keys().chain(self.chains.keys()).copied().collect();
         brokers.extend(restore.tails.values().flatten().map(|batch| batch.object.broker));
-        brokers.extend(restore.gaps.values().map(|gap| gap.object.broker));
+        brokers.extend(
+            restore.gaps.values().chain(restore.lost.values().flat_map(BTreeMap::values)).map(|gap| gap.object.broker),
+        );
         let settle = |broker| BrokerFence { broker, epoch: restore.broker_epoch, sequence: 0 };
         self.fence_brokers(&brokers.into_iter().map(settle).collect::<Vec<_>>());
         appended

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milepost_types::{Producer, increment_sequence, sequence_distance};
+use milepost_types::{Offset, Producer, increment_sequence, sequence_distance};
 
 use super::{BatchLocation, BatchRole, PartitionState};
 use crate::{BatchPointer, OffsetGap, ProducerSequence, ProducerState, ShardRestore, TailBatch};
@@ -24,6 +24,10 @@ impl PartitionState {
 
     /// Returns the number of appended records.
     pub(crate) fn restore(&mut self, restore: &ShardRestore<'_>) -> u64 {
+        let is_exact = restore.is_exact && !restore.uncertain.contains(&self.id);
+        if let Some(lost) = restore.lost.get(&self.id) {
+            self.replace_lost(lost);
+        }
         if let Some(gap) = restore.gaps.get(&self.id) {
             self.append_gap(gap);
         }
@@ -41,17 +45,31 @@ impl PartitionState {
         }
         let start = self.high_watermark;
         let tail = restore.tails.get(&self.id).map_or(&[][..], Vec::as_slice);
-        for TailBatch { object, start, metadata, .. } in self.select(tail, restore.is_exact) {
+        for TailBatch { object, start, metadata, .. } in self.select(tail, is_exact) {
             let location = BatchLocation { object, batch_index: 0, start, term: TERM, append_time: restore.time };
             match metadata.sequence {
                 Some(sequence) => drop(self.append_with_sequence(sequence, &metadata, location)),
                 None => drop(self.assign_offsets(&metadata, location, BatchRole::Other)),
             }
         }
-        if !restore.is_exact {
+        if !is_exact {
             self.producers.clear();
         }
         (self.high_watermark - start) as u64
+    }
+
+    fn replace_lost(&mut self, lost: &BTreeMap<Offset, OffsetGap>) {
+        for pointer in std::mem::take(&mut self.pointers).iter() {
+            let empty = |&OffsetGap { object, range, .. }| BatchPointer {
+                object,
+                start: range.start,
+                len: range.len,
+                max_timestamp: -1,
+                append_time: None,
+                ..pointer
+            };
+            self.pointers.push(lost.get(&pointer.base_offset).map_or(pointer, empty));
+        }
     }
 
     /// The gap belongs to the last old leader epoch, so that a consumer inside of it detects no truncation (KIP-320).

@@ -31,6 +31,8 @@ fn restore(shard: &mut TestShard, tail: &[TailBatch]) -> Vec<BatchPointer> {
     let end = partition(shard).high_watermark + offsets;
     let gap = OffsetGap { object: object(9, 1), range: ByteRange::new(0, 61), offsets };
     let changes = ShardRestore {
+        uncertain: Default::default(),
+        lost: Default::default(),
         time: 2000,
         epoch_base: NEW_EPOCH,
         broker_epoch: BrokerEpoch(50),

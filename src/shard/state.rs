@@ -23,7 +23,7 @@ use crate::share::{SharePartitionEntry, SharePartitionStates, SharePartitionUpda
 use crate::transaction::TransactionalIds;
 use crate::txn_markers::WriteTxnMarkers;
 use milepost_types::{
-    BrokerEpoch, BrokerId, FormatLevel, ObjectId, Offset, Partition, Slot, Timestamp, TopicId, arc_map,
+    BrokerEpoch, BrokerId, FormatLevel, ObjectId, Offset, Partition, Slot, Stream, Timestamp, TopicId, arc_map,
 };
 
 /// The complete state of a shard. It depends only on the log entries that were applied. Copies share their parts, so a
@@ -200,17 +200,23 @@ impl ShardState {
             let in_objects = partition.pointers.iter().filter(|pointer| pointer.control.is_none());
             in_objects.for_each(|pointer| add(pointer.object));
             let held_batches = partition.producers().flat_map(|(_, producer)| &producer.held_batches);
-            held_batches.for_each(|held| add(held.object_id()));
+            held_batches.for_each(|held| add(held.object_id().stored()));
         }
     }
 
     /// The sequence of the latest object that `broker` appended here in `epoch`: the `previous_sequence` of its next
     /// object. `None` if a newer epoch of the broker has appended, which fences this one.
     pub fn last_object_sequence(&self, broker: BrokerId, epoch: BrokerEpoch) -> Option<u64> {
+        self.last_position(broker, epoch, Stream::Main)
+    }
+
+    /// As [`ShardState::last_object_sequence`], for any stream.
+    #[doc(hidden)]
+    pub fn last_position(&self, broker: BrokerId, epoch: BrokerEpoch, stream: Stream) -> Option<u64> {
         let Some(chain) = self.chains.get(&broker) else { return Some(0) };
         match epoch.cmp(&chain.epoch) {
             Ordering::Less => None,
-            Ordering::Equal => Some(chain.last_sequence),
+            Ordering::Equal => Some(chain.last_position(stream)),
             Ordering::Greater => Some(0),
         }
     }
@@ -250,7 +256,7 @@ impl ShardState {
         }
         let earlier_batches = &part.batches[..position];
         let batch_start = part.start + earlier_batches.iter().map(|b| u64::from(b.len)).sum::<u64>();
-        if let Some(pointer) = partition.pointers.find_object(object, batch_start) {
+        if let Some(pointer) = partition.pointers.find_object(object.stored(), batch_start) {
             // The pointer may begin with an earlier batch: skip the offsets of the earlier batches that it contains.
             let mut start = part.start;
             let mut base_offset = pointer.base_offset;
@@ -324,6 +330,13 @@ impl ShardState {
         let object = pointer.object;
         let is_fenced = || self.fences.get(&object.broker).is_some_and(|f| (object.epoch, object.sequence) < *f);
         pointer.control.is_some() || pointer.level != 0 || is_fenced()
+    }
+
+    /// A writer settles a segment when the bucket has it. The end of its epoch does so without that proof.
+    #[doc(hidden)]
+    pub fn may_be_in_journal(&self, object: ObjectId) -> bool {
+        let is_stored = |(epoch, settled): &(BrokerEpoch, u64)| *epoch == object.epoch && object.sequence < *settled;
+        object.is_segment() && !self.fences.get(&object.broker).is_some_and(is_stored)
     }
 
     /// The brokers that have sent objects to this shard.

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::storage::http::Observed;
-use crate::storage::layout::Footer;
+use crate::storage::layout::{Footer, segment};
 use crate::storage::{
     ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, PAGE_KEYS_MAX,
     StorageError, paths,
@@ -102,7 +102,12 @@ impl RequestCounters {
 
     /// Adds nothing for a part of an object.
     fn add_contents(&self, object: ObjectId, bytes: &[u8]) {
-        let Ok(Footer { sections, .. }) = Footer::parse(bytes, bytes.len() as u64) else { return };
+        let sections = if object.is_segment() {
+            segment::chunks(bytes).map(|chunks| chunks.concat())
+        } else {
+            Footer::parse(bytes, bytes.len() as u64).map(|footer| footer.sections)
+        };
+        let Ok(sections) = sections else { return };
         let topics = sections.chunk_by(|a, b| a.partition.topic == b.partition.topic).map(|sections| {
             (object, sections[0].partition.topic, sections.iter().map(|section| section.range.len).sum())
         });

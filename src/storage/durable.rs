@@ -1,10 +1,12 @@
 use tokio::time::Instant;
 
-use crate::storage::{ChunkedBytes, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent};
+use crate::storage::{
+    ChunkedBytes, FencedStore, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent,
+};
 use crate::types::ObjectId;
 
-/// Proof that the store has acknowledged the object. Only [`Durable::put`] makes one, so no pointer can refer to an
-/// object that was never stored.
+/// Proof that the store has acknowledged the object. Only [`Durable::put`] and the journal make one, so no pointer can
+/// refer to an object that was never stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Durable<T> {
     id: T,
@@ -41,6 +43,12 @@ impl<T: Copy + Into<ObjectName>> Durable<T> {
 }
 
 impl Durable<ObjectId> {
+    /// For a chunk that two journals have synced, or that its stored segment covers. Fails like a PUT after a fence.
+    pub(crate) async fn of_chunk(store: &FencedStore, id: ObjectId, len: u64) -> Result<Self, StorageError> {
+        store.expect_no_fence()?;
+        store.confirm().await.map(|()| Durable { id, len })
+    }
+
     /// Like [`Durable::put`], but sends a second PUT under the next attempt's name if the first takes longer than most.
     /// The result names the object that the store acknowledged first. The other name is never referenced: if that
     /// object is stored too, it is an orphan.

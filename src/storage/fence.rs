@@ -79,12 +79,12 @@ impl FencedStore {
         self.expect_no_fence()
     }
 
-    fn expect_no_fence(&self) -> Result<(), StorageError> {
+    pub(super) fn expect_no_fence(&self) -> Result<(), StorageError> {
         if self.is_fenced() { Err(StorageError::refused("write", "a restore has fenced this cluster")) } else { Ok(()) }
     }
 
     /// Succeeds if any restore will list the objects that exist now.
-    async fn confirm(&self) -> Result<(), StorageError> {
+    pub(super) async fn confirm(&self) -> Result<(), StorageError> {
         let is_valid = |(at, wall): (Instant, SystemTime)| at.elapsed() < LEASE && runtime::now() < wall + LEASE;
         if self.leased.lock().expect("no holder panics").is_some_and(is_valid) {
             return Ok(());

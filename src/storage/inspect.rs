@@ -70,6 +70,12 @@ async fn read_index(
     key: &ObjectKey,
     head: ObjectMetadata,
 ) -> Result<Option<Footer>, StorageError> {
+    if matches!(paths::parse_key(key), Some((.., ObjectName::Batches(id))) if id.is_segment()) {
+        let bytes = store.get(key).await?;
+        let sections = layout::segment::chunks(&bytes).map_err(|e| StorageError::corrupt(key, e))?.concat();
+        let index_bytes = bytes.len() as u64 - sections.iter().map(|section| section.range.len).sum::<u64>();
+        return Ok(Some(Footer { version: layout::VERSION, index_bytes, sections }));
+    }
     let tail = |len: u64| ByteRange::new(head.len - len, len);
     let mut bytes: Bytes = store.get_range(key, tail(head.len.min(TAIL_BYTES))).await?;
     if let Err(layout::LayoutError::TailTooShort { tail_bytes }) = Footer::parse(&bytes, head.len) {
@@ -85,6 +91,9 @@ async fn read_index(
 fn describe(cluster: &str, incarnation: u32, name: ObjectName) -> String {
     let owner = format!("of cluster {cluster}, incarnation {incarnation}");
     match name {
+        ObjectName::Batches(id) if id.is_segment() => {
+            format!("journal segment {} of broker {} in its epoch {}, {owner}", id.sequence, id.broker, id.epoch)
+        }
         ObjectName::Batches(id) => {
             let ObjectId { broker, epoch, sequence, attempt, .. } = id;
             let kind = if id.kind == ObjectKind::Compacted { "compacted" } else { "write-ahead" };

@@ -9,6 +9,7 @@ mod offset;
 mod producer;
 mod pruned_map;
 mod response_memory;
+mod stream;
 mod topic;
 pub mod varint;
 
@@ -20,6 +21,8 @@ pub use offset::{LeaderEpoch, Offset};
 pub use producer::{Producer, increment_sequence, sequence_distance};
 pub use pruned_map::{PrunedMap, shrink_if_sparse};
 pub use response_memory::{MemoryPermit, ResponseMemory, ResponseMemoryPool};
+#[doc(hidden)]
+pub use stream::Stream;
 pub use topic::{Partition, TopicId};
 
 /// Milliseconds since the Unix epoch, as in Kafka's records; -1 if there is none.

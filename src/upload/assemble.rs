@@ -121,6 +121,13 @@ impl ShardBatches {
         if !self.parts.iter().zip(&self.partitions).any(has_blocked) {
             return Vec::new();
         }
+        self.remove(|partition, batch, _| batch.sequence.is_some_and(|sequence| is_blocked(partition, sequence)))
+    }
+
+    pub fn remove(
+        &mut self,
+        matches: impl Fn(Partition, &BatchMetadata, &CommitResultSender) -> bool,
+    ) -> Vec<CommitResultSender> {
         let mut result_senders = std::mem::take(&mut self.result_senders).into_iter();
         let mut kept = ShardBatches::default();
         let mut removed = Vec::new();
@@ -130,7 +137,7 @@ impl ShardBatches {
             let mut is_contiguous = false;
             for (batch, result_sender) in part.batches.into_iter().zip(result_senders.by_ref()) {
                 let len = u64::from(batch.len);
-                if batch.sequence.is_some_and(|sequence| is_blocked(partition, sequence)) {
+                if matches(partition, &batch, &result_sender) {
                     removed.push(result_sender);
                     is_contiguous = false;
                 } else {

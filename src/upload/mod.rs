@@ -1,4 +1,4 @@
-//! Writes sealed buffers as objects to the store, then commits their batches in order.
+//! Writes sealed buffers as objects to the store, then commits their batches in order. Each stream has its own uploader.
 //!
 //! - **In**: [`SealedBuffer`]s, in order.
 //! - **Out**: one durable object per buffer, its bytes in the cache, and a submission of its batches to each shard.
@@ -16,6 +16,7 @@
 //! ```
 
 mod assemble;
+mod chunks;
 mod failed_sequences;
 mod failure_log;
 mod uploader;
@@ -23,6 +24,7 @@ mod uploader;
 #[cfg(test)]
 pub(crate) use assemble::assemble;
 pub(crate) use assemble::crc32c_of_batches;
+pub(crate) use chunks::{ChunkCall, ChunkWriter};
 pub use failed_sequences::FailedSequences;
 pub use failure_log::UploadFailureLog;
 pub use uploader::{SealedBuffer, UploadConfig, UploadCounters, UploadGuard, Uploader};

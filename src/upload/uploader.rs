@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -5,7 +6,7 @@ use std::time::Duration;
 use futures::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::error;
 
 use crate::cache::Cache;
@@ -15,13 +16,15 @@ use crate::cost::ObjectAccess;
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::shard::ProducerSequence;
 use crate::storage::{Durable, Hedger, ObjectPaths, ObjectStore, StorageError};
-use crate::types::{BrokerEpoch, BrokerId, MemoryPermit, ObjectId, Partition, ShardId, StorageClass};
-use crate::upload::assemble::{ShardBatches, assemble};
+use crate::types::{BrokerEpoch, BrokerId, MemoryPermit, ObjectId, Partition, ShardId, StorageClass, Stream};
+use crate::upload::assemble::{AssembledObject, ShardBatches, assemble};
 use crate::upload::{FailedSequences, OBJECTS_IN_FLIGHT_MAX, PendingBatch, UPLOADS_MAX, UploadFailureLog};
 
 /// The attempt after this one is that of the hedged PUT. Which of the two is referenced is decided before the first
 /// commit.
 const FIRST_ATTEMPT: u16 = 1;
+/// Between two uploads of an object with batches that were acknowledged early.
+const EARLY_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A buffer that accepts no more batches.
 pub struct SealedBuffer {
@@ -81,13 +84,13 @@ pub struct Uploader {
 /// The sequences of an object that is not stored yet. When this is dropped, also by a panic, they are recorded as
 /// failed, unless [`UnstoredSequences::mark_stored`] was called. Otherwise the shard would hold later batches of their
 /// producers until a timeout.
-struct UnstoredSequences {
+pub(super) struct UnstoredSequences {
     sequences: Vec<(Partition, ProducerSequence)>,
     failed_sequences: Arc<FailedSequences>,
 }
 
 impl UnstoredSequences {
-    fn mark_stored(mut self) {
+    pub fn mark_stored(mut self) {
         self.sequences.clear();
     }
 }
@@ -100,31 +103,38 @@ impl Drop for UnstoredSequences {
     }
 }
 
-struct StoredObject {
-    object: Durable<ObjectId>,
-    shards: Vec<(ShardId, ShardBatches)>,
-    in_flight: ObjectInFlight,
+pub(super) struct StoredObject {
+    pub object: Durable<ObjectId>,
+    pub shards: BTreeMap<ShardId, ShardBatches>,
+    pub in_flight: Arc<ObjectInFlight>,
 }
+
+/// With the end of its PUT, and its share of [`UPLOADS_MAX`].
+type Uploaded = (StoredObject, Instant, OwnedSemaphorePermit);
 
 impl Uploader {
     /// Runs until the queue is closed and every object has been submitted.
-    pub async fn run(self, mut buffers: mpsc::Receiver<SealedBuffer>) {
+    pub async fn run(self, buffers: mpsc::Receiver<SealedBuffer>) {
+        self.run_stream(Stream::Main, buffers).await;
+    }
+
+    pub(crate) async fn run_stream(self, stream: Stream, mut buffers: mpsc::Receiver<SealedBuffer>) {
         let this = Arc::new(self);
-        let in_flight = Arc::new(Semaphore::new(OBJECTS_IN_FLIGHT_MAX));
-        let mut uploads: FuturesOrdered<JoinHandle<Option<StoredObject>>> = FuturesOrdered::new();
+        let limits = [OBJECTS_IN_FLIGHT_MAX, UPLOADS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
+        let mut uploads: FuturesOrdered<JoinHandle<Option<Uploaded>>> = FuturesOrdered::new();
         let mut is_open = true;
         while is_open || !uploads.is_empty() {
             tokio::select! {
                 Some(stored) = uploads.next() => match stored {
-                    Ok(Some(stored)) => this.submit(stored),
+                    Ok(Some((stored, ended, _slot))) => this.submit_in_time(stored, ended),
                     Ok(None) => {}
                     // The result senders were dropped with the task, so the producers get an unknown outcome.
                     Err(e) => error!(error = %e, "upload task failed"),
                 },
-                next = next_buffer(&in_flight, &mut buffers), if is_open && uploads.len() < UPLOADS_MAX => match next {
-                    Some((buffer, permit)) => {
+                next = next_buffer(&limits, &mut buffers), if is_open => match next {
+                    Some((buffer, [permit, slot])) => {
                         let in_flight = this.settled.begin(permit);
-                        uploads.push_back(tokio::spawn(this.clone().upload(buffer, in_flight)));
+                        uploads.push_back(tokio::spawn(this.clone().upload(stream, buffer, in_flight, slot)));
                     }
                     None => is_open = false,
                 },
@@ -132,63 +142,102 @@ impl Uploader {
         }
     }
 
-    async fn upload(self: Arc<Self>, buffer: SealedBuffer, in_flight: ObjectInFlight) -> Option<StoredObject> {
+    async fn upload(
+        self: Arc<Self>,
+        stream: Stream,
+        buffer: SealedBuffer,
+        in_flight: ObjectInFlight,
+        slot: OwnedSemaphorePermit,
+    ) -> Option<Uploaded> {
         let UploadConfig { broker, epoch, put_timeout, .. } = self.config;
-        let sequence = in_flight.sequence;
-        let id =
-            ObjectId { broker, epoch, sequence, attempt: FIRST_ATTEMPT, class: buffer.class, ..ObjectId::default() };
-        let _upload_guard = buffer.upload_guard;
+        let (sequence, attempt) = (in_flight.sequence, stream.lowest_attempt() + FIRST_ATTEMPT);
+        let id = ObjectId { broker, epoch, sequence, attempt, class: buffer.class, ..ObjectId::default() };
+        let mut upload_guard = Some(buffer.upload_guard);
         let started = Instant::now();
         buffer.traces.iter().for_each(|trace| trace.end_stage(ProduceStage::Buffer, started));
         let budget_wait = buffer.budget_wait.as_micros() as u64;
         self.counters.budget_wait_micros[buffer.class as usize].fetch_add(budget_wait, Ordering::Relaxed);
-        let sequences = buffer.pending.iter().filter_map(|p| Some((p.partition, p.sequence()?))).collect();
-        let unstored = UnstoredSequences { sequences, failed_sequences: self.failed_sequences.clone() };
-        let batches = buffer.pending.len() as u64;
         let _memory: Vec<MemoryPermit> = buffer.pending.iter().map(|p| p.memory.clone()).collect();
-        let assembled = match assemble(buffer.pending) {
-            Ok(assembled) => assembled,
-            Err((e, result_senders)) => {
-                error!(sequence, error = %e, "object exceeds the limits of its format");
-                refuse(unstored, result_senders, CommitError::NotStored);
-                return None;
-            }
-        };
+        let (AssembledObject { bytes, topics, mut shards }, unstored) = self.assemble(buffer.pending)?;
         // Directory buckets need one buffer. Otherwise each attempt at each bucket would make its own copy.
-        let bytes = if buffer.class == StorageClass::Zonal { assembled.bytes.into_joined() } else { assembled.bytes };
-        let deadline = Instant::now() + put_timeout;
-        let stored = Durable::put_hedged(&*self.store, &self.paths, id, bytes.clone(), deadline, &self.hedger).await;
+        let bytes = if buffer.class == StorageClass::Zonal { bytes.into_joined() } else { bytes };
+        let put = || {
+            Durable::put_hedged(
+                &*self.store,
+                &self.paths,
+                id,
+                bytes.clone(),
+                Instant::now() + put_timeout,
+                &self.hedger,
+            )
+        };
+        let (mut stored, mut unstored) = (put().await, Some(unstored));
         let ended = Instant::now();
         buffer.traces.iter().for_each(|trace| trace.end_put(buffer.class, ended));
-        self.object_access.add_written(id, assembled.topics);
-        match stored {
-            Ok(object) => {
-                self.failure_log.record_success();
-                self.counters.objects.fetch_add(1, Ordering::Relaxed);
-                self.counters.object_bytes.fetch_add(object.len(), Ordering::Relaxed);
-                self.counters.batches.fetch_add(batches, Ordering::Relaxed);
-                // Readers in this zone get the bytes without a GET.
-                self.cache.insert(*object.id(), bytes);
-                unstored.mark_stored();
-                Some(StoredObject { object, shards: assembled.shards.into_iter().collect(), in_flight })
+        self.object_access.add_written(id, topics);
+        while let Err(error) = &stored {
+            self.refuse(unstored.take(), &mut shards, error);
+            if shards.is_empty() || matches!(error, StorageError::AlreadyExists { .. }) {
+                return None;
             }
-            Err(e) => {
-                self.counters.failed.fetch_add(1, Ordering::Relaxed);
-                self.failure_log.record_failure(&e);
-                let is_full = matches!(e, StorageError::Full { .. });
-                let commit_error = if is_full { CommitError::StoreFull } else { CommitError::NotStored };
-                let result_senders = assembled.shards.into_values().flat_map(|s| s.result_senders).collect();
-                refuse(unstored, result_senders, commit_error);
+            upload_guard.take();
+            sleep(EARLY_RETRY_PAUSE).await;
+            stored = put().await;
+        }
+        let object = stored.ok()?;
+        self.counters.objects.fetch_add(1, Ordering::Relaxed);
+        // Readers in this zone get the bytes without a GET.
+        self.cache.insert(*object.id(), bytes);
+        unstored.into_iter().for_each(UnstoredSequences::mark_stored);
+        Some((StoredObject { object, shards, in_flight: Arc::new(in_flight) }, ended, slot))
+    }
+
+    /// An object may have waited long behind one with early batches. Its producers have then moved on.
+    fn submit_in_time(&self, mut stored: StoredObject, put_ended: Instant) {
+        if put_ended.elapsed() > self.config.put_timeout {
+            keep_early(&mut stored.shards, CommitError::OutcomeUnknown);
+        }
+        self.submit(stored);
+    }
+
+    /// `None` if the batches were refused.
+    pub(super) fn assemble(&self, pending: Vec<PendingBatch>) -> Option<(AssembledObject, UnstoredSequences)> {
+        let sequences = pending.iter().filter_map(|p| Some((p.partition, p.sequence()?))).collect();
+        let unstored = UnstoredSequences { sequences, failed_sequences: self.failed_sequences.clone() };
+        match assemble(pending) {
+            Ok(assembled) => Some((assembled, unstored)),
+            Err((e, result_senders)) => {
+                error!(error = %e, "object exceeds the limits of its format");
+                drop(unstored);
+                send_error(result_senders, CommitError::NotStored);
                 None
             }
         }
     }
 
+    /// Refuses the batches of an object that was not stored, and leaves those that were acknowledged early. The sequences
+    /// are recorded as failed before the producers retry.
+    pub(super) fn refuse(
+        &self,
+        unstored: Option<UnstoredSequences>,
+        shards: &mut BTreeMap<ShardId, ShardBatches>,
+        error: &StorageError,
+    ) {
+        drop(unstored);
+        self.counters.failed.fetch_add(1, Ordering::Relaxed);
+        self.failure_log.record_failure(error);
+        let error =
+            if matches!(error, StorageError::Full { .. }) { CommitError::StoreFull } else { CommitError::NotStored };
+        keep_early(shards, error);
+    }
+
     /// Submits the batches of a durable object to the lanes of their shards.
-    fn submit(&self, stored: StoredObject) {
-        let in_flight = Arc::new(stored.in_flight);
-        let deadline = Instant::now() + self.config.commit_timeout;
+    pub(super) fn submit(&self, stored: StoredObject) {
+        let (in_flight, deadline) = (stored.in_flight, Instant::now() + self.config.commit_timeout);
+        self.failure_log.record_success();
+        self.counters.object_bytes.fetch_add(stored.object.len(), Ordering::Relaxed);
         for (shard, mut batches) in stored.shards {
+            self.counters.batches.fetch_add(batches.result_senders.len() as u64, Ordering::Relaxed);
             // These were sealed before an earlier object of their producer failed. The shard would hold them until a
             // timeout, because the failed batches never arrive.
             let blocked =
@@ -207,10 +256,12 @@ impl Uploader {
     }
 }
 
-/// Refuses batches of an object that was not stored. Their sequences are recorded as failed before the producers retry.
-fn refuse(unstored: UnstoredSequences, result_senders: Vec<CommitResultSender>, error: CommitError) {
-    drop(unstored);
-    send_error(result_senders, error);
+/// Sends the error to all batches that were not acknowledged early, and removes them.
+fn keep_early(shards: &mut BTreeMap<ShardId, ShardBatches>, error: CommitError) {
+    shards.retain(|_, batches| {
+        send_error(batches.remove(|_, _, sender| !sender.is_early), error);
+        !batches.parts.is_empty()
+    });
 }
 
 fn send_error(result_senders: Vec<CommitResultSender>, error: CommitError) {
@@ -221,9 +272,10 @@ fn send_error(result_senders: Vec<CommitResultSender>, error: CommitError) {
 
 /// Waits until another object may be in flight, then for the next buffer.
 async fn next_buffer(
-    in_flight: &Arc<Semaphore>,
+    [in_flight, uploads]: &[Arc<Semaphore>; 2],
     buffers: &mut mpsc::Receiver<SealedBuffer>,
-) -> Option<(SealedBuffer, OwnedSemaphorePermit)> {
+) -> Option<(SealedBuffer, [OwnedSemaphorePermit; 2])> {
     let permit = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
-    Some((buffers.recv().await?, permit))
+    let slot = uploads.clone().acquire_owned().await.expect("the semaphore is never closed");
+    Some((buffers.recv().await?, [permit, slot]))
 }

@@ -25,6 +25,7 @@ mod garbage_collection;
 mod inactive_configs;
 mod internal_tls;
 mod joining;
+mod journal;
 mod lifecycle;
 mod lifecycle_races;
 mod log_cleaning;

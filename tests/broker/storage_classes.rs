@@ -18,6 +18,7 @@ use milepost::storage::{
 };
 use milepost::types::StorageClass;
 
+use crate::support::gated_store::GatedStore;
 use crate::support::{
     TOPIC, TestClient, TestTopic, batches, record_batch, start_broker, start_broker_with_store, str_bytes, wait_until,
 };
@@ -113,6 +114,21 @@ async fn an_object_contains_records_of_one_storage_class() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_zonal_topic_does_not_wait_for_a_regional_put_in_its_shard() {
+    let (regional, dir) = (Arc::new(GatedStore::default()), tempfile::tempdir().unwrap());
+    let (broker, mut client) = start(&zone_buckets().1, Some(regional.clone()), &dir).await;
+    assert_eq!([create(&mut client, "r", None).await, create(&mut client, "z", Some("zonal")).await], [0, 0]);
+    let (mut puts, mut other) = (regional.hold(StoreOperation::Put, "/wal/"), TestClient::connect(&broker).await);
+    let meanwhile = async {
+        let put = puts.request().await;
+        assert_eq!(produce(&mut other, &["z"]).await, [0]);
+        put.release();
+    };
+    assert_eq!(tokio::join!(produce(&mut client, &["r"]), meanwhile).0, [0]);
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_only_zonal_buckets_records_survive_an_unavailable_bucket() {
     let (buckets, zonal) = zone_buckets();
     let dir = tempfile::tempdir().unwrap();
@@ -128,6 +144,7 @@ async fn with_only_zonal_buckets_records_survive_an_unavailable_bucket() {
     assert_eq!(kinds(&zonal).await, ["zonal", "zonal"]);
     let refused = create(&mut client, "r", Some("regional")).await;
     assert_eq!(refused, ErrorCode::InvalidConfig.code());
+    assert_eq!(create(&mut client, "j", Some("journal")).await, refused);
     broker.shut_down().await;
     // A broker starts while the bucket of its own zone is unavailable, with an empty cache.
     let (broker, mut client) = start(&zonal, None, &dir).await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 ///
 /// A crash may lose bytes that were appended since the last `sync` of the file, and files that were created or removed
 /// since the last `sync_dir`. It never loses anything else.
-pub(crate) trait LogDisk: Send + Sync + 'static {
+pub trait LogDisk: Send + Sync + 'static {
     fn list(&self) -> io::Result<Vec<String>>;
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
     /// Creates an empty file and replaces an old one with the same name.
@@ -24,13 +24,13 @@ pub(crate) trait LogDisk: Send + Sync + 'static {
     fn path(&self, name: &str) -> PathBuf;
 }
 
-pub(crate) trait LogFile: Send {
+pub trait LogFile: Send {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
     fn sync(&mut self) -> io::Result<()>;
 }
 
 /// Opens the disk that contains the log of a node.
-pub(crate) fn open_disk(dir: &Path) -> io::Result<Arc<dyn LogDisk>> {
+pub fn open_disk(dir: &Path) -> io::Result<Arc<dyn LogDisk>> {
     #[cfg(feature = "simulation")]
     return Ok(Arc::new(crate::simulation::simulated_disk(dir)));
     #[cfg(not(feature = "simulation"))]

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use crate::api::common::error::code_and_message;
 use crate::api::common::{config_resource, topics};
 use crate::api::{AdminError, AdminService, RequestContext};
-use crate::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS};
+use crate::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS, topic_class};
 use crate::metadata::{
     ARCHIVE_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError, RootEntry, RootRejection, RootState,
     TIMESTAMP_TYPE_CONFIG,
@@ -262,6 +262,8 @@ fn validate(
         ConfigResourceId::Topic(id) => {
             let configs = validate_topic(&configs)?;
             check_storage_class(admin, view, *id, &configs)?;
+            let configs = topic_class::check_combination(view, admin.config_resolver(view), configs)
+                .map_err(AdminError::InvalidConfig)?;
             let was_strict = view.topic(*id).is_some_and(|topic| topic.is_strict());
             return Ok(dynamic_config::topic::check_strict(view, was_strict, configs)?);
         }
@@ -276,6 +278,7 @@ fn validate(
         ConfigResourceId::Group(_) => dynamic_config::group::validate(&configs)?,
         ConfigResourceId::ClientMetrics(_) => dynamic_config::client_metrics::validate(&configs)?,
     }
+    topic_class::check_default(view, &admin.config.storage_classes, &configs).map_err(AdminError::InvalidRequest)?;
     if view.configs(resource).is_none() && view.configured_resources().count() >= RESOURCES_MAX {
         return Err(AdminError::InvalidRequest(format!(
             "The cluster has configs for {RESOURCES_MAX} resources, which is the maximum."
@@ -300,9 +303,8 @@ fn check_storage_class(
     let resolver = admin.config_resolver(view);
     let old_class = resolver.topic_value(&topic.configs, STORAGE_CLASS);
     let new_class = resolver.topic_value(configs, STORAGE_CLASS);
-    let is_available = admin.config.storage_classes.iter().any(|class| class.name() == new_class);
-    if old_class != new_class && !is_available {
-        return Err(AdminError::InvalidConfig(format!("{STORAGE_CLASS}: this cluster has no {new_class} store")));
+    if old_class != new_class {
+        topic_class::check_class(view, &admin.config.storage_classes, new_class).map_err(AdminError::InvalidConfig)?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::metadata::{ANY_ZONE, BrokerRegistration, RootState, SLICES, Shard, slice_of};
+use crate::metadata::{BrokerRegistration, RootState, SLICES, Shard, slice_of};
 use crate::types::{BrokerId, NodeId, Partition, ShardId};
 
 /// The replicas of a shard, as a client in this zone sees them.
@@ -35,23 +35,14 @@ pub fn advertised_replicas(
     zone: Option<&str>,
     shards: impl Iterator<Item = (ShardId, Option<NodeId>)>,
 ) -> HashMap<ShardId, AdvertisedReplicas> {
-    let in_zone = view.brokers().filter(|broker| broker.alive && zone == Some(broker.zone.as_str()));
-    let in_zone: Vec<BrokerId> = in_zone.map(|broker| broker.id).collect();
+    let serving = view.serving_brokers(zone);
     let advertise = |(id, leader): (ShardId, Option<NodeId>)| {
         let shard = view.shard(id)?;
         let voters: Vec<_> = shard.voters.iter().filter_map(|node| view.broker_by_node(*node)).collect();
         let (live, offline): (Vec<_>, Vec<_>) = voters.iter().partition(|broker| broker.alive);
         let ids = |brokers: Vec<&Arc<BrokerRegistration>>| brokers.into_iter().map(|broker| broker.id).collect();
         let current_leader = current_leader(view, shard, leader);
-        let is_alive = |broker: &BrokerId| view.broker(*broker).is_some_and(|broker| broker.alive);
-        let leader_of = |slice: usize| {
-            let assigned = |zone: &str| shard.serving_broker(zone, slice).filter(is_alive);
-            // The other brokers of the zone replace a broker that is down.
-            let replacement = || in_zone.get(slice.checked_rem(in_zone.len())?).copied();
-            let of_zone = zone.and_then(|zone| assigned(zone).or_else(replacement));
-            of_zone.or_else(|| assigned(ANY_ZONE)).or(current_leader)
-        };
-        let leaders = std::array::from_fn(leader_of);
+        let leaders = std::array::from_fn(|slice| serving(shard, slice).or(current_leader));
         Some((id, AdvertisedReplicas { replicas: ids(voters), live: ids(live), offline: ids(offline), leaders }))
     };
     shards.filter_map(advertise).collect()
@@ -73,6 +64,7 @@ pub(crate) fn add_read_replicas(shards: &mut HashMap<ShardId, AdvertisedReplicas
 mod tests {
     use super::*;
     use crate::api::common::sample;
+    use crate::metadata::ANY_ZONE;
     use crate::metadata::{RootEntry, to_ranges};
 
     fn leaders(view: &RootState, shard: ShardId, zone: Option<&str>, leader: Option<NodeId>) -> Vec<Option<BrokerId>> {

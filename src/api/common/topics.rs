@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::api::common::{internal_topics, replica_assignment, topic_names};
 use crate::api::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, PARTITIONS_MAX, REQUEST_TIMEOUT_MAX};
 use crate::controller::create_missing_shards;
-use crate::dynamic_config::{self, STORAGE_CLASS};
+use crate::dynamic_config::{self, STORAGE_CLASS, topic_class};
 use crate::metadata::{ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
 use crate::types::TopicId;
 
@@ -92,21 +92,25 @@ pub fn validate_new_topic(
         partitions,
         replication_factor,
         assignments,
-        configs: dynamic_config::topic::check_strict(view, false, configs(config, requested)?)?,
+        configs: dynamic_config::topic::check_strict(view, false, configs(view, config, requested)?)?,
     })
 }
 
-fn configs(config: &AdminConfig, requested: &CreatableTopic) -> Result<BTreeMap<String, String>, AdminError> {
+fn configs(
+    view: &RootState,
+    config: &AdminConfig,
+    requested: &CreatableTopic,
+) -> Result<BTreeMap<String, String>, AdminError> {
     // If a config is given twice, the last value counts.
     let configs: BTreeMap<&str, Option<&str>> =
         requested.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())).collect();
     let configs = dynamic_config::topic::validate(configs.into_iter())?;
-    match configs.get(STORAGE_CLASS) {
-        Some(class) if config.storage_classes.iter().all(|available| available.name() != class) => {
-            Err(AdminError::InvalidConfig(format!("{STORAGE_CLASS}: this cluster has no {class} store")))
-        }
-        _ => Ok(configs),
+    if let Some(class) = configs.get(STORAGE_CLASS) {
+        topic_class::check_class(view, &config.storage_classes, class).map_err(AdminError::InvalidConfig)?;
     }
+    // No broker has this id, so only the defaults of all brokers count.
+    let resolver = config.static_configs.resolver(view, crate::types::BrokerId(-1));
+    topic_class::check_combination(view, resolver, configs).map_err(AdminError::InvalidConfig)
 }
 
 fn partitions(config: &AdminConfig, requested: i32) -> Result<i32, AdminError> {

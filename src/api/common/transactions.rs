@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::api::AdminService;
 use crate::api::common::producer_order::ProducerOrder;
+use crate::commit::store_transaction;
 use crate::coordinator::transaction::state_machine::{TransactionRequest, TransactionResponse};
 use crate::coordinator::transaction::{TransactionConfig, TransactionCoordinators};
 use crate::coordinator::{coordinator_partition, wait_for_coordinator_read};
@@ -11,7 +12,9 @@ use crate::metadata::{Cluster, TRANSACTION_STATE};
 use crate::produce::VerifyTransaction;
 use crate::protocol::ErrorCode;
 use crate::replica::{LocalShard, LocalShards};
-use crate::types::{Partition, ShardId};
+use crate::shard::transaction::TransactionState;
+use crate::simulated::has_mutant;
+use crate::types::{Partition, Producer, ShardId};
 
 /// The parts of the broker that the transaction APIs use.
 pub struct TransactionService {
@@ -59,6 +62,28 @@ impl TransactionService {
                 Err(_) => TransactionResponse::Failed(ErrorCode::CoordinatorLoadInProgress),
             },
             response => response,
+        }
+    }
+
+    /// Before a commit: waits until the bucket has the transaction's records from all journals.
+    pub(in crate::api) async fn store_records(&self, id: &str, producer: Producer) -> Result<(), ErrorCode> {
+        let (shard, partition) = self.locate(id)?;
+        let shard = self.shards.get(shard).ok_or(ErrorCode::NotCoordinator)?;
+        // Only a ready leader is sure to have all partitions of the transaction.
+        let leadership = *shard.group.leadership().borrow();
+        if !leadership.is_ready {
+            let is_loading = leadership.leader == Some(self.cluster.node_id());
+            return Err(if is_loading { ErrorCode::CoordinatorLoadInProgress } else { ErrorCode::NotCoordinator });
+        }
+        let found =
+            shard.replica().read(|state| state.transactions().get(state.partition(&partition)?.slot, id).cloned());
+        match found.filter(|open| open.state == TransactionState::Ongoing && open.producer() == producer) {
+            Some(open) if self.cluster.waits_for_archive() && !has_mutant("commit_segments") => {
+                store_transaction(&self.cluster, &self.shards, &open)
+                    .await
+                    .map_err(|_| ErrorCode::CoordinatorLoadInProgress)
+            }
+            _ => Ok(()),
         }
     }
 

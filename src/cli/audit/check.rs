@@ -1,8 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::bail;
 use bytes::Bytes;
+use tokio::time::{Instant, sleep};
 
 use crate::batch::{BatchHeader, BatchRules, check_crc, offset_gap, validate};
 use crate::fetch::{split_batches, split_extent};
@@ -16,6 +18,8 @@ const FAULTS_PRINTED_MAX: usize = 100;
 
 /// Pointers are collected and sorted by object in passes of about this many, to limit the memory.
 const PASS_POINTERS: u64 = 500_000;
+/// By this time after a state was read, its segments should be in the bucket.
+const UPLOAD_TIME: Duration = Duration::from_secs(10);
 
 /// Collects faults. Pointers that another replica also has are checked once. Apart from the state of the current
 /// replica, only that of one other replica of the same shard is in memory.
@@ -32,6 +36,7 @@ pub(super) struct AuditChecker {
     object: Option<(ObjectId, Result<Bytes, String>)>,
     /// The replica with the latest state of those that were checked in the current shard.
     reference: Option<(ShardId, ShardState)>,
+    uploaded_by: Instant,
     faults: Vec<String>,
     /// Brokers that did not respond. Their replicas are not checked.
     unreachable: BTreeSet<BrokerId>,
@@ -53,6 +58,7 @@ impl AuditChecker {
             counted: HashSet::new(),
             object: None,
             reference: None,
+            uploaded_by: Instant::now(),
             faults: Vec::new(),
             unreachable: BTreeSet::new(),
             partitions: 0,
@@ -82,6 +88,7 @@ impl AuditChecker {
 
     /// Checks one replica of a shard. The replicas of a shard must be checked one after another.
     pub async fn check_replica(&mut self, shard: ShardId, broker: BrokerId, state: ShardState, root: &RootState) {
+        self.uploaded_by = Instant::now() + UPLOAD_TIME;
         if !invariants::hold(&state) {
             self.report_fault(format!("shard {shard} at broker {broker}: the state violates an invariant"));
         }
@@ -198,7 +205,10 @@ impl AuditChecker {
         if self.store.class_router().is_some() && self.counted.insert(id) {
             self.count_copies(&key).await;
         }
-        let bytes = read_object(&*self.store, &key).await;
+        while id.is_segment() && Instant::now() < self.uploaded_by && self.store.head(&key).await.is_err() {
+            sleep(UPLOAD_TIME / 50).await;
+        }
+        let bytes = read_object(&*self.store, &key, id.is_segment()).await;
         self.objects += 1;
         self.object = Some((id, bytes.clone()));
         bytes
@@ -265,8 +275,11 @@ fn find_pointer(partition: Option<&Arc<PartitionState>>, base_offset: Offset) ->
 }
 
 /// Returns the whole object after checking its sections against its index.
-async fn read_object(store: &dyn ObjectStore, key: &ObjectKey) -> Result<Bytes, String> {
+async fn read_object(store: &dyn ObjectStore, key: &ObjectKey, is_segment: bool) -> Result<Bytes, String> {
     let bytes = store.get(key).await.map_err(|e| e.to_string())?;
+    if is_segment {
+        return storage::layout::segment::chunks(&bytes).map(|_| bytes).map_err(|e| e.to_string());
+    }
     let footer = storage::layout::Footer::parse(&bytes, bytes.len() as u64).map_err(|e| e.to_string())?;
     for section in &footer.sections {
         let start = section.range.start as usize;

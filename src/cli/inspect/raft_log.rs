@@ -96,7 +96,7 @@ impl Printer {
         let object = ObjectAppend { parts: Vec::new(), ..append }.encode().len();
         json!({
             "append_time": append_time,
-            "object": self.paths.key(id).as_str(),
+            "object": self.paths.key(id.stored()).as_str(),
             "previous": previous,
             "packed_bytes": packed,
             "pointer_bytes": packed - object,
@@ -112,7 +112,8 @@ impl Printer {
         let parts = append.parts.iter().map(|part| {
             let count = part.batches.len();
             let end = part.start + part.batches.iter().map(|batch| u64::from(batch.len)).sum::<u64>();
-            let is_of_part = |p: &BatchPointer| p.object == append.object && (part.start..end).contains(&p.start);
+            let is_of_part =
+                |p: &BatchPointer| p.object == append.object.stored() && (part.start..end).contains(&p.start);
             let span =
                 |p: BatchPointer| json!({ "offsets": [p.base_offset, p.last_offset], "leader_epoch": p.leader_epoch });
             let partition = state.and_then(|state| state.partition_in_slot(part.slot));

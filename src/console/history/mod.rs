@@ -1,11 +1,12 @@
 //! The recent past of this broker, in memory. The broker that serves a page requests it from all others.
 
 mod events;
+mod journal;
 mod ring;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,16 +16,19 @@ use tokio::time::{Instant, sleep};
 
 pub use events::Event;
 use events::{EventLog, controller_change, metadata_changes};
+pub(crate) use journal::JournalHealth;
+use journal::JournalHistory;
 use ring::HistoryRing;
 pub use ring::{Amounts, Interval, Window};
 
 use crate::cache::{CacheMetrics, DamagedObjects};
 use crate::config::version_and_commit;
 use crate::console::MetricSources;
-use crate::cost::{CostLedger, MisalignedClient, Usage};
+use crate::cost::{CostLedger, LimitedProducer, MisalignedClient, Usage};
 use crate::lifecycle::LifecycleMetrics;
 use crate::metadata::Cluster;
 use crate::metrics::{HistogramSnapshot, StageHistograms, StageSnapshot};
+use crate::produce::ProduceService;
 use crate::replica::LocalShards;
 use crate::rpc::RpcResponse;
 use crate::runtime::{now_ms, spawn_blocking};
@@ -59,6 +63,11 @@ pub struct BrokerHistory {
     pub misaligned_clients: Vec<MisalignedClient>,
     /// Dollars per month for these clients. Also sent without them.
     pub misaligned_dollars: f64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) limited_producers: Vec<LimitedProducer>,
+    /// `None` from a broker that is stopping, or whose release has no journal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) journal: Option<JournalHealth>,
 }
 
 /// One interval in charts.
@@ -102,6 +111,7 @@ pub struct HistoryRecorder {
     cluster: Cluster,
     shards: Arc<LocalShards>,
     cost: Arc<CostLedger>,
+    produce: Weak<ProduceService>,
     stages: Arc<StageHistograms>,
     uploads: Arc<UploadCounters>,
     cache: CacheMetrics,
@@ -117,6 +127,7 @@ pub struct HistoryRecorder {
 struct RecorderState {
     rings: [HistoryRing; Window::ALL.len()],
     events: EventLog,
+    journal: JournalHistory,
     last_failed_upload: Option<Instant>,
 }
 
@@ -136,6 +147,7 @@ impl HistoryRecorder {
             cluster: sources.cluster.clone(),
             shards: sources.shards.clone(),
             cost: sources.cost.clone(),
+            produce: Arc::downgrade(&sources.produce),
             stages: sources.server.metrics().stages.clone(),
             uploads: sources.uploads.clone(),
             cache: sources.cache.metrics().clone(),
@@ -145,7 +157,12 @@ impl HistoryRecorder {
             certificates: sources.certificates.clone(),
             data_dir: sources.config.data_dir.clone(),
             started: Instant::now(),
-            state: Mutex::new(RecorderState { rings, events: EventLog::default(), last_failed_upload: None }),
+            state: Mutex::new(RecorderState {
+                rings,
+                events: EventLog::default(),
+                journal: JournalHistory::default(),
+                last_failed_upload: None,
+            }),
         }
     }
 
@@ -170,6 +187,7 @@ impl HistoryRecorder {
             let step_ms = Window::Minutes.step_ms();
             if time_ms / step_ms != counters.time_ms / step_ms {
                 counters = self.record_interval(&counters, time_ms);
+                self.record_journal();
             }
         }
     }
@@ -186,6 +204,11 @@ impl HistoryRecorder {
         let interval = Interval::new(usage, self.cost.prices(), now.stages.since(&earlier.stages), waited);
         self.state().rings.iter_mut().for_each(|ring| ring.record(earlier.time_ms, &interval));
         now
+    }
+
+    fn record_journal(&self) -> Option<JournalHealth> {
+        let status = self.produce.upgrade()?.class_status();
+        Some(self.state().journal.record(status))
     }
 
     /// Of the last 24 hours, newest first.
@@ -206,6 +229,8 @@ impl HistoryRecorder {
     /// Blocks.
     fn history(&self, request: HistoryRequest) -> BrokerHistory {
         let health = self.health();
+        let journal = self.record_journal();
+        let limited_producers = self.cost.limited_producers();
         let clients = self.cost.misaligned_clients();
         let state = self.state();
         let ring = &state.rings[request.window as usize];
@@ -222,6 +247,8 @@ impl HistoryRecorder {
             points: points.collect(),
             misaligned_dollars: clients.iter().map(|client| client.dollars_per_month).sum(),
             misaligned_clients: if request.with_clients { clients } else { Vec::new() },
+            limited_producers,
+            journal,
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use serde::Serialize;
 
+use super::journal::{self, JournalRow};
 use super::shards::{ShardHealth, shard_names};
 use super::{Answer, Failure, Paging, Params, Screen, Severity, capitalized};
 use crate::console::collector::Collector;
@@ -18,6 +19,7 @@ use crate::types::{BrokerId, ROOT_SHARD, ShardId};
 pub struct Brokers {
     answer: Answer,
     brokers: Vec<BrokerRow>,
+    journals: Vec<JournalRow>,
     /// Those that tolerate the fewest failures come first.
     shards: Vec<ShardRow>,
     paging: Paging,
@@ -100,6 +102,7 @@ impl Screen for Brokers {
         Ok(Brokers {
             answer,
             brokers,
+            journals: journal::rows(&histories),
             shards: shards.collect(),
             paging,
             different_settings,
@@ -131,6 +134,7 @@ impl Screen for Brokers {
                 "A restart needs no preparation. Before a longer stop, drain the broker: "
                 (command(&format!("milepost brokers drain BROKER_ID {}", self.bootstrap)))
             }
+            (journal::render(&self.journals))
             (table("Shards", html! {}, shard_head, html! { @for shard in &self.shards { (shard.render()) } }))
             (pager(params, &self.paging))
             @if !self.different_settings.is_empty() {

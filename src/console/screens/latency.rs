@@ -5,6 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 use serde::Serialize;
 
+use super::limited_producers::{self, ProducerAdvice};
 use super::{Answer, Coverage, Failure, Params, Screen, Severity};
 use crate::console::collector::{Collector, Histories};
 use crate::console::html::chart::{Line, TimeChart, bar};
@@ -27,6 +28,7 @@ pub struct Latency {
     fetch_stages: Vec<Stage>,
     /// What more PUT requests would cost and save.
     put_advice: String,
+    limited_producers: Vec<ProducerAdvice>,
     brokers: Vec<BrokerLatency>,
     history: Vec<LatencyPoint>,
 }
@@ -133,6 +135,7 @@ impl Screen for Latency {
             put_advice: put_advice(&histories, buffer.mean_seconds.unwrap_or(0.0)),
             produce_stages: produce_stages.into(),
             fetch_stages: fetch_stages.into(),
+            limited_producers: limited_producers::advice(&histories),
             brokers: brokers.collect(),
             history: history.collect(),
         })
@@ -180,6 +183,7 @@ impl Screen for Latency {
         html! {
             (window_picker(params, &self.coverage.remark()))
             (table("Stages of a Produce request", html! { span.note { (self.put_advice) } }, stage_head, stages))
+            (limited_producers::render(&self.limited_producers))
             div.columns {
                 (self.chart("Produce", params, |point| point.produce))
                 (self.chart("Fetch", params, |point| point.fetch))

@@ -67,6 +67,8 @@ impl Screen for Overview {
         if let Some(recovery) = &recovery {
             problems.check_recovery(recovery);
         }
+        problems.check_journals(&histories);
+        problems.check_producers(&histories);
         problems.check_cost(&histories);
         problems.check_clients(&histories, groups.as_deref().ok());
         let mut problems = problems.found;

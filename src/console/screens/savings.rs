@@ -34,7 +34,9 @@ fn largest_saving(brokers: &[Amounts], by_clients: f64) -> Option<Saving> {
         dollars_per_month: month.put * (1.0 - needed_puts / total.puts.max(needed_puts)),
         change: "The topic config milepost.latency=relaxed",
         advice: "Most objects are nearly empty, and each costs a PUT request. If all busy topics have this config, their \
-                 records wait up to a second and share objects. A lower puts_per_second saves a part of this with less delay.",
+                 records wait up to a second and share objects. A lower puts_per_second saves a part of this with less delay. \
+                 Under light load, milepost.storage.class=auto saves most of it and is faster, but the last second of \
+                 records is only on two disks.",
     };
     let retention = Saving {
         dollars_per_month: month.storage / 2.0,

@@ -56,6 +56,22 @@ impl Shard {
 }
 
 impl RootState {
+    /// Returns the live broker that serves a slice of a shard to a client in this zone.
+    pub(crate) fn serving_brokers<'a>(
+        &'a self,
+        zone: Option<&'a str>,
+    ) -> impl Fn(&Shard, usize) -> Option<BrokerId> + 'a {
+        let in_zone = self.brokers().filter(|broker| broker.alive && zone == Some(broker.zone.as_str()));
+        let in_zone: Vec<BrokerId> = in_zone.map(|broker| broker.id).collect();
+        move |shard, slice| {
+            let is_alive = |broker: &BrokerId| self.broker(*broker).is_some_and(|broker| broker.alive);
+            let assigned = |zone: &str| shard.serving_broker(zone, slice).filter(is_alive);
+            // The other brokers of the zone replace a broker that is down.
+            let replacement = || in_zone.get(slice.checked_rem(in_zone.len())?).copied();
+            zone.and_then(|zone| assigned(zone).or_else(replacement)).or_else(|| assigned(ANY_ZONE))
+        }
+    }
+
     pub(super) fn set_serving(&mut self, zone: &str, shards: Vec<(ShardId, Vec<SliceRange>)>) -> RootResponse {
         for (id, ranges) in shards {
             if let Some(shard) = self.shards.get_mut(&id) {

@@ -25,6 +25,7 @@
 mod builder;
 mod footer;
 mod footer_reader;
+pub(crate) mod segment;
 
 pub use builder::{ObjectBuilder, SHARED_SLICE_BYTES_MIN, SectionContents};
 pub use footer::Footer;

@@ -1,0 +1,71 @@
+//! The list of producers that their window has limited recently.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cost::clients::{LISTED_SECONDS, printable};
+use crate::server::{ClientMeter, WindowLimit};
+
+/// Further producers are listed when others have expired.
+const LISTED_MAX: usize = 100;
+
+/// The connections with one client id from one address.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LimitedProducer {
+    /// Chosen by the client. At most 512 characters, all of them printable ASCII.
+    pub client_id: String,
+    pub address: IpAddr,
+    /// The topic with most of its recent bytes.
+    pub topic: String,
+    pub window: WindowLimit,
+}
+
+/// Each producer with the seconds since it was last limited.
+#[derive(Debug, Default)]
+pub(super) struct LimitedProducers(BTreeMap<(IpAddr, String), (LimitedProducer, f64)>);
+
+impl LimitedProducers {
+    pub fn add(&mut self, client: &ClientMeter, topic: &str, window: WindowLimit) {
+        let key = (client.address, printable(client.client_id()));
+        if self.0.len() < LISTED_MAX || self.0.contains_key(&key) {
+            let (address, client_id) = key.clone();
+            self.0.insert(key, (LimitedProducer { client_id, address, topic: topic.to_owned(), window }, 0.0));
+        }
+    }
+
+    pub fn advance(&mut self, seconds: f64) {
+        self.0.retain(|_, (_, age)| {
+            *age += seconds;
+            *age <= LISTED_SECONDS
+        });
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &LimitedProducer> {
+        self.0.values().map(|(producer, _)| producer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::WindowCause;
+
+    #[test]
+    fn the_list_is_bounded_and_keeps_only_producers_that_are_still_limited() {
+        let add = |listed: &mut LimitedProducers, number: usize| {
+            let client = ClientMeter::new([10, 0, 0, 1].into(), "MAIN".into());
+            client.set_client_id(&format!("app\n{number}"));
+            let cause = WindowCause::FullBatches;
+            listed.add(&client, "t", WindowLimit { cause, requests: 5, batch_bytes: 16_000, latency_seconds: 0.1 });
+        };
+        let mut listed = LimitedProducers::default();
+        (0..3 * LISTED_MAX).for_each(|number| add(&mut listed, number));
+        listed.advance(LISTED_SECONDS);
+        assert_eq!(listed.iter().count(), LISTED_MAX);
+        add(&mut listed, 7);
+        listed.advance(1.0);
+        assert!(listed.iter().map(|producer| &producer.client_id).eq(["app?7"]));
+    }
+}

@@ -1,0 +1,126 @@
+//! The values of `milepost.storage.class`, and the configs that cannot be combined with them.
+
+use crate::dynamic_config::{ConfigResolver, LATENCY, STORAGE_CLASS, split_list};
+use crate::metadata::{ConfigResourceId, Configs, RootState, STRICT_CONFIG, Topic, is_internal};
+use crate::types::{FormatLevel, StorageClass};
+
+pub(crate) const EARLY_ACKS: &str = "milepost.acks.early";
+const NEEDS_LEVEL: &str = "needs format level 2: run `milepost finalize-upgrade`";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TopicClass {
+    Regional,
+    Zonal,
+    Journal,
+    Auto,
+}
+
+fn is_true(configs: &Configs, name: &str) -> bool {
+    configs.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+impl TopicClass {
+    fn from_name(name: &str) -> TopicClass {
+        match name.trim() {
+            "zonal" => TopicClass::Zonal,
+            "journal" => TopicClass::Journal,
+            "auto" => TopicClass::Auto,
+            _ => TopicClass::Regional,
+        }
+    }
+
+    /// The journal would gain nothing for strict, relaxed and early topics, so they do not inherit it.
+    pub fn of(configs: &Configs, resolver: ConfigResolver<'_>) -> TopicClass {
+        let class = TopicClass::from_name(resolver.topic_value(configs, STORAGE_CLASS));
+        if class.has_journal() && journal_conflict(configs, resolver).is_some() { TopicClass::Regional } else { class }
+    }
+
+    pub fn has_journal(self) -> bool {
+        matches!(self, TopicClass::Journal | TopicClass::Auto)
+    }
+
+    pub fn bucket(self) -> StorageClass {
+        if self == TopicClass::Zonal { StorageClass::Zonal } else { StorageClass::Regional }
+    }
+}
+
+fn journal_conflict(configs: &Configs, resolver: ConfigResolver<'_>) -> Option<&'static str> {
+    if is_true(configs, STRICT_CONFIG) {
+        Some("milepost.archive.strict, whose responses wait for the bucket")
+    } else if is_true(configs, EARLY_ACKS) {
+        Some("milepost.acks.early, which sends no records between zones")
+    } else if resolver.topic_value(configs, LATENCY) == "relaxed" {
+        Some("milepost.latency=relaxed, whose records wait for an object")
+    } else {
+        None
+    }
+}
+
+fn early_conflict(configs: &Configs, resolver: ConfigResolver<'_>) -> Option<&'static str> {
+    if is_true(configs, STRICT_CONFIG) {
+        Some("milepost.archive.strict, whose responses wait for the bucket")
+    } else if split_list(resolver.topic_value(configs, "cleanup.policy")).any(|policy| policy == "compact") {
+        Some("cleanup.policy=compact: after a network failure, an old value could replace a newer one")
+    } else if resolver.topic_value(configs, LATENCY) == "relaxed" {
+        Some("milepost.latency=relaxed, whose records wait longer than an early acknowledgement may")
+    } else {
+        None
+    }
+}
+
+/// A conflict can arise later, from a default of the brokers.
+pub(crate) fn acknowledges_early(configs: &Configs, resolver: ConfigResolver<'_>) -> bool {
+    is_true(configs, EARLY_ACKS) && early_conflict(configs, resolver).is_none()
+}
+
+/// Whether any broker may write the topic to its journal.
+pub(crate) fn may_use_journal(view: &RootState, topic: &Topic) -> bool {
+    let has_journal = |configs: &Configs| Some(TopicClass::from_name(configs.get(STORAGE_CLASS)?).has_journal());
+    let by_default = || {
+        let resources =
+            view.brokers().map(|broker| ConfigResourceId::Broker(broker.id)).chain([ConfigResourceId::AllBrokers]);
+        resources.filter_map(|resource| has_journal(view.configs(&resource)?)).any(|has_journal| has_journal)
+    };
+    !is_internal(&topic.name) && !topic.is_strict() && has_journal(&topic.configs).unwrap_or_else(by_default)
+}
+
+/// Checks that the cluster can store a class.
+pub(crate) fn check_class(view: &RootState, buckets: &[StorageClass], name: &str) -> Result<(), String> {
+    let class = TopicClass::from_name(name);
+    if !buckets.contains(&class.bucket()) {
+        let needed = if class.has_journal() { ", which the journal needs" } else { "" };
+        Err(format!("{STORAGE_CLASS}: this cluster has no {} store{needed}", class.bucket().name()))
+    } else if class.has_journal() && view.format_level() < FormatLevel::SECOND {
+        Err(format!("{STORAGE_CLASS}={name} {NEEDS_LEVEL}"))
+    } else {
+        Ok(())
+    }
+}
+
+/// As [`check_class`], for a default of brokers. Release 0.1.0 accepts each of its classes there.
+pub(crate) fn check_default(view: &RootState, buckets: &[StorageClass], configs: &Configs) -> Result<(), String> {
+    let class = configs.get(STORAGE_CLASS).filter(|name| TopicClass::from_name(name).has_journal());
+    class.map_or(Ok(()), |name| check_class(view, buckets, name))
+}
+
+/// Checks the configs of a topic against each other, and returns them in the form in which they are stored.
+pub(crate) fn check_combination(
+    view: &RootState,
+    resolver: ConfigResolver<'_>,
+    mut configs: Configs,
+) -> Result<Configs, String> {
+    if let Some(class) = configs.get(STORAGE_CLASS).filter(|name| TopicClass::from_name(name).has_journal())
+        && let Some(conflict) = journal_conflict(&configs, resolver)
+    {
+        return Err(format!("{STORAGE_CLASS}={class} cannot be combined with {conflict}"));
+    }
+    let is_early = is_true(&configs, EARLY_ACKS);
+    if let Some(conflict) = early_conflict(&configs, resolver).filter(|_| is_early) {
+        return Err(format!("{EARLY_ACKS} cannot be combined with {conflict}"));
+    }
+    // An earlier release would refuse every later change of a topic with this config.
+    if view.format_level() < FormatLevel::SECOND && configs.remove(EARLY_ACKS).is_some() && is_early {
+        return Err(format!("{EARLY_ACKS} {NEEDS_LEVEL}"));
+    }
+    Ok(configs)
+}

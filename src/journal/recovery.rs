@@ -1,0 +1,123 @@
+//! Opens the directory of the journal, and takes over the files of earlier processes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milepost_raft::{LogDisk, open_disk};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use tracing::{error, warn};
+
+use super::{Segments, blocking};
+use crate::journal::directory::{DAMAGED, LONGER, create_and_lock, key_of};
+use crate::journal::segment::Segment;
+use crate::storage::layout::segment::{Rest, frames};
+use crate::storage::{ObjectName, marker};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A file with a doubtful end leaves the other copy this time to win.
+pub(super) const DOUBT_WAIT: Duration = Duration::from_secs(60);
+/// Files with the suffix [`LONGER`] are removed when the broker has run this long.
+pub(super) const LONGER_KEPT: Duration = Duration::from_secs(24 * 3600);
+
+impl Segments {
+    /// Locks and lists the directory, before this process writes its first file.
+    pub(super) async fn open(self: Arc<Self>) -> io::Result<Arc<dyn LogDisk>> {
+        let open = || async {
+            let dir = self.dir.clone();
+            let (lock, names, disk) = blocking(move || {
+                let (lock, disk) = (create_and_lock(&dir)?, open_disk(&dir)?);
+                Ok((lock, disk.list()?, disk))
+            })
+            .await?;
+            *self.lock.lock().expect("no holder panics") = Some(lock);
+            self.unread
+                .send_replace(Some(names.iter().filter_map(|name| Some((name.clone(), key_of(name)?))).collect()));
+            Ok(disk)
+        };
+        self.disk.get_or_try_init(open).await.cloned()
+    }
+
+    /// `checked` is dropped after the first check.
+    pub(super) async fn watch_directory(self: Arc<Self>, checked: oneshot::Sender<()>) {
+        let (mut checked, started) = (Some(checked), Instant::now());
+        loop {
+            if (self.disk.initialized() || self.has_unread_files())
+                && let Err(error) = self.check(started.elapsed()).await
+            {
+                warn!(dir = %self.dir.display(), %error, "journal_dir cannot be used");
+            }
+            checked.take();
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn check(self: &Arc<Self>, uptime: Duration) -> io::Result<()> {
+        let disk = self.clone().open().await?;
+        if self.has_unread_files() {
+            self.read_files(&disk).await?;
+        }
+        let count_damaged = move || {
+            let names = disk.list()?;
+            names
+                .iter()
+                .filter(|name| name.ends_with(LONGER) && uptime > LONGER_KEPT)
+                .try_for_each(|name| disk.remove(name))?;
+            Ok(names.iter().filter(|name| name.ends_with(DAMAGED)).count())
+        };
+        self.damaged_files.store(blocking(count_damaged).await?, Relaxed);
+        Ok(())
+    }
+
+    /// A file that cannot be read is left for the next check.
+    async fn read_files(self: &Arc<Self>, disk: &Arc<dyn LogDisk>) -> io::Result<()> {
+        let marker = marker::read(&*self.store, Instant::now() + CHECK_INTERVAL).await;
+        let paths = marker.and_then(|marker| marker.paths()).map_err(io::Error::other)?;
+        let (unread, mut failed) = (self.unread.borrow().clone(), BTreeMap::new());
+        for (name, key) in unread.into_iter().flatten() {
+            let Some(ObjectName::Batches(id)) = paths.object_name(&key) else {
+                warn!(name, "journal file left alone: it belongs to another cluster than the bucket");
+                continue;
+            };
+            let (disk, file, segment) = (disk.clone(), name.clone(), Segment::new(id, key.clone()));
+            match blocking(move || recover(&*disk, &file, segment)).await {
+                Ok(Some((segment, wait))) => self.hold(Arc::new(segment), sleep(wait)),
+                Ok(None) => {}
+                Err(error) => {
+                    error!(name, %error, "journal file cannot be read");
+                    failed.insert(name, key);
+                }
+            }
+        }
+        self.unread.send_replace(Some(failed));
+        Ok(())
+    }
+}
+
+/// Returns the closed segment with the time until its upload. `None` for a damaged file: its intact beginning could win
+/// against the other copy.
+fn recover(disk: &dyn LogDisk, name: &str, mut segment: Segment) -> io::Result<Option<(Segment, Duration)>> {
+    let bytes = match disk.read(name) {
+        // The operator has removed it.
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => Bytes::from(bytes?),
+    };
+    let (frames, rest) = frames(&bytes);
+    if rest != Rest::Unsynced {
+        error!(name, ?rest, "journal file is damaged: a copy of it is kept");
+        segment.file.keep_as(DAMAGED, disk, &bytes)?;
+    }
+    if rest == Rest::Damaged {
+        return segment.file.remove(disk).map(|()| None);
+    }
+    for frame in frames {
+        segment.push(frame.start as u64, bytes.slice(frame));
+    }
+    segment.close();
+    segment.is_recovered = true;
+    Ok(Some((segment, if rest == Rest::Doubtful { DOUBT_WAIT } else { Duration::ZERO })))
+}

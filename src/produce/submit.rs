@@ -1,0 +1,152 @@
+//! Passes the accepted batches of a request to the journal and to the buffers of the buckets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::batch::ValidBatch;
+use crate::commit::{CommitResultReceiver, CommitResultSender, InFlightGuard};
+use crate::ingest::IngestCall;
+use crate::metadata::slice_of;
+use crate::metrics::{ProduceStage, RequestTrace};
+use crate::produce::accept::AcceptedPartition;
+use crate::produce::early::Ticket;
+use crate::produce::failure::ProduceFailure;
+use crate::produce::routes::{Route, RouteGuard, TopicLoad};
+use crate::produce::verify::{TransactionMembership, TransactionMemberships};
+use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
+use crate::protocol::ErrorCode;
+use crate::types::{MemoryPermit, Partition, ShardId, TopicId};
+use crate::upload::PendingBatch;
+
+type Checked = Result<AcceptedPartition, ProduceFailure>;
+
+/// The outstanding commit results of one partition. There are none if it is acknowledged early.
+pub(super) struct PendingResults {
+    pub receivers: Vec<CommitResultReceiver>,
+    /// See [`TransactionMembership::unverified`].
+    pub unverified: bool,
+}
+
+pub(super) struct IngestSubmission {
+    in_flight: InFlightGuard,
+    memory: MemoryPermit,
+    routes: BTreeMap<TopicId, (Route, RouteGuard)>,
+    tickets: BTreeMap<ShardId, Arc<Ticket>>,
+    calls: BTreeMap<Route, IngestCall>,
+    /// With their numbers of records.
+    early_batches: Vec<(Partition, u64, CommitResultReceiver)>,
+}
+
+impl ProduceService {
+    /// Waits until the batches can overtake no earlier ones.
+    pub(super) async fn begin_submission(
+        &self,
+        client: ProducingClient<'_>,
+        partitions: Vec<&mut Checked>,
+        in_flight: InFlightGuard,
+        memory: MemoryPermit,
+    ) -> IngestSubmission {
+        let mut topics = BTreeMap::new();
+        for &AcceptedPartition { class, is_relaxed, partition, ref batches, .. } in
+            partitions.iter().flat_map(|of| of.iter())
+        {
+            let load = topics.entry(partition.topic).or_insert(TopicLoad { class, is_relaxed, bytes: 0 });
+            load.bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
+        }
+        let routes = self.routes.enter(&topics).await;
+        let (mut early, mut tickets) = (BTreeMap::<ShardId, Vec<_>>::new(), BTreeMap::new());
+        for checked in partitions {
+            if let Ok(AcceptedPartition { is_early: true, shard, .. }) = checked {
+                early.entry(*shard).or_default().push(checked);
+            }
+        }
+        // In the order of the shards, so that two brokers never wait for each other.
+        for (shard, partitions) in early {
+            tickets.extend(Box::pin(self.admit_early(client, shard, partitions)).await.map(|ticket| (shard, ticket)));
+        }
+        IngestSubmission { in_flight, memory, routes, tickets, calls: BTreeMap::new(), early_batches: Vec::new() }
+    }
+
+    /// Rejects the partitions that another broker serves to this client.
+    async fn admit_early(
+        &self,
+        client: ProducingClient<'_>,
+        shard: ShardId,
+        partitions: Vec<&mut Checked>,
+    ) -> Option<Arc<Ticket>> {
+        let Some((ticket, view)) = self.early.admit(shard).await else {
+            partitions.into_iter().for_each(|checked| *checked = Err(ErrorCode::NotEnoughReplicas.into()));
+            return None;
+        };
+        let zone = (client.zone)(&view);
+        let (serving, is_keeping_up) = (view.serving_brokers(zone.as_deref()), self.early.is_keeping_up(shard));
+        for checked in partitions {
+            let Ok(accepted) = checked else { continue };
+            match view.shard(shard).and_then(|shard| serving(shard, slice_of(&accepted.partition))) {
+                Some(broker) if broker == self.cluster.broker_id() => accepted.is_early = is_keeping_up,
+                // Metadata names the Raft leader, which can change without a drain.
+                None if !self.cluster.is_deregistered() => accepted.is_early = false,
+                _ => *checked = Err(ErrorCode::NotLeaderOrFollower.into()),
+            }
+        }
+        Some(ticket)
+    }
+
+    /// Objects may share `frame`.
+    pub(super) async fn submit(&self, submission: IngestSubmission, frame: Option<&ProduceFrame>) {
+        for (route, mut call) in submission.calls {
+            frame.inspect(|frame| frame.share_with_object(&mut call.batches));
+            RequestTrace::end_current_stage(ProduceStage::Admit);
+            call.trace = RequestTrace::current();
+            // During shutdown the batches are dropped, and their result receivers fail.
+            match route {
+                Route::Journal => _ = self.routes.chunks.send((call.batches, call.trace)).await,
+                Route::Bucket(class) => _ = self.ingest.submit(class, call).await,
+            }
+        }
+        if !submission.early_batches.is_empty() {
+            self.early.follow(submission.early_batches);
+        }
+    }
+}
+
+impl IngestSubmission {
+    /// Adds the batches of a partition, each with its transaction.
+    pub fn add(
+        &mut self,
+        accepted: AcceptedPartition,
+        memberships: &TransactionMemberships,
+    ) -> Result<PendingResults, ErrorCode> {
+        let AcceptedPartition { is_relaxed, is_early, shard, slot, partition, batches, .. } = accepted;
+        let membership_of = |batch: &ValidBatch| {
+            if !batch.header().attributes.is_transactional() {
+                return Ok(None);
+            }
+            memberships.get(&(batch.header().producer, partition)).copied().transpose()
+        };
+        let memberships: Vec<Option<TransactionMembership>> =
+            batches.iter().map(membership_of).collect::<Result<_, ErrorCode>>()?;
+        let unverified = memberships.iter().flatten().any(|membership| membership.unverified);
+        let (route, guard) = self.routes[&partition.topic].clone();
+        let guard = Arc::new((guard, self.tickets.get(&shard).cloned()));
+        let call = self.calls.entry(route).or_default();
+        call.is_urgent |= !is_relaxed;
+        let mut receivers = Vec::with_capacity(batches.len());
+        for (batch, membership) in batches.into_iter().zip(memberships) {
+            let (mut result_sender, receiver) = CommitResultSender::channel(&self.in_flight);
+            result_sender.guard = Some(guard.clone());
+            result_sender.is_early = is_early;
+            if is_early {
+                self.early_batches.push((partition, batch.count() as u64, receiver));
+            } else {
+                receivers.push(receiver);
+            }
+            let transaction = membership.map(|membership| membership.transaction);
+            let memory = self.memory.clone();
+            let pending =
+                PendingBatch { shard, slot, partition, batch, transaction, result_sender, memory, spare_bytes: None };
+            call.batches.push(pending);
+        }
+        Ok(PendingResults { receivers, unverified })
+    }
+}

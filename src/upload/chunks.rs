@@ -1,0 +1,88 @@
+//! Writes batches to the journal. Whatever arrives during one append becomes the next chunk.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
+
+use crate::commit::ObjectInFlight;
+use crate::journal::{Journal, OpenSegment};
+use crate::metrics::{ProduceStage, RequestTrace};
+use crate::storage::{ChunkedBytes, Durable, StorageError};
+use crate::types::{ObjectId, StorageClass};
+use crate::upload::uploader::StoredObject;
+use crate::upload::{OBJECTS_IN_FLIGHT_MAX, PendingBatch, Uploader};
+
+/// The batches of one request.
+pub(crate) type ChunkCall = (Vec<PendingBatch>, Option<Arc<RequestTrace>>);
+
+pub(crate) struct ChunkWriter {
+    uploader: Uploader,
+    journal: Arc<Journal>,
+    object_bytes: usize,
+    segments_in_flight: Arc<Semaphore>,
+    /// The reference is weak, so that an idle writer does not keep its last segment unsettled.
+    open: Option<(OpenSegment, std::sync::Weak<ObjectInFlight>)>,
+}
+
+impl ChunkWriter {
+    pub fn new(uploader: Uploader, journal: Arc<Journal>, object_bytes: usize) -> ChunkWriter {
+        let segments_in_flight = Arc::new(Semaphore::new(OBJECTS_IN_FLIGHT_MAX));
+        ChunkWriter { uploader, journal, object_bytes, segments_in_flight, open: None }
+    }
+
+    /// Runs until the queue is closed and every chunk has been submitted.
+    pub async fn run(mut self, mut calls: mpsc::Receiver<ChunkCall>) {
+        while let Some(first) = calls.recv().await {
+            let (mut next, mut pending, mut traces, mut bytes) = (Some(first), Vec::new(), Vec::new(), 0);
+            while let Some((batches, trace)) = next {
+                bytes += batches.iter().map(|of| of.batch.bytes().len()).sum::<usize>();
+                pending.extend(batches);
+                traces.extend(trace);
+                next = if bytes < self.object_bytes { calls.try_recv().ok() } else { None };
+            }
+            self.write(pending, &traces).await;
+        }
+    }
+
+    async fn write(&mut self, pending: Vec<PendingBatch>, traces: &[Arc<RequestTrace>]) {
+        let started = Instant::now();
+        traces.iter().for_each(|trace| trace.end_stage(ProduceStage::Buffer, started));
+        let _memory: Vec<_> = pending.iter().map(|of| of.memory.clone()).collect();
+        let Some((mut assembled, unstored)) = self.uploader.assemble(pending) else { return };
+        let appended = self.append(&assembled.bytes, started + self.uploader.config.put_timeout).await;
+        let ended = Instant::now();
+        traces.iter().for_each(|trace| trace.end_put(StorageClass::Regional, ended));
+        match appended {
+            Ok((object, start, in_flight)) => {
+                self.uploader.object_access.add_written(object.id().stored(), assembled.topics);
+                assembled.shards.values_mut().flat_map(|of| &mut of.parts).for_each(|part| part.start += start);
+                unstored.mark_stored();
+                self.uploader.submit(StoredObject { object, shards: assembled.shards, in_flight });
+            }
+            Err(error) => self.uploader.refuse(Some(unstored), &mut assembled.shards, &error),
+        }
+    }
+
+    async fn append(
+        &mut self,
+        chunk: &ChunkedBytes,
+        deadline: Instant,
+    ) -> Result<(Durable<ObjectId>, u64, Arc<ObjectInFlight>), StorageError> {
+        loop {
+            if let Some((segment, in_flight)) = &mut self.open
+                && let Some(in_flight) = in_flight.upgrade()
+                && let Some((chunk, start)) = segment.append(chunk, deadline).await?
+            {
+                return Ok((chunk, start, in_flight));
+            }
+            let permit = self.segments_in_flight.clone().acquire_owned().await.expect("never closed");
+            let in_flight = Arc::new(self.uploader.settled.begin(permit));
+            let weak = Arc::downgrade(&in_flight);
+            self.open =
+                Some((self.journal.begin_segment(in_flight.sequence, self.object_bytes as u64, in_flight), weak));
+            self.uploader.counters.objects.fetch_add(1, Relaxed);
+        }
+    }
+}

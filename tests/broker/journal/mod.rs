@@ -1,0 +1,7 @@
+//! The storage class `journal`, and early acknowledgement.
+
+mod configs;
+mod early;
+mod failures;
+mod harness;
+mod restore;
