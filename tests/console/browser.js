@@ -96,6 +96,23 @@ async function checkApi() {
   console.log("API: all responses match openapi.yaml");
 }
 
+async function checkJournalsAndProducers() {
+  const row = (table, hasText) => page.getByRole("region", { name: table }).getByRole("row").filter({ hasText }).waitFor();
+  await open("");
+  await page.getByText("Producer “gateway,zone=az2” at 127.0.0.1 is limited by its window.").waitFor();
+  await page.getByText(/milepost\.latency=relaxed would save about \$\d/).waitFor();
+  await open("latency");
+  await row("Producers that their window limits", /gateway.*class=journal.*sensors.*5 requests with one partition each/);
+  assert.equal((await (await api("latency")).json()).limited_producers.length, 1);
+  await open("brokers");
+  await row("Journals", /^1Ready(Journal|Bucket)This load costs \$\d/);
+  // Its bytes go to the backup and to readers. On a busy machine, some fall back to the bucket.
+  const [payments] = (await (await api("topics?search=payments")).json()).topics;
+  const copies = payments.dollars_per_month.cross_zone / 0.01863e-9 / (730 * 3600) / payments.received_bytes_per_second;
+  console.log(`the journal topic is charged ${copies.toFixed(1)} bytes between zones per byte`);
+  assert.ok(copies > 0.5 && copies < 3);
+}
+
 async function checkHostileNames() {
   for (const name of [HOSTILE_NAME, ".."]) {
     await open("groups");
@@ -169,6 +186,7 @@ async function checkFailures() {
 try {
   await checkScreens();
   await checkApi();
+  await checkJournalsAndProducers();
   if (HOSTILE_NAME) await checkHostileNames();
   await checkKeyboardAndRefresh();
   await checkFailures();

@@ -20,6 +20,7 @@ TOPICS = {
     "app-logs": (6, "az3", 50, 4000),
     "inventory": (3, "az1", 10, 500),
 }
+CONFIGS = {"payments": {"milepost.storage.class": "journal"}, "inventory": {"milepost.storage.class": "auto"}}
 TICKS_PER_SECOND = 5
 
 
@@ -34,7 +35,8 @@ def consumer(group, topics, config):
 
 
 def create_topics(admin):
-    topics = [NewTopic(name, partitions, 3) for name, (partitions, *_) in TOPICS.items()]
+    topics = [NewTopic(name, partitions, 3, config=CONFIGS.get(name, {})) for name, (partitions, *_) in TOPICS.items()]
+    topics.append(NewTopic("sensors", 40, 3))
     topics.append(NewTopic("customer-profiles", 3, 3, config={"cleanup.policy": "compact"}))
     for created in admin.create_topics(topics).values():
         created.result()
@@ -44,6 +46,8 @@ def main():
     create_topics(admin := AdminClient(client("admin", "az1")))
     del admin
     producers = {zone: Producer({**client("shop", zone), "linger.ms": 20}) for zone in BROKERS}
+    # Its five requests in flight have one partition each, so it cannot keep up.
+    limited = Producer({**client("gateway", "az2"), "enable.idempotence": True})
     # This client has no zone, so it uses the brokers of all zones.
     unaligned = {"bootstrap.servers": BROKERS["az2"], "client.id": "warehouse-sync", "log_level": 0}
     # Each with the most records that it reads per tick.
@@ -68,6 +72,9 @@ def main():
                 except BufferError:
                     pass  # The test has stopped the brokers.
             producers[zone].poll(0)
+        for partition in range(40):
+            limited.produce("sensors", payload[:100], partition=partition)
+        limited.poll(0)
         for member, records_max in consumers:
             records = [record for record in member.consume(records_max, 0) if not record.error()]
             try:

@@ -11,10 +11,10 @@ set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/health.sh"
 
-# The last two need other stores, and get clusters of their own.
-ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts lost_brokers
+# The last three need other stores, and get clusters of their own.
+ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
     expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
-    lost_bucket missing_objects)
+    lost_bucket missing_objects taken_keys)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -129,6 +129,25 @@ failing_puts() {
     repair_store
 }
 
+# Broker 1 cannot store its segments, and one of them is then damaged on its disk. The repair is that of the runbook.
+failing_journal() {
+    local files
+    clients create quick milepost.storage.class=journal || fail "creating a topic"
+    start_clients produce quick az1 20
+    monitor wait-for "milepost_journal_chunks_total$(on_broker 1) > 0" || fail "the journal is not used"
+    fail_store put
+    fires "MilepostJournalSegmentOld$(on_broker 1)" "MilepostJournalFallsBack$(on_broker 1)"
+    stop_processes "$CLIENTS_PID"
+    cluster_kill_broker 1
+    files=("$CLUSTER_DIR"/broker-1/journal/*)
+    printf damaged | dd of="${files[0]}" bs=1 seek=20 conv=notrunc,nocreat status=none || fail "damaging a file"
+    repair_store
+    restart_brokers 1
+    fires "MilepostJournalFileDamaged$(on_broker 1)"
+    eventually "$CLUSTER_BIN/milepost" audit --bootstrap "$CLUSTER_BOOTSTRAP"
+    rm "${files[0]}.damaged"
+}
+
 # The clients of az3 have to use brokers in other zones.
 lost_brokers() {
     cluster_kill_broker 3
@@ -206,6 +225,24 @@ missing_objects() {
     fires MilepostObjectsDamaged MilepostCompactionStalled MilepostErasureLate
     "$CLUSTER_BIN/milepost" repair --bootstrap "$CLUSTER_BOOTSTRAP" --accept-loss --topic=events-az{1,2,3} >/dev/null ||
         fail "the repair"
+}
+
+# Other bytes have the keys of four later objects of broker 1, below every hash. No retry can store these objects.
+taken_keys() {
+    local wal newest epoch sequence hash
+    [ "${CLUSTER_STORES:-}" = directory ] || start_other_cluster directory
+    clients create hasty milepost.acks.early=true || fail "creating a topic"
+    ACKS=1 start_clients produce hasty az1 10
+    monitor wait-for "milepost_early_records_total$(on_broker 1) > 0" || fail "no early acknowledgement"
+    wal=$(echo "$CLUSTER_DIR"/store/*/wal)
+    newest=$(find "$wal" -path '*/wal/*/1-*/*.1' -printf '%P\n' | cut -d/ -f2- | sort -V | tail -n 1)
+    IFS=/. read -r epoch sequence _ <<<"$newest"
+    for hash in {{0..9},{a..f}}{{0..9},{a..f}}; do
+        mkdir -p "$wal/$hash/$epoch"
+        tee "$wal/$hash/$epoch/$((sequence / 10 + 20))"{0..3}.{1,2} <<<other >/dev/null
+    done
+    fires "MilepostEarlyRecordsLost$(on_broker 1)"
+    stop_processes "$CLIENTS_PID"
 }
 
 start_monitored_cluster() { # DIR

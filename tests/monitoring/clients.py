@@ -4,7 +4,7 @@ usage: clients.py BOOTSTRAP create TOPIC [CONFIG=VALUE...]
        clients.py BOOTSTRAP produce TOPIC ZONE RECORDS_PER_SECOND [RECORD_BYTES]
        clients.py BOOTSTRAP consume TOPIC ZONE
 
-An empty ZONE is a client without a zone.
+An empty ZONE is a client without a zone. The environment variable ACKS sets the acks of a producer.
 """
 
 import os
@@ -28,7 +28,7 @@ def create(topic, *configs):
 
 
 def produce(topic, zone, records_per_second, record_bytes="200"):
-    producer = Producer({**settings("producer", zone), "linger.ms": 0})
+    producer = Producer({**settings("producer", zone), "linger.ms": 0, "acks": os.environ.get("ACKS", "all")})
     while True:
         started = time.monotonic()
         producer.produce(topic, os.urandom(int(record_bytes)))

@@ -81,7 +81,7 @@ fn produce_label(stage: ProduceStage) -> &'static str {
     match stage {
         ProduceStage::Admit => "Receiving and validating",
         ProduceStage::Buffer => "Waiting for the next object",
-        ProduceStage::Put => "Writing to the object store",
+        ProduceStage::Put => "Writing to the bucket or journal",
         ProduceStage::Commit => "Replicating the pointers",
         ProduceStage::Respond => "Responding in order",
     }
