@@ -7,6 +7,7 @@
 #   cluster_lose_disks N…         kills these brokers at once, if they run, and deletes their data directories
 #   cluster_restore ARGUMENT…     runs `milepost restore` on the store of the cluster
 #   cluster_wait_ready            waits until every broker returns all brokers
+#   cluster_set_class CLASS       sets the default storage class of the cluster
 #   cluster_stop                  stops the processes started here, by process id
 #   cluster_logs                  prints the end of every log
 #
@@ -17,6 +18,7 @@
 #   PROFILE                 dev or release
 #   CLUSTER_PREBUILT=DIR    uses the binaries in DIR (milepost, examples/s3_server) instead of building them
 #   CLUSTER_S3_ARGS         additional arguments of the S3 server
+#   CLUSTER_CLASS           the default storage class that cluster_start sets, such as journal or auto
 #   CLUSTER_FIRST_ID        id of the first broker (1)
 #   CLUSTER_SEEDS           number of brokers that are seeds (all)
 #   CLUSTER_ZONE_COUNT      the brokers are in zones az1 to this one, in turn (one zone for each broker)
@@ -31,6 +33,7 @@
 # With CLUSTER_STORES=zonal each zone has its own S3 server, CLUSTER_S3[N], and every object is stored in all of them:
 #   cluster_launch_store N        restarts the server of zone N, without data
 #   cluster_kill_store N          kills it with SIGKILL; its data is lost
+# With CLUSTER_STORES=both there is also the shared server. Those of the zones get CLUSTER_ZONAL_S3_ARGS, if it is set.
 
 CLUSTER_ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 CLUSTER_TARGET=${CARGO_TARGET_DIR:-$CLUSTER_ROOT/target}
@@ -47,8 +50,11 @@ cluster_start() {
     cluster_start_store || return 1
     local n
     for n in $(seq "$CLUSTER_BROKERS"); do cluster_launch_broker "$n"; done
-    cluster_wait_ready
+    cluster_wait_ready || return 1
+    [ -z "${CLUSTER_CLASS:-}" ] || cluster_set_class "$CLUSTER_CLASS"
 }
+
+cluster_set_class() { python3 "$CLUSTER_ROOT/examples/set_default_class.py" "$1" "${CLUSTER_KAFKA[@]}"; }
 
 cluster_build() {
     if [ -n "${CLUSTER_PREBUILT:-}" ]; then
@@ -65,7 +71,7 @@ cluster_choose_ports() {
     local n zonal=0 from=${CLUSTER_PORTS_FROM:-9000}
     local wanted=("$from")
     for n in $(seq "$CLUSTER_BROKERS"); do wanted+=($((from + 91 + n)) $((from + 191 + n)) $((from + 291 + n))); done
-    if [ "${CLUSTER_STORES:-one}" = zonal ]; then
+    if [[ ${CLUSTER_STORES:-one} =~ zonal|both ]]; then
         zonal=$CLUSTER_BROKERS
         for n in $(seq "$zonal"); do wanted+=($((from + n))); done
     fi
@@ -89,29 +95,31 @@ cluster_start_store() {
         return
     fi
     export AWS_ACCESS_KEY_ID=milepost AWS_SECRET_ACCESS_KEY=milepost-secret
-    if [ "${CLUSTER_STORES:-one}" = zonal ]; then
+    CLUSTER_STORE=
+    if [[ ${CLUSTER_STORES:-one} =~ zonal|both ]]; then
         local n
-        CLUSTER_STORE=
         for n in $(seq "$CLUSTER_BROKERS"); do
             cluster_launch_store "$n" || return 1
             CLUSTER_STORE+=${CLUSTER_STORE:+,}az$n="s3://milepost/cluster?endpoint=${CLUSTER_S3[n]}&region=us-east-1"
         done
-    else
+    fi
+    if [ "${CLUSTER_STORES:-one}" != zonal ]; then
         cluster_launch_store 0 || return 1
         CLUSTER_PIDS[0]=${CLUSTER_S3_PIDS[0]}
-        CLUSTER_STORE="s3://milepost/cluster?endpoint=$CLUSTER_S3&region=us-east-1"
+        CLUSTER_STORE+=${CLUSTER_STORE:+,}"s3://milepost/cluster?endpoint=$CLUSTER_S3&region=us-east-1"
     fi
 }
 
 # Starts the S3 server of a zone, or the shared one (0).
 cluster_launch_store() {
-    local n=$1 waited=0
+    local n=$1 waited=0 arguments=${CLUSTER_S3_ARGS:-}
+    [ "$n" = 0 ] || arguments=${CLUSTER_ZONAL_S3_ARGS:-$arguments}
     local log=$CLUSTER_DIR/logs/s3-$n.log
     # The new process may truncate it only after the first grep.
     : >"$log"
     # shellcheck disable=SC2086 # several arguments
     "$CLUSTER_BIN/examples/s3_server" --listen "127.0.0.1:${CLUSTER_S3_PORTS[n]}" --access-key "$AWS_ACCESS_KEY_ID" \
-        --secret-key "$AWS_SECRET_ACCESS_KEY" --bucket milepost ${CLUSTER_S3_ARGS:-} >"$log" 2>&1 &
+        --secret-key "$AWS_SECRET_ACCESS_KEY" --bucket milepost $arguments >"$log" 2>&1 &
     CLUSTER_S3_PIDS[n]=$!
     until grep -q '^listening on ' "$log"; do
         if ! kill -0 "${CLUSTER_S3_PIDS[n]}" 2>/dev/null || [ $((waited += 1)) -gt 100 ]; then

@@ -23,12 +23,14 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 /**
  * A producer and a consumer in each of three zones. The system properties are the fields of `Workload` in workloads.py, and
  * the arguments are topic configs. Each input line prints the results since the last one; `delete` removes the topics.
+ * A number on the line is the new load in MB/s.
  */
 public class Load {
-    static final int ZONES = 3, RECORD_BYTES = 1000;
+    static final int ZONES = 3, PRODUCERS = Integer.getInteger("producers"), RECORD_BYTES = 1000;
     static final Duration TIMEOUT = Duration.ofMinutes(10);
     static final Latencies acknowledged = new Latencies(), consumed = new Latencies();
-    static final AtomicLong errors = new AtomicLong();
+    static final AtomicLong errors = new AtomicLong(), reordered = new AtomicLong(), sent = new AtomicLong();
+    static volatile double mbPerSecond = Double.parseDouble(System.getProperty("mb_per_second"));
     static final List<String> topics =
         IntStream.range(0, Integer.getInteger("topics")).mapToObj(n -> System.getProperty("name") + "-" + n).toList();
 
@@ -50,14 +52,16 @@ public class Load {
             }
             if (!assigned.isEmpty()) startConsumer(zone, assigned);
         }
-        IntStream.range(0, ZONES).forEach(zone -> new Thread(() -> produce(zone)).start());
+        IntStream.range(0, PRODUCERS).forEach(zone -> new Thread(() -> produce(zone)).start());
         var input = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = input.readLine()) != null; ) {
             if (line.equals("delete")) {
                 admin.deleteTopics(topics).all().get();
                 break;
             }
-            System.out.printf("{%s, %s, \"errors\": %d}%n", acknowledged.take("produced"), consumed.take("consumed"), errors.get());
+            if (!line.isEmpty()) mbPerSecond = Double.parseDouble(line);
+            System.out.printf("{%s, %s, \"errors\": %d, \"reordered\": %d, \"unread\": %d}%n", acknowledged.take("produced"),
+                consumed.take("consumed"), errors.get(), reordered.get(), sent.get() * fanOut - consumed.total);
         }
         Runtime.getRuntime().halt(0);
     }
@@ -71,35 +75,74 @@ public class Load {
         consumer.assign(partitions);
         consumer.endOffsets(partitions, TIMEOUT).forEach(consumer::seek);
         new Thread(() -> {
-            while (true) consumer.poll(TIMEOUT).forEach(record -> consumed.add(ByteBuffer.wrap(record.value()).getLong()));
+            var latest = new HashMap<TopicPartition, long[]>();
+            while (true) {
+                var records = consumer.poll(TIMEOUT);
+                for (var partition : records.partitions()) {
+                    var numbers = latest.computeIfAbsent(partition, key -> new long[ZONES]);
+                    records.records(partition).forEach(record -> receive(ByteBuffer.wrap(record.value()), numbers));
+                }
+            }
         }).start();
+    }
+
+    /** `latest` has the number of the last record of each producer in this partition. */
+    static void receive(ByteBuffer value, long[] latest) {
+        consumed.add(value.getLong());
+        int zone = value.getInt();
+        long number = value.getLong();
+        if (number <= latest[zone]) reordered.incrementAndGet();
+        latest[zone] = number;
     }
 
     /** Latency counts from the time at which a record was due, so a producer that falls behind does not look fast. */
     static void produce(int zone) {
         var config = config(zone);
-        config.putAll(Map.of("batch.size", Integer.getInteger("batch_bytes"), "linger.ms", 20, "buffer.memory", 128 << 20));
+        config.put("acks", System.getProperty("acks"));
+        int batchBytes = Integer.getInteger("batch_bytes"), lingerMs = Integer.getInteger("linger_ms");
+        if (batchBytes > 0) config.putAll(Map.of("batch.size", batchBytes, "linger.ms", lingerMs, "buffer.memory", 128 << 20));
         var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
         topics.forEach(producer::partitionsFor);
         var random = new Random(zone);
         var noise = new byte[RECORD_BYTES];
         random.nextBytes(noise);
         int keys = Integer.getInteger("keys");
-        double nanos = 1e3 * ZONES * RECORD_BYTES / Double.parseDouble(System.getProperty("mb_per_second"));
-        for (long start = System.nanoTime(), n = 0; ; n++) {
-            long due = start + (long) (n * nanos);
-            while (System.nanoTime() < due) LockSupport.parkNanos(2_000_000);
+        var schedule = new Schedule();
+        for (long n = 0; ; n++) {
+            long due = schedule.awaitNext();
             var key = keys == 0 ? null : ByteBuffer.allocate(4).putInt(random.nextInt(keys)).array();
-            var value = ByteBuffer.wrap(noise.clone()).putLong(due).array();
+            var value = ByteBuffer.wrap(noise.clone()).putLong(due).putInt(zone).putLong(sent.incrementAndGet()).array();
             producer.send(new ProducerRecord<>(topics.get((int) (n % topics.size())), key, value), (result, error) -> {
                 if (error == null) acknowledged.add(due); else errors.incrementAndGet();
             });
         }
     }
 
+    /** The times at which the records of one producer are due. A change of the load drops those that are overdue. */
+    static class Schedule {
+        double rate;
+        long start, count;
+
+        long awaitNext() {
+            for (; ; LockSupport.parkNanos(2_000_000)) {
+                if (rate != mbPerSecond) {
+                    rate = mbPerSecond;
+                    start = System.nanoTime();
+                    count = 0;
+                }
+                if (rate == 0) continue;
+                long due = start + (long) (count * 1e3 * PRODUCERS * RECORD_BYTES / rate);
+                if (System.nanoTime() < due) continue;
+                count++;
+                return due;
+            }
+        }
+    }
+
     /** Counts records by their latency in ms, up to a minute. */
     static class Latencies {
         final AtomicLongArray counts = new AtomicLongArray(60_001);
+        long total;
 
         void add(long due) {
             counts.incrementAndGet((int) Math.min((System.nanoTime() - due) / 1_000_000, counts.length() - 1));
@@ -108,6 +151,7 @@ public class Load {
         String take(String name) {
             long[] sums = new long[counts.length()];
             for (int ms = 0; ms < sums.length; ms++) sums[ms] = (ms == 0 ? 0 : sums[ms - 1]) + counts.getAndSet(ms, 0);
+            total += sums[sums.length - 1];
             var format = "\"%1$s_bytes\": %2$d, \"%1$s_p50\": %3$d, \"%1$s_p99\": %4$d";
             return format.formatted(name, sums[sums.length - 1] * RECORD_BYTES, quantile(sums, 0.5), quantile(sums, 0.99));
         }

@@ -7,5 +7,5 @@ unset TEST_DIR
 
 export CLUSTER_ZONE_COUNT=3
 cluster_start "$TEST_DIR" "$1" >&2 || fail "starting the cluster"
-printf '%s\n' "$CLUSTER_BOOTSTRAP" "${CLUSTER_PIDS[*]:1}" "${CLUSTER_METRICS[*]}" "${CLUSTER_S3:-}" "${CLUSTER_BIN:-}/milepost"
+printf '%s\n' "$CLUSTER_BOOTSTRAP" "${CLUSTER_PIDS[*]:1}" "${CLUSTER_METRICS[*]}" "${CLUSTER_S3[*]}" "${CLUSTER_BIN:-}/milepost"
 read -r _ || fail "the benchmark has failed"

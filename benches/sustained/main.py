@@ -1,4 +1,4 @@
-"""Runs workloads on Milepost and Apache Kafka. Fails if a producer gets an error or is throttled."""
+"""Runs workloads on Milepost and Apache Kafka. Fails if a producer gets an error or is throttled, or if records are reordered."""
 
 import argparse
 import json
@@ -40,7 +40,7 @@ def run_all(workloads: list[Workload], args: argparse.Namespace) -> Iterator[Row
 
 def failures(row: Row, seconds: float) -> Iterator[str]:
     figures = row.figures
-    yield from (name for name in ["errors", "throttled_shards"] if figures.get(name))
+    yield from (name for name in ["errors", "reordered", "throttled_shards"] if figures.get(name))
     if seconds >= LONG_SECONDS and "last_age" in figures:
         if figures["last_age"] > 1.5 * figures["first_age"] + measure.SAMPLE_SECONDS or figures["compacted_per_byte"] < 0.95:
             yield "compaction falls behind"

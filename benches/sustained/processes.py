@@ -33,6 +33,7 @@ class Cluster:
     # Empty for Kafka.
     store: str
     binary: str
+    zonal_stores: list[str]
 
     def stat(self, field: int) -> list[int]:
         """A field of proc_pid_stat(5), for each broker."""
@@ -60,38 +61,50 @@ class Cluster:
 
 
 @contextmanager
-def start_cluster(system: str, workload: Workload) -> Iterator[Cluster]:
+def start_cluster(system: str, workload: Workload, **settings: str) -> Iterator[Cluster]:
+    """`settings` are environment variables for examples/cluster.sh and the brokers."""
     store = f"--put-latency-ms 40 --get-latency-ms 25 --put-bytes-per-second {workload.put_mb_per_second}000000"
-    env = LIFECYCLE | dict(os.environ) | {"TARGET": system.lower(), "CLUSTER_S3_ARGS": store, "KAFKA_HEAP": "1g"}
+    env = LIFECYCLE | dict(os.environ) | {"TARGET": system.lower(), "CLUSTER_S3_ARGS": store, "KAFKA_HEAP": "1g"} | settings
     command = [str(HERE / "cluster.sh"), str(workload.brokers)]
     with subprocess.Popen(command, env=env, stdin=PIPE, stdout=PIPE, text=True) as process:
         assert process.stdin and process.stdout
-        bootstrap, pids, metrics, url, binary = [process.stdout.readline().strip() for _ in range(5)]
+        bootstrap, pids, metrics, urls, binary = [process.stdout.readline().strip() for _ in range(5)]
         if not bootstrap:
             raise SystemExit(f"{system} did not start")
+        url, *zonal = urls.split(" ")
         if url:
             http(Request(f"{url}/_milepost/settings", b'{"get_bytes_per_second": 90000000}', method="PUT"))
-        yield Cluster(bootstrap, pids.split(), metrics.split(), url, binary)
+        yield Cluster(bootstrap, pids.split(), metrics.split(), url, binary, zonal)
         print("stop", file=process.stdin)
 
 
 @contextmanager
-def start_load(cluster: Cluster, workload: Workload, keep: bool = False) -> Iterator[Callable[[], Figures]]:
-    """Yields a function that returns the results of the clients since its last call."""
+def start_load(cluster: Cluster, workload: Workload, keep: bool = False) -> Iterator[Callable[..., Figures]]:
+    """Yields a function that returns the results of the clients since its last call, and can change the load."""
     properties = [f"-D{name}={value}" for name, value in asdict(workload).items()]
     command = ["java", "-Xmx1g", "-XX:+UseSerialGC", "-Dlog4j2.level=OFF", f"-Dbootstrap={cluster.bootstrap}", *properties,
                str(HERE / "Load.java"), *workload.configs.split()]
     with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, text=True) as process:
 
-        def results() -> Figures:
+        def results(mb_per_second: float | None = None) -> Figures:
             assert process.stdout
-            print(file=process.stdin, flush=True)
+            print("" if mb_per_second is None else mb_per_second, file=process.stdin, flush=True)
             return dict(json.loads(process.stdout.readline()))
 
         results()
         yield results
         if not keep:
             print("delete", file=process.stdin)
+
+
+def pause_load(results: Callable[..., Figures]) -> Figures:
+    """Waits up to a minute until all records are read."""
+    deadline = time.monotonic() + 60
+    results(0)
+    while True:
+        time.sleep(0.2)
+        if not (figures := results())["unread"] or time.monotonic() > deadline:
+            return figures
 
 
 def replay(cluster: Cluster, topic: str, *options: str) -> Figures:

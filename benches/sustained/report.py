@@ -54,9 +54,9 @@ def cell(template: str, row: Row) -> str:
         return ""
 
 
-def tables(rows: list[Row]) -> str:
+def tables(rows: list[Row], layout: list[dict[str, str]] = TABLES) -> str:
     text = ""
-    for columns in TABLES:
+    for columns in layout:
         body = [[row.workload, row.system, *(cell(template, row) for template in columns.values())] for row in rows]
         if body := [cells for cells in body if cells[2]]:
             lines = [["workload", "system", *columns], ["---"] * len(body[0]), *body]

@@ -15,7 +15,12 @@ class Workload:
     mb_per_second: float = 15
     # How many of the three zones read each partition.
     fan_out: int = 1
+    # How many of them have a producer.
+    producers: int = 3
+    # With 0, the producers have the client's default settings.
     batch_bytes: int = 65536
+    linger_ms: int = 20
+    acks: str = "all"
     keys: int = 0
     configs: str = "retention.ms=30000"
     # Of Milepost. Kafka always has three.

@@ -23,6 +23,22 @@ fail() {
     exit 1
 }
 
+# metric_sum NAME [N]: prints the sum of all series of a metric at the running brokers, or at broker N.
+metric_sum() {
+    local n
+    for n in ${2:-${!CLUSTER_METRICS[@]}}; do curl -fs --max-time 30 "http://${CLUSTER_METRICS[n]}/metrics"; done |
+        awk -v series="^milepost_$1[{ ]" '$0 ~ series { sum += $NF } END { printf "%.0f\n", sum }'
+}
+
+# Brokers write to the bucket if the journal is unusable. So without this check a test of the journal could pass without it.
+check_journal_used() {
+    [[ ${CLUSTER_CLASS:-} =~ journal|auto ]] || return 0
+    local chunks
+    chunks=$(metric_sum journal_chunks_total)
+    [ "$chunks" -gt 0 ] || fail "the default storage class is $CLUSTER_CLASS, but no chunk was written"
+    echo "storage class $CLUSTER_CLASS: $chunks chunks"
+}
+
 # wait_all PID…: fails if any of them fails. `wait` only returns the status of the last one.
 wait_all() {
     local pid

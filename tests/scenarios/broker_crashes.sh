@@ -8,6 +8,7 @@
 # Settings: SEED (random by default), RATE=500 (records per second and writer), KINDS="kill empty freeze stop",
 # PROFILE=dev. With LIFECYCLE=1, object compaction, log cleaning and garbage collection run every second, and
 # compacted_topic.py checks a compacted topic. PUTs then take 300 ms, so that faults hit running jobs.
+# CLUSTER_CLASS=journal or auto sets the storage class of all topics.
 #
 # Only one broker is down at a time: the next fault waits until every broker sees all three, and every shard has three
 # voters with the complete log.
@@ -100,6 +101,7 @@ if [ -n "${LIFECYCLE:-}" ]; then
     kill "$KEY_WRITER" && wait "$KEY_WRITER" || fail "the compacted topic, with SEED=$SEED"
     echo "jobs whose worker failed: $(cat "$CLUSTER_DIR"/logs/broker-*.log | grep -c 'failed at a worker')"
 fi
+check_journal_used
 audit || fail "auditing the store, with SEED=$SEED"
 for n in 1 2 3; do
     kill -0 "${CLUSTER_PIDS[n]}" 2>/dev/null || fail "broker $n exited unexpectedly"

@@ -4,7 +4,7 @@
 #
 #   tests/scenarios/cleaned_topic.sh [SUITE…]      suites as in tests/clients/run.sh; all by default
 #
-# Settings: TARGET=milepost PROFILE=dev.
+# Settings: TARGET=milepost, CLUSTER_CLASS (journal or auto), PROFILE=dev.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 . "$CLUSTER_ROOT/tests/clients/install.sh"
@@ -12,7 +12,10 @@ set -u
 
 TOPIC=cleaned PYTHON=$STOCK_BUILD/python/bin/python
 # shellcheck disable=SC2034 # read by cluster_start
-CLUSTER_ARGS[1]="--compaction-delay-max=1s --compacted-object-bytes=1MiB" KAFKA_PROPERTIES=log.cleaner.backoff.ms=200
+KAFKA_PROPERTIES=log.cleaner.backoff.ms=200
+export MILEPOST_COMPACTION_DELAY_MAX=1s MILEPOST_COMPACTED_OBJECT_BYTES=1MiB
+# A single broker does not use the journal.
+if [ -n "${CLUSTER_CLASS:-}" ]; then brokers=3; else brokers=1; fi
 
 reader() { timeout 60 "$@" "$CLUSTER_BOOTSTRAP" "$TOPIC" "$count"; }
 
@@ -39,9 +42,10 @@ read_with() {
 reads_to_the_end() { read_with "$1" >"$TEST_DIR/$1" && diff "$TEST_DIR/expected" "$TEST_DIR/$1"; }
 
 install_python || fail "installing the client"
-MILEPOST_GROUP_INITIAL_REBALANCE_DELAY=0s cluster_start "$TEST_DIR" 1 || fail "starting the broker"
+MILEPOST_GROUP_INITIAL_REBALANCE_DELAY=0s cluster_start "$TEST_DIR" "$brokers" || fail "starting the cluster"
 timeout 120 "$PYTHON" "$STOCK_DIR/python/cleaned.py" write "$CLUSTER_BOOTSTRAP" "$TOPIC" >"$TEST_DIR/expected" ||
     fail "the topic was not cleaned"
+check_journal_used
 count=$(wc -l <"$TEST_DIR/expected")
 
 [ $# -gt 0 ] || set -- rdkafka confluent kafka-python kcat java franz kafkajs kafka-go sarama

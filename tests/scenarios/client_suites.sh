@@ -4,7 +4,7 @@
 #
 #   tests/scenarios/client_suites.sh [SUITE…]      suites as in tests/clients/run.sh; all by default
 #
-# Settings: PROFILE=dev.
+# Settings: CLUSTER_CLASS (journal or auto), PROFILE=dev.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 
@@ -23,6 +23,7 @@ BROKERS=3 ZONES=$zones "$CLUSTER_ROOT/tests/clients/run.sh" "$CLUSTER_BOOTSTRAP"
 
 python3 "$CLUSTER_ROOT/tests/scenarios/invalid_batches.py" "${CLUSTER_KAFKA[1]}" || fail "unexpected error codes"
 
+check_journal_used
 audit || fail "auditing the store"
 for n in 1 2 3; do
     kill -0 "${CLUSTER_PIDS[n]}" 2>/dev/null || fail "broker $n exited unexpectedly"

@@ -10,8 +10,11 @@
 #
 # kill: broker and S3 server are killed (SIGKILL) and the bucket is emptied. hang: the S3 server is frozen (SIGSTOP) and
 # keeps its data.
+#
+# With CLUSTER_CLASS=journal or auto the bucket is regional, and the copies of a zone are in the journal of its broker.
+# kill: the broker loses its disk. hang: it is frozen for SECONDS_LOST, and then killed. It returns with its old files.
 set -u
-CLUSTER_STORES=zonal
+[ -n "${CLUSTER_CLASS:-}" ] || CLUSTER_STORES=zonal
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 
 read -ra KINDS <<<"${*:-kill hang}"
@@ -66,14 +69,7 @@ audit_without() {
         done
     done
     counted=$(copies) || fail "$2: the audit without $1: $(cat "$TEST_DIR/audit.out")"
-    echo "$2: without $1: copies: $counted; $(tail -n 1 "$TEST_DIR/audit.out")"
-}
-
-# Prints the sum of a counter of all brokers.
-metric() {
-    local n
-    for n in 1 2 3; do curl -fsS "http://${CLUSTER_METRICS[n]}/metrics" 2>/dev/null; done |
-        awk -v name="milepost_$1" '$1 == name { sum += $2 } END { print sum + 0 }'
+    echo "$2: without $1: ${counted:+copies: $counted; }$(tail -n 1 "$TEST_DIR/audit.out")"
 }
 
 # fail_zone KIND ZONE
@@ -126,8 +122,8 @@ round() {
         fail "$kind: the history during the repair: $(cat "$TEST_DIR/check.out")"
     tail -n 1 "$TEST_DIR/check.out"
     wait_three_copies "$kind" "$began"
-    echo "$kind: abandoned copies $(metric zonal_given_up_total), restored $(metric zonal_repaired_total)," \
-        "late $(metric zonal_late_total), LISTs $(metric zonal_lists_total) in $(metric zonal_compared_total) comparisons"
+    echo "$kind: abandoned copies $(metric_sum zonal_given_up_total), restored $(metric_sum zonal_repaired_total)," \
+        "late $(metric_sum zonal_late_total), LISTs $(metric_sum zonal_lists_total) in $(metric_sum zonal_compared_total) comparisons"
 
     # The restored copies must be complete.
     fail_zone "$kind-next" "$NEXT"
@@ -137,10 +133,36 @@ round() {
     wait_three_copies "$kind, az$NEXT" "$began"
 }
 
+# journal_round KIND ZONE
+journal_round() {
+    local history=$TEST_DIR/history-$1-$2.jsonl faults=$TEST_DIR/faults-$1-$2
+    record "$history"
+    sleep 3
+    wait_replicated || fail "the cluster did not recover"
+    sleep 8
+    check_journal_used
+    echo "$(date +%s%N) empty $2" >"$faults"
+    if [ "$1" = hang ]; then kill -STOP "${CLUSTER_PIDS[$2]}"; else cluster_lose_disks "$2"; fi
+    sleep "$SECONDS_LOST"
+    if [ "$1" = hang ]; then cluster_kill_broker "$2"; fi
+    stop_recording
+    "$RDKAFKA_HISTORY" check --history "$history" --faults "$faults" || fail "$1: the history without az$2"
+    audit_without "az$2" "$1"
+    cluster_launch_broker "$2"
+    wait_replicated || fail "zone az$2 did not recover"
+    audit || fail "$1: the audit after az$2 has returned"
+}
+
 build_rdkafka_cases || fail "building the client"
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
-for kind in "${KINDS[@]}"; do round "$kind"; done
+for kind in "${KINDS[@]}"; do
+    if [ -n "${CLUSTER_CLASS:-}" ]; then
+        for zone in "$VICTIM" "$NEXT"; do journal_round "$kind" "$zone"; done
+    else
+        round "$kind"
+    fi
+done
 for n in 1 2 3; do
     kill -0 "${CLUSTER_PIDS[n]}" 2>/dev/null || fail "broker $n exited unexpectedly"
 done
-echo "zone loss: ${KINDS[*]}: nothing lost, writes continued, three copies restored"
+echo "zone loss: ${KINDS[*]}: nothing lost, writes continued, all zones recovered"
