@@ -3,6 +3,7 @@
 //
 //	sarama BOOTSTRAP
 //	sarama keys BOOTSTRAP TOPIC COUNT
+//	sarama timed BOOTSTRAP TOPIC RECORDS_PER_SECOND SECONDS
 package main
 
 import (
@@ -24,6 +25,10 @@ func main() {
 	}
 	if len(os.Args) == 5 && os.Args[1] == "keys" {
 		printKeys(os.Args[2], os.Args[3], os.Args[4])
+		return
+	}
+	if len(os.Args) == 6 && os.Args[1] == "timed" {
+		produceTimed(os.Args[2], os.Args[3], parseNumber(os.Args[4]), parseNumber(os.Args[5]))
 		return
 	}
 	if len(os.Args) != 2 {

@@ -1,0 +1,55 @@
+"""Compares the storage classes with Apache Kafka. Fails if a client gets an error."""
+
+import argparse
+import json
+import sys
+from dataclasses import asdict
+from fnmatch import fnmatch
+from pathlib import Path
+
+from cases import CASES
+from client_table import format_table, measure_table
+from load_chart import draw
+from load_sweep import COLUMNS, LOADS, sweep
+from report import tables
+from systems import TOPIC_CONFIGS
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("part", choices=["table", "chart"])
+    parser.add_argument("rows", nargs="*", help=f"for the chart, loads in MB/s (default: {LOADS}); for the table, names or "
+                        f"patterns such as 'light-*' (default: {', '.join(case.name for case in CASES)})")
+    parser.add_argument("--systems", type=lambda text: text.split(","), default=",".join(TOPIC_CONFIGS), help="default: %(default)s")
+    parser.add_argument("--seconds", type=float, default=5.2,
+                        help="measured time of each row (default: %(default)s; with less, the console has no time for its advice)")
+    parser.add_argument("--out", type=Path, required=True, help="directory for the results")
+    args = parser.parse_intermixed_args()
+    unknown = set(args.systems) - set(TOPIC_CONFIGS)
+    if args.part == "table":
+        unknown |= {pattern for pattern in args.rows if not any(fnmatch(case.name, pattern) for case in CASES)}
+    if unknown:
+        parser.error(f"no such row or system: {', '.join(unknown)}")
+    return args
+
+
+def main() -> None:
+    args = parse_arguments()
+    args.out.mkdir(parents=True, exist_ok=True)
+    if args.part == "table":
+        cases = [case for case in CASES if any(fnmatch(case.name, pattern) for pattern in args.rows or ["*"])]
+        rows = measure_table(cases, args.systems, args.seconds) or sys.exit("these rows do not run on these systems")
+        text = format_table(rows)
+    else:
+        rows = [row for system in args.systems for row in sweep(system, list(map(float, args.rows)) or LOADS, args.seconds)]
+        text = tables(sorted(rows, key=lambda row: row.figures["offered"]), COLUMNS)
+        (args.out / "chart.svg").write_text(draw(rows))
+    (args.out / f"{args.part}.json").write_text(json.dumps([asdict(row) for row in rows], indent=1))
+    (args.out / f"{args.part}.md").write_text(text)
+    print(f"{text}The results are in {args.out}")
+    failed = [row for row in rows if row.figures.get("errors") or row.figures.get("reordered")]
+    sys.exit("\n".join(f"FAILED: {row.system}, {row.workload}" for row in failed) or None)
+
+
+if __name__ == "__main__":
+    main()
