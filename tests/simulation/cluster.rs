@@ -24,8 +24,10 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use turmoil::Sim;
 
+use crate::classes::{self, Class};
 use crate::connection::SimulatedConnection;
 use crate::history::ClientHistory;
+use crate::journals::JournalChecker;
 use crate::layout::BrokerPlace;
 use crate::restore::{Buckets, Plan, STRICT_TOPIC};
 use crate::store::SimulatedStore;
@@ -64,10 +66,12 @@ pub struct Setup {
     /// there is a topic for log cleaning.
     pub has_fast_lifecycle: bool,
     pub restore: Option<Plan>,
+    /// The default of the cluster. Without it, topics use the bucket.
+    pub class: Option<Class>,
 }
 
 impl Setup {
-    pub fn for_faults(brokers: i32) -> Setup {
+    pub fn for_faults(brokers: i32, class: Option<Class>) -> Setup {
         Setup {
             brokers,
             brokers_max: brokers,
@@ -75,6 +79,7 @@ impl Setup {
             topic_partitions: TOPIC_PARTITIONS,
             has_fast_lifecycle: true,
             restore: None,
+            class,
         }
     }
 
@@ -123,6 +128,14 @@ pub enum Mutant {
     CommitWait,
     /// Garbage collection ignores the archive.
     Horizon,
+    /// The writer of a segment does not sync it.
+    WriterSync,
+    /// The backup of a segment does not sync it.
+    BackupSync,
+    /// A segment accepts chunks after its PUT has begun.
+    Closing,
+    /// Commits do not wait until their segments are stored.
+    CommitSegments,
 }
 
 impl Mutant {
@@ -139,6 +152,10 @@ impl Mutant {
             "fence" => Some(Mutant::Fence),
             "commit_wait" => Some(Mutant::CommitWait),
             "horizon" => Some(Mutant::Horizon),
+            "writer_sync" => Some(Mutant::WriterSync),
+            "backup_sync" => Some(Mutant::BackupSync),
+            "closing" => Some(Mutant::Closing),
+            "commit_segments" => Some(Mutant::CommitSegments),
             _ => None,
         }
     }
@@ -151,6 +168,7 @@ pub struct SimulatedCluster {
     pub store: Arc<SimulatedStore>,
     pub history: ClientHistory,
     pub compacted: RefCell<compacted::Model>,
+    pub journals: RefCell<JournalChecker>,
     places: Vec<BrokerPlace>,
     /// The broker that should be draining.
     pub draining: Cell<Option<i32>>,
@@ -189,6 +207,7 @@ impl SimulatedCluster {
             mutant,
             history: ClientHistory::default(),
             compacted: RefCell::default(),
+            journals: RefCell::default(),
             places,
             draining: Cell::new(None),
             removed: Cell::new(None),
@@ -362,6 +381,9 @@ impl SimulatedCluster {
             config.erase_interval = Duration::from_secs(3);
             config.restore_window = config.gc_interval;
         }
+        if self.setup.class == Some(Class::Auto) {
+            config.prices.cross_zone_gb = classes::CROSS_ZONE_GB;
+        }
         if let Some(plan) = self.setup.restore {
             plan.configure(&mut config);
         }
@@ -373,6 +395,7 @@ impl SimulatedCluster {
         let (late, mut first): (Vec<&str>, Vec<&str>) =
             self.setup.topics.iter().copied().partition(|name| *name == LATE_TOPIC);
         first.extend(self.setup.has_fast_lifecycle.then_some(compacted::TOPIC));
+        classes::set_default(self).await;
         self.create(&first).await;
         self.has_topics.set(true);
         if late.is_empty() {
@@ -390,7 +413,9 @@ impl SimulatedCluster {
                 compacted::TOPIC => compacted::topic_configs(),
                 EXPIRING_TOPIC => vec![("retention.ms", RETENTION_MS.to_string())],
                 STRICT_TOPIC => vec![("milepost.archive.strict", "true".to_owned())],
-                _ if self.setup.buckets() == Buckets::Both => vec![("milepost.storage.class", "zonal".to_owned())],
+                _ if self.setup.buckets() == Buckets::Both && self.setup.class.is_none() => {
+                    vec![("milepost.storage.class", "zonal".to_owned())]
+                }
                 _ => vec![("retention.ms", "-1".to_owned())],
             };
             let configs = configs.into_iter().map(|(name, value)| {

@@ -1,6 +1,7 @@
 //! Injects faults into brokers, network and object store. The seed determines which faults occur and when.
 
 mod disk_loss;
+mod journal;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use crate::cluster::{Mutant, SimulatedCluster, ZONES, client_host, host};
+use crate::cluster::{Mutant, Setup, SimulatedCluster, ZONES, client_host, host};
 use crate::store::{JobStep, SimulatedStoreFault};
 
 /// Faults of processes, disks and the network.
@@ -104,11 +105,17 @@ fn job_crash_name(step: JobStep) -> &'static str {
 }
 
 /// The names of all faults except those of the store.
-pub fn fault_names() -> impl Iterator<Item = &'static str> {
+pub fn fault_names(setup: Setup) -> impl Iterator<Item = &'static str> {
     let job_crashes =
         [JobStep::BeforePut, JobStep::AfterPut, JobStep::Publishing, JobStep::WorkerBeforePut, JobStep::WorkerAfterPut]
             .map(job_crash_name);
-    CLUSTER_FAULTS.iter().map(|(fault, _)| fault.name()).chain(job_crashes).chain([TORN_WRITE, UNEXPECTED_EXIT])
+    let of_class = [journal::POWER_CUT, journal::ZONE_LOSS].into_iter().filter(move |_| setup.class.is_some());
+    CLUSTER_FAULTS
+        .iter()
+        .map(|(fault, _)| fault.name())
+        .chain(of_class)
+        .chain(job_crashes)
+        .chain([TORN_WRITE, UNEXPECTED_EXIT])
 }
 
 const LATENCY_MAX: Duration = Duration::from_millis(4);
@@ -143,6 +150,9 @@ pub struct FaultInjector {
     /// Entries that only one directory has synced are lost with it, so a run empties or removes at most one.
     may_lose_directory: bool,
     directory_loss: ClusterFault,
+    /// The earliest times of the faults in [`journal`].
+    power_cut_at: Option<Duration>,
+    zone_loss_at: Option<Duration>,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -158,7 +168,7 @@ impl FaultInjector {
         let first_fault_seconds = rng.random_range(2..8);
         // With a broker that never returns, `auto_restore` cannot know that a majority is lost.
         let may_lose_directory = !cluster.setup.restore.is_some_and(|plan| plan.auto_restore);
-        FaultInjector {
+        let mut injector = FaultInjector {
             cluster,
             rng,
             next_fault_at: Duration::from_secs(first_fault_seconds),
@@ -166,8 +176,14 @@ impl FaultInjector {
             stopped_brokers: Vec::new(),
             may_lose_directory,
             directory_loss: DIRECTORY_LOSSES[seed as usize % DIRECTORY_LOSSES.len()],
+            power_cut_at: None,
+            zone_loss_at: None,
             counts: BTreeMap::new(),
+        };
+        if injector.cluster.setup.class.is_some() && injector.cluster.mutant.is_none() {
+            injector.schedule_journal_faults(seed);
         }
+        injector
     }
 
     pub fn counts(&self) -> &BTreeMap<&'static str, u64> {
@@ -203,6 +219,9 @@ impl FaultInjector {
                 self.count(job_crash_name(step));
                 self.start_process_fault(sim, now, ClusterFault::Crash, broker.0);
             }
+        }
+        if new_faults && now.as_millis().is_multiple_of(50) {
+            self.start_journal_faults(sim, now);
         }
         if new_faults && now >= self.next_fault_at {
             // A mutant gets only the faults that reveal it.

@@ -25,7 +25,9 @@ impl DeletionChecker {
             for shard in broker.shards.all() {
                 let applied = shard.group.applied().borrow().index;
                 if self.newest.get(&shard.id).is_none_or(|(index, _)| *index < applied) {
-                    self.newest.insert(shard.id, shard.replica().applied());
+                    let (index, state) = shard.replica().applied();
+                    check_segments(cluster, &state);
+                    self.newest.insert(shard.id, (index, state));
                 }
             }
         }
@@ -48,6 +50,7 @@ impl DeletionChecker {
     /// ones, as after a job that had not ended.
     pub fn check_references(&self, cluster: &SimulatedCluster) {
         for (shard, (index, state)) in &self.newest {
+            check_segments(cluster, state);
             let mut lost = BTreeSet::new();
             state.referenced_objects(|object| {
                 if self.deleted.contains(&object) {
@@ -72,5 +75,11 @@ impl DeletionChecker {
 
     pub fn counts(&self) -> [(&'static str, u64); 2] {
         [("write-ahead objects deleted", self.counts.0), ("compacted objects deleted", self.counts.1)]
+    }
+}
+
+fn check_segments(cluster: &SimulatedCluster, state: &ShardState) {
+    if cluster.setup.class.is_some() {
+        cluster.journals.borrow_mut().check(cluster, state);
     }
 }

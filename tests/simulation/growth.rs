@@ -30,6 +30,7 @@ const SETUP: Setup = Setup {
     topic_partitions: 128,
     has_fast_lifecycle: false,
     restore: None,
+    class: None,
 };
 /// Longer than in runs with faults, to save CPU time.
 const TICK: Duration = Duration::from_millis(5);

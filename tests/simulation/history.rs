@@ -2,7 +2,7 @@
 //! numbered as in the history checker of `tests/clients/rdkafka`.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::trace;
 
@@ -29,6 +29,8 @@ pub struct ClientHistory {
     positions: RefCell<BTreeMap<String, (i32, i64)>>,
     violations: RefCell<Vec<String>>,
     pub refused: RefCell<Vec<RefusedBatch>>,
+    /// The values of idempotent batches that were sent before a restore, and had no result until then.
+    pub in_flight_at_restore: RefCell<BTreeSet<String>>,
     pub read_count: Cell<u64>,
 }
 

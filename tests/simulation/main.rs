@@ -15,6 +15,10 @@
 //! deletion is compared with the states of all replicas ([`garbage`]). After the faults, all of this work has to end
 //! ([`progress`]). Then all brokers restart, and all records are read from each of them.
 //!
+//! `--class journal` or `--class auto` sets the default storage class, also with `--restore`. Topics then change their
+//! class under load ([`classes`]), power fails everywhere, a zone loses its disks, and every reference to a segment is
+//! compared with the disks and the bucket ([`journals`]).
+//!
 //! With `--growth` there are no faults. The cluster grows from 3 to 12 brokers and shrinks back ([`growth`]).
 //!
 //! With `--restore` the cluster loses its disks and is restored from its bucket ([`restore`]).
@@ -29,6 +33,7 @@
 //! is a dev-dependency even without the feature `simulation`, so that tokio has one set of features and only the two
 //! crates of this project are built twice.
 
+mod classes;
 mod cluster;
 mod compacted;
 mod connection;
@@ -38,6 +43,7 @@ mod garbage;
 mod growth;
 mod history;
 mod invariants;
+mod journals;
 mod layout;
 mod leaders;
 mod operator;
@@ -60,6 +66,7 @@ use futures::future::join_all;
 use nix::sys::resource::{UsageWho, getrusage};
 use turmoil::Sim;
 
+use crate::classes::Class;
 use crate::cluster::{Mutant, Setup, SimulatedCluster, ZONES, client_host};
 use crate::compacted::KeyedProducer;
 use crate::faults::FaultInjector;
@@ -78,6 +85,7 @@ const FAULT_FREE_TIME: Duration = Duration::from_secs(5);
 /// Maximum time until the cluster has recovered. It has to cover a producer's slowest retry and the replacement of a
 /// broker.
 const RECOVERY_MAX: Duration = Duration::from_secs(100);
+const JOURNAL_FAULT_WAIT_MAX: Duration = Duration::from_secs(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 static PANICKED: AtomicBool = AtomicBool::new(false);
@@ -87,34 +95,45 @@ struct SimulationArgs {
     seconds: u64,
     trace: PathBuf,
     mutant: Option<Mutant>,
+    class: Option<Class>,
     is_growth: bool,
     is_restore: bool,
 }
 
 fn parse_args() -> Option<SimulationArgs> {
     let trace = std::env::temp_dir().join("milepost-simulation.log");
-    let mut parsed =
-        SimulationArgs { seed: 1, seconds: FAULT_SECONDS, trace, mutant: None, is_growth: false, is_restore: false };
+    let mut parsed = SimulationArgs {
+        seed: 1,
+        seconds: FAULT_SECONDS,
+        trace,
+        mutant: None,
+        class: None,
+        is_growth: false,
+        is_restore: false,
+    };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--seconds" => parsed.seconds = args.next()?.parse().ok()?,
             "--mutant" => parsed.mutant = Some(Mutant::enable(&args.next()?)?),
+            "--class" => parsed.class = Some(Class::from_name(&args.next()?)?),
             "--growth" => parsed.is_growth = true,
             "--restore" => parsed.is_restore = true,
             "--trace" => parsed.trace = args.next()?.into(),
             seed => parsed.seed = seed.parse().ok()?,
         }
     }
-    Some(parsed)
+    (!parsed.is_growth || parsed.class.is_none()).then_some(parsed)
 }
 
 fn main() -> ExitCode {
     let Some(args) = parse_args() else {
         eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore]");
+        eprintln!("       except with --growth: [--class journal|auto]");
         eprintln!(
             "KIND: store, producer, gc, cleaner, zones or unregistered; with --restore: fence, commit_wait or horizon"
         );
+        eprintln!("      with --class: writer_sync, backup_sync or closing; with both: commit_segments");
         return ExitCode::from(2);
     };
     entropy::seed(args.seed);
@@ -132,9 +151,9 @@ fn main() -> ExitCode {
     let exit_code = if args.is_growth {
         growth::run(args.seed, args.mutant)
     } else if args.is_restore {
-        restore::run(args.seed, args.mutant, started)
+        restore::run(args.seed, args.mutant, args.class, started)
     } else {
-        let simulation = Simulation::new(args.seed, args.mutant);
+        let simulation = Simulation::new(args.seed, args.mutant, args.class);
         simulation.run(Duration::from_secs(args.seconds), started, args.seed)
     };
     trace::finish().expect("the trace file is writable");
@@ -172,7 +191,7 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn new(seed: u64, mutant: Option<Mutant>) -> Simulation {
+    fn new(seed: u64, mutant: Option<Mutant>, class: Option<Class>) -> Simulation {
         let mut sim = new_sim(seed, Duration::from_millis(1));
         if mutant == Some(Mutant::Gc) {
             milepost::lifecycle::simulation::ignore_a_shard();
@@ -180,7 +199,7 @@ impl Simulation {
         milepost::simulated::shrink_limits(seed);
         let places = if mutant == Some(Mutant::Zones) { layout::zone_by_zone() } else { layout::random() };
         tracing::info!(?places, "layout chosen");
-        let cluster = SimulatedCluster::new(Setup::for_faults(places.len() as i32), places, seed, mutant);
+        let cluster = SimulatedCluster::new(Setup::for_faults(places.len() as i32, class), places, seed, mutant);
         for broker in cluster.broker_ids() {
             cluster.add_broker(&mut sim, broker);
         }
@@ -210,6 +229,7 @@ impl Simulation {
     fn run(mut self, fault_time: Duration, started: Instant, seed: u64) -> ExitCode {
         self.advance(fault_time, true);
         self.faults.end_all(&mut self.sim);
+        self.wait_for_journal_faults();
         self.advance(FAULT_FREE_TIME, false);
         // An empty history would pass every check.
         self.advance_until(|cluster| cluster.history.acked_count() > 0, "a record is acknowledged");
@@ -261,6 +281,7 @@ impl Simulation {
         tracing::warn!(incarnation, "incarnation published");
         self.invariants = InvariantChecker::default();
         self.deletions.forget_states();
+        self.cluster.journals.borrow_mut().forget_disks();
         // A simulated log would not move aside with its directory. Running brokers keep theirs open.
         for broker in self.cluster.broker_ids() {
             milepost_raft::simulation::erase_disks(&self.cluster.data_dir(broker));
@@ -285,6 +306,15 @@ impl Simulation {
                 self.cluster.history.report_violation(violation);
             }
             self.step(false);
+        }
+    }
+
+    /// The other faults may have left no moment for these.
+    fn wait_for_journal_faults(&mut self) {
+        let end = self.now + JOURNAL_FAULT_WAIT_MAX;
+        while self.faults.lacks_journal_fault() && self.now < end && !self.has_failed() {
+            self.advance(PROGRESS_INTERVAL, false);
+            self.faults.start_journal_faults(&mut self.sim, self.now);
         }
     }
 
@@ -318,10 +348,15 @@ impl Simulation {
             history.read_count.get(),
             self.invariants.term_count(),
         );
-        for name in faults::fault_names() {
+        for name in faults::fault_names(self.cluster.setup) {
             println!("fault {} {name}", self.faults.counts().get(name).unwrap_or(&0));
         }
-        let events = self.moves.counts().into_iter().chain(trace::counts()).chain(self.deletions.counts());
+        let class = self.cluster.setup.class;
+        if class.is_some() {
+            println!("event {} records committed in chunks", self.cluster.journals.borrow().record_count());
+            println!("event {} segments stored by their backup", self.cluster.store.segments_from_backups());
+        }
+        let events = self.moves.counts().into_iter().chain(trace::counts(class)).chain(self.deletions.counts());
         for (event, count) in events.chain(self.cluster.compacted.borrow().counts()) {
             println!("event {count} {event}");
         }
@@ -333,8 +368,12 @@ impl Simulation {
     }
 }
 
-/// Creates the topics, drains and unregisters brokers, and moves shards.
+/// Creates the topics, changes their classes, drains and unregisters brokers, and moves shards.
 async fn run_operator(cluster: Rc<SimulatedCluster>) {
+    if cluster.setup.class.is_some() {
+        let cluster = cluster.clone();
+        tokio::task::spawn_local(async move { classes::change_topics(&cluster).await });
+    }
     let reassigning = async {
         cluster.wait_for_topics().await;
         // In the other runs, the controller places all shards.

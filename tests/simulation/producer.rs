@@ -22,6 +22,7 @@ use milepost::types::Producer;
 use rand::Rng;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
+use crate::classes;
 use crate::cluster::{Mutant, SimulatedCluster};
 use crate::connection::{ConnectionLost, SimulatedConnection};
 use crate::history::RefusedBatch;
@@ -213,7 +214,9 @@ impl SimulatedProducer {
         let now = now_ms();
         let sequence = self.next_sequences[partition];
         self.next_sequences[partition] += count;
-        let records: Vec<NewRecord> = values.iter().map(|value| NewRecord::value(value.as_bytes(), now)).collect();
+        let padding = classes::padding(&self.cluster);
+        let mut records: Vec<NewRecord> = values.iter().map(|value| NewRecord::value(value.as_bytes(), now)).collect();
+        records[0].headers = padding.as_slice();
         let options = match self.cluster.mutant {
             Some(Mutant::Producer) => BatchOptions::default(),
             _ => BatchOptions { producer: self.producer, base_sequence: sequence, ..BatchOptions::default() },
@@ -297,6 +300,9 @@ impl SimulatedProducer {
         let precedes_restore = |batch: &QueuedBatch| batch.first_sent_in.is_some_and(|sent_in| sent_in < incarnation);
         if response.is_ok_and(|(code, _)| is_one_of(code, &[ErrorCode::None, ErrorCode::DuplicateSequenceNumber])) {
             self.first_acked_in.insert(partition, incarnation);
+        }
+        if queue[position].first_sent_in < Some(self.cluster.store.incarnation()) {
+            history.in_flight_at_restore.borrow_mut().extend(queue[position].values.iter().cloned());
         }
         match response {
             Ok((0, base_offset)) => {

@@ -9,6 +9,7 @@
 //! | P5 | the compacted topic is clean |
 //! | P6 | the store has no records without a reference |
 //! | P7 | no extent follows bytes of its object that have no reference |
+//! | P8 | all journals are empty, except for `.longer` files |
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -17,7 +18,7 @@ use milepost::shard::{BatchPointer, PartitionState, ShardState};
 use milepost::types::ROOT_SHARD;
 
 use crate::cluster::{EXPIRING_TOPIC, SimulatedCluster};
-use crate::compacted;
+use crate::{compacted, journals};
 
 /// Describes the work that remains. `states` has the newest state of each shard.
 pub fn unfinished_work<'a>(cluster: &SimulatedCluster, states: impl Iterator<Item = &'a ShardState>) -> Vec<String> {
@@ -39,6 +40,10 @@ pub fn unfinished_work<'a>(cluster: &SimulatedCluster, states: impl Iterator<Ite
         });
     }
     work.extend(garbage.first().map(|first| format!("P6: {} objects are garbage, such as {first:?}", garbage.len())));
+    for broker in cluster.broker_ids() {
+        let segments = journals::files(cluster, broker).into_keys();
+        work.extend(segments.map(|segment| format!("P8: the journal of broker {broker} has {segment:?}")));
+    }
     work
 }
 

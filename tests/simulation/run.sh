@@ -6,6 +6,9 @@
 #   tests/simulation/run.sh --growth [SEED]      instead, one cluster that grows from 3 to 12 brokers and shrinks back
 #   tests/simulation/run.sh --restore [SEEDS] [FIRST]    instead, clusters that lose their disks and are restored
 #
+# CLASS=journal or CLASS=auto sets the default storage class, also for --restore. These runs have more faults, and their
+# own mutants.
+#
 # Before the seeds, each deliberate bug of MUTANTS (default: all; may be empty) must cause the violation that is expected
 # of it. SIMULATION_PREBUILT is the absolute path of a binary to use instead of building one.
 set -u
@@ -14,6 +17,10 @@ mode='' mutants='store producer gc cleaner zones unregistered' known_seeds=tests
 if [ "${1:-}" = --restore ]; then
     mode=$1 mutants='fence commit_wait horizon' known_seeds=/dev/null
     shift
+fi
+if [ -n "${CLASS:-}" ]; then
+    mutants='writer_sync backup_sync closing' known_seeds=/dev/null
+    [ -n "$mode" ] && mutants=commit_segments
 fi
 seeds=${1:-20} first=${2:-1}
 out=$(mktemp -d)
@@ -31,7 +38,7 @@ echo "built after $((SECONDS - began)) s"
 simulate() {
     local data=${TMPDIR:-/tmp}
     [ -w /dev/shm ] && data=/dev/shm
-    TMPDIR=$data "$binary" ${mode:+"$mode"} "$@"
+    TMPDIR=$data "$binary" ${mode:+"$mode"} ${CLASS:+--class "$CLASS"} "$@"
 }
 
 if [ "${1:-}" = --growth ]; then
@@ -41,14 +48,14 @@ fi
 
 # Runs one seed. Keeps the trace if it fails.
 run_seed() {
-    local seed=$1 trace=$out/$1.log
+    local seed=$1 trace=$out/$1.log kept=${TMPDIR:-/tmp}/milepost-simulation${mode#-}${CLASS:+-$CLASS}-$1.log
     simulate "$seed" --seconds "${SECONDS_OF_FAULTS:-45}" --trace "$trace" >"$out/$seed.txt" 2>"$out/$seed.err"
     local code=$?
     if [ "$code" -ne 0 ]; then
         echo "seed $seed: exit code $code" >>"$out/failed"
         cat "$out/$seed.err" >>"$out/failed"
-        cp "$trace" "${TMPDIR:-/tmp}/milepost-simulation${mode#-}-$seed.log"
-        echo "its trace is ${TMPDIR:-/tmp}/milepost-simulation${mode#-}-$seed.log" >>"$out/failed"
+        cp "$trace" "$kept"
+        echo "its trace is $kept" >>"$out/failed"
     elif [ $((seed % 10)) -eq 0 ]; then
         simulate "$seed" --seconds "${SECONDS_OF_FAULTS:-45}" --trace "$trace.again" >/dev/null 2>&1
         cmp "$trace" "$trace.again" >>"$out/failed" 2>&1 && echo "$seed" >>"$out/same"
@@ -69,6 +76,10 @@ declare -A expected=(
     [fence]='R[128]: |R10: .*data would be lost'
     [commit_wait]='R6: '
     [horizon]='R11: '
+    [writer_sync]='J1: no writer'
+    [backup_sync]='J1: no backup'
+    [closing]='J[23]: '
+    [commit_segments]='R6: '
 )
 
 # Most seeds find a mutant, because it runs with the faults that it needs. The first one that fails decides.
@@ -105,13 +116,18 @@ echo "faults over all seeds:"
 total fault | tee "$out/faults"
 echo "events over all seeds:"
 total event | tee "$out/events"
-# A few seeds do not have every fault.
+if [ "$seeds" -gt 0 ]; then
+    sed -nE 's/^ *0 +(records committed in chunks|changes by the class auto)$/the simulation is blind: no \1/p' "$out/events" >>"$out/failed"
+fi
+# A few seeds do not have every fault. With a class, most seeds lose a zone instead of one broker.
+seeds_for_all_faults=10
+[ -n "${CLASS:-}" ] && seeds_for_all_faults=100
 if [ -n "$mode" ]; then
     echo "restores over all seeds:"
     total restore | tee "$out/restores"
     total rare
     [ "$seeds" -ge 25 ] && sed -n 's/^ *0  */the simulation is blind: no /p' "$out/restores" >>"$out/failed"
-elif [ "$seeds" -ge 10 ]; then
+elif [ "$seeds" -ge "$seeds_for_all_faults" ]; then
     grep -h '^ *0 ' "$out/events" "$out/faults" | sed 's/^ *0 */the simulation is blind: no /' >>"$out/failed"
 fi
 cat "$out"/*.txt | sed -n 's/^seed.*: \([0-9.]*\) s simulated in \([0-9.]*\) s (\([0-9.]*\) s of CPU), \([0-9]*\) records ack.*, \([0-9]*\) read.*/\1 \2 \3 \4 \5/p' |

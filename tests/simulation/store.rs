@@ -152,6 +152,14 @@ pub enum JobStep {
     WorkerAfterPut,
 }
 
+/// The first PUT of a segment that took effect.
+#[derive(Debug, Clone, Copy)]
+pub struct StoredSegment {
+    pub len: u64,
+    pub at: Duration,
+    pub is_from_backup: bool,
+}
+
 /// One of the buckets. They have the same faults.
 #[derive(Debug, Clone)]
 pub struct SimulatedStore {
@@ -171,13 +179,14 @@ struct SimulatedStoreState {
     rng: StdRng,
     fault_rates: BTreeMap<SimulatedStoreFault, f64>,
     counts: BTreeMap<SimulatedStoreFault, u64>,
-    delayed_puts: Vec<(Duration, usize, ObjectKey, ChunkedBytes)>,
+    delayed_puts: Vec<(Duration, usize, BrokerId, ObjectKey, ChunkedBytes)>,
     delayed_deletes: Vec<(Duration, usize, Vec<ObjectKey>)>,
     /// Deleted objects that were not checked yet.
     deleted: Vec<ObjectKey>,
     deletion_count: u64,
     job_steps: Vec<(BrokerId, JobStep)>,
     record_objects: BTreeSet<(usize, ObjectId)>,
+    segments: BTreeMap<ObjectId, StoredSegment>,
     incarnation: u32,
     /// By the incarnation in the key.
     put_counts: BTreeMap<u32, u64>,
@@ -196,6 +205,7 @@ impl SimulatedStore {
             deletion_count: 0,
             job_steps: Vec::new(),
             record_objects: BTreeSet::new(),
+            segments: BTreeMap::new(),
             incarnation: 1,
             put_counts: BTreeMap::new(),
             has_owner_conflict: false,
@@ -254,6 +264,15 @@ impl SimulatedStore {
         self.with_state(|state| state.record_objects.iter().map(|(_, object)| *object).collect())
     }
 
+    /// Also if it was deleted since.
+    pub fn segment(&self, segment: ObjectId) -> Option<StoredSegment> {
+        self.with_state(|state| state.segments.get(&segment).copied())
+    }
+
+    pub fn segments_from_backups(&self) -> u64 {
+        self.with_state(|state| state.segments.values().filter(|segment| segment.is_from_backup).count() as u64)
+    }
+
     /// Whether a broker has tried to report that two clusters use the bucket.
     pub fn has_owner_conflict(&self) -> bool {
         self.with_state(|state| state.has_owner_conflict)
@@ -304,6 +323,10 @@ impl SimulatedStore {
     async fn put_now(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         self.with_state(|state| {
             state.record_objects.extend(object_id(key).map(|object| (self.bucket, object)));
+            if let Some(segment) = object_id(key).filter(|object| object.is_segment()) {
+                let (len, is_from_backup) = (bytes.len() as u64, self.broker != segment.broker);
+                state.segments.entry(segment).or_insert(StoredSegment { len, at: trace::now(), is_from_backup });
+            }
             let Some(incarnation) = incarnation_of(key) else { return };
             *state.put_counts.entry(incarnation).or_default() += 1;
             if key.as_str().ends_with("/restored") {
@@ -316,7 +339,7 @@ impl SimulatedStore {
     fn put_later(&self, key: &ObjectKey, bytes: ChunkedBytes) {
         self.with_state(|state| {
             let due = trace::now() + Duration::from_millis(state.rng.random_range(100..40_000));
-            state.delayed_puts.push((due, self.bucket, key.clone(), bytes));
+            state.delayed_puts.push((due, self.bucket, self.broker, key.clone(), bytes));
         });
     }
 
@@ -375,9 +398,9 @@ impl SimulatedStore {
     async fn apply_delayed_requests(&self) {
         let now = trace::now();
         let due: Vec<_> = self.with_state(|state| state.delayed_puts.extract_if(.., |(at, ..)| *at <= now).collect());
-        for (_, bucket, key, bytes) in due {
+        for (_, bucket, broker, key, bytes) in due {
             // The caller received its response long ago.
-            let result = self.open(bucket, self.broker, Arc::default()).put_now(&key, bytes).await;
+            let result = self.open(bucket, broker, Arc::default()).put_now(&key, bytes).await;
             tracing::debug!(%key, ?result, "delayed PUT took effect");
         }
         let due: Vec<_> =

@@ -13,6 +13,8 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
+use crate::classes::Class;
+
 const FILTER: &str = "debug,openraft=off,turmoil=off,foyer=off";
 
 static NOW_MICROS: AtomicU64 = AtomicU64::new(0);
@@ -36,8 +38,11 @@ impl FormatTime for SimulatedClock {
     }
 }
 
+const TOPIC_CHANGES: &str = "class changes of topics";
+const AUTO_CHANGES: &str = "changes by the class auto";
+
 /// Names of counted events, each with the log message that it is counted by.
-const COUNTED_MESSAGES: [(&str, &str); 8] = [
+const COUNTED_MESSAGES: [(&str, &str); 10] = [
     ("snapshots written", "snapshot written"),
     ("snapshots installed", "installing snapshot from leader"),
     ("compaction jobs", "pointers compacted"),
@@ -46,12 +51,21 @@ const COUNTED_MESSAGES: [(&str, &str); 8] = [
     ("cleaning passes", "partition cleaned"),
     ("retention entries", "expired records removed"),
     ("garbage collection cycles", "garbage collection complete"),
+    (TOPIC_CHANGES, "class of a topic changed"),
+    (AUTO_CHANGES, "storage class auto changed"),
 ];
 
 static COUNTS: [AtomicU64; COUNTED_MESSAGES.len()] = [const { AtomicU64::new(0) }; COUNTED_MESSAGES.len()];
 
-pub fn counts() -> Vec<(&'static str, u64)> {
-    COUNTED_MESSAGES.iter().zip(&COUNTS).map(|((event, _), count)| (*event, count.load(Ordering::Relaxed))).collect()
+/// The events that a run with this class should have.
+pub fn counts(class: Option<Class>) -> Vec<(&'static str, u64)> {
+    let all = COUNTED_MESSAGES.iter().zip(&COUNTS).map(|((event, _), count)| (*event, count.load(Ordering::Relaxed)));
+    let expected = all.filter(|(event, _)| match *event {
+        TOPIC_CHANGES => class.is_some(),
+        AUTO_CHANGES => class == Some(Class::Auto),
+        _ => true,
+    });
+    expected.collect()
 }
 
 static TRACE_FILE: Mutex<Option<BufWriter<File>>> = Mutex::new(None);

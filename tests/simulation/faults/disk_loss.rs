@@ -18,6 +18,7 @@ impl FaultInjector {
     /// Like [`Self::kill`], and deletes the data directory.
     pub fn lose_disk(&mut self, sim: &mut Sim<'_>, broker: i32) {
         self.kill(sim, broker);
+        self.cluster.journals.borrow_mut().lose_disk(&self.cluster, broker);
         let dir = self.cluster.data_dir(broker);
         milepost_raft::simulation::erase_disks(&dir);
         if dir.exists() {

@@ -3,11 +3,16 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
 use turmoil::Sim;
 
-use super::Run;
+use super::{Run, losses};
+use crate::trace;
+
+/// A restore lists the bucket after this time.
+const FENCE_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy)]
 pub struct Arguments {
@@ -52,14 +57,16 @@ impl Command {
 
 async fn execute(run: &Run, host: &str, Arguments { force, incarnation }: Arguments) {
     let config = run.cluster.config(run.cluster.random_broker());
-    let options = RestoreOptions { execute: true, force, incarnation, ..RestoreOptions::default() };
+    let accept_loss = run.cluster.setup.class.is_some();
+    let options = RestoreOptions { execute: true, force, accept_loss, incarnation, ..RestoreOptions::default() };
     let progress = |step: String| tracing::info!(host, step, "restore advanced");
     loop {
         let store = run.cluster.open_store(&config, &Arc::default());
+        let started = trace::now();
         let result = restore::run(store, &config, &options, &progress).await;
         tracing::warn!(host, ?result, "restore ended");
         match result {
-            Ok(report) => return record(run, &report),
+            Ok(report) => return record(run, &report, started + FENCE_WAIT),
             Err(error) if is_transient(&error) && run.plan.has_faults => {}
             Err(error) => return run.report(format!("R10: {error:?}")),
         }
@@ -74,10 +81,12 @@ fn is_transient(error: &RestoreError) -> bool {
     }
 }
 
-fn record(run: &Run, report: &RestoreReport) {
+fn record(run: &Run, report: &RestoreReport, listed_from: Duration) {
     if report.was_restored_before {
         return;
     }
+    run.check(losses::check_report(run, report, listed_from));
+    run.history.borrow_mut().losses.add(run, report);
     run.count("shards taken from brokers", report.shards_from_brokers as u64);
     run.count("records in tails", report.tail_records);
     run.count("transactions committed by a restore", report.transactions_committed as u64);

@@ -11,6 +11,7 @@ use super::command::{Arguments, Command};
 use super::plan::Loss;
 use super::{Run, random_time};
 use crate::Simulation;
+use crate::cluster::Mutant;
 
 /// While the driver waits for something, new faults begin only for this time.
 const FAULT_TIME: Duration = Duration::from_secs(18);
@@ -32,6 +33,9 @@ impl<'a> Disasters<'a> {
     pub fn run(mut self) {
         self.run_under_load();
         self.lose_and_restore(self.run.plan.first_loss);
+        if self.run.cluster.mutant == Some(Mutant::CommitSegments) {
+            return;
+        }
         for probability in [0.5, 0.2] {
             if !rand::random_bool(probability) || self.simulation.has_failed() {
                 return;
@@ -50,6 +54,10 @@ impl<'a> Disasters<'a> {
         let acked = self.run.cluster.history.acked_count();
         self.wait_until("a record is acknowledged", |this| this.run.cluster.history.acked_count() > acked);
         self.advance(random_time(12_000));
+        if self.run.cluster.mutant == Some(Mutant::CommitSegments) {
+            let now = self.simulation.now;
+            self.wait_until("a commit is confirmed", |this| this.run.history.borrow().commit_requested_at > now);
+        }
     }
 
     fn lose_and_restore(&mut self, loss: Loss) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::losses::ReportedLosses;
 use super::{Run, STRICT_TOPIC};
 use crate::history::RefusedBatch;
 use crate::trace;
@@ -33,6 +34,7 @@ pub struct RestoreHistory {
     outages: Vec<Range<Duration>>,
     /// Restored incarnation → partition → gap. Automatic and killed restores report none.
     pub gaps: BTreeMap<u32, BTreeMap<i32, Range<i64>>>,
+    pub losses: ReportedLosses,
 }
 
 impl RestoreHistory {
@@ -57,11 +59,17 @@ impl RestoreHistory {
     /// Checks the final log of a partition, as read with `read_committed`.
     pub fn check_log(&self, run: &Run, partition: i32, log: &Log) -> Result<(), String> {
         let acked = run.cluster.history.acked(partition);
-        let offsets = unique_offsets(log)?;
+        let in_flight = run.cluster.history.in_flight_at_restore.borrow();
+        let may_repeat = |value: &String| self.losses.was_uncertain(partition) && in_flight.contains(value);
+        let offsets = unique_offsets(log, may_repeat)?;
+        self.losses.check_absent(partition, log)?;
         let seen = self.seen(partition, &acked)?;
-        for value in acked.keys().chain(seen.values()) {
+        for value in acked.keys().chain(seen.values().filter(|value| !acked.contains_key(*value))) {
             match (self.transactional.get(value), offsets.get(value)) {
-                (None, None) => return Err(format!("R1: {value} is lost")),
+                (None, None) => match seen.iter().rfind(|(_, other)| *other == value) {
+                    Some((offset, _)) => self.losses.check_missing(run, partition, *offset, value)?,
+                    None => return Err(format!("R1: {value} is lost")),
+                },
                 (Some(true), None) => return Err(format!("R6: {value} is lost from a committed transaction")),
                 (Some(false), Some(_)) => return Err(format!("R6: {value} is visible without a commit")),
                 _ => {}
@@ -72,11 +80,13 @@ impl RestoreHistory {
         for (&offset, value) in &seen {
             let Some(&last) = offsets.get(value) else { continue };
             let is_in_gap = self.gaps.values().filter_map(|gaps| gaps.get(&partition)).any(|gap| gap.contains(&offset));
+            let has_stayed = log.get(&offset) == Some(value);
             let problem = match () {
-                () if last == offset && is_in_gap => "R4: a gap has a record",
-                () if last == offset => continue,
+                () if has_stayed && is_in_gap => "R4: a gap has a record",
+                () if has_stayed => continue,
                 () if self.transactional.contains_key(value) => "R6: a committed record has moved",
                 () if is_strict && acked.get(value) == Some(&Some(offset)) => "R7: a strict record has moved",
+                () if may_repeat(value) && (is_in_gap || self.losses.is_lost(partition, offset)) => continue,
                 () if last < offset => "R4: a record has moved down",
                 () if has_all_gaps && !is_in_gap => "R4: a record outside of the gaps has moved",
                 () if !run.plan.has_faults && self.was_archived(partition, offset) => "R4: an old record has moved",
@@ -98,7 +108,7 @@ impl RestoreHistory {
                 ));
             }
         }
-        check_order(log.values().filter(|value| acked.contains_key(*value)))
+        check_order(log.values().filter(|value| acked.contains_key(*value) && !may_repeat(value)))
     }
 
     /// R6: a consumer with `read_committed` has received nothing that was aborted, also not by a later restore.
@@ -140,10 +150,10 @@ fn check_refused(RefusedBatch { producer, values, successors, .. }: &RefusedBatc
     }
 }
 
-fn unique_offsets(log: &Log) -> Result<BTreeMap<&String, i64>, String> {
+fn unique_offsets(log: &Log, may_repeat: impl Fn(&String) -> bool) -> Result<BTreeMap<&String, i64>, String> {
     let mut offsets = BTreeMap::new();
     for (offset, value) in log {
-        if let Some(first) = offsets.insert(value, *offset) {
+        if let Some(first) = offsets.insert(value, *offset).filter(|_| !may_repeat(value)) {
             return Err(format!("R3: {value} is at {first} and at {offset}"));
         }
     }

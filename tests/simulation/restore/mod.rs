@@ -15,6 +15,11 @@
 //! | R10 | a restore fails only because of a fault of the store, and at most one publishes an incarnation |
 //! | R11 | every restore point from the horizon on is complete, and the points cover `restore_window` |
 //! | R12 | an idempotent batch is refused only if its producer begins with a later one, both were sent before a restore, and nothing was acknowledged until then. It never appears |
+//! | R13 | offsets that are reported as `lost` were in a segment that the bucket did not have, and have no records |
+//! | R14 | a report has no loss but that of journals, and no strict partition is `uncertain` |
+//!
+//! With a storage class, R1 excepts the offsets that a report has as `lost` or `uncertain`. An uncertain partition
+//! forgets its producers, so R3 to R5 except the idempotent batches that were in flight to it during a restore.
 //!
 //! The rules for replicas, deletions, log cleaning and progress hold as in the other runs. Listings are never
 //! incomplete: a restore relies on the contract of `ObjectStore` to find the tail.
@@ -24,6 +29,7 @@ mod command;
 mod consumer;
 mod disasters;
 mod history;
+mod losses;
 mod plan;
 mod points;
 mod transactions;
@@ -39,6 +45,7 @@ pub use plan::{Buckets, Plan};
 use self::disasters::Disasters;
 use self::history::RestoreHistory;
 use self::plan::Loss;
+use crate::classes::Class;
 use crate::cluster::{Mutant, Setup, SimulatedCluster, ZONES, client_host};
 use crate::store::SimulatedStoreFault;
 use crate::{Simulation, layout, new_sim};
@@ -71,6 +78,13 @@ const EVENTS: [&str; 19] = [
     "restore points verified",
 ];
 
+const JOURNAL_EVENTS: [&str; 2] = ["missing records at lost offsets", "missing records at uncertain offsets"];
+
+fn events(class: Option<Class>) -> impl Iterator<Item = &'static str> {
+    let common = EVENTS.into_iter().filter(move |event| class.is_none() || *event != "restores without an operator");
+    common.chain(JOURNAL_EVENTS.into_iter().filter(move |_| class.is_some()))
+}
+
 /// State that the clients, the commands and the driver share.
 struct Run {
     cluster: Rc<SimulatedCluster>,
@@ -101,8 +115,8 @@ fn random_time(ms_max: u64) -> Duration {
     Duration::from_millis(rand::random_range(0..ms_max))
 }
 
-pub fn run(seed: u64, mutant: Option<Mutant>, started: Instant) -> ExitCode {
-    let (mut simulation, run) = start(seed, mutant);
+pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Instant) -> ExitCode {
+    let (mut simulation, run) = start(seed, mutant, class);
     Disasters::new(&mut simulation, &run).run();
     simulation.faults.end_all(&mut simulation.sim);
     let acked = run.cluster.history.acked_count();
@@ -117,7 +131,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>, started: Instant) -> ExitCode {
     let restores = u64::from(run.cluster.store.incarnation() - 1);
     run.count("restores", restores);
     run.count("restores with zonal buckets", if run.plan.buckets == Buckets::Regional { 0 } else { restores });
-    for event in EVENTS {
+    for event in events(class) {
         println!("restore {} {event}", run.counts.borrow()[event]);
     }
     println!("rare {} first batches refused after a restore", run.cluster.history.refused.borrow().len());
@@ -125,18 +139,18 @@ pub fn run(seed: u64, mutant: Option<Mutant>, started: Instant) -> ExitCode {
     simulation.print_report(started, seed)
 }
 
-fn start(seed: u64, mutant: Option<Mutant>) -> (Simulation, Rc<Run>) {
+fn start(seed: u64, mutant: Option<Mutant>, class: Option<Class>) -> (Simulation, Rc<Run>) {
     let mut sim = new_sim(seed, TICK);
     milepost::simulated::shrink_limits(seed);
-    let plan = Plan::new(seed, mutant);
+    let plan = Plan::new(seed, mutant, class);
     // With three brokers, no data shard is lost without the root shard.
     let is_large = plan.first_loss == Loss::Shard || rand::random_bool(0.15);
     let places = if is_large { layout::random() } else { layout::in_order(&[1, 2, 3], Duration::ZERO) };
     tracing::info!(?plan, ?places, "layout chosen");
     let topics = &[PLAIN_TOPIC, STRICT_TOPIC];
-    let setup = Setup { topics, restore: Some(plan), ..Setup::for_faults(places.len() as i32) };
+    let setup = Setup { topics, restore: Some(plan), ..Setup::for_faults(places.len() as i32, class) };
     let cluster = SimulatedCluster::new(setup, places, seed, mutant);
-    let counts = RefCell::new(EVENTS.map(|event| (event, 0)).into());
+    let counts = RefCell::new(events(class).map(|event| (event, 0)).collect());
     let run = Rc::new(Run { cluster: cluster.clone(), plan, history: RefCell::default(), counts });
     for broker in cluster.broker_ids() {
         cluster.add_broker(&mut sim, broker);

@@ -7,6 +7,7 @@ use milepost::config::Config;
 use milepost::storage::zonal::ZoneBucket;
 use milepost::storage::{ClassRouter, ObjectStore, ZonalStore};
 
+use crate::classes::Class;
 use crate::cluster::{Mutant, ZONES};
 
 /// The data directories that are lost at once.
@@ -37,19 +38,21 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn new(seed: u64, mutant: Option<Mutant>) -> Plan {
+    pub fn new(seed: u64, mutant: Option<Mutant>, class: Option<Class>) -> Plan {
         Plan {
             first_loss: match mutant {
                 None => Loss::KINDS[seed as usize % Loss::KINDS.len()],
-                Some(Mutant::CommitWait) => Loss::All,
+                Some(Mutant::CommitWait | Mutant::CommitSegments) => Loss::All,
                 Some(_) => Loss::Nothing,
             },
             buckets: match seed % 7 {
-                4 => Buckets::Zonal,
-                6 => Buckets::Both,
+                // The journal needs a regional bucket.
+                4 if class.is_none() => Buckets::Zonal,
+                4 | 6 => Buckets::Both,
                 _ => Buckets::Regional,
             },
-            auto_restore: seed.is_multiple_of(5) && mutant.is_none(),
+            // Only an operator can accept the loss of journals.
+            auto_restore: seed.is_multiple_of(5) && mutant.is_none() && class.is_none(),
             restore_window: Duration::from_secs(if rand::random() && mutant.is_none() { 1 } else { 4 }),
             has_faults: !seed.is_multiple_of(3) && mutant.is_none(),
             pause_ms_max: if rand::random_bool(0.3) { 500 } else { 2_500 },

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milepost::restore::{self, RestoreOptions, RestoreReport};
 use milepost::runtime::now_ms;
@@ -10,9 +11,10 @@ use milepost::storage::{InMemoryStore, KeyPrefix, ListStart, ObjectStore, Storag
 use tokio::time::sleep;
 use turmoil::Sim;
 
-use super::{Run, TICK, random_time};
+use super::{Run, TICK, losses, random_time};
 use crate::cluster::host;
 use crate::store::SimulatedStoreFault;
+use crate::trace;
 
 const HOST: &str = "verifier";
 
@@ -33,14 +35,14 @@ async fn verify_after_deletions(run: Rc<Run>) -> turmoil::Result {
         }
         checked_deletions = store.deletion_count();
         let window_start = now_ms() - run.plan.restore_window.as_millis() as i64;
-        let mut copies = Vec::new();
+        let (mut copies, copied_at) = (Vec::new(), trace::now());
         for bucket in store.buckets.iter() {
             copies.push(copy(bucket).await?);
         }
-        let Some(newest) = verify(&run, &copies, None).await else { continue };
+        let Some(newest) = verify(&run, &copies, copied_at, None).await else { continue };
         let oldest = newest.oldest_time_ms;
         for time in [oldest, rand::random_range(oldest..=newest.time_ms)] {
-            verify(&run, &copies, Some(time)).await;
+            verify(&run, &copies, copied_at, Some(time)).await;
         }
         let expected = window_start.max(*first_points.entry(newest.incarnation).or_insert(oldest));
         if oldest > expected && !store.counts().contains_key(&SimulatedStoreFault::WrongDate) {
@@ -50,13 +52,20 @@ async fn verify_after_deletions(run: Rc<Run>) -> turmoil::Result {
     }
 }
 
-async fn verify(run: &Run, copies: &[Arc<InMemoryStore>], to: Option<i64>) -> Option<RestoreReport> {
+async fn verify(
+    run: &Run,
+    copies: &[Arc<InMemoryStore>],
+    copied_at: Duration,
+    to: Option<i64>,
+) -> Option<RestoreReport> {
     let config = run.cluster.config(1);
     let store = run.plan.buckets.combine(&config, |bucket| copies[bucket].clone());
     let options = RestoreOptions { to, ..RestoreOptions::default() };
     run.count("restore points verified", 1);
     run.check(match restore::run(store, &config, &options, &drop).await {
-        Ok(report) if report.losses.is_empty() && report.objects_missing == 0 => Ok(report),
+        Ok(report) if report.losses.is_empty() && report.objects_missing == 0 => {
+            losses::check_report(run, &report, copied_at).map(|()| report)
+        }
         result => Err(format!("R11: the point at {to:?} is incomplete: {result:?}")),
     })
 }
