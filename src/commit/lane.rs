@@ -349,12 +349,13 @@ impl CommitLane {
 
 impl QueuedObject {
     /// Gives up the partitions without early batches, and returns whether others are left. If the shard has applied the
-    /// whole object, it ignores the shorter request.
+    /// whole object, it ignores the shorter request, but may return the results of other batches. So no producer gets them.
     fn expire(&mut self, shard: ShardId) -> bool {
         let (mut batches, count) = (std::mem::take(&mut self.batches).into_iter(), self.parts.len());
         self.parts.retain(|part| {
             let mut of_part: Vec<_> = batches.by_ref().take(part.batches.len()).collect();
-            let stays = self.deadline.elapsed() < EARLY_GRACE && of_part.iter().any(MergedBatch::is_early);
+            let has_early = of_part.iter_mut().fold(false, |any, batch| any | batch.time_out());
+            let stays = has_early && self.deadline.elapsed() < EARLY_GRACE;
             if stays {
                 self.batches.append(&mut of_part);
             }

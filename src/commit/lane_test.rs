@@ -123,12 +123,16 @@ async fn a_lane_stalls_without_a_leader_and_then_commits_its_backlog_with_limite
 async fn only_partitions_with_early_batches_outlast_the_deadline() {
     let ((mut both, _, ordinary), (mut other, _, early)) = (submission(1).await, submission(1).await);
     (other.parts[0].slot, other.result_senders[0].is_early) = (Slot(1), true);
+    let (neighbour, _, mut waiting) = submission(1).await;
+    other.parts[0].batches.extend(&neighbour.parts[0].batches);
+    other.result_senders.extend(neighbour.result_senders);
     both.parts.extend(other.parts.clone());
     both.result_senders.extend(other.result_senders);
     let mut object = QueuedObject::from(both);
     sleep_until(object.deadline).await;
     assert!(object.expire(ShardId(1)));
-    assert_eq!((ordinary.await.unwrap(), &object.parts), (Err(CommitError::OutcomeUnknown), &other.parts));
+    assert_eq!([ordinary.await.unwrap(), waiting.try_recv().unwrap()], [Err(CommitError::OutcomeUnknown); 2]);
+    assert_eq!(Vec::from_iter(object.parts.iter().map(|part| part.slot)), [Slot(1)]);
     sleep(EARLY_GRACE).await;
     assert!(!object.expire(ShardId(1)));
     assert_eq!(early.await.unwrap(), Err(CommitError::OutcomeUnknown));

@@ -13,8 +13,11 @@ struct MergedPart {
 }
 
 impl MergedBatch {
-    pub fn is_early(&self) -> bool {
-        self.0.iter().any(|part| part.result_sender.is_early)
+    /// Ends the wait of all producers, and returns whether parts are left that were acknowledged early.
+    pub fn time_out(&mut self) -> bool {
+        let waiting = self.0.extract_if(.., |part| !part.result_sender.is_early);
+        waiting.for_each(|part| part.result_sender.send(Err(CommitError::OutcomeUnknown)));
+        !self.0.is_empty()
     }
 
     pub fn send_result(self, result: Result<CommitResult, CommitError>) {

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use crate::commit::with_shard;
 use crate::dynamic_config::topic_class::may_use_journal;
 use crate::journal::Journal;
-use crate::metadata::Cluster;
+use crate::metadata::{Cluster, Topic, is_internal};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards, read_index};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::shard::ShardState;
@@ -20,15 +20,17 @@ use crate::types::{Partition, ShardId};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends no request for a transaction without journal topics.
+/// Sends no request in a cluster that never had journal topics.
 pub(crate) async fn store_transaction(
     cluster: &Cluster,
     shards: &Arc<LocalShards>,
     transaction: &TransactionMetadata,
 ) -> Result<(), LeaderError> {
     let (view, mut by_shard) = (cluster.view(), BTreeMap::<ShardId, Vec<Partition>>::new());
+    let may_have_segments =
+        |topic: &Topic| view.may_have_left_journal() && !is_internal(&topic.name) || may_use_journal(&view, topic);
     for (partition, shard) in &transaction.partitions {
-        if view.topic(partition.topic).is_some_and(|topic| may_use_journal(&view, topic)) {
+        if view.topic(partition.topic).is_some_and(|topic| may_have_segments(topic)) {
             by_shard.entry(*shard).or_default().push(*partition);
         }
     }

@@ -21,7 +21,7 @@ use crate::storage::{ObjectName, marker};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A file with a doubtful end leaves the other copy this time to win.
 pub(super) const DOUBT_WAIT: Duration = Duration::from_secs(60);
-/// Files with the suffix [`LONGER`] are removed when the broker has run this long.
+/// Files with the suffix [`LONGER`] are removed when this process has known them for so long.
 pub(super) const LONGER_KEPT: Duration = Duration::from_secs(24 * 3600);
 
 impl Segments {
@@ -44,10 +44,10 @@ impl Segments {
 
     /// `checked` is dropped after the first check.
     pub(super) async fn watch_directory(self: Arc<Self>, checked: oneshot::Sender<()>) {
-        let (mut checked, started) = (Some(checked), Instant::now());
+        let (mut checked, mut longer) = (Some(checked), BTreeMap::new());
         loop {
             if (self.disk.initialized() || self.has_unread_files())
-                && let Err(error) = self.check(started.elapsed()).await
+                && let Err(error) = self.check(&mut longer).await
             {
                 warn!(dir = %self.dir.display(), %error, "journal_dir cannot be used");
             }
@@ -56,20 +56,20 @@ impl Segments {
         }
     }
 
-    async fn check(self: &Arc<Self>, uptime: Duration) -> io::Result<()> {
+    async fn check(self: &Arc<Self>, longer: &mut BTreeMap<String, Instant>) -> io::Result<()> {
         let disk = self.clone().open().await?;
         if self.has_unread_files() {
             self.read_files(&disk).await?;
         }
-        let count_damaged = move || {
-            let names = disk.list()?;
-            names
-                .iter()
-                .filter(|name| name.ends_with(LONGER) && uptime > LONGER_KEPT)
-                .try_for_each(|name| disk.remove(name))?;
-            Ok(names.iter().filter(|name| name.ends_with(DAMAGED)).count())
-        };
-        self.damaged_files.store(blocking(count_damaged).await?, Relaxed);
+        let listed = disk.clone();
+        let names = blocking(move || listed.list()).await?;
+        self.damaged_files.store(names.iter().filter(|name| name.ends_with(DAMAGED)).count(), Relaxed);
+        for name in names.into_iter().filter(|name| name.ends_with(LONGER)) {
+            if longer.entry(name.clone()).or_insert_with(Instant::now).elapsed() > LONGER_KEPT {
+                let disk = disk.clone();
+                blocking(move || disk.remove(&name)).await?;
+            }
+        }
         Ok(())
     }
 
@@ -108,11 +108,12 @@ fn recover(disk: &dyn LogDisk, name: &str, mut segment: Segment) -> io::Result<O
     };
     let (frames, rest) = frames(&bytes);
     if rest != Rest::Unsynced {
-        error!(name, ?rest, "journal file is damaged: a copy of it is kept");
-        segment.file.keep_as(DAMAGED, disk, &bytes)?;
-    }
-    if rest == Rest::Damaged {
-        return segment.file.remove(disk).map(|()| None);
+        // A full disk must not keep the intact frames from the bucket.
+        let copied = segment.file.keep_as(DAMAGED, disk, &bytes);
+        error!(name, ?rest, ?copied, "journal file is damaged");
+        if rest == Rest::Damaged {
+            return copied.and_then(|()| segment.file.remove(disk)).map(|()| None);
+        }
     }
     for frame in frames {
         segment.push(frame.start as u64, bytes.slice(frame));

@@ -198,6 +198,7 @@ impl Segments {
                 error!(key = %segment.key, len, "the stored segment lacks acknowledged records: its file is kept");
                 segment.file.keep_as(DAMAGED, &*disk, &bytes)?;
             } else if segment.is_recovered && len < bytes.len() as u64 {
+                warn!(key = %segment.key, len, "the stored segment lacks the last chunk: its file is kept for a day");
                 segment.file.keep_as(LONGER, &*disk, &bytes)?;
             }
             segment.file.remove(&*disk)

@@ -175,6 +175,7 @@ async fn a_last_chunk_that_the_other_copy_has_lost_is_kept_for_a_day() {
     Holder::with_frames(&store, 3).await.restart(&store, |file| file.truncate(50)).await;
     let intact = Holder::with_frames(&store, 3).await.restart(&store, |_| {}).await;
     assert_eq!(std::fs::read(&files(intact.dir.path())[0]).unwrap().len(), 60);
+    sleep(DOUBT_WAIT).await;
     tokio::time::advance(LONGER_KEPT).await;
     sleep(DOUBT_WAIT).await;
     assert!(files(intact.dir.path()).is_empty());

@@ -114,7 +114,7 @@ impl AutoClass {
         let [journal, bucket] = self.dollars;
         let stays = !self.uses_bucket && self.stays() && journal > bucket;
         let but = if stays { ", but the load fell when the bucket was tried" } else { "" };
-        format!("this load costs ${journal:.0} a month on the journal and ${bucket:.0} on the bucket{but}")
+        format!("this load adds ${journal:.0} a month on the journal and ${bucket:.0} on the bucket{but}")
     }
 }
 

@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, join_all};
 use milepost_raft::{LogLimit, NodeId};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::error;
 
 use crate::commit::{CommitResultReceiver, split_shard, with_shard};
@@ -24,7 +25,7 @@ use crate::types::{Partition, ShardId};
 
 /// While a batch is on its way for longer, responses wait for the commit. This limits what a crash can lose.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// A request fails if the other brokers take longer.
+/// Requests fail at once while the other brokers take longer.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A broker responds after this time that it still has batches.
 const DRAIN_WAIT: Duration = Duration::from_millis(500);
@@ -33,11 +34,19 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct EarlyAcks {
     cluster: Cluster,
     tickets: watch::Sender<Tickets>,
-    /// The other brokers have no batches that they accepted before this index of the root shard.
-    drained_index: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<u64>>>>,
+    /// The latest one of each shard.
+    drains: Mutex<BTreeMap<ShardId, Drain>>,
     pub(super) records: AtomicU64,
     pub(super) records_lost: AtomicU64,
     loss_log: LogLimit,
+}
+
+/// Ends when the other brokers have no batches that they accepted before this index of the root shard.
+#[derive(Clone)]
+struct Drain {
+    index: u64,
+    deadline: Instant,
+    ended: Shared<BoxFuture<'static, bool>>,
 }
 
 #[derive(Default)]
@@ -72,30 +81,38 @@ impl Drop for Ticket {
 
 impl EarlyAcks {
     pub fn new(cluster: Cluster) -> EarlyAcks {
-        let (tickets, drained_index, records, records_lost, loss_log) = Default::default();
-        EarlyAcks { cluster, tickets, drained_index, records, records_lost, loss_log }
+        let (tickets, drains, records, records_lost, loss_log) = Default::default();
+        EarlyAcks { cluster, tickets, drains, records, records_lost, loss_log }
     }
 
     /// Returns the metadata that decides which partitions this broker may accept. `None` after a timeout.
     pub(super) async fn admit(self: &Arc<Self>, shard: ShardId) -> Option<(Arc<Ticket>, Arc<RootState>)> {
-        let drained_index = self.drained_index.lock().expect("no holder panics").entry(shard).or_default().clone();
-        let admitting = async {
-            let mut drained_index = drained_index.lock().await;
-            loop {
-                // In this order, a drain either waits for the ticket, or its change is in the view.
-                let ticket = self.issue(shard);
-                let (index, view) = self.cluster.root().state_machine().serving();
-                if index <= *drained_index {
-                    return (Arc::new(ticket), view);
-                }
-                drop(ticket);
-                let others = view.brokers().filter(|broker| broker.id != self.cluster.broker_id());
-                let drains: Vec<_> = others.map(|broker| self.drain_peer(broker.node, shard, index)).collect();
-                join_all(drains).await;
-                *drained_index = index;
+        loop {
+            // In this order, another broker's drain either waits for the ticket, or its change is in the view.
+            let ticket = self.issue(shard);
+            let (index, view) = self.cluster.root().state_machine().serving();
+            let drain = self.drain(shard, index);
+            if drain.ended.peek() == Some(&true) {
+                return Some((Arc::new(ticket), view));
             }
-        };
-        timeout(ADMIT_TIMEOUT, admitting).await.ok()
+            drop(ticket);
+            timeout_at(drain.deadline, drain.ended).await.ok()?.then_some(())?;
+        }
+    }
+
+    fn drain(self: &Arc<Self>, shard: ShardId, index: u64) -> Drain {
+        let mut drains = self.drains.lock().expect("no holder panics");
+        if drains.get(&shard).is_none_or(|latest| latest.index < index) {
+            let this = self.clone();
+            let task = tokio::spawn(async move {
+                let nodes: Vec<_> = this.cluster.view().brokers().map(|broker| broker.node).collect();
+                let others = nodes.into_iter().filter(|node| *node != this.cluster.node_id());
+                join_all(Vec::from_iter(others.map(|node| this.drain_peer(node, shard, index)))).await;
+            });
+            let ended = task.map(|result| result.is_ok()).boxed().shared();
+            drains.insert(shard, Drain { index, deadline: Instant::now() + ADMIT_TIMEOUT, ended });
+        }
+        drains[&shard].clone()
     }
 
     fn issue(self: &Arc<Self>, shard: ShardId) -> Ticket {

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -17,7 +19,7 @@ use crate::journal::Journal;
 use crate::metadata::Cluster;
 use crate::produce::ProduceService;
 use crate::produce::auto_class::{self, AutoClass, CostModel, Loads};
-use crate::types::{PrunedMap, StorageClass, TopicId};
+use crate::types::{PrunedMap, ShardId, StorageClass, TopicId};
 use crate::upload::ChunkCall;
 use crate::zone::known_zones;
 
@@ -26,6 +28,9 @@ pub(super) enum Route {
     Journal,
     Bucket(StorageClass),
 }
+
+/// By shard too, so that an unavailable one holds up no other.
+pub(super) type RouteKey = (TopicId, ShardId);
 
 /// The accepted batches of one topic in a request.
 #[derive(Clone, Copy)]
@@ -45,9 +50,29 @@ pub(crate) struct Routes {
     state: Mutex<State>,
 }
 
+/// Consecutive requests with the same route. They wait only for earlier requests, so none starves.
+struct Period {
+    route: Route,
+    batches: watch::Sender<()>,
+    begun: Begun,
+}
+
+type Begun = Shared<BoxFuture<'static, ()>>;
+
+impl Period {
+    fn new(route: Route, previous: Option<Period>, on_change: impl FnOnce() + Send + 'static) -> Period {
+        let begun = async move {
+            let Some(previous) = previous else { return };
+            previous.begun.await;
+            previous.batches.closed().await;
+            on_change();
+        };
+        Period { route, batches: watch::Sender::default(), begun: begun.boxed().shared() }
+    }
+}
+
 struct State {
-    /// The route is `None` while a request waits to change it.
-    topics: PrunedMap<TopicId, (Option<Route>, watch::Sender<()>)>,
+    topics: PrunedMap<RouteKey, Period>,
     auto: AutoClass,
     model: CostModel,
     /// Since `counted_from`.
@@ -107,47 +132,44 @@ impl Routes {
         Routes { cluster, journal, chunks, state: Mutex::new(state) }
     }
 
-    pub(super) async fn enter(&self, topics: &BTreeMap<TopicId, TopicLoad>) -> BTreeMap<TopicId, (Route, RouteGuard)> {
-        loop {
-            match self.try_enter(topics) {
-                Ok(routes) => return routes,
-                Err(earlier_batches) => earlier_batches.closed().await,
-            }
+    pub(super) async fn enter(
+        &self,
+        topics: &BTreeMap<RouteKey, TopicLoad>,
+    ) -> BTreeMap<RouteKey, (Route, RouteGuard)> {
+        let (routes, waits) = self.join_periods(topics);
+        for begun in waits {
+            begun.await;
         }
+        routes
     }
 
-    /// Takes all routes or none, so that two requests never wait for each other.
-    fn try_enter(
+    fn join_periods(
         &self,
-        topics: &BTreeMap<TopicId, TopicLoad>,
-    ) -> Result<BTreeMap<TopicId, (Route, RouteGuard)>, watch::Sender<()>> {
+        topics: &BTreeMap<RouteKey, TopicLoad>,
+    ) -> (BTreeMap<RouteKey, (Route, RouteGuard)>, Vec<Begun>) {
         let mut state = self.state();
         let uses_bucket = state.auto.uses_bucket;
         let wants_journal = |class| class == TopicClass::Journal || class == TopicClass::Auto && !uses_bucket;
         let falls_back = topics.values().any(|load| wants_journal(load.class)) && self.journal.obstacle().is_some();
-        state.topics.prune_if_grown(|_, (_, batches)| !batches.is_closed());
-        let mut routes = BTreeMap::new();
+        state.topics.prune_if_grown(|(topic, _), _| self.cluster.view().topic(*topic).is_some());
+        let (mut routes, mut waits) = (BTreeMap::new(), Vec::new());
         for (topic, &TopicLoad { class, .. }) in topics {
             let route =
                 if wants_journal(class) && !falls_back { Route::Journal } else { Route::Bucket(class.bucket()) };
-            let (current, batches) =
-                state.topics.entry(*topic).or_insert_with(|| (Some(route), watch::Sender::default()));
-            if *current != Some(route) {
-                if !batches.is_closed() {
-                    *current = None;
-                    return Err(batches.clone());
-                }
-                // A new channel, so that no waiting request misses the end of the old one.
-                (*current, *batches) = (Some(route), watch::Sender::default());
-                if route == Route::Journal {
-                    self.journal.close_segment();
-                }
+            if state.topics.get(topic).is_none_or(|period| period.route != route) {
+                let journal = (route == Route::Journal).then(|| self.journal.clone());
+                let period = Period::new(route, state.topics.remove(topic), move || {
+                    journal.iter().for_each(|journal| journal.close_segment())
+                });
+                state.topics.insert(*topic, period);
             }
+            let Period { batches, begun, .. } = &state.topics[topic];
             routes.insert(*topic, (route, batches.subscribe()));
+            waits.extend(begun.peek().is_none().then(|| begun.clone()));
         }
         state.fallbacks += u64::from(falls_back);
         state.count(topics);
-        Ok(routes)
+        (routes, waits)
     }
 
     /// Also lets `auto` decide, if an interval has ended.
@@ -175,7 +197,7 @@ impl Routes {
 }
 
 impl State {
-    fn count(&mut self, topics: &BTreeMap<TopicId, TopicLoad>) {
+    fn count(&mut self, topics: &BTreeMap<RouteKey, TopicLoad>) {
         let Loads { auto, journal, regional } = &mut self.loads;
         for (class, total) in
             [(TopicClass::Auto, auto), (TopicClass::Journal, journal), (TopicClass::Regional, regional)]
@@ -209,5 +231,26 @@ impl ProduceService {
             early_records: self.early.records.load(Relaxed),
             early_records_lost: self.early.records_lost.load(Relaxed),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_begin_in_their_order_also_if_the_requests_of_one_have_timed_out() {
+        let (mut period, mut requests, mut waits) = (None, Vec::new(), Vec::new());
+        for route in [Route::Journal, Route::Bucket(StorageClass::Regional)].repeat(2) {
+            let next = Period::new(route, period, || {});
+            requests.push(Some(next.batches.subscribe()));
+            waits.push(next.begun.clone());
+            period = Some(next);
+        }
+        let begun = [1, 0, 2].map(|ended| {
+            requests[ended] = None;
+            waits.iter().filter_map(|begun| begun.clone().now_or_never()).count()
+        });
+        assert_eq!(begun, [1, 3, 4]);
     }
 }

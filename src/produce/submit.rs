@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use crate::batch::ValidBatch;
 use crate::commit::{CommitResultReceiver, CommitResultSender, InFlightGuard};
@@ -11,12 +14,15 @@ use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::accept::AcceptedPartition;
 use crate::produce::early::Ticket;
 use crate::produce::failure::ProduceFailure;
-use crate::produce::routes::{Route, RouteGuard, TopicLoad};
+use crate::produce::routes::{Route, RouteGuard, RouteKey, TopicLoad};
 use crate::produce::verify::{TransactionMembership, TransactionMemberships};
 use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
 use crate::protocol::ErrorCode;
-use crate::types::{MemoryPermit, Partition, ShardId, TopicId};
+use crate::types::{MemoryPermit, Partition, ShardId};
 use crate::upload::PendingBatch;
+
+/// A request is refused if earlier batches on another route take longer.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
 
 type Checked = Result<AcceptedPartition, ProduceFailure>;
 
@@ -30,7 +36,7 @@ pub(super) struct PendingResults {
 pub(super) struct IngestSubmission {
     in_flight: InFlightGuard,
     memory: MemoryPermit,
-    routes: BTreeMap<TopicId, (Route, RouteGuard)>,
+    routes: BTreeMap<RouteKey, (Route, RouteGuard)>,
     tickets: BTreeMap<ShardId, Arc<Ticket>>,
     calls: BTreeMap<Route, IngestCall>,
     /// With their numbers of records.
@@ -47,13 +53,13 @@ impl ProduceService {
         memory: MemoryPermit,
     ) -> IngestSubmission {
         let mut topics = BTreeMap::new();
-        for &AcceptedPartition { class, is_relaxed, partition, ref batches, .. } in
+        for &AcceptedPartition { class, is_relaxed, shard, partition, ref batches, .. } in
             partitions.iter().flat_map(|of| of.iter())
         {
-            let load = topics.entry(partition.topic).or_insert(TopicLoad { class, is_relaxed, bytes: 0 });
+            let load = topics.entry((partition.topic, shard)).or_insert(TopicLoad { class, is_relaxed, bytes: 0 });
             load.bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
         }
-        let routes = self.routes.enter(&topics).await;
+        let routes = timeout(ROUTE_TIMEOUT, self.routes.enter(&topics)).await.unwrap_or_default();
         let (mut early, mut tickets) = (BTreeMap::<ShardId, Vec<_>>::new(), BTreeMap::new());
         for checked in partitions {
             if let Ok(AcceptedPartition { is_early: true, shard, .. }) = checked {
@@ -127,7 +133,7 @@ impl IngestSubmission {
         let memberships: Vec<Option<TransactionMembership>> =
             batches.iter().map(membership_of).collect::<Result<_, ErrorCode>>()?;
         let unverified = memberships.iter().flatten().any(|membership| membership.unverified);
-        let (route, guard) = self.routes[&partition.topic].clone();
+        let (route, guard) = self.routes.get(&(partition.topic, shard)).ok_or(ErrorCode::NotEnoughReplicas)?.clone();
         let guard = Arc::new((guard, self.tickets.get(&shard).cloned()));
         let call = self.calls.entry(route).or_default();
         call.is_urgent |= !is_relaxed;

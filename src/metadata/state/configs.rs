@@ -62,6 +62,7 @@ impl RootState {
             return RootResponse::Rejected(RootRejection::TooManyConfigs);
         }
         self.config_bytes = self.config_bytes - bytes_of(before) + bytes_of(&after);
+        self.note_journal_class([before, &after]);
         let default_append_time = uses_append_time_by_default(self.configs(&ConfigResourceId::AllBrokers));
         match topic {
             Some(id) => self.change_topic(id, |topic| {

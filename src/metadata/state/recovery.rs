@@ -29,6 +29,8 @@ pub(super) struct Recovery {
     /// The deleted topics that can be undeleted.
     #[serde(with = "arc_map")]
     pub retained: OrdMap<TopicId, Arc<Deletion>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_have_left_journal: bool,
 }
 
 /// Names a segment of the log archive. A segment has all that was acknowledged with any lower one.
@@ -115,6 +117,19 @@ impl RootState {
         let value = self.configs(&ConfigResourceId::AllBrokers).and_then(|configs| configs.get(ARCHIVE_CONFIG));
         self.format_level() >= FormatLevel::SECOND
             && value.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false"))
+    }
+
+    /// Whether a topic may have journal segments although its class is another one now.
+    pub(crate) fn may_have_left_journal(&self) -> bool {
+        self.recovery.as_ref().is_some_and(|recovery| recovery.may_have_left_journal)
+    }
+
+    /// Takes the configs before and after a change. Below format level 2 they cannot have these classes.
+    pub(super) fn note_journal_class(&mut self, changed: [&Configs; 2]) {
+        let mut classes = changed.into_iter().filter_map(|configs| configs.get("milepost.storage.class"));
+        if classes.any(|class| matches!(class.trim(), "journal" | "auto")) {
+            self.recovery.get_or_insert_default().may_have_left_journal = true;
+        }
     }
 
     pub(crate) fn archive_head(&self) -> Option<&ArchiveHead> {
