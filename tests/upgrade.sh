@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Upgrades three brokers in every order and back, while producers, consumers, a group and transactions run. Their history
 # must have no violation, and no client may get an error. Then raises the format level: its formats must be used from
-# then on and not before, and the old binary must refuse to start. See docs/upgrades.md.
+# then on and not before, and the old binary must refuse to start. The storage class `journal` must be refused at level 1,
+# and becomes the default under load afterwards. See docs/upgrades.md.
 #
 #   tests/upgrade.sh
 #
@@ -148,6 +149,7 @@ upgrade_and_finalize() {
     cluster_launch_broker "$last"
     wait_until_ready
     NEW_LEVEL=$(report "$NEW" "c['brokers'][0]['format_levels']['max']")
+    [ "$OLD_LEVEL" -gt 1 ] || expect_error "format level" cluster_set_class journal
     finalize --dry-run || fail "the dry run"
     sleep "${PAUSE_SECONDS:-2}"
     expect_report "$OLD" "c['format_level']" "$OLD_LEVEL"
@@ -164,6 +166,20 @@ upgrade_and_finalize() {
     expect_error "cannot be lowered" finalize --level "$OLD_LEVEL"
     expect_error "use the release that the brokers run" "$OLD" cluster --bootstrap "$CLUSTER_BOOTSTRAP"
     restart_broker 1
+}
+
+switch_to_journal() {
+    echo "the journal becomes the default"
+    local deadline=$((SECONDS + CLUSTER_READY_SECONDS_MAX)) n
+    [ "$(metric_sum journal_chunks_total)" = 0 ] || fail "the journal was used before it was selected"
+    cluster_set_class journal || fail "setting the default storage class"
+    for n in 1 2 3; do
+        until [ "$(metric_sum journal_chunks_total "$n")" -gt 0 ]; do
+            [ "$SECONDS" -lt "$deadline" ] || fail "broker $n has not written a chunk"
+            sleep 0.5
+        done
+    done
+    restart_broker 2
 }
 
 join_after_finalizing() {
@@ -212,6 +228,7 @@ OLD_LEVEL=$(report "$OLD" "c['format_level']") || fail "reading the format level
 history_start "${LOAD[@]}"
 for order in $ORDERS; do upgrade_and_return "$order"; done
 upgrade_and_finalize
+switch_to_journal
 history_finish
 restarts=$(wc -l <"$FAULTS")
 join_after_finalizing

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use milepost::cost::{CLUSTER, Prices, TopicUsage};
 
+use crate::load::TopicClass;
 use crate::system::System;
 use crate::zone_network::ZoneNetwork;
 
@@ -24,8 +25,15 @@ pub fn unaccounted_bytes(system: &dyn System, network: &ZoneNetwork) -> Result<f
     Ok(counted - dollars / Prices::default().cross_zone_gb * 1e9)
 }
 
-/// Prints the comparison, and returns the failed checks. Each of `topics` must have a part of each kind of cost.
-pub fn compare(system: &dyn System, network: &ZoneNetwork, start_bytes: f64, topics: &[&str]) -> Result<Vec<String>> {
+/// Prints the comparison, and returns the failed checks. Each of `topics` must have a part of each kind of cost,
+/// except that readers of the journal need no GET.
+pub fn compare(
+    system: &dyn System,
+    network: &ZoneNetwork,
+    start_bytes: f64,
+    topics: &[&str],
+    class: TopicClass,
+) -> Result<Vec<String>> {
     let cross_zone_bytes = network.cross_bytes()? as f64 - start_bytes;
     let mut counted = TopicUsage { cross_zone_bytes, ..TopicUsage::default() };
     let reported = system.reported_cost(network)?;
@@ -51,7 +59,8 @@ pub fn compare(system: &dyn System, network: &ZoneNetwork, start_bytes: f64, top
         if difference.is_nan() || difference.abs() > DIFFERENCE_MAX {
             problems.push(format!("{unit} differ by {:+.2} %", difference * 100.0));
         }
-        let uncharged = topics.iter().filter(|topic| of_topic(topic) <= 0.0);
+        let is_required = kind != "get" || !class.uses_journal();
+        let uncharged = topics.iter().filter(|topic| is_required && of_topic(topic) <= 0.0);
         problems.extend(uncharged.map(|topic| format!("topic {topic} has no {unit}")));
     }
     println!("  {} requests were cancelled; the store may not have received them", system.cancelled_requests(network)?);

@@ -19,10 +19,35 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub const VALUE_BYTES: u32 = 1000;
 
+/// How Milepost stores and acknowledges the records of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicClass {
+    Default,
+    Journal,
+    Auto,
+    Early,
+}
+
+impl TopicClass {
+    fn config(self) -> Option<&'static str> {
+        match self {
+            TopicClass::Default => None,
+            TopicClass::Journal => Some("milepost.storage.class=journal"),
+            TopicClass::Auto => Some("milepost.storage.class=auto"),
+            TopicClass::Early => Some("milepost.acks.early=true"),
+        }
+    }
+
+    pub fn uses_journal(self) -> bool {
+        matches!(self, TopicClass::Journal | TopicClass::Auto)
+    }
+}
+
 /// The workload of the clients in one zone.
 #[derive(Clone, Debug)]
 pub struct ClientLoad {
     pub topic: String,
+    pub class: TopicClass,
     pub partitions: u32,
     /// Bytes of record values that the zone's producer sends per second.
     pub bytes_per_second: u64,
@@ -87,6 +112,9 @@ pub async fn create_topic(
     let mut command = process::command(&network.zone(zone), program);
     command.args(["create", "--bootstrap", bootstrap, "--topic", &plan.topic]);
     command.args(["--partitions", &plan.partitions.to_string()]);
+    if let Some(config) = plan.class.config() {
+        command.args(["--configs", config]);
+    }
     ChildProcess::spawn(command)?.finish().await.context("the topic could not be created")
 }
 
@@ -115,6 +143,7 @@ impl Clients {
         let mut command = process::command(&network.zone(zone), program);
         command.args(["run", "--bootstrap", bootstrap, "--consumer-bootstrap", consumer_bootstrap]);
         command.args(["--zone", &zone_name(plan.wrong_zone.unwrap_or(zone)), "--topic", &plan.topic]);
+        command.args(["--acks", if plan.class == TopicClass::Early { "1" } else { "all" }]);
         match &plan.read {
             ReadAssignment::Partitions(partitions) => {
                 let partitions: Vec<String> = partitions.iter().map(u32::to_string).collect();

@@ -1,10 +1,10 @@
 //! Compares the cross-zone traffic of Milepost and Apache Kafka with the same clients. The kernel counts the bytes.
 //!
 //! ```text
-//! # cargo bench --bench cross_zone                     about half an hour; needs root, iproute2, Java and Maven
+//! # cargo bench --bench cross_zone                     about 45 minutes; needs root, iproute2, Java and Maven
 //! # cargo bench --bench cross_zone -- --quick          less than eight minutes, both systems
 //!       --system NAME      only milepost, kafka or kafka-follower-fetching
-//!       --workload LETTER  only a, b, c or d; e and f run after a
+//!       --workload LETTER  only a, b, c, d, g, h or i; e and f run after a
 //!       --seconds N        measured time of each workload
 //!       --rate N           MB/s of each zone's producer [default: 5]
 //!       --latency-ms N     latency that the object store adds to each request [default: 0]
@@ -26,6 +26,9 @@
 //! | d | 16 | a producer, three consumers, each in such a group |
 //! | e | after a | one zone reads everything from the beginning |
 //! | f | after e | a broker stops and loses its disk, and an empty one replaces it |
+//! | g | 16, storage class `journal` | as in a, and without consumers |
+//! | h | 16, early acknowledgement | as in a, with `acks=1` |
+//! | i | 16, storage class `auto` | as in a, and with 1 MB/s in total |
 //!
 //! After each workload the cost that Milepost's brokers report must be within 2 % of what the store and the kernel have
 //! counted (`accounting.rs`). Before e, this is checked again with a second topic and clients in the wrong zone.

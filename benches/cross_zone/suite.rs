@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::kafka::Kafka;
+use crate::load::TopicClass;
 use crate::milepost::{Milepost, MilepostConfig};
 use crate::system::System;
 use crate::workloads::{RunDurations, Workload};
@@ -58,6 +59,7 @@ const MIB: u64 = 1 << 20;
 pub fn items(is_quick: bool, rate: u64, latency: Duration) -> Vec<SuiteItem> {
     let plain = Workload {
         name: "a: 16 partitions".to_owned(),
+        class: TopicClass::Default,
         partitions: 16,
         bytes_per_second: rate,
         linger_ms: 50,
@@ -115,6 +117,18 @@ pub fn items(is_quick: bool, rate: u64, latency: Duration) -> Vec<SuiteItem> {
         items.push(item(SystemKind::Kafka, &thousand, &default));
         items.push(item(SystemKind::Kafka, &fan_out, &default));
         items.push(item(SystemKind::KafkaFollowerFetching, &fan_out, &default));
+        items.extend(class_workloads(&plain).map(|workload| item(SystemKind::Milepost, &workload, &default)));
     }
     items
+}
+
+fn class_workloads(plain: &Workload) -> [Workload; 5] {
+    let of = |name: &str, class| Workload { name: name.to_owned(), class, ..plain.clone() };
+    [
+        Workload { readers: 0, ..of("g: journal, no readers", TopicClass::Journal) },
+        of("g: journal, three reading zones", TopicClass::Journal),
+        of("h: early acknowledgement", TopicClass::Early),
+        Workload { bytes_per_second: MB / 3, ..of("i: auto, 1 MB/s", TopicClass::Auto) },
+        of("i: auto, full rate", TopicClass::Auto),
+    ]
 }

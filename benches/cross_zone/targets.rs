@@ -13,7 +13,7 @@ struct Target {
     is_met: fn(f64) -> bool,
 }
 
-const TARGETS: [Target; 12] = [
+const TARGETS: [Target; 16] = [
     Target::milepost("", "idle floor ≤ 9 KB/s", idle_of_three, |rate| rate <= 9_000.0),
     Target::milepost("", "GETs per object and zone ≤ 1", |row| row.gets_per_object_per_zone, |gets| gets <= 1.0),
     Target::milepost("a: 16 partitions", "over idle ≤ 0.0025", over_idle, |ratio| ratio <= 0.0025),
@@ -24,6 +24,10 @@ const TARGETS: [Target; 12] = [
     Target::milepost("e", "over idle ≤ 0.001", over_idle, |ratio| ratio <= 0.001),
     Target::milepost("f", "crossed ≤ 1 MB", |row| Some(row.cross_zone_bytes as f64), |bytes| bytes <= 1e6),
     Target::milepost("f", "serving in < 10 s", |row| row.serving_after_s, |seconds| seconds < 10.0),
+    Target::milepost("g: journal, no readers", "over idle ≤ 1.1", over_idle, |ratio| ratio <= 1.1),
+    Target::milepost("g: journal, three", "over idle ≤ 2.2", over_idle, |ratio| ratio <= 2.2),
+    Target::milepost("h", "over idle ≤ 0.0025", over_idle, |ratio| ratio <= 0.0025),
+    Target::milepost("i: auto, full rate", "over idle ≤ 0.0025", over_idle, |ratio| ratio <= 0.0025),
     Target::milepost("a", "failed records: none", |row| Some(row.failed_records as f64), |records| records == 0.0),
     Target {
         system: "kafka",

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::accounting;
-use crate::load::{self, ClientLoad, ClientStats, Clients, ReadAssignment};
+use crate::load::{self, ClientLoad, ClientStats, Clients, ReadAssignment, TopicClass};
 use crate::measure::{Snapshot, Window};
 use crate::report::ReportRow;
 use crate::system::{Role, System};
@@ -14,6 +14,8 @@ use crate::zone_network::{ZONES, Zone, ZoneNetwork};
 
 /// Time after the creation of the topic until the cluster is idle.
 const SETTLE: Duration = Duration::from_secs(5);
+/// Time in which brokers with the class `auto` find the cheaper path.
+const AUTO_CHOICE: Duration = Duration::from_secs(50);
 const TOPIC: &str = "zones";
 const SECOND_TOPIC: &str = "misaligned";
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
@@ -32,6 +34,7 @@ const REFILLED_BYTES_PER_S: f64 = 100_000.0;
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub name: String,
+    pub class: TopicClass,
     pub partitions: u32,
     /// Rate of each zone's producer.
     pub bytes_per_second: u64,
@@ -77,6 +80,9 @@ impl BenchmarkRun<'_> {
         let requests_at_start = self.system.store_requests(self.network)?;
         let hedges_at_start = self.system.get_hedges(self.network)?;
         clients.iter_mut().try_for_each(Clients::begin)?;
+        if self.workload.class == TopicClass::Auto {
+            self.wait(AUTO_CHOICE, "the brokers select a class").await;
+        }
         self.wait(self.times.warm, "warming up").await;
         let before = self.snapshot(&mut clients).await?;
         self.wait(self.times.measured, "measured").await;
@@ -103,7 +109,8 @@ impl BenchmarkRun<'_> {
 
     async fn check_accounting(&self, start_bytes: f64) -> Result<Vec<String>> {
         self.wait(SETTLE, "checking cost accounting").await;
-        let mut problems = accounting::compare(self.system.as_ref(), self.network, start_bytes, &[TOPIC])?;
+        let (system, class) = (self.system.as_ref(), self.workload.class);
+        let mut problems = accounting::compare(system, self.network, start_bytes, &[TOPIC], class)?;
         if !self.workload.with_later_phases {
             return Ok(problems);
         }
@@ -117,7 +124,7 @@ impl BenchmarkRun<'_> {
         self.wait(SETTLE * 2, "a second topic, with clients in the wrong zone").await;
         drop(clients);
         self.wait(SETTLE, "checking cost accounting").await;
-        problems.extend(accounting::compare(self.system.as_ref(), self.network, start_bytes, &[TOPIC, SECOND_TOPIC])?);
+        problems.extend(accounting::compare(system, self.network, start_bytes, &[TOPIC, SECOND_TOPIC], class)?);
         Ok(problems)
     }
 
@@ -177,6 +184,7 @@ impl BenchmarkRun<'_> {
         let workload = &self.workload;
         ClientLoad {
             topic: TOPIC.to_owned(),
+            class: workload.class,
             partitions: workload.partitions,
             bytes_per_second: workload.bytes_per_second,
             linger_ms: workload.linger_ms,

@@ -4,9 +4,10 @@
 //!
 //! ```text
 //! zone-load wait    --bootstrap HOSTS --brokers N
-//! zone-load create  --bootstrap HOSTS --topic T --partitions N
+//! zone-load create  --bootstrap HOSTS --topic T --partitions N [--configs NAME=VALUE,…]
 //! zone-load run     --bootstrap HOSTS --consumer-bootstrap HOSTS --zone az1 --topic T --partitions N
 //!                   --bytes-per-second N [--read 0,3,6 | --group G] [--readers N] [--from end] [--linger-ms N] [--value-bytes N]
+//!                   [--acks all]
 //! ```
 //! If a zone has several readers, each is in its own group. `run` prints `ready` when its readers have partitions, and
 //! starts to write on the input line `begin`. On `mark` it prints its counters as one line of JSON; on `halt` it stops
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka_cases::args::Args;
 use rdkafka_cases::client;
 
@@ -71,10 +73,16 @@ fn wait(mut args: Args) -> Result<()> {
 fn create(mut args: Args) -> Result<()> {
     let (bootstrap, topic) = (args.required("bootstrap")?, args.required("topic")?);
     let partitions = args.optional("partitions", 1)?;
+    let configs = args.list("configs");
     args.finish()?;
+    let mut topic = NewTopic::new(&topic, partitions, TopicReplication::Fixed(-1));
+    for config in &configs {
+        let (name, value) = config.split_once('=').with_context(|| format!("{config} is not NAME=VALUE"))?;
+        topic = topic.set(name, value);
+    }
     let admin = client::admin(&bootstrap, "zone-load")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(client::create_topic(&admin, &topic, partitions))
+    runtime.block_on(client::create_topic_with(&admin, topic))
 }
 
 fn serve(mut args: Args) -> Result<()> {
@@ -86,6 +94,7 @@ fn serve(mut args: Args) -> Result<()> {
         value_bytes: args.optional("value-bytes", 1000)?,
     };
     let linger_ms: u32 = args.optional("linger-ms", 5)?;
+    let acks = args.optional("acks", "all".to_owned())?;
     let refresh_ms: u32 = args.optional("refresh-ms", 300_000)?;
     let consumer_bootstrap = args.optional("consumer-bootstrap", bootstrap.clone())?;
     let from = reader::parse(&args.optional("from", "end".to_owned())?)?;
@@ -108,7 +117,7 @@ fn serve(mut args: Args) -> Result<()> {
         reader::start(&config, &topic, &share, READY_MAX, Arc::clone(&tally))?;
     }
     let mut config = client::config(&bootstrap, &client_id);
-    config.set("acks", "all").set("linger.ms", linger_ms.to_string()).set("message.timeout.ms", "60000");
+    config.set("acks", acks).set("linger.ms", linger_ms.to_string()).set("message.timeout.ms", "60000");
     config.set("topic.metadata.refresh.interval.ms", refresh_ms.to_string());
     let writer = writer::Writer::new(&config, plan, Arc::clone(&tally))?;
     execute_commands(&writer, &tally)
