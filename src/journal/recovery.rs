@@ -111,6 +111,7 @@ fn recover(disk: &dyn LogDisk, name: &str, mut segment: Segment) -> io::Result<O
         // A full disk must not keep the intact frames from the bucket.
         let copied = segment.file.keep_as(DAMAGED, disk, &bytes);
         error!(name, ?rest, ?copied, "journal file is damaged");
+        segment.keeps_file = copied.is_err();
         if rest == Rest::Damaged {
             return copied.and_then(|()| segment.file.remove(disk)).map(|()| None);
         }

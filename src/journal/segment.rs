@@ -15,6 +15,8 @@ pub(super) struct Segment {
     pub opened: Instant,
     /// It was read from a file of an earlier process.
     pub is_recovered: bool,
+    /// Its file is damaged, and there was no room for a copy.
+    pub keeps_file: bool,
     pub file: SegmentFile,
     state: watch::Sender<State>,
 }
@@ -37,6 +39,7 @@ impl Segment {
             file: SegmentFile::new(&key),
             key,
             is_recovered: false,
+            keeps_file: false,
             opened: Instant::now(),
             state: watch::Sender::default(),
         }

@@ -192,7 +192,7 @@ impl Segments {
             on_stored(segment.id, bytes.slice(..len as usize));
         }
         segment.set_stored(len);
-        let Some(disk) = self.disk.get().cloned() else { return Ok(()) };
+        let Some(disk) = self.disk.get().filter(|_| !segment.keeps_file).cloned() else { return Ok(()) };
         blocking(move || {
             if len < segment.acknowledged() {
                 error!(key = %segment.key, len, "the stored segment lacks acknowledged records: its file is kept");

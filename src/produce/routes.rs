@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
 use crate::config::Config;
@@ -22,6 +23,9 @@ use crate::produce::auto_class::{self, AutoClass, CostModel, Loads};
 use crate::types::{PrunedMap, ShardId, StorageClass, TopicId};
 use crate::upload::ChunkCall;
 use crate::zone::known_zones;
+
+/// Batches are refused if earlier ones on another route take longer.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Route {
@@ -41,7 +45,8 @@ pub(super) struct TopicLoad {
 }
 
 /// A topic keeps its route while a batch has this.
-pub(super) type RouteGuard = watch::Receiver<()>;
+type RouteGuard = watch::Receiver<()>;
+pub(super) type ChosenRoutes = BTreeMap<RouteKey, (Route, RouteGuard)>;
 
 pub(crate) struct Routes {
     cluster: Cluster,
@@ -132,21 +137,18 @@ impl Routes {
         Routes { cluster, journal, chunks, state: Mutex::new(state) }
     }
 
-    pub(super) async fn enter(
-        &self,
-        topics: &BTreeMap<RouteKey, TopicLoad>,
-    ) -> BTreeMap<RouteKey, (Route, RouteGuard)> {
-        let (routes, waits) = self.join_periods(topics);
-        for begun in waits {
-            begun.await;
+    /// Leaves out the topics whose change of route takes too long.
+    pub(super) async fn enter(&self, topics: &BTreeMap<RouteKey, TopicLoad>) -> ChosenRoutes {
+        let ((mut routes, waits), deadline) = (self.join_periods(topics), Instant::now() + CHANGE_TIMEOUT);
+        for (topic, begun) in waits {
+            if timeout_at(deadline, begun).await.is_err() {
+                routes.remove(&topic);
+            }
         }
         routes
     }
 
-    fn join_periods(
-        &self,
-        topics: &BTreeMap<RouteKey, TopicLoad>,
-    ) -> (BTreeMap<RouteKey, (Route, RouteGuard)>, Vec<Begun>) {
+    fn join_periods(&self, topics: &BTreeMap<RouteKey, TopicLoad>) -> (ChosenRoutes, Vec<(RouteKey, Begun)>) {
         let mut state = self.state();
         let uses_bucket = state.auto.uses_bucket;
         let wants_journal = |class| class == TopicClass::Journal || class == TopicClass::Auto && !uses_bucket;
@@ -165,7 +167,7 @@ impl Routes {
             }
             let Period { batches, begun, .. } = &state.topics[topic];
             routes.insert(*topic, (route, batches.subscribe()));
-            waits.extend(begun.peek().is_none().then(|| begun.clone()));
+            waits.extend(begun.peek().is_none().then(|| (*topic, begun.clone())));
         }
         state.fallbacks += u64::from(falls_back);
         state.count(topics);

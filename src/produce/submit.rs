@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-
-use tokio::time::timeout;
 
 use crate::batch::ValidBatch;
 use crate::commit::{CommitResultReceiver, CommitResultSender, InFlightGuard};
@@ -14,15 +11,12 @@ use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::accept::AcceptedPartition;
 use crate::produce::early::Ticket;
 use crate::produce::failure::ProduceFailure;
-use crate::produce::routes::{Route, RouteGuard, RouteKey, TopicLoad};
+use crate::produce::routes::{ChosenRoutes, Route, TopicLoad};
 use crate::produce::verify::{TransactionMembership, TransactionMemberships};
 use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
 use crate::protocol::ErrorCode;
 use crate::types::{MemoryPermit, Partition, ShardId};
 use crate::upload::PendingBatch;
-
-/// A request is refused if earlier batches on another route take longer.
-const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
 
 type Checked = Result<AcceptedPartition, ProduceFailure>;
 
@@ -36,7 +30,7 @@ pub(super) struct PendingResults {
 pub(super) struct IngestSubmission {
     in_flight: InFlightGuard,
     memory: MemoryPermit,
-    routes: BTreeMap<RouteKey, (Route, RouteGuard)>,
+    routes: ChosenRoutes,
     tickets: BTreeMap<ShardId, Arc<Ticket>>,
     calls: BTreeMap<Route, IngestCall>,
     /// With their numbers of records.
@@ -59,7 +53,7 @@ impl ProduceService {
             let load = topics.entry((partition.topic, shard)).or_insert(TopicLoad { class, is_relaxed, bytes: 0 });
             load.bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
         }
-        let routes = timeout(ROUTE_TIMEOUT, self.routes.enter(&topics)).await.unwrap_or_default();
+        let routes = self.routes.enter(&topics).await;
         let (mut early, mut tickets) = (BTreeMap::<ShardId, Vec<_>>::new(), BTreeMap::new());
         for checked in partitions {
             if let Ok(AcceptedPartition { is_early: true, shard, .. }) = checked {
