@@ -55,7 +55,7 @@ CASES = [
     Case("transactions-librdkafka", "librdkafka", 100, settings="transaction=100"),
     *(Case(f"backlog-{partitions}", "java", partitions, 40_000, LARGE, has_zone=True, setup=COMPACTING, backlog_seconds=2.5)
       for partitions in [1, 12]),
-    Case("backlog-uncompacted", "java", 1, 100, has_zone=True, backlog_seconds=10),
+    Case("backlog-uncompacted", "java", 1, 100, has_zone=True, backlog_seconds=40),
     *zonal_cases("", 60, None),
     # Regional PUTs take 100 times as long as zonal ones, and the budget is no limit.
     *zonal_cases("-puts-500ms", 500, 1000),
