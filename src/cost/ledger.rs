@@ -80,7 +80,7 @@ pub(super) struct LedgerState {
     frame_weights: [u64; 3],
 }
 
-/// What the frames of a kind of request may contain.
+/// The payload type of an RPC, for traffic accounting.
 enum FrameContent {
     Other,
     Pointers,

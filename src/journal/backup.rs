@@ -1,4 +1,4 @@
-//! The second copy: which broker has it, and what that broker does.
+//! Backup selection, and the request handlers of the backup broker.
 
 use std::time::Duration;
 

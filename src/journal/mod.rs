@@ -46,9 +46,9 @@ use crate::simulated::limit;
 use crate::storage::{FencedStore, ObjectPaths};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel};
 
-/// New records go to the bucket while a segment is older. This limits what two lost disks can take with them.
+/// New records go to the bucket while any segment is older than this. It bounds the data loss if both disks fail.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// A broker whose journal has failed, also this one, is not used for this long.
+/// Backoff after a failure of the local journal or of a backup.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// Reads share a connection with appends, which accepts 1,024 requests.
 const READS_MAX: usize = 256;

@@ -46,7 +46,7 @@ impl Journal {
         None
     }
 
-    /// Asks all registered brokers. After `None`, the bucket has the segment, or it is lost.
+    /// Queries all registered brokers. `None` means that the segment is in the bucket, or lost.
     ///
     /// # Errors
     /// Transient: a broker that did not respond may have it.
