@@ -4,6 +4,8 @@ pub mod arc_map;
 mod causes;
 mod format;
 mod ids;
+#[doc(hidden)]
+pub mod input;
 mod object_id;
 mod offset;
 mod producer;
