@@ -8,8 +8,10 @@ use url::Url;
 use crate::storage::ObjectKey;
 use crate::storage::cloud::{CloudConfig, Provider};
 use crate::storage::s3::{S3Config, S3Options};
+use crate::types::input;
 
 const NO_CREDENTIALS: &str = "credentials belong in the environment, not in the URL";
+const PARAMETERS: &str = "parameters begin with ? and are separated by &, as s3://bucket?region=NAME&endpoint=URL";
 
 #[derive(Debug)]
 pub enum Location {
@@ -62,13 +64,7 @@ fn s3_location(url: &Url) -> Result<Location, String> {
     };
     let has_bucket_in_path = parameters.one_of("addressing", &["path", "virtual"])?.map(|style| style == "path");
     Ok(Location::S3(
-        S3Config {
-            bucket,
-            prefix,
-            endpoint: parameters.endpoint()?,
-            region: parameters.get("region"),
-            credentials: None,
-        },
+        S3Config { bucket, prefix, endpoint: parameters.endpoint()?, region: parameters.region()?, credentials: None },
         S3Options { encryption_headers, has_bucket_in_path, uses_proxy: parameters.uses_proxy()? },
     ))
 }
@@ -76,8 +72,8 @@ fn s3_location(url: &Url) -> Result<Location, String> {
 fn cloud_location(url: &Url, parameters: &Parameters, provider: Provider) -> Result<Location, String> {
     let (bucket, prefix) = bucket_and_prefix(url)?;
     let endpoint = parameters.endpoint()?.map(|endpoint| endpoint.trim_end_matches('/').to_owned());
-    if endpoint.as_ref().is_some_and(|endpoint| endpoint.contains(['?', '#'])) {
-        return Err(format!("the endpoint has no query; {NO_CREDENTIALS}"));
+    if endpoint.as_ref().is_some_and(|endpoint| endpoint.contains('#')) {
+        return Err(format!("the endpoint has no fragment; {NO_CREDENTIALS}"));
     }
     Ok(Location::Cloud(CloudConfig { provider, bucket, prefix, endpoint, uses_proxy: parameters.uses_proxy()? }))
 }
@@ -88,6 +84,9 @@ fn bucket_and_prefix(url: &Url) -> Result<(String, String), String> {
         return Err(format!("a bucket has no port: use the parameter endpoint; {NO_CREDENTIALS}"));
     }
     let bucket = url.host_str().ok_or("the URL has no bucket")?;
+    if bucket.contains('=') {
+        return Err(PARAMETERS.to_owned());
+    }
     let prefix = url.path().trim_matches('/');
     if !prefix.is_empty() && ObjectKey::parse(prefix).is_err() {
         return Err(format!("{prefix:?} is not a valid prefix"));
@@ -113,13 +112,21 @@ impl Parameters {
     }
 
     fn get(&self, name: &str) -> Option<String> {
-        self.0.get(name).cloned()
+        self.0.get(name).map(|value| input::trim(value).to_owned())
     }
 
     fn one_of(&self, name: &str, values: &[&'static str]) -> Result<Option<&'static str>, String> {
         let Some(given) = self.0.get(name) else { return Ok(None) };
         let value = values.iter().find(|value| value.eq_ignore_ascii_case(given.trim()));
         value.map(|value| Some(*value)).ok_or_else(|| format!("parameter {name:?} must be {}", values.join(" or ")))
+    }
+
+    fn region(&self) -> Result<Option<String>, String> {
+        match self.get("region") {
+            // Other servers than those of AWS may ignore the region.
+            Some(region) if region.contains('=') && self.get("endpoint").is_none() => Err(PARAMETERS.to_owned()),
+            region => Ok(region),
+        }
     }
 
     fn uses_proxy(&self) -> Result<bool, String> {
@@ -134,6 +141,9 @@ impl Parameters {
         }
         if !matches!(parsed.scheme(), "http" | "https") || parsed.host().is_none() {
             return Err(format!("the endpoint is not an http or https URL, but {}", parsed.scheme()));
+        }
+        if parsed.query().is_some() {
+            return Err(format!("the endpoint has no query: {PARAMETERS}; {NO_CREDENTIALS}"));
         }
         Ok(Some(endpoint))
     }
@@ -175,6 +185,10 @@ mod tests {
     #[test]
     fn the_error_names_the_invalid_part_of_a_url_and_no_secret() {
         let cases = [
+            ("s3://b?region=r?endpoint=https://key:secret@h", "separated by &"),
+            ("s3://b?region=r;endpoint=https://h", "separated by &"),
+            ("s3://b?endpoint=https://h?region=r", "separated by &"),
+            ("s3://b&region=r", "separated by &"),
             ("s3://b?regoin=x", "regoin"),
             ("s3://b?region=x&region=y", "region"),
             ("s3://b?endpoint=ftp://x", "ftp"),

@@ -65,6 +65,15 @@ credential_process() {
     AWS_CONFIG_FILE=$TEST_DIR/config accepted "$CLUSTER_STORE"
 }
 
+padded_variables() {
+    use_server s3
+    local store=${CLUSTER_STORE/&region=us-east-1/}
+    AWS_ACCESS_KEY_ID=$'\xef\xbb\xbf'$KEY$'\n' AWS_REGION=$'us-east-1\n' accepted "$store"
+    AWS_REGION=$'us\neast' refused AWS_REGION "$store"
+    printf '[default]\r\naws_access_key_id=%s\r\naws_secret_access_key=%s\r\n' "$KEY" "$SECRET" >"$TEST_DIR/keys"
+    AWS_ACCESS_KEY_ID='' AWS_PROFILE='' AWS_SHARED_CREDENTIALS_FILE=$TEST_DIR/keys accepted "$store"
+}
+
 identity_gs() {
     use_server gcs
     use_workload_identity
@@ -110,5 +119,5 @@ several_problems() {
     [ "$(json "len(j['store_problems'])" <"$OUTPUT")" -eq 4 ] || fail "not four problems: $(cat "$OUTPUT")"
 }
 
-[ $# -gt 0 ] || set -- wrong_{s3,gs,az} credential_process identity_{gs,az} encryption several_problems
+[ $# -gt 0 ] || set -- wrong_{s3,gs,az} credential_process padded_variables identity_{gs,az} encryption several_problems
 run_cases eval "$@"

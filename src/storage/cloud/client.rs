@@ -16,7 +16,7 @@ use crate::storage::StorageError;
 use crate::storage::cloud::service::CloudService;
 use crate::storage::cloud::{CloudConfig, Provider};
 use crate::storage::http::{CredentialsCache, HttpClient, Loaded};
-use crate::types::with_causes;
+use crate::types::{input, with_causes};
 
 /// The library does not return the expiry of a token. Metadata servers return one until about four minutes before it.
 const RENEW_EVERY: Duration = Duration::from_secs(120);
@@ -35,9 +35,8 @@ pub type Variables = BTreeMap<String, String>;
 
 /// The variables that are set, without the white space that secrets from files often end with.
 pub fn environment() -> Variables {
-    let texts =
-        env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_str()?.trim().to_owned())));
-    texts.filter(|(_, value)| !value.is_empty()).collect()
+    let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    names.filter_map(|name| input::variable(&name).map(|value| (name, value))).collect()
 }
 
 /// The library's own cache would keep a rejected token, and make requests wait for a new one.
@@ -95,8 +94,9 @@ async fn gcs_token(variables: Variables, service: CloudService) -> Result<Token,
         builder = builder.with_service_account_key(key.trim_start_matches('\u{feff}'));
     } else if let Some(file) = [FILE, "GOOGLE_SERVICE_ACCOUNT_PATH"].iter().find_map(|name| variables.get(*name)) {
         // The library's error has the path, which is a secret if the variable holds the content by mistake.
-        let content = tokio::fs::read_to_string(file).await.map_err(|e| format!("the file in {FILE}: {e}"))?;
-        builder = match content.strip_prefix('\u{feff}') {
+        let content = tokio::fs::read(file).await.map_err(|e| format!("the file in {FILE}: {e}"))?;
+        // The library reads only UTF-8 without a BOM.
+        builder = match input::decode(&content).filter(|text| text.as_bytes() != content) {
             Some(key) => builder.with_service_account_key(key),
             None => builder.with_application_credentials(file),
         };

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use tower_service::Service;
 
 use crate::storage::http::Observed;
+use crate::tls::read_certificates;
 use crate::types::with_causes;
 
 /// Includes the name lookup, the proxy and the TLS handshake.
@@ -61,7 +62,8 @@ impl ConnectOptions {
         cas.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if let Some(file) = &self.ca_file {
             let loaded = rustls_native_certs::load_certs_from_paths(Some(file), None);
-            if cas.add_parsable_certificates(loaded.certs).0 == 0 {
+            // The library skips damaged certificates, but also one after a BOM.
+            if cas.add_parsable_certificates(read_certificates(file).unwrap_or(loaded.certs)).0 == 0 {
                 let cause = loaded.errors.first().map_or("it has no PEM certificate".to_owned(), ToString::to_string);
                 observed.warn(format!("AWS_CA_BUNDLE is ignored: {cause}"));
             }

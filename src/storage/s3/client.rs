@@ -1,9 +1,6 @@
-use std::env;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aws_config::environment::EnvironmentVariableRegionProvider;
-use aws_config::meta::region::RegionProviderChain;
 use aws_config::{BehaviorVersion, ConfigLoader};
 use aws_credential_types::provider::future;
 use aws_sdk_s3::Client;
@@ -20,7 +17,7 @@ use crate::storage::StorageError;
 use crate::storage::http::{ConnectOptions, CredentialsCache, HttpClient, Loaded, Observed};
 use crate::storage::s3::direct::{DirectClient, ObjectLocation};
 use crate::storage::s3::{S3Config, S3Options, S3Store, sdk_http};
-use crate::types::with_causes;
+use crate::types::{input, with_causes};
 
 /// Credentials without an expiry are loaded again after this time.
 const RENEW_EVERY: Duration = Duration::from_secs(15 * 60);
@@ -34,20 +31,25 @@ const DIRECTORY_BUCKET_SUFFIXES: [&str; 2] = ["--x-s3", "--xa-s3"];
 /// # Errors
 /// [`StorageError::Refused`] if no region or no credentials are configured.
 pub async fn connect(config: S3Config, options: S3Options, observed: Arc<Observed>) -> Result<S3Store, StorageError> {
-    let ca_file = env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty()).map(Into::into);
+    let ca_file = input::variable("AWS_CA_BUNDLE").map(Into::into);
     let http = HttpClient::new(ConnectOptions { ca_file, ..ConnectOptions::new(options.uses_proxy) }, observed.clone());
     let mut defaults = defaults(&http).no_credentials();
+    let region =
+        config.region.clone().or_else(|| ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().find_map(input::variable));
+    // Other servers rarely use the region, and no request should be sent to AWS for them.
+    let region = region.or_else(|| config.endpoint.is_some().then(|| "us-east-1".to_owned()));
     // Otherwise the loader creates the providers of the region. Only those get the HTTP client for the instance metadata.
-    if config.region.is_some() || config.endpoint.is_some() {
-        let region = RegionProviderChain::first_try(config.region.clone().map(Region::new));
-        // Other servers rarely use the region, and no request should be sent to AWS for them.
-        let region = region.or_else(EnvironmentVariableRegionProvider::new()).or_else(Region::new("us-east-1"));
-        defaults = defaults.region(region);
+    if let Some(region) = region {
+        defaults = defaults.region(Region::new(region));
     }
     let shared = defaults.load().await;
     let Some(region) = shared.region().cloned() else {
         return Err(StorageError::refused("open", "no region: set it in the URL (?region=) or in AWS_REGION"));
     };
+    // The signer would panic.
+    if region.as_ref().contains(char::is_control) {
+        return Err(StorageError::refused("open", "the region in the URL or in AWS_REGION has a control character"));
+    }
     let (fixed, for_loader) = (config.credentials.clone(), http.clone());
     let loader = move || load_credentials(fixed.clone(), for_loader.clone(), region.clone()).boxed();
     let credentials = CredentialsCache::open(&http, RENEW_EVERY, Box::new(loader)).await?;
@@ -87,7 +89,9 @@ pub async fn connect(config: S3Config, options: S3Options, observed: Arc<Observe
 }
 
 fn defaults(http: &HttpClient) -> ConfigLoader {
-    aws_config::defaults(BehaviorVersion::latest()).http_client(sdk_http::for_credentials(http.clone()))
+    aws_config::defaults(BehaviorVersion::latest())
+        .profile_name(input::variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned()))
+        .http_client(sdk_http::for_credentials(http.clone()))
 }
 
 /// Builds a new chain of providers, because a chain reads its files only once.
@@ -104,8 +108,8 @@ async fn load_credentials(
         }
     };
     // Secrets that are made from files often end with a newline.
-    let (id, secret) = (found.access_key_id().trim(), found.secret_access_key().trim());
-    let token = found.session_token().map(str::trim);
+    let (id, secret) = (input::trim(found.access_key_id()), input::trim(found.secret_access_key()));
+    let token = found.session_token().map(input::trim);
     // The signer would panic.
     if id.chars().chain(token.unwrap_or_default().chars()).any(char::is_control) {
         return Err("the access key or the session token contains a control character".to_owned());
