@@ -7,7 +7,7 @@ use super::listeners::client_listeners;
 use super::machine::MachineLimits;
 use super::{
     ByteSize, CacheDiskConfig, Cloud, Config, ConfigError, GroupAssignor, GroupMigrationPolicy, HostPort,
-    HumanDuration, InternalTls, LogFormat, PartialConfig, StoreUrl, StoreUrls, ZoneCidr, memory,
+    HumanDuration, InternalTls, LogFormat, PartialConfig, StoreUrl, StoreUrls, ZoneCidr, log_filter, memory,
 };
 use crate::security::Authorizer;
 use crate::types::{BrokerId, NodeId};
@@ -130,7 +130,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         zone_aliases: settings.zone_aliases.unwrap_or_default(),
         authorizer,
         initial_credentials_file: settings.initial_credentials_file,
-        log_filter: settings.log_filter.unwrap_or_else(|| LOG_FILTER.to_owned()),
+        log_filter: log_filter::normalize(settings.log_filter.as_deref().unwrap_or(LOG_FILTER)),
         log_format: settings.log_format.unwrap_or(LogFormat::Text),
         audit_log: settings.audit_log,
         throttle_pointers_min: THROTTLE_POINTERS_MIN,

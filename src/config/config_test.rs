@@ -6,7 +6,7 @@ use super::*;
 use crate::types::StorageClass;
 
 /// Loads the configuration from flags, environment variables and the text of a file.
-fn load(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>) -> Result<Config, ConfigError> {
+pub(super) fn load(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>) -> Result<Config, ConfigError> {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("milepost.toml");
     let mut flags: Vec<String> = flags.iter().map(|&flag| flag.to_owned()).collect();
@@ -94,9 +94,9 @@ fn the_scheme_of_the_store_selects_the_prices() {
 }
 
 /// A setting, and its value as a flag and in the file.
-type SettingValue = (&'static str, &'static str, &'static str);
+type SettingValue<'a> = (&'a str, &'a str, &'a str);
 
-const VALUES: &[SettingValue] = &[
+pub(super) const VALUES: &[SettingValue] = &[
     ("broker_id", "7", "7"),
     ("zone", "az1", "\"az1\""),
     ("listen", "0.0.0.0:1", "\"0.0.0.0:1\""),
@@ -182,7 +182,7 @@ const VALUES: &[SettingValue] = &[
 ];
 
 /// They cannot be combined with the short settings of listeners.
-const LISTENER_VALUES: &[SettingValue] = &[
+pub(super) const LISTENER_VALUES: &[SettingValue] = &[
     ("listeners", "A://h:1,B://h:2", "\"A://h:1,B://h:2\""),
     ("advertised_listeners", "A://a:1,B://a:2", "[\"A://a:1\", \"B://a:2\"]"),
     ("listener_security_protocol_map", "A:SSL,B:SASL_PLAINTEXT", "\"A:SSL,B:SASL_PLAINTEXT\""),
@@ -222,7 +222,7 @@ fn settings_have_the_same_name_in_all_sources() {
 }
 
 /// Checks that flags, variables and the file result in the same configuration.
-fn load_from_all_sources(values: &[SettingValue]) -> Config {
+pub(super) fn load_from_all_sources(values: &[SettingValue]) -> Config {
     let flags: Vec<String> =
         values.iter().map(|(key, value, _)| format!("--{}={value}", key.replace('_', "-"))).collect();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();

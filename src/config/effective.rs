@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 use super::machine::MachineLimits;
-use super::{ByteSize, Config, ListenerAddress, ListenerValue, PartialConfig, StoreUrl, reference, settings};
+use super::{ByteSize, Config, ListenerAddress, ListenerValue, PartialConfig, StoreUrl, reference, sources};
 
 /// Settings that normally differ between the brokers of a cluster: identities, addresses and paths.
 const PER_BROKER: &[&str] = &[
@@ -35,7 +35,7 @@ const PER_BROKER: &[&str] = &[
 /// The defaults that the help texts state as a value.
 static FIXED_DEFAULTS: LazyLock<PartialConfig> = LazyLock::new(|| {
     let declarations = reference::declarations();
-    settings::from_values(declarations.iter().filter_map(|setting| Some((&*setting.name, setting.default_value()?))))
+    sources::from_values(declarations.iter().filter_map(|setting| Some((&*setting.name, setting.default_value()?))))
 });
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

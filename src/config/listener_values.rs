@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
 use super::HostPort;
 
@@ -67,8 +67,7 @@ impl FromStr for ListenerAddress {
         if name.is_empty() {
             return Err("the name of the listener is missing".to_owned());
         }
-        let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
-        Ok(ListenerAddress { name: name.to_uppercase(), address: format!("{host}{address}").parse()? })
+        Ok(ListenerAddress { name: name.to_uppercase(), address: HostPort::parse_listen(address)? })
     }
 }
 
@@ -103,9 +102,9 @@ impl FromStr for TlsVersion {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, &'static str> {
-        match text {
-            "TLSv1.2" => Ok(TlsVersion::V12),
-            "TLSv1.3" => Ok(TlsVersion::V13),
+        match text.to_ascii_lowercase().as_str() {
+            "tlsv1.2" => Ok(TlsVersion::V12),
+            "tlsv1.3" => Ok(TlsVersion::V13),
             _ => Err("must be TLSv1.2 or TLSv1.3"),
         }
     }
@@ -121,27 +120,6 @@ pub enum SslClientAuth {
     Required,
 }
 
-/// Deserializes a list in the TOML file: an array, or a string with commas as in Kafka.
-pub(super) fn deserialize_list<'de, D, T>(file: D) -> Result<Option<Vec<T>>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: FromStr<Err: fmt::Display>,
-{
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum ListInFile {
-        One(String),
-        Several(Vec<String>),
-    }
-
-    let values = match ListInFile::deserialize(file)? {
-        ListInFile::One(text) => text.split(',').map(str::to_owned).collect(),
-        ListInFile::Several(values) => values,
-    };
-    let parsed = values.iter().map(|text| text.trim().parse::<T>()).collect::<Result<_, _>>();
-    parsed.map(Some).map_err(serde::de::Error::custom)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,7 +129,7 @@ mod tests {
         let parse = |text: &str| text.parse::<ListenerAddress>();
         let parsed = parse("inside://[::1]:9092").unwrap();
         assert_eq!((parsed.name.as_str(), parsed.address.to_string().as_str()), ("INSIDE", "[::1]:9092"));
-        assert_eq!(parse("PLAINTEXT://:9092").unwrap().address.to_string(), "0.0.0.0:9092");
+        assert_eq!(parse("PLAINTEXT://:9092").unwrap().address, HostPort::parse_listen(":9092").unwrap());
         for text in ["", "h:1", "://h:1", "A://h", "A:h:1", "A://"] {
             assert!(parse(text).is_err(), "{text}");
         }

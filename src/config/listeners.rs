@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::check::{advertised_address, conflict, invalid, loopback, require};
-use super::listener_values::deserialize_list;
+use super::parse::{self, Setting};
 use super::text::SettingText;
 use super::{
     ConfigError, HostPort, HumanDuration, ListenerAddress, PartialConfig, SecurityProtocol, SslClientAuth, TlsVersion,
@@ -66,15 +66,19 @@ pub struct ListenerSaslConfig {
 
 /// Declares the settings that a single listener can have for itself. They have the same names in [`PartialConfig`].
 macro_rules! listener_settings {
-    ($($(#[$attribute:meta])* $name:ident: $kind:ty,)*) => {
+    ($($name:ident: $kind:ty,)*) => {
         /// The settings of a single listener. `None` if it has that of all listeners.
         #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub struct ListenerSettings {
-            $($(#[$attribute])* pub $name: Option<$kind>,)*
+            $(#[serde(deserialize_with = "parse::deserialize")] pub $name: Option<$kind>,)*
         }
 
         impl ListenerSettings {
+            pub(super) fn trimmed(self) -> ListenerSettings {
+                ListenerSettings { $($name: self.$name.map(Setting::trimmed),)* }
+            }
+
             /// Takes missing values from the settings of all listeners.
             fn or(&self, all: &PartialConfig) -> ListenerSettings {
                 ListenerSettings { $($name: self.$name.clone().or_else(|| all.$name.clone()),)* }
@@ -92,20 +96,16 @@ listener_settings! {
     ssl_keystore_location: PathBuf,
     ssl_truststore_location: PathBuf,
     ssl_client_auth: SslClientAuth,
-    #[serde(deserialize_with = "deserialize_list")]
     ssl_enabled_protocols: Vec<TlsVersion>,
-    #[serde(deserialize_with = "deserialize_list")]
     ssl_cipher_suites: Vec<String>,
     ssl_principal_mapping_rules: String,
     ssl_allow_dn_changes: bool,
     ssl_allow_san_changes: bool,
-    #[serde(deserialize_with = "deserialize_list")]
     sasl_enabled_mechanisms: Vec<SaslMechanism>,
     connections_max_reauth: HumanDuration,
     allow_plain_without_tls: bool,
     sasl_oauthbearer_jwks_endpoint_url: String,
     sasl_oauthbearer_expected_issuer: String,
-    #[serde(deserialize_with = "deserialize_list")]
     sasl_oauthbearer_expected_audience: Vec<String>,
     sasl_oauthbearer_allow_unverified_issuer: bool,
     sasl_oauthbearer_allow_unverified_audience: bool,
@@ -233,7 +233,7 @@ fn tls(
         keystore,
         client_certificates,
         versions: settings.ssl_enabled_protocols.unwrap_or_else(|| vec![TlsVersion::V12, TlsVersion::V13]),
-        cipher_suites: settings.ssl_cipher_suites,
+        cipher_suites: settings.ssl_cipher_suites.map(|names| names.iter().map(|name| name.to_uppercase()).collect()),
         principal_mapping_rules: settings.ssl_principal_mapping_rules.unwrap_or_else(|| "DEFAULT".to_owned()),
         allow_dn_changes: settings.ssl_allow_dn_changes.unwrap_or(false),
         allow_san_changes: settings.ssl_allow_san_changes.unwrap_or(false),
@@ -286,7 +286,7 @@ mod tests {
         assert_eq!((inside.name.as_str(), address(&inside.advertise)), ("INSIDE", "10.0.0.1:9092".to_owned()));
         assert_eq!((inside.protocol, inside.zone.as_deref()), (SecurityProtocol::Ssl, Some("az1")));
         assert!(inside.sasl.is_none());
-        assert_eq!((address(&outside.listen), outside.zone.as_ref()), ("0.0.0.0:9094".to_owned(), None));
+        assert_eq!((outside.listen.is_wildcard(), outside.listen.port, outside.zone.as_ref()), (true, 9094, None));
         assert_eq!(address(&outside.advertise), "kafka.example:9094");
         let sasl = outside.sasl.as_ref().unwrap();
         assert_eq!((sasl.mechanisms.len(), sasl.session_max), (2, Some(Duration::from_secs(3600))));

@@ -79,6 +79,13 @@ fn locate_group<'a>(
     })
 }
 
+/// The host for a listener on all addresses: that of IPv6 if its sockets also accept IPv4.
+pub(super) fn wildcard_host() -> &'static str {
+    // Only such a socket can bind a mapped address.
+    let mapped = (std::net::Ipv4Addr::UNSPECIFIED.to_ipv6_mapped(), 0).into();
+    if tokio::net::TcpSocket::new_v6().and_then(|socket| socket.bind(mapped)).is_ok() { "[::]" } else { "0.0.0.0" }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,7 @@
 //! - **Promises**: a `Config` is validated as a whole. An error names the setting and the reason. Unknown keys in the
 //!   file are errors. Unknown variables are only reported, and those that Kubernetes sets for Services
 //!   (`MILEPOST_SERVICE_HOST`) are ignored.
-//! - **Never**: starts components, opens sockets, or derives defaults from other brokers.
+//! - **Never**: starts components, listens on sockets, or derives defaults from other brokers.
 
 mod admin_commands;
 mod check;
@@ -17,22 +17,28 @@ mod effective;
 mod internal_tls;
 mod listener_values;
 mod listeners;
+mod log_filter;
 mod machine;
 mod memory;
+mod parse;
 mod prices;
 mod reference;
 mod restore_args;
 mod settings;
+mod sources;
 mod text;
 mod tokens;
 mod topics_command;
 mod values;
 mod version;
+mod warnings;
 
 #[cfg(test)]
 mod config_test;
 #[cfg(test)]
 mod golden_test;
+#[cfg(test)]
+mod input_test;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -63,6 +69,7 @@ pub use version::{COMMIT, VERSION, version_and_commit};
 
 use crate::config::effective::SettingSources;
 use crate::config::machine::MachineLimits;
+use crate::config::parse::Setting;
 use crate::security::Authorizer;
 use crate::types::{BrokerId, NodeId};
 
@@ -198,15 +205,22 @@ impl Config {
         Config::load_with(args, environment, MachineLimits::default())
     }
 
+    /// Values that are probably mistakes, for a configuration from [`Config::load`].
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        warnings::find(self, &environment())
+    }
+
     fn load_with(
         args: ServeArgs,
         environment: impl IntoIterator<Item = (String, String)>,
         machine: MachineLimits,
     ) -> Result<Config, ConfigError> {
-        let (from_environment, ignored_environment) = settings::from_environment(environment)?;
-        let path = args.config.or(from_environment.config);
-        let from_file = path.map_or_else(|| Ok(PartialConfig::default()), |path| settings::from_file(&path))?;
-        let sources = SettingSources { flags: args.settings, variables: from_environment.settings, file: from_file };
+        let (from_environment, ignored_environment) = sources::from_environment(environment)?;
+        let path = args.config.or(from_environment.config).map(Setting::trimmed);
+        let from_file = path.map_or_else(|| Ok(PartialConfig::default()), |path| sources::from_file(&path))?;
+        let [flags, variables, file] =
+            [args.settings, from_environment.settings, from_file].map(PartialConfig::trimmed);
+        let sources = SettingSources { flags, variables, file };
         let mut config = check::resolve(sources.merged(), machine)?;
         config.settings = sources.effective(&config, machine);
         config.ignored_environment = ignored_environment;

@@ -1,34 +1,58 @@
 use std::collections::BTreeMap;
-use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::marker::PhantomData;
+use std::path::PathBuf;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde::Deserialize;
 
-use super::listener_values::deserialize_list;
+use super::parse::{self, FlagParser, Setting};
 use super::text::SettingText;
-use super::values::deserialize_store_urls;
 use super::{
-    ByteSize, ConfigError, ENVIRONMENT_PREFIX, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration,
-    InternalTlsMode, ListenerAddress, ListenerSettings, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth,
-    StoreUrl, TlsVersion, ZoneAlias, ZoneCidr, ZoneListener,
+    ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode, ListenerAddress,
+    ListenerSettings, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias,
+    ZoneCidr, ZoneListener,
 };
 use crate::security::{AuthorizerMode, Principal, SaslMechanism};
+
+/// Hides a `Vec` from the macro of clap, which would parse its items.
+type Single<T> = T;
 
 /// Declares each setting once: the field, the flag and the key of the TOML file have the same name and help text.
 macro_rules! settings {
     ($($(#[$attribute:meta])* $name:ident: $kind:ty,)*) => {
         /// The settings of one source: flags, environment or file. `None` if the source does not set the value.
-        #[derive(Debug, Clone, Default, PartialEq, Args, Deserialize)]
+        #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub struct PartialConfig {
-            $($(#[$attribute])* #[arg(long)] pub $name: Option<$kind>,)*
+            $($(#[$attribute])* #[serde(deserialize_with = "parse::deserialize")] pub $name: Option<$kind>,)*
             /// Settings of single listeners, by name (Kafka: `listener.name.*`). Only the file has them.
-            #[arg(skip)]
             pub listener_name: BTreeMap<String, ListenerSettings>,
         }
 
+        /// The values of each flag. A whole list is one value, because clap cannot skip empty items.
+        #[derive(Args)]
+        struct Flags {
+            $(
+                $(#[$attribute])*
+                #[arg(long, allow_negative_numbers = true)]
+                #[arg(action = <$kind>::ACTION, value_parser = FlagParser::<$kind>(PhantomData))]
+                $name: Vec<Single<$kind>>,
+            )*
+        }
+
         impl PartialConfig {
+            fn from_flags(flags: Flags) -> PartialConfig {
+                let listener_name = BTreeMap::new();
+                PartialConfig { $($name: flags.$name.into_iter().reduce(Setting::append),)* listener_name }
+            }
+
+            /// Trims names and paths, except the zone: the broker may be registered with it.
+            pub(super) fn trimmed(self) -> PartialConfig {
+                let zone = self.zone.clone();
+                let listener_name = self.listener_name.into_iter().map(|(name, own)| (name, own.trimmed())).collect();
+                PartialConfig { zone, ..PartialConfig { $($name: self.$name.map(Setting::trimmed),)* listener_name } }
+            }
+
             /// Takes missing values from `fallback`.
             pub(super) fn or(self, fallback: PartialConfig) -> PartialConfig {
                 let listener_name = fallback.listener_name.into_iter().chain(self.listener_name).collect();
@@ -52,24 +76,16 @@ settings! {
     listen: HostPort,
     /// Address of this broker in the metadata that clients receive [default: that of listen]
     advertise: HostPort,
-    /// Listeners for clients, as INSIDE://10.0.0.1:9092,OUTSIDE://0.0.0.0:9094, instead of listen. All brokers need
+    /// Listeners for clients, as INSIDE://10.0.0.1:9092,OUTSIDE://:9094, instead of listen. All brokers need
     /// listeners with the same names [default: none]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     listeners: Vec<ListenerAddress>,
     /// Addresses of the listeners in the metadata that clients receive, as OUTSIDE://kafka.example:9094 [default: those
     /// of listeners]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     advertised_listeners: Vec<ListenerAddress>,
     /// Protocols of the listeners, as INSIDE:SSL,OUTSIDE:SASL_SSL: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL [default:
     /// the names of the listeners]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     listener_security_protocol_map: Vec<ListenerValue<SecurityProtocol>>,
     /// Zones of listeners that have the clients of one zone, as AZ1:az1 [default: none]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     listener_zones: Vec<ListenerValue<String>>,
     /// PEM file with the private key and the certificate chain that clients see. It is read again when it changes
     /// [default: none]
@@ -79,12 +95,8 @@ settings! {
     /// Whether clients need a certificate. For a SASL listener only its own setting counts [default: none]
     ssl_client_auth: SslClientAuth,
     /// Versions of TLS for clients [default: TLSv1.2,TLSv1.3]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     ssl_enabled_protocols: Vec<TlsVersion>,
     /// Cipher suites for clients, separated by commas [default: all that are supported]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     ssl_cipher_suites: Vec<String>,
     /// Rules for the principal of a client with a certificate, as RULE:^CN=(.*?),.*$/$1/L,DEFAULT. DEFAULT is the whole
     /// subject [default: DEFAULT]
@@ -94,8 +106,6 @@ settings! {
     /// Accept a renewed certificate that lacks alternative names of the old one [default: false]
     ssl_allow_san_changes: bool,
     /// SASL mechanisms, separated by commas: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER [default: none]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     sasl_enabled_mechanisms: Vec<SaslMechanism>,
     /// Time after which clients have to authenticate with SASL again; 0 for never [default: 0s]
     connections_max_reauth: HumanDuration,
@@ -107,8 +117,6 @@ settings! {
     /// Issuer of the tokens [default: none]
     sasl_oauthbearer_expected_issuer: String,
     /// Audiences, separated by commas. A token must be for one of them [default: none]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_list")]
     sasl_oauthbearer_expected_audience: Vec<String>,
     /// Accept tokens of any issuer with these keys [default: false]
     sasl_oauthbearer_allow_unverified_issuer: bool,
@@ -133,7 +141,6 @@ settings! {
     /// PEM file with the certificate of the CA that signs those of all brokers, and nothing else [default: none]
     internal_tls_ca: PathBuf,
     /// Internal addresses of brokers to join, separated by commas [default: none]
-    #[arg(value_delimiter = ',')]
     seeds: Vec<HostPort>,
     /// Directory for Raft logs and snapshots [default: ./milepost-data]
     data_dir: PathBuf,
@@ -143,8 +150,6 @@ settings! {
     /// Object store: s3://bucket/prefix, gs://bucket/prefix, az://container/prefix?account=name, file:///dir or
     /// memory://. Give it once per zone, as az1=s3://bucket1, to write objects to the buckets of all
     /// zones [default: file://<data_dir>/objects]
-    #[arg(value_delimiter = ',')]
-    #[serde(deserialize_with = "deserialize_store_urls")]
     store: Vec<StoreUrl>,
     /// Accept a store with an http:// endpoint on another machine. Records then cross the network unencrypted
     /// [default: false]
@@ -221,7 +226,6 @@ settings! {
     num_partitions: i32,
     /// Replication factor of new topics, if the request has none; -1 for three, or the number of brokers if there are
     /// fewer [default: -1]
-    #[arg(allow_negative_numbers = true)]
     default_replication_factor: i16,
     /// Create topics when clients request their metadata [default: true]
     auto_create_topics: bool,
@@ -241,7 +245,6 @@ settings! {
     group_consumer_max_size: usize,
     /// Assignors that consumer groups can use, separated by commas; the first is the default assignor
     /// [default: uniform,range]
-    #[arg(value_delimiter = ',')]
     group_consumer_assignors: Vec<GroupAssignor>,
     /// Allowed migrations of groups with members between the classic and the consumer protocol [default: bidirectional]
     group_consumer_migration_policy: GroupMigrationPolicy,
@@ -285,19 +288,15 @@ settings! {
     /// groups and clients [default: true]
     console: bool,
     /// Zones of clients by address, as 10.1.0.0/16=az1, separated by commas [default: none]
-    #[arg(value_delimiter = ',')]
     zone_cidrs: Vec<ZoneCidr>,
-    /// Additional client listeners, one per zone, as az1=0.0.0.0:9094@broker-1:9094 with the advertised address after
+    /// Additional client listeners, one per zone, as az1=:9094@broker-1:9094 with the advertised address after
     /// the @, separated by commas. All brokers need listeners for the same zones [default: none]
-    #[arg(value_delimiter = ',')]
     zone_listeners: Vec<ZoneListener>,
     /// Other names of zones, as use1-az4=us-east-1b, separated by commas [default: none]
-    #[arg(value_delimiter = ',')]
     zone_aliases: Vec<ZoneAlias>,
     /// Authorization of clients: `acl` enforces ACLs, `report` only logs requests that they would deny [default: off]
     authorizer: AuthorizerMode,
     /// Principals that are allowed everything, as User:alice, separated by semicolons [default: none]
-    #[arg(value_delimiter = ';')]
     super_users: Vec<Principal>,
     /// Allow all clients to use resources without ACLs [default: false]
     allow_everyone_if_no_acl_found: bool,
@@ -313,6 +312,31 @@ settings! {
     audit_log: PathBuf,
 }
 
+impl Args for PartialConfig {
+    fn group_id() -> Option<clap::Id> {
+        Flags::group_id()
+    }
+
+    fn augment_args(command: Command) -> Command {
+        Flags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Flags::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for PartialConfig {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Flags::from_arg_matches(matches).map(PartialConfig::from_flags)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?.or(self.clone());
+        Ok(())
+    }
+}
+
 /// Arguments of `milepost serve`. Every flag can also be set by an environment variable (--data-dir by
 /// MILEPOST_DATA_DIR) or by a key of the file (data_dir).
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -322,90 +346,4 @@ pub struct ServeArgs {
     pub config: Option<PathBuf>,
     #[command(flatten)]
     pub settings: PartialConfig,
-}
-
-/// Parses an environment variable like the flag of the same name.
-#[derive(Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
-struct EnvironmentParser {
-    #[command(flatten)]
-    args: ServeArgs,
-}
-
-/// Returns the settings in the environment, and the names of unknown variables with our prefix.
-pub(super) fn from_environment(
-    variables: impl IntoIterator<Item = (String, String)>,
-) -> Result<(ServeArgs, Vec<String>), ConfigError> {
-    let command = EnvironmentParser::command();
-    let flags: Vec<&str> = command.get_arguments().filter_map(|argument| argument.get_long()).collect();
-    let mut settings = ServeArgs::default();
-    let mut unknown = Vec::new();
-    for (variable, value) in variables {
-        let Some(name) = variable.strip_prefix(ENVIRONMENT_PREFIX) else {
-            continue;
-        };
-        let flag = name.to_lowercase().replace('_', "-");
-        if !flags.contains(&flag.as_str()) {
-            if !is_service_link(&variable, &value) {
-                unknown.push(variable);
-            }
-            continue;
-        }
-        let parsed = EnvironmentParser::try_parse_from([format!("--{flag}={value}")])
-            .map_err(|error| ConfigError::Environment { variable, reason: flag_error(&error) })?;
-        settings.config = settings.config.or(parsed.args.config);
-        settings.settings = settings.settings.or(parsed.args.settings);
-    }
-    Ok((settings, unknown))
-}
-
-/// Whether Kubernetes has set this variable for a Service whose name begins with `milepost`.
-fn is_service_link(variable: &str, value: &str) -> bool {
-    let has_port_number = variable.split("_PORT_").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
-    has_port_number
-        || variable.ends_with("_SERVICE_HOST")
-        || variable.contains("_SERVICE_PORT")
-        || (variable.ends_with("_PORT") && value.contains("://"))
-}
-
-/// The reason why a value was rejected. Unlike clap's message it does not repeat the value, which may be a secret.
-fn flag_error(error: &clap::Error) -> String {
-    match (error.source(), error.get(clap::error::ContextKind::ValidValue)) {
-        (Some(reason), _) => reason.to_string(),
-        (None, Some(values)) if !values.to_string().is_empty() => format!("must be one of {values}"),
-        (None, _) => "the value is empty or invalid".to_owned(),
-    }
-}
-
-/// Parses pairs of a setting and its value like flags. Leaves out values that cannot be parsed.
-pub(super) fn from_values<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> PartialConfig {
-    let mut command = EnvironmentParser::command();
-    let parsed = values.filter_map(|(name, value)| {
-        let matches = command.try_get_matches_from_mut([format!("--{}={value}", name.replace('_', "-"))]).ok()?;
-        PartialConfig::from_arg_matches(&matches).ok()
-    });
-    parsed.fold(PartialConfig::default(), PartialConfig::or)
-}
-
-/// Reads the settings of a TOML file.
-pub(super) fn from_file(path: &Path) -> Result<PartialConfig, ConfigError> {
-    let text =
-        std::fs::read_to_string(path).map_err(|cause| ConfigError::Unreadable { path: path.to_owned(), cause })?;
-    toml::from_str(&text)
-        .map_err(|error| ConfigError::File { path: path.to_owned(), reason: file_error(&text, &error) })
-}
-
-/// Line, key and reason. Unlike the parser's message it does not quote the line, which may contain a secret.
-fn file_error(text: &str, error: &toml::de::Error) -> String {
-    let is_unknown = error.message().starts_with("unknown field");
-    let reason = if is_unknown { "there is no such setting" } else { error.message() };
-    let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return reason.to_owned() };
-    let line = before.matches('\n').count();
-    // A value can have several lines, so its key can be on an earlier one.
-    let lines = text.lines().take(line + 1).map(str::trim).filter(|line| !line.starts_with(['"', '\'', '#', ']']));
-    let statement = lines.filter(|line| !line.is_empty()).last().unwrap_or_default();
-    let is_name = |key: &&str| key.chars().all(|c| c.is_ascii_alphanumeric() || "_-.[]".contains(c));
-    let key = statement.split_once('=').map(|(key, _)| key.trim()).or(statement.starts_with('[').then_some(statement));
-    let key = key.filter(is_name).map(|key| format!("{key}: ")).unwrap_or_default();
-    format!("line {}: {key}{reason}", line + 1)
 }

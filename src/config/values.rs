@@ -6,11 +6,12 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use url::{Host, Url};
 
+use super::machine::wildcard_host;
 use super::text::without_secrets;
-use crate::types::StorageClass;
+use crate::types::{StorageClass, input};
 
 /// More zones than any cloud region has.
 const ZONES_MAX: usize = 16;
@@ -24,6 +25,13 @@ pub struct HostPort {
 }
 
 impl HostPort {
+    /// Also accepts `:port` for all addresses of this machine.
+    pub(super) fn parse_listen(text: &str) -> Result<HostPort, String> {
+        let text = input::trim(text);
+        let host = if text.starts_with(':') { wildcard_host() } else { "" };
+        format!("{host}{text}").parse()
+    }
+
     pub(super) fn is_wildcard(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
@@ -37,8 +45,8 @@ impl FromStr for HostPort {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (host, port) = text.rsplit_once(':').ok_or("expected host:port")?;
-        let port = port.parse().map_err(|_| format!("'{port}' is not a port"))?;
+        let (host, port) = input::trim(text).rsplit_once(':').ok_or("expected host:port")?;
+        let port = port.parse().map_err(|_| format!("'{port}' is not a port: expected host:port"))?;
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = bare.unwrap_or(host);
         let needs_brackets = host.contains(':');
@@ -68,7 +76,8 @@ impl FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let size: bytesize::ByteSize = text.parse()?;
+        let size: bytesize::ByteSize =
+            input::trim(text).parse().map_err(|_| "expected a size such as 1048576, 4MiB or 1.5GiB")?;
         usize::try_from(size.as_u64()).map(ByteSize).map_err(|_| format!("'{text}' is too large"))
     }
 }
@@ -100,7 +109,12 @@ impl FromStr for HumanDuration {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        humantime::parse_duration(text).map(HumanDuration).map_err(|error| error.to_string())
+        let text = input::trim(text);
+        // The case is kept if possible, because `M` means months.
+        let parsed = humantime::parse_duration(text).or_else(|_| humantime::parse_duration(&text.to_lowercase()));
+        parsed
+            .map(HumanDuration)
+            .map_err(|_| "expected a duration with a unit, such as 250ms, 10min or 7days".to_owned())
     }
 }
 
@@ -181,7 +195,7 @@ impl FromStr for ZoneListener {
         if zone.trim().is_empty() {
             return Err("the name of the zone is missing".to_owned());
         }
-        let listen: HostPort = listen.trim().parse()?;
+        let listen = HostPort::parse_listen(listen)?;
         let advertise: HostPort = advertise.trim().parse()?;
         if advertise.is_wildcard() {
             return Err(format!("clients cannot connect to {advertise}: add @ and an address to advertise"));
@@ -231,7 +245,10 @@ impl FromStr for StoreUrl {
         if zone.is_some_and(str::is_empty) {
             return Err("the name of the zone is missing".to_owned());
         }
-        let url = url.trim().parse().map_err(|error| format!("this is not a URL: {error}"))?;
+        let url = url
+            .trim()
+            .parse()
+            .map_err(|error| format!("this is not a URL like s3://bucket or file:///dir: {error}"))?;
         Ok(StoreUrl { zone: zone.map(str::to_owned), url })
     }
 }
@@ -333,26 +350,6 @@ impl fmt::Display for StoreUrls {
         let zonal = self.zonal.iter().map(|(zone, url)| format!("{zone}={url}"));
         f.write_str(&regional.chain(zonal).collect::<Vec<_>>().join(","))
     }
-}
-
-/// The formats of `store` in the TOML file: a string, a list, or a table by zone.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum StoresInFile {
-    One(String),
-    Several(Vec<String>),
-    ByZone(BTreeMap<String, String>),
-}
-
-/// Deserializes `store` in the TOML file.
-pub(super) fn deserialize_store_urls<'de, D: Deserializer<'de>>(file: D) -> Result<Option<Vec<StoreUrl>>, D::Error> {
-    let urls = match StoresInFile::deserialize(file)? {
-        StoresInFile::One(url) => url.split(',').map(str::to_owned).collect(),
-        StoresInFile::Several(urls) => urls,
-        StoresInFile::ByZone(by_zone) => by_zone.into_iter().map(|(zone, url)| format!("{zone}={url}")).collect(),
-    };
-    let parsed = urls.iter().map(|text| text.parse()).collect::<Result<_, _>>();
-    parsed.map(Some).map_err(serde::de::Error::custom)
 }
 
 /// Format of log lines.

@@ -1,0 +1,87 @@
+//! Values that are valid, but probably not what the operator means. A broker starts with them.
+
+use super::{ByteSize, Config, ENVIRONMENT_PREFIX, SettingSource, log_filter};
+use crate::types::input;
+
+/// 30.44 days, as in humantime.
+const MONTH_SECONDS: u64 = 2_630_016;
+
+/// Each warning is one line that begins with the setting. Values have no secrets, because they are those of `config show`.
+pub(super) fn find(config: &Config, environment: &[(String, String)]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for setting in &config.settings {
+        let (name, Some(value)) = (setting.name.as_str(), setting.value.as_deref()) else { continue };
+        let reasons = if setting.source == SettingSource::Default {
+            vec![empty_variable(name, value, environment)]
+        } else {
+            vec![odd_characters(name, value), months(value), small_size(name, value), above_memory(name, value, config)]
+        };
+        warnings.extend(reasons.into_iter().flatten().map(|reason| format!("{name}: {reason}")));
+    }
+    warnings.extend(config.authorizer.super_users.iter().filter_map(|user| super_user(&user.to_string())));
+    warnings.extend(log_filter::unknown_words(&config.log_filter).map(|word| {
+        format!("log_filter: {word:?} is taken for a module; the levels are off, error, warn, info, debug and trace")
+    }));
+    warnings.extend(config.store.all().filter_map(store_url));
+    warnings
+}
+
+fn empty_variable(name: &str, default: &str, environment: &[(String, String)]) -> Option<String> {
+    let variable = format!("{ENVIRONMENT_PREFIX}{}", name.to_uppercase());
+    let is_present = environment.iter().any(|(own, _)| *own == variable);
+    is_present.then(|| format!("{variable} is empty, so the default {default:?} applies"))
+}
+
+fn odd_characters(name: &str, value: &str) -> Option<String> {
+    if value.is_empty() && name.contains("sasl_oauthbearer_expected") {
+        return Some("is empty, so tokens are rejected".to_owned());
+    }
+    // Rules are often written one per line.
+    let has_control = value.contains(char::is_control) && !name.ends_with("mapping_rules");
+    let is_odd = has_control || value != input::trim(value) || value.starts_with(['"', '\'', '“', '‘', '~']);
+    (is_odd || value.contains(" #")).then(|| format!("{value:?} is used literally, with all of these characters"))
+}
+
+/// Finds `10M` and `1h 30M`.
+fn months(value: &str) -> Option<String> {
+    let seconds = humantime::parse_duration(value).ok()?.as_secs();
+    let (months, rest) = (seconds / MONTH_SECONDS, seconds % MONTH_SECONDS);
+    (months > 0 && rest < 24 * 3600 && rest.is_multiple_of(3600))
+        .then(|| format!("M means months; write {months}min for minutes, or a number of days"))
+}
+
+fn small_size(name: &str, value: &str) -> Option<String> {
+    let plausible_min = match name {
+        "memory" => 16 << 20,
+        "message_max_bytes" | "socket_buffer_bytes" => 1 << 10,
+        _ if name.contains("_bytes") => 32 << 10,
+        _ => return None,
+    };
+    let ByteSize(bytes) = value.parse().ok()?;
+    let is_automatic = name == "socket_buffer_bytes" && bytes == 0;
+    (bytes < plausible_min && !is_automatic)
+        .then(|| format!("is only {bytes} bytes; larger units are KiB, MiB and GiB"))
+}
+
+fn above_memory(name: &str, value: &str, config: &Config) -> Option<String> {
+    let memory = config.settings.iter().find(|setting| setting.name == "memory")?.value.as_ref()?;
+    let is_in_memory = name.contains("_bytes") && name != "cache_disk_bytes";
+    (is_in_memory && value.parse::<ByteSize>().ok()?.0 >= memory.parse::<ByteSize>().ok()?.0)
+        .then(|| format!("{value} does not fit into the memory of the process, {memory}"))
+}
+
+fn super_user(principal: &str) -> Option<String> {
+    let reason = match principal.strip_prefix("User:") {
+        None => "matches no client; write User:NAME",
+        Some(name) if name.to_lowercase().contains("user:") => "is one principal; separate several by semicolons",
+        Some(name) if name.starts_with(char::is_whitespace) => "has a name that begins with a space",
+        Some(_) => return None,
+    };
+    Some(format!("super_users: {principal:?} {reason}"))
+}
+
+fn store_url(url: &url::Url) -> Option<String> {
+    let is_joined = url.query_pairs().any(|(_, value)| value.contains('='));
+    (is_joined || url.fragment().is_some())
+        .then(|| "store: a part of the URL has no effect; write parameters as ?region=NAME&endpoint=URL".to_owned())
+}
