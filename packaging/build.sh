@@ -40,6 +40,16 @@ reproducible_tar() { tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --g
 # put PATH [MODE]: writes the standard input to a new file of the packages.
 put() { install -D -m "${2:-644}" /dev/stdin "$FILES/$1"; }
 
+# The pages of docs/ and the files that they link to. The pages move up by one directory.
+copy_docs() ( # DIRECTORY
+    cd "$ROOT"
+    cp -r --no-preserve=mode docs/*.md docs/images "$1"
+    cp --parents --no-preserve=mode {ARCHITECTURE,CHANGELOG,CONTRIBUTING}.md tests/{README.md,steps} \
+        benches/cross_zone/chart.svg packaging/chart/{values,secured}.yaml "$1"
+    sed -i 's,](\.\./,](,g; s,](docs/,](,g' "$1"/*.md
+    sed -i 's,](\.\./docs/,](../,g' "$1"/*/README.md
+)
+
 # The files of deb and rpm, as they are installed. The other packages have some of them.
 prepare_files() {
     local doc=usr/share/doc/milepost
@@ -52,7 +62,7 @@ prepare_files() {
     "$binary" completions zsh | put usr/share/zsh/vendor-completions/_milepost
     "$binary" config reference --format man | gzip -9n | put usr/share/man/man1/milepost.1.gz
     put $doc/copyright <"$ROOT/LICENSE"
-    install -m 644 "$ROOT"/docs/*.md "$FILES/$doc"
+    copy_docs "$FILES/$doc"
     install -D -m 644 -t "$FILES/$doc/monitoring" "$HERE"/monitoring/{alerts.yml,dashboard.json,prometheus.yml}
     python3 "$HERE/dependencies.py" "$ROOT" "$FILES/$doc"
     mkdir "$FILES/usr/bin"
@@ -64,6 +74,8 @@ build_tar() {
     mkdir "$WORK/$name"
     cp -a "$FILES"/usr/{bin,share} "$FILES/etc" "$WORK/$name"
     cp "$HERE/linux/milepost.service" "$WORK/$name/share/doc/milepost"
+    sed -i 's,/usr/,/usr/local/,; s,/etc/milepost,/usr/local&,' \
+        "$WORK/$name"/{share/doc/milepost/milepost.service,etc/milepost/milepost.toml}
     reproducible_tar -C "$WORK" -c "$name" | gzip -n >"$out/$name.tar.gz"
 }
 

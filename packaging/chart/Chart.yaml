@@ -5,4 +5,4 @@ type: application
 # build.sh sets both versions to that in Cargo.toml.
 version: 0.0.0
 appVersion: 0.0.0
-kubeVersion: ">=1.34.0-0"
+kubeVersion: ">=1.30.0-0"

@@ -6,10 +6,21 @@ store: ""
 # azure.workload.identity/client-id. Azure also needs the pod label `azure.workload.identity/use: "true"`.
 serviceAccountAnnotations: {}
 podLabels: {}
+podAnnotations: {}
 
 # Or a Secret whose entries become environment variables: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
 # GOOGLE_SERVICE_ACCOUNT_KEY (the content of the key file), or AZURE_STORAGE_ACCOUNT_KEY.
 credentialsSecret: ""
+
+serviceAccount:
+  create: true
+  # By default, the name of the StatefulSet.
+  name: ""
+  # The same as serviceAccountAnnotations.
+  annotations: {}
+
+# Name of the StatefulSet and the Services, instead of that of the release. Do not change it later: volumes have it too.
+fullnameOverride: ""
 
 image:
   repository: milepost
@@ -24,14 +35,57 @@ brokers: 3
 zones: []
 zoneProtocol: PLAINTEXT
 
-# A broker reads its zone from a label that Kubernetes 1.35 copies from the node to the pod. Set this to confirm that
-# Kubernetes 1.34 has the feature gate PodTopologyLabelsAdmission.
+# From Kubernetes 1.35 on, pods have the zone as a label. Before, an init container reads it from the node, with a
+# ClusterRole and this image, which needs sh, sed and curl.
+zoneImage: curlimages/curl:8.11.1
+# Set this to need neither, if an older Kubernetes has the feature gate PodTopologyLabelsAdmission.
 podTopologyLabels: false
 
-# Ports for clients by protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. All but the first need settings in `config`.
+# Ports for clients by protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. All but the first need `tls` or `users`.
 # Every client of a PLAINTEXT port can read and change everything; `PLAINTEXT: null` closes it.
 listeners:
   PLAINTEXT: 9092
+
+# A listener for clients outside of Kubernetes, with a Service for each broker.
+external:
+  # Enables it: the DNS name of each broker, as kafka-{id}.example.org.
+  host: ""
+  port: 9094
+  protocol: SASL_SSL
+  # Or ClusterIP, behind a gateway of yours that passes TLS through.
+  type: LoadBalancer
+  # Of the Services, also with {id}. For example `external-dns.alpha.kubernetes.io/hostname: kafka-{id}.example.org`.
+  annotations: {}
+  # Networks that the load balancers accept. By default all.
+  sourceRanges: []
+
+# PreferDualStack gives the Services for clients both IPv4 and IPv6. By default they have the cluster's first family.
+ipFamilyPolicy: ""
+
+# TLS for clients.
+tls:
+  secret: ""
+  # Its entry with both the key and the certificate chain. cert-manager writes it with the output format CombinedPEM.
+  keystore: tls-combined.pem
+  # `required` or `requested`: SSL listeners check the certificates of clients with the entry ca.crt.
+  clientAuth: ""
+
+# TLS between brokers.
+internalTls:
+  # With the files of `milepost certificate`: ca.pem, broker-0.pem, broker-0-key.pem and so on, but not ca-key.pem.
+  secret: ""
+  # A running cluster needs an upgrade with `accept` first.
+  mode: require
+
+users:
+  # A Secret whose entry `users` is the initial_credentials_file. Only a new cluster reads it.
+  secret: ""
+  # For SASL listeners, as [SCRAM-SHA-512].
+  mechanisms: []
+  # As ["User:admin"].
+  superUsers: []
+  # `acl` enforces ACLs, `report` only logs.
+  authorizer: ""
 
 # More settings of all brokers, in the format of milepost.toml.
 config: ""
@@ -79,5 +133,6 @@ env: []
 volumeMounts: []
 volumes: []
 
-# Further fields of the pods, such as tolerations, nodeSelector or imagePullSecrets.
+# Further fields of the pods, such as tolerations, nodeSelector or imagePullSecrets. Maps are merged with those of the
+# chart. Containers and volumes are added; other lists replace those of the chart.
 pod: {}

@@ -57,7 +57,7 @@ store: $1
 serviceAccountAnnotations: {$2: broker}
 podLabels: {azure.workload.identity/use: "true", app.kubernetes.io/name: other}
 END
-    for line in "value: \"$1\"" "$2: broker" 'azure.workload.identity/use: "true"'; do
+    for line in "value: $1" "$2: broker" 'azure.workload.identity/use: "true"'; do
         grep -qF "$line" identity.yaml || fail "the chart lacks $line"
     done
     if grep -q 'name: other' identity.yaml; then fail "a label of the selector was replaced"; fi

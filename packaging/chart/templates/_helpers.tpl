@@ -1,5 +1,21 @@
 {{- define "milepost.name" -}}
-{{ if contains .Chart.Name .Release.Name }}{{ .Release.Name }}{{ else }}{{ .Release.Name }}-{{ .Chart.Name }}{{ end }}
+{{ if .Values.fullnameOverride }}{{ .Values.fullnameOverride }}
+{{- else if contains .Chart.Name .Release.Name }}{{ .Release.Name }}{{ else }}{{ .Release.Name }}-{{ .Chart.Name }}{{ end }}
+{{- end }}
+
+{{- define "milepost.serviceAccount" -}}
+{{ (.Values.pod).serviceAccountName | default (.Values.serviceAccount).name | default (include "milepost.name" .) }}
+{{- end }}
+
+{{- /* Not empty if pods lack the label with their zone. */}}
+{{- define "milepost.readsNode" -}}
+{{ if and (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) (not .Values.podTopologyLabels) }}true{{ end }}
+{{- end }}
+
+{{- define "milepost.ipFamilies" }}
+{{- with .Values.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+{{- end }}
 {{- end }}
 
 {{- /* Labels that select all brokers of this release. */}}
@@ -28,8 +44,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $host := printf "%s-broker-$(MILEPOST_BROKER_ID).%s.svc" (include "milepost.name" .) .Release.Namespace }}
 {{- $listen := list }}{{ $advertise := list }}{{ $protocols := list }}{{ $zones := list }}
 {{- range $name, $port := include "milepost.ports" . | fromJson }}
-{{- $listen = append $listen (printf "%s://0.0.0.0:%v" $name $port) }}
+{{- $listen = append $listen (printf "%s://:%v" $name $port) }}
 {{- $advertise = append $advertise (printf "%s://%s:%v" $name $host $port) }}
+{{- end }}
+{{- with (.Values.external).host }}
+{{- $listen = append $listen "EXTERNAL://:9392" }}
+{{- $advertise = append $advertise (printf "EXTERNAL://%s:%v" (replace "{id}" "$(MILEPOST_BROKER_ID)" .) $.Values.external.port) }}
+{{- $protocols = append $protocols (printf "EXTERNAL:%s" $.Values.external.protocol) }}
 {{- end }}
 {{- range $index, $zone := .Values.zones }}
 {{- $protocols = append $protocols (printf "ZONE%d:%s" $index $.Values.zoneProtocol) }}
@@ -39,9 +60,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
   value: {{ join "," $listen }}
 - name: MILEPOST_ADVERTISED_LISTENERS
   value: {{ join "," $advertise }}
-{{- if $zones }}
+{{- if $protocols }}
 - name: MILEPOST_LISTENER_SECURITY_PROTOCOL_MAP
   value: {{ join "," $protocols }}
+{{- end }}
+{{- if $zones }}
 - name: MILEPOST_LISTENER_ZONES
   value: {{ join "," $zones }}
 {{- end }}
@@ -63,8 +86,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if not .Values.store }}
 {{- fail "set `store` to a bucket, for example: --set 'store=s3://my-bucket/kafka?region=eu-west-1'" }}
 {{- end }}
-{{- if and (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) (not .Values.podTopologyLabels) }}
-{{- fail "brokers would have no zone: use Kubernetes 1.35, or see `podTopologyLabels` in the values" }}
+{{- with (.Values.external).host }}
+{{- if not (contains "{id}" .) }}
+{{- fail "each broker needs its own name: write `external.host` with {id}, as kafka-{id}.example.org" }}
+{{- end }}
+{{- end }}
+{{- if and (.Values.tls).clientAuth (not .Values.tls.secret) }}
+{{- fail "`tls.clientAuth` needs `tls.secret`" }}
 {{- end }}
 {{- if and .Values.zones (not (hasKey .Values.listeners .Values.zoneProtocol)) }}
 {{- fail "set `zoneProtocol` to one of `listeners`" }}

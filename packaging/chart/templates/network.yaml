@@ -19,11 +19,25 @@ metadata:
   name: {{ $name }}
   labels: {{- include "milepost.labels" . | nindent 4 }}
 spec:
+  {{- include "milepost.ipFamilies" $ }}
   selector: {{- include "milepost.selector" . | nindent 4 }}
   ports:
     {{- range $protocol, $port := .Values.listeners }}
     - {name: {{ $protocol | lower | replace "_" "-" }}, port: {{ $port }}}
     {{- end }}
+    - {name: http, port: 9292}
+---
+# The console. Without a quorum no broker is ready, and the Service above has no pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-console
+  labels: {{- include "milepost.labels" . | nindent 4 }}
+spec:
+  {{- include "milepost.ipFamilies" $ }}
+  publishNotReadyAddresses: true
+  selector: {{- include "milepost.selector" . | nindent 4 }}
+  ports:
     - {name: http, port: 9292}
 {{- range $id := until (int .Values.brokers) }}
 ---
@@ -34,6 +48,7 @@ metadata:
   name: {{ $name }}-broker-{{ $id }}
   labels: {{- include "milepost.labels" $ | nindent 4 }}
 spec:
+  {{- include "milepost.ipFamilies" $ }}
   publishNotReadyAddresses: true
   selector:
     {{- include "milepost.selector" $ | nindent 4 }}
@@ -52,6 +67,7 @@ metadata:
   name: {{ $name }}-{{ $zone }}
   labels: {{- include "milepost.labels" $ | nindent 4 }}
 spec:
+  {{- include "milepost.ipFamilies" $ }}
   selector: {{- include "milepost.selector" $ | nindent 4 }}
   ports:
     - {name: kafka, port: {{ get $.Values.listeners $.Values.zoneProtocol }}, targetPort: zone{{ $index }}}
@@ -73,6 +89,9 @@ spec:
         - port: {{ . }}
         {{- end }}
         - port: 9292
+        {{- if (.Values.external).host }}
+        - port: 9392
+        {{- end }}
     - from:
         - podSelector:
             matchLabels: {{- include "milepost.selector" . | nindent 14 }}
