@@ -6,8 +6,8 @@ use crate::api::common::sasl;
 use crate::api::{ApiResult, RequestContext};
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 
-/// SaslHandshake (API 17, KIP-43). The client selects a mechanism. Version 0 is not served, because the messages of the
-/// mechanism would follow without request headers.
+/// SaslHandshake (API 17, KIP-43). The client selects a mechanism. After version 0, the messages of the mechanism
+/// follow without request headers.
 ///
 /// # Errors
 /// The body does not follow the protocol.
@@ -18,6 +18,13 @@ pub async fn sasl_handshake(context: &RequestContext, version: i16, body: Bytes)
         return encode(version, &response.with_error_code(ErrorCode::IllegalSaslState.code()));
     };
     let mut session = gate.lock_session().await;
+    if version == 0 {
+        // Only SaslAuthenticate can renew a session (KIP-368).
+        if session.is_authenticated() {
+            return encode(version, &response.with_error_code(ErrorCode::IllegalSaslState.code()));
+        }
+        gate.expect_bare_messages();
+    }
     let code = match session.handshake(&request.mechanism, Instant::now().into_std()) {
         Ok(()) => ErrorCode::None,
         Err(error) => sasl::handle_error(context, &error).await,

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
@@ -38,6 +39,8 @@ pub struct TokenRules {
 pub(crate) enum TokenError {
     #[error("the issuer has no key for the token")]
     UnknownKey,
+    #[error("ES512 is not supported: set the issuer to sign with ES256, ES384 or RS256")]
+    Es512,
     #[error("the token has expired")]
     Expired,
     #[error("the token is not valid yet")]
@@ -66,7 +69,7 @@ impl TokenError {
 pub enum InvalidJwks {
     #[error("not a JSON Web Key Set: {0}")]
     Malformed(serde_json::Error),
-    #[error("the JSON Web Key Set has no key for signatures")]
+    #[error("the JSON Web Key Set has no key for signatures with RSA, ES256, ES384 or EdDSA")]
     NoKeys,
 }
 
@@ -125,7 +128,10 @@ impl TokenVerifier {
 
     /// Returns the user of a valid token.
     pub(crate) fn verify(&self, token: &str, now: SystemTime) -> Result<AuthenticatedUser, TokenError> {
-        let header = decode_header(token)?;
+        let header = decode_header(token).map_err(|cause| match algorithm_name(token).as_deref() {
+            Some("ES512") => TokenError::Es512,
+            _ => cause.into(),
+        })?;
         let key = self.find_key(&header).ok_or(TokenError::UnknownKey)?;
         let claims = decode::<Map<String, Value>>(token, &key.key, &self.validation(header.alg))?.claims;
         let lifetime = time(&claims, "exp")?.duration_since(now).unwrap_or_default();
@@ -174,7 +180,8 @@ impl TokenVerifier {
 
 impl TokenKey {
     /// Returns `None` for a key that is not public, has another purpose, or is of an unknown kind.
-    fn parse(jwk: Value) -> Option<TokenKey> {
+    fn parse(mut jwk: Value) -> Option<TokenKey> {
+        normalize_numbers(&mut jwk)?;
         let jwk: Jwk = serde_json::from_value(jwk).ok()?;
         let key = DecodingKey::from_jwk(&jwk).ok()?;
         let algorithm = jwk.common.key_algorithm.map(Algorithm::try_from).transpose().ok()?;
@@ -186,6 +193,28 @@ impl TokenKey {
     fn supports(&self, algorithm: Algorithm) -> bool {
         self.key.family() == algorithm.family() && self.algorithm.is_none_or(|own| own == algorithm)
     }
+}
+
+/// RFC 7518 prescribes the length of each number, and Base64url without padding. Providers that use Java's `BigInteger`
+/// add or omit leading zeros, and some use plain Base64. Kafka accepts that.
+fn normalize_numbers(jwk: &mut Value) -> Option<()> {
+    let (names, bytes_min) = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+        ("RSA", _) => (["n", "e"], 0_usize),
+        ("EC", Some("P-256")) => (["x", "y"], 32),
+        ("EC", Some("P-384")) => (["x", "y"], 48),
+        _ => return Some(()),
+    };
+    for name in names {
+        let text = jwk[name].as_str()?.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let digits: Vec<u8> = BASE64.decode(text).ok()?.into_iter().skip_while(|byte| *byte == 0).collect();
+        jwk[name] = BASE64.encode([vec![0; bytes_min.saturating_sub(digits.len())], digits].concat()).into();
+    }
+    Some(())
+}
+
+fn algorithm_name(token: &str) -> Option<String> {
+    let header: Value = serde_json::from_slice(&BASE64.decode(token.split('.').next()?).ok()?).ok()?;
+    header["alg"].as_str().map(str::to_owned)
 }
 
 fn time(claims: &Map<String, Value>, name: &str) -> Result<SystemTime, TokenError> {

@@ -1,7 +1,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -199,4 +199,34 @@ fn keys_for_other_purposes_are_skipped() {
         assert!(matches!(with_key(rules(), jwk.clone()), Err(InvalidJwks::NoKeys)), "{jwk}");
     }
     assert!(matches!(TokenVerifier::new(rules()).with_keys(b"{}"), Err(InvalidJwks::Malformed(_))));
+}
+
+#[test]
+fn a_modulus_may_have_a_sign_byte_and_padding_but_forged_tokens_stay_invalid() {
+    let modulus = [vec![0], BASE64.decode(RSA_MODULUS).unwrap()].concat();
+    let token = |claims: &str| format!("{}.{RS256_SIGNATURE}", signed_part(r#"{"alg":"RS256","kid":"rsa"}"#, claims));
+    for n in [BASE64.encode(&modulus), STANDARD.encode(&modulus)] {
+        let verifier = with_key(rules(), json!({ "kty": "RSA", "kid": "rsa", "n": n, "e": "AAEAAQ" })).unwrap();
+        assert_eq!(verifier.verify(&token(RSA_CLAIMS), now()).unwrap().name, "alice");
+        assert!(verifier.verify(&token(&RSA_CLAIMS.replace("alice", "admin")), now()).is_err());
+    }
+}
+
+#[test]
+fn coordinates_may_have_more_or_fewer_leading_zeros() {
+    let (algorithm, random) = (&signature::ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+    let documents = std::iter::repeat_with(|| EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap());
+    let mut keys = documents.map(|document| EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).unwrap());
+    let key = keys.find(|key| key.public_key().as_ref()[1] == 0).unwrap();
+    let (x, y) = key.public_key().as_ref()[2..].split_at(31);
+    let jwk = json!({ "kty": "EC", "crv": "P-256", "x": BASE64.encode(x), "y": BASE64.encode([&[0], y].concat()) });
+    let signed = signed_part(r#"{"alg":"ES256"}"#, &claims(json!({})).to_string());
+    let token = format!("{signed}.{}", BASE64.encode(key.sign(&random, signed.as_bytes()).unwrap()));
+    assert_eq!(with_key(rules(), jwk).unwrap().verify(&token, now()).unwrap().name, "alice");
+}
+
+#[test]
+fn the_reason_for_es512_names_the_alternatives() {
+    let reason = verifier().verify(&sign(json!({ "alg": "ES512" }), claims(json!({}))), now()).unwrap_err().reason();
+    assert!(reason.contains("sign with ES256"), "{reason}");
 }

@@ -82,7 +82,7 @@ fn skip_empty_rules(rules: &str) -> &str {
 impl Replacement {
     fn new(pattern: &str, replacement: &str, case: &str) -> Result<Replacement, String> {
         let pattern = with_ascii_classes(pattern);
-        let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
+        let compile = |pattern: &str| Regex::new(pattern).map_err(|error| with_advice(error.to_string()));
         let whole = compile(&format!(r"\A(?:{pattern})\z"))?;
         let pattern = compile(&pattern)?;
         let replacement = convert_replacement(replacement, pattern.captures_len() - 1)?;
@@ -98,6 +98,12 @@ impl Replacement {
         let matches = self.whole.is_match(subject);
         matches.then(|| (self.change_case)(&replace_all(&self.pattern, subject, &self.replacement)))
     }
+}
+
+fn with_advice(error: String) -> String {
+    let advice =
+        "instead of `(?!admin)`, put a rule for the exception first: `RULE:^CN=admin.*$/$0/` keeps the subject";
+    if error.contains("look-around") { format!("{error}; {advice}") } else { error }
 }
 
 fn with_ascii_classes(pattern: &str) -> String {
@@ -286,5 +292,13 @@ mod tests {
         for (rules, subject, expected) in cases {
             assert_eq!(name(rules, subject).as_deref(), expected, "{rules}");
         }
+    }
+
+    #[test]
+    fn the_error_for_a_lookahead_has_a_rule_that_replaces_it() {
+        let error = "RULE:^CN=(?!admin)([^,]+).*$/$1/,DEFAULT".parse::<PrincipalMapper>().unwrap_err();
+        let rules = format!("{},RULE:^CN=([^,]+).*$/$1/,DEFAULT", error.rsplit('`').nth(1).unwrap());
+        assert_eq!(name(&rules, "CN=sr,O=shop").as_deref(), Some("sr"));
+        assert_eq!(name(&rules, "CN=admin,O=shop").as_deref(), Some("CN=admin,O=shop"));
     }
 }

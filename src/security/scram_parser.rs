@@ -27,20 +27,22 @@ pub struct InvalidScramLine {
 }
 
 /// Parses one credential per line, as `SCRAM-SHA-512=[name=alice,password=alice-secret]`, with the rules of Kafka's
-/// `ScramParser`. Takes milliseconds for each password.
+/// `ScramParser`. Skips byte order marks, and lines that begin with `#`. Takes milliseconds for each password.
 ///
 /// # Errors
 /// The first invalid line.
 pub fn parse_scram_credentials(text: &str) -> Result<Vec<ScramChange>, InvalidScramLine> {
-    let lines = text.lines().zip(1..).filter(|(text, _)| !text.trim().is_empty());
-    lines.map(|(text, line)| parse_line(text.trim()).map_err(|reason| InvalidScramLine { line, reason })).collect()
+    let text = text.replace("\r\n", "\n");
+    let lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}').trim());
+    let lines = lines.zip(1..).filter(|(text, _)| !text.is_empty() && !text.starts_with('#'));
+    lines.map(|(text, line)| parse_line(text).map_err(|reason| InvalidScramLine { line, reason })).collect()
 }
 
 fn parse_line(text: &str) -> Result<ScramChange, &'static str> {
     let (mechanism, fields) = text.split_once('=').ok_or("there is no mechanism with an equals sign after it")?;
-    let mechanism = ScramMechanism::ALL.into_iter().find(|known| known.name() == mechanism);
+    let mechanism = ScramMechanism::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(mechanism.trim()));
     let mechanism = mechanism.ok_or("the mechanism is not SCRAM-SHA-256 or SCRAM-SHA-512")?;
-    let fields = fields.strip_prefix('[').and_then(|fields| fields.strip_suffix(']'));
+    let fields = fields.trim().strip_prefix('[').and_then(|fields| fields.strip_suffix(']'));
     let fields = fields.ok_or("the fields are not in brackets")?.split(',').map(parse_field);
     let fields: Option<HashMap<&str, &str>> = fields.collect();
     let mut fields = fields.ok_or("a field has no equals sign, or the password contains a comma")?;
@@ -138,6 +140,18 @@ mod tests {
         ] {
             let error = parse_scram_credentials(&format!("SCRAM-SHA-256=[name=a,password=x]\n{text}")).unwrap_err();
             assert!(error.line == 2 && !error.to_string().contains(PASSWORD), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn marks_comments_and_line_ends_change_neither_a_password_nor_line_numbers() {
+        for end in ["\n", "\r\n", "\r"] {
+            let text =
+                ["\u{feff}# SCRAM-SHA-256=[name=old,password=x]", "\u{feff}scram-sha-512 = [name=a,password= #X]"]
+                    .join(end);
+            let (user, mechanism, credential) = parse(&text);
+            assert!(user == "a" && credential.matches(mechanism, b" #X"));
+            assert_eq!(parse_scram_credentials(&format!("{text}{end}x")).unwrap_err().line, 3);
         }
     }
 }

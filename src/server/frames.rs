@@ -8,8 +8,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::protocol::{REQUEST_PREFIX_BYTES, RequestPrefix};
-use crate::server::ConnectionError;
 use crate::server::memory::RequestMemory;
+use crate::server::{ConnectionError, bare_sasl};
 
 /// Size of the length field before a frame.
 const PREFIX_BYTES: usize = 4;
@@ -35,19 +35,21 @@ pub(super) struct RequestFrameReader<R> {
     lookahead: [u8; LOOKAHEAD_BYTES],
     start: usize,
     end: usize,
+    /// The next frame has no header: see [`bare_sasl`].
+    pub(super) is_bare: bool,
 }
 
 /// A frame of which the first bytes have arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IncomingFrame {
-    /// Length of the frame without the length field; at least [`REQUEST_PREFIX_BYTES`].
+    /// Length of the frame without the length field; at least [`REQUEST_PREFIX_BYTES`], unless it is bare.
     pub(super) bytes: usize,
     pub(super) prefix: RequestPrefix,
 }
 
 impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
     pub(super) fn new(io: R) -> Self {
-        RequestFrameReader { io, lookahead: [0; LOOKAHEAD_BYTES], start: 0, end: 0 }
+        RequestFrameReader { io, lookahead: [0; LOOKAHEAD_BYTES], start: 0, end: 0, is_bare: false }
     }
 
     /// Waits for the next frame; `None` when the client has closed the connection. Cancel-safe.
@@ -139,8 +141,11 @@ impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
         let length = i32::from_be_bytes(*length_bytes);
         let bytes = usize::try_from(length)
             .ok()
-            .filter(|&bytes| bytes >= REQUEST_PREFIX_BYTES)
+            .filter(|&bytes| self.is_bare || bytes >= REQUEST_PREFIX_BYTES)
             .ok_or(ConnectionError::InvalidFrameLength(length))?;
+        if self.is_bare {
+            return Ok(Some(IncomingFrame { bytes, prefix: bare_sasl::PREFIX }));
+        }
         Ok(rest.first_chunk().map(|prefix| IncomingFrame { bytes, prefix: RequestPrefix::parse(*prefix) }))
     }
 }

@@ -16,7 +16,7 @@ use crate::runtime::net::TcpStream;
 use crate::security::Principal;
 use crate::server::address_queues::AddressQueues;
 use crate::server::{ClientConnection, ConnectionError};
-use crate::tls::ListenerTls;
+use crate::tls::{ListenerTls, with_advice};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -95,7 +95,7 @@ fn handshake_error(error: io::Error) -> ConnectionError {
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             ConnectionError::Handshake("the client does not use TLS".into())
         }
-        Some(error) => ConnectionError::Handshake(error.to_string().into()),
+        Some(error) => ConnectionError::Handshake(with_advice(error).into()),
         None => ConnectionError::Io(error),
     }
 }

@@ -8,6 +8,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::Request;
+use hyper::header::LOCATION;
 use hyper_rustls::{ConfigBuilderExt, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
@@ -20,13 +21,14 @@ use url::Url;
 use crate::config::TokenConfig;
 use crate::runtime::spawn_blocking;
 use crate::security::{InvalidJwks, TokenVerifier};
-use crate::types::with_causes;
+use crate::types::{input, with_causes};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// A token with an unknown key makes the broker get the keys earlier, but not before this time.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+const REDIRECTS_MAX: usize = 5;
 
 /// The keys cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -115,6 +117,7 @@ async fn read(jwks_url: &Url, verifier: &TokenVerifier) -> Result<TokenVerifier,
         let response = timeout(TIMEOUT, get(jwks_url)).await.unwrap_or_else(|_| Err("no response in time".into()));
         response.map_err(|error| JwksError::Http(with_causes(&*error)))?
     };
+    let document = input::decode(&document).map_or(document, String::into_bytes);
     Ok(verifier.with_keys(&document)?)
 }
 
@@ -132,12 +135,27 @@ async fn get(url: &Url) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
     };
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
     let client = Client::builder(TokioExecutor::new()).build(connector.https_or_http().enable_http1().build());
-    let request = Request::get(url.as_str()).header("user-agent", concat!("milepost/", env!("CARGO_PKG_VERSION")));
-    let response = client.request(request.body(Empty::<Bytes>::new())?).await?;
-    if !response.status().is_success() {
-        return Err(format!("HTTP status {}", response.status()).into());
+    let mut url = url.clone();
+    for _ in 0..=REDIRECTS_MAX {
+        let request = Request::get(url.as_str()).header("user-agent", concat!("milepost/", env!("CARGO_PKG_VERSION")));
+        let response = client.request(request.body(Empty::<Bytes>::new())?).await?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?.to_bytes().into());
+        }
+        let location = response.headers().get(LOCATION).filter(|_| status.is_redirection());
+        url = redirected(&url, location.ok_or_else(|| format!("HTTP status {status}"))?.to_str()?)?;
     }
-    Ok(Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?.to_bytes().into())
+    Err("too many redirects".into())
+}
+
+/// Only the configured server may supply keys, and only with the configured scheme.
+fn redirected(from: &Url, location: &str) -> Result<Url, Box<dyn Error + Send + Sync>> {
+    let to = from.join(location)?;
+    if to.origin() != from.origin() {
+        return Err(format!("redirected to {to}: if you trust it, use it as sasl_oauthbearer_jwks_endpoint_url").into());
+    }
+    Ok(to)
 }
 
 #[cfg(test)]
@@ -155,7 +173,7 @@ mod tests {
     /// Replaces the keys of the issuer by one with this id.
     fn write_key(file: &Path, id: &str) {
         let key = json!({ "kty": "OKP", "crv": "Ed25519", "kid": id, "x": BASE64.encode([7; 32]) });
-        fs::write(file, json!({ "keys": [key] }).to_string()).unwrap();
+        fs::write(file, format!("\u{feff}{}\r\n", json!({ "keys": [key] }))).unwrap();
     }
 
     /// A client's first message, with a token that is signed with this key.
@@ -199,11 +217,26 @@ mod tests {
         let route = |bytes: usize| axum::routing::get(async move || "x".repeat(bytes));
         let router = axum::Router::new().route("/keys", route(DOCUMENT_BYTES_MAX));
         let router = router.route("/long", route(DOCUMENT_BYTES_MAX + 1));
+        let moved = |to: &'static str| {
+            axum::routing::get(async move || (hyper::StatusCode::MOVED_PERMANENTLY, [(LOCATION, to)]))
+        };
+        let router = router.route("/moved", moved("keys")).route("/loop", moved("/loop"));
         tokio::spawn(axum::serve(listener, router).into_future());
         let request = async |path: &str| get(&server.join(path).unwrap()).await.map_err(|error| error.to_string());
         assert_eq!(request("/keys").await.unwrap().len(), DOCUMENT_BYTES_MAX);
         assert_eq!(request("/long").await.unwrap_err(), "length limit exceeded");
         assert_eq!(request("/other").await.unwrap_err(), "HTTP status 404 Not Found");
+        assert_eq!(request("/moved").await.unwrap().len(), DOCUMENT_BYTES_MAX);
+        assert_eq!(request("/loop").await.unwrap_err(), "too many redirects");
+    }
+
+    #[test]
+    fn redirects_keep_scheme_host_and_port() {
+        let from = Url::parse("https://login.example/keys").unwrap();
+        assert_eq!(redirected(&from, "https://LOGIN.example:443/keys/").unwrap().path(), "/keys/");
+        for location in ["http://login.example/", "//other.example/", "https://login.example:444/", "file:///keys"] {
+            assert!(redirected(&from, location).is_err(), "{location}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -41,6 +41,7 @@
 
 mod address_counter;
 mod address_queues;
+mod bare_sasl;
 mod client_meter;
 mod frames;
 mod handshake;
@@ -160,6 +161,8 @@ impl ClientIdentity {
 impl ClientConnection {
     /// A connection without authentication.
     pub fn new(id: u64, address: SocketAddr, listener: Arc<str>) -> ClientConnection {
+        // A listener for both families has IPv4 clients as ::ffff:a.b.c.d.
+        let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let identity = ClientIdentity::new(Principal::anonymous());
         ClientConnection {
             id,

@@ -14,7 +14,7 @@ use crate::server::frames::{IncomingFrame, RequestFrameReader};
 use crate::server::memory::RequestMemory;
 use crate::server::{
     ApiSupport, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, KafkaRequest, KafkaServer, ResponseFuture,
-    SMALL_FRAME_BYTES_MAX, UNSUPPORTED_VERSION, sasl_gate,
+    SMALL_FRAME_BYTES_MAX, UNSUPPORTED_VERSION, bare_sasl, sasl_gate,
 };
 use crate::types::{MemoryPermit, ResponseMemory};
 
@@ -70,6 +70,8 @@ pub(super) struct ResponseContext {
     pub(super) api: ApiKey,
     pub(super) version: i16,
     pub(super) correlation_id: i32,
+    /// See [`bare_sasl`].
+    pub(super) is_bare: bool,
     pub(super) charge: RequestCharge,
     pub(super) trace: Arc<RequestTrace>,
 }
@@ -98,6 +100,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             Some(gate) => gate.wait_until_unlocked().await?,
             None => None,
         };
+        self.frames.is_bare = deadline.is_some() && self.client.sasl().is_some_and(|gate| gate.has_bare_messages());
         match deadline {
             Some(deadline) => {
                 let client = self.client.clone();
@@ -156,6 +159,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         let (memory, displaced) = self.memory_until_processed(api, frame.len(), memory)?;
         let RequestHeader { client_id, body } = match version {
             UNSUPPORTED_VERSION => RequestHeader { client_id: None, body: Bytes::new() },
+            _ if self.frames.is_bare => RequestHeader { client_id: None, body: bare_sasl::request_body(frame)? },
             _ => RequestHeader::parse(api, version, frame)?,
         };
         self.client.meter.set_client_id(client_id.as_deref().unwrap_or(""));
@@ -177,6 +181,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             api,
             version: version.max(0),
             correlation_id: arriving.prefix.correlation_id,
+            is_bare: self.frames.is_bare,
             charge: RequestCharge { response_memory, _pipeline: pipeline },
             trace,
         };

@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -25,13 +25,21 @@ pub struct SaslGate {
     /// The number of requests before the first authentication.
     requests: AtomicUsize,
     jwks: Option<Arc<Jwks>>,
+    /// The client has sent version 0 of SaslHandshake.
+    has_bare_messages: AtomicBool,
 }
 
 impl SaslGate {
     pub(super) fn new(policy: &SaslPolicy) -> SaslGate {
         let session = Arc::new(Mutex::new(policy.new_session()));
         let deadline = Instant::now() + AUTHENTICATION_TIMEOUT;
-        SaslGate { session, deadline, requests: AtomicUsize::new(0), jwks: policy.jwks.clone() }
+        SaslGate {
+            session,
+            deadline,
+            requests: AtomicUsize::new(0),
+            jwks: policy.jwks.clone(),
+            has_bare_messages: false.into(),
+        }
     }
 
     /// The keys for the tokens of clients. `None` without OAUTHBEARER.
@@ -42,6 +50,15 @@ impl SaslGate {
     /// The session, for the handlers that change it. The connection reads its next request after the guard is dropped.
     pub async fn lock_session(&self) -> OwnedMutexGuard<SaslSession> {
         self.session.clone().lock_owned().await
+    }
+
+    /// Until the client has authenticated, its frames have no header. Call this while the session is locked.
+    pub(crate) fn expect_bare_messages(&self) {
+        self.has_bare_messages.store(true, Relaxed);
+    }
+
+    pub(super) fn has_bare_messages(&self) -> bool {
+        self.has_bare_messages.load(Relaxed)
     }
 
     /// Waits while a handler has locked the session. Returns the deadline for the next request, if there is one.

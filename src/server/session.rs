@@ -15,7 +15,7 @@ use crate::server::listener::shutdown_requested;
 use crate::server::request_reader::{RequestCharge, RequestReader, ResponseContext, StartedRequest};
 use crate::server::response_writer::ResponseWriter;
 use crate::server::time_slice::yield_after_long_poll;
-use crate::server::{ClientConnection, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics};
+use crate::server::{ClientConnection, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics, bare_sasl};
 
 /// Runs a connection until it is closed. A single task polls reading, the requests in progress and writing
 /// concurrently, so an idle client costs one small task, and none of the three waits for another.
@@ -164,6 +164,9 @@ fn encode_response(
     metrics.observe_response(context.api, &context.trace, &outcome);
     match outcome {
         RequestOutcome::Response(body) | RequestOutcome::Throttled(Some(body), _) => {
+            if context.is_bare {
+                return Ok(Some((bare_sasl::response_frame(&body)?, context.charge)));
+            }
             let ResponseContext { api, version, correlation_id, charge, .. } = context;
             let header = protocol::response_header(api, version, correlation_id, body.len())?;
             let mut response = BufList::from(header);

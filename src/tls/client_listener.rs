@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig, SupportedCipherSuite};
 use tokio::sync::watch;
@@ -20,8 +20,10 @@ use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
 use crate::runtime::spawn_blocking;
 use crate::security::{Principal, PrincipalMapper};
 use crate::tls::expiry::ExpiryMonitor;
+use crate::tls::identity::identity;
 use crate::tls::subject::format_subject;
-use crate::tls::{CertificateExpiry, read_certificates, read_private_key};
+use crate::tls::verifier::PeerVerifier;
+use crate::tls::{CertificateExpiry, read_certificates, read_private_key, with_advice};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -192,18 +194,15 @@ impl Credentials {
             TlsVersion::V12 => &TLS12,
             TlsVersion::V13 => &TLS13,
         });
-        let config = ServerConfig::builder_with_provider(provider.clone())
+        let config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&versions.collect::<Vec<_>>())
             .map_err(|error| unusable("ssl_enabled_protocols", error))?;
         let config = match &settings.client_certificates {
-            Some(clients) => config.with_client_cert_verifier(self.client_verifier(clients, provider)?),
+            Some(clients) => config.with_client_cert_verifier(self.client_verifier(clients)?),
             None => config.with_no_client_auth(),
         };
-        let config = config.with_single_cert(self.chain.clone(), self.key.clone_key());
-        let mut config = config.map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => unusable(KEYSTORE, "the key is not that of the first certificate"),
-            error => unusable(KEYSTORE, error),
-        })?;
+        let own = identity(&self.chain, &self.key).map_err(|error| unusable(KEYSTORE, with_advice(&error)))?;
+        let mut config = config.with_cert_resolver(own);
         if settings.client_certificates.is_some() {
             // A resumed session would not check the certificate again.
             config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -212,18 +211,13 @@ impl Credentials {
         Ok(config)
     }
 
-    fn client_verifier(
-        &self,
-        clients: &ClientCertificates,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Arc<dyn ClientCertVerifier>, ListenerTlsError> {
+    fn client_verifier(&self, clients: &ClientCertificates) -> Result<Arc<dyn ClientCertVerifier>, ListenerTlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in &self.client_cas {
             roots.add(certificate.clone()).map_err(|error| unusable(TRUSTSTORE, error))?;
         }
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let verifier = if clients.are_required { verifier } else { verifier.allow_unauthenticated() };
-        verifier.build().map_err(|error| unusable(TRUSTSTORE, error))
+        let verifier = PeerVerifier::new(roots);
+        Ok(Arc::new(if clients.are_required { verifier } else { verifier.optional() }))
     }
 }
 

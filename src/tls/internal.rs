@@ -21,7 +21,8 @@ use x509_parser::extensions::GeneralName;
 use crate::config::InternalTls;
 use crate::runtime::spawn_blocking;
 use crate::tls::expiry::ExpiryMonitor;
-use crate::tls::{CertificateExpiry, PemError, read_certificates, read_private_key};
+use crate::tls::identity::identity;
+use crate::tls::{CertificateExpiry, PemError, read_certificates, read_private_key, with_advice};
 use crate::types::BrokerId;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -141,7 +142,7 @@ fn read(files: &InternalTls, broker: Option<BrokerId>) -> Result<(Credentials, T
     for certificate in &credentials.ca {
         roots.add(certificate.clone()).map_err(|e| unusable(&files.ca, e.to_string()))?;
     }
-    let configs = credentials.configs(Arc::new(roots)).map_err(|e| unusable(&files.certificate, e.to_string()))?;
+    let configs = credentials.configs(Arc::new(roots)).map_err(|e| unusable(&files.certificate, with_advice(&e)))?;
     Ok((credentials, configs))
 }
 
@@ -152,10 +153,11 @@ impl Credentials {
         let callers = callers.map_err(|e| rustls::Error::General(e.to_string()))?;
         // Otherwise a certificate of another CA would be noticed only by the other brokers.
         callers.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now())?;
+        let own = identity(&self.chain, &self.key)?;
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(callers)
-            .with_single_cert(self.chain.clone(), self.key.clone_key())?;
+            .with_cert_resolver(own.clone());
         // A resumed session would not check the certificate again.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
@@ -164,7 +166,7 @@ impl Credentials {
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(brokers)
-            .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
+            .with_client_cert_resolver(own);
         client.resumption = Resumption::disabled();
         Ok(TlsConfigs { server: Arc::new(server), client: Arc::new(client) })
     }

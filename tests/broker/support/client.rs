@@ -50,6 +50,12 @@ impl TestClient {
         self.0.send(&[&(frame.len() as u32).to_be_bytes(), frame].concat()).await.unwrap();
     }
 
+    /// Sends a frame, and returns the next one of the broker.
+    pub async fn exchange_frames(&mut self, frame: &[u8]) -> std::io::Result<bytes::Bytes> {
+        self.0.send(&[&(frame.len() as u32).to_be_bytes(), frame].concat()).await?;
+        self.0.receive().await
+    }
+
     /// # Panics
     /// If the broker has closed the connection, or sends another response.
     pub async fn receive<A: Decodable + 'static>(&mut self, key: ApiKey, version: i16) -> A {

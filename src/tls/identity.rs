@@ -1,0 +1,47 @@
+//! The own certificate chain of a broker or command, with its private key.
+
+use std::sync::Arc;
+
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, Error, InconsistentKeys};
+
+use crate::tls::advice::NEW_KEY;
+use crate::tls::der;
+
+/// In an `ECPrivateKey` (RFC 5915).
+const PUBLIC_KEY_TAG: u64 = 1;
+
+/// Unlike `with_single_cert` of rustls, this accepts X.509 version 1, and EC keys without their optional public part.
+///
+/// # Errors
+/// The key has an unsupported type, or is not that of the first certificate.
+pub(super) fn identity(
+    chain: &[CertificateDer<'static>],
+    key: &PrivateKeyDer<'_>,
+) -> Result<Arc<SingleCertAndKey>, Error> {
+    let own = chain.first().ok_or(Error::NoCertificatesPresented)?;
+    let (_, own) = x509_parser::parse_x509_certificate(own).map_err(|_| CertificateError::BadEncoding)?;
+    let public_key = own.public_key().raw;
+    let signer = any_supported_type(key).ok().or_else(|| any_supported_type(&with_public_key(key, public_key)?).ok());
+    let signer = signer.ok_or_else(|| {
+        Error::General(format!("the key is not supported, or is not that of the first certificate: {NEW_KEY}"))
+    })?;
+    if signer.public_key().as_deref() != Some(public_key) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(Arc::new(CertifiedKey::new(chain.to_vec(), signer).into()))
+}
+
+/// Adds the point of a `SubjectPublicKeyInfo` to an EC key. `ring` checks that it belongs to the private part.
+fn with_public_key(key: &PrivateKeyDer<'_>, public_key: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    let mut fields = der::items(key.secret_der())?;
+    if let PrivateKeyDer::Pkcs8(_) = key {
+        // After the version and the algorithm.
+        fields = der::items(&yasna::parse_der(fields.get(2)?, |reader| reader.read_bytes()).ok()?)?;
+    }
+    let [version, secret] = fields.first_chunk()?;
+    let point = der::tagged(PUBLIC_KEY_TAG, der::items(public_key)?.last()?);
+    Some(PrivateKeyDer::Sec1(der::sequence(&[version, secret, &point]).into()))
+}
