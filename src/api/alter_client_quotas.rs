@@ -15,7 +15,7 @@ use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::quota_entity::{CLIENT_ID, IP, USER, canonical_ip};
 use crate::api::common::topics;
-use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
+use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::dynamic_config::ConfigType;
 use crate::metadata::{QuotaEntity, QuotaEntityName, QuotaLimit, RootEntry};
 use crate::protocol::{decode, encode};
@@ -60,7 +60,7 @@ pub async fn alter_client_quotas(context: &RequestContext, version: i16, body: B
     let results = topics::map_concurrently(entries, async |(entry, is_first)| {
         let result = match &authorized {
             Err(e) => Err(e.clone()),
-            Ok(()) if is_first => alter(admin, &entry, validate_only, deadline).await,
+            Ok(()) if is_first => alter(context, &entry, validate_only, deadline).await,
             Ok(()) => Err(AdminError::InvalidRequest("Ignoring duplicate entity".into())),
         };
         (entry, result)
@@ -80,7 +80,7 @@ pub async fn alter_client_quotas(context: &RequestContext, version: i16, body: B
 }
 
 async fn alter(
-    admin: &AdminService,
+    context: &RequestContext,
     entry: &EntryData,
     validate_only: bool,
     deadline: Instant,
@@ -90,7 +90,7 @@ async fn alter(
         *host = resolve_host(host).await?;
     }
     let changes = parse_changes(&entity, &entry.ops)?;
-    let view = admin.cluster.view();
+    let view = context.services.admin.cluster.view();
     let quotas = view.quotas();
     if !quotas.contains_key(&entity) && quotas.len() >= ENTITIES_MAX {
         return Err(AdminError::InvalidRequest(format!(
@@ -100,7 +100,7 @@ async fn alter(
     if validate_only || changes.is_empty() {
         return Ok(());
     }
-    admin.propose(RootEntry::AlterQuotas { entity, changes }, deadline).await.map(drop)
+    context.log_and_propose(RootEntry::AlterQuotas { entity, changes }, deadline).await.map(drop)
 }
 
 /// An entity is a user, a client id, both, or an IP address (Kafka: `ClientQuotaControlManager`).

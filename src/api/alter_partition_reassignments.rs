@@ -77,7 +77,8 @@ pub async fn alter_partition_reassignments(context: &RequestContext, version: i1
             }
         }
     }
-    let results = entries.into_iter().map(async |(shard, entry)| (shard, admin.propose(entry, deadline).await));
+    let results =
+        entries.into_iter().map(async |(shard, entry)| (shard, context.log_and_propose(entry, deadline).await));
     let results: BTreeMap<ShardId, _> = join_all(results).await.into_iter().collect();
     let mut actions = actions.iter();
     let responses = requested.into_iter().map(|(name, partitions)| {

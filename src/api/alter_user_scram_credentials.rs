@@ -11,7 +11,7 @@ use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramC
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::topics::default_deadline;
-use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
+use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::metadata::RootEntry;
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::{ClusterSecret, Operation, ScramChange, ScramCredential, ScramMechanism, ScramStore};
@@ -31,7 +31,7 @@ type Results<T> = BTreeMap<StrBytes, Result<T, AdminError>>;
 pub async fn alter_user_scram_credentials(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let request: AlterUserScramCredentialsRequest = decode(version, body)?;
     let results = match authorize_cluster_operation(&context.permissions, Operation::Alter) {
-        Ok(()) => alter(&context.services.admin, request).await,
+        Ok(()) => alter(context, request).await,
         Err(denied) => {
             let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
             let users = deleted.chain(request.upsertions.into_iter().map(|upsertion| upsertion.name));
@@ -46,7 +46,8 @@ pub async fn alter_user_scram_credentials(context: &RequestContext, version: i16
 }
 
 /// As in Kafka, all valid changes are made together.
-async fn alter(admin: &AdminService, request: AlterUserScramCredentialsRequest) -> Results<()> {
+async fn alter(context: &RequestContext, request: AlterUserScramCredentialsRequest) -> Results<()> {
+    let admin = &context.services.admin;
     let view = admin.cluster.view();
     let credentials = view.scram_credentials();
     let validated = validate(request, credentials);
@@ -57,7 +58,7 @@ async fn alter(admin: &AdminService, request: AlterUserScramCredentialsRequest) 
     } else {
         let secret = (!credentials.has_secret()).then(ClusterSecret::random);
         let entry = RootEntry::AlterScramCredentials { changes, secret };
-        admin.propose(entry, deadline).await.map(drop)
+        context.log_and_propose(entry, deadline).await.map(drop)
     };
     let mut results: Results<()> =
         validated.into_iter().map(|(user, change)| (user, change.and(altered.clone()))).collect();

@@ -49,7 +49,7 @@ async fn create(
     let (admin, deadline) = (&context.services.admin, default_deadline());
     if !created.is_empty() {
         let entry = RootEntry::ChangeAcls { created, deleted: Vec::new() };
-        admin.propose(entry, deadline).await?;
+        context.log_and_propose(entry, deadline).await?;
     }
     let mut results: Vec<_> = bindings.into_iter().map(|binding| binding.map(drop)).collect();
     let changed = results.iter_mut().filter(|result| result.is_ok()).collect();

@@ -59,7 +59,7 @@ async fn delete(
     let deadline = default_deadline();
     if !deleted.is_empty() {
         let entry = RootEntry::ChangeAcls { created: Vec::new(), deleted };
-        admin.propose(entry, deadline).await?;
+        context.log_and_propose(entry, deadline).await?;
     }
     let changed = results.iter_mut().filter(|result| result.is_ok()).collect();
     admin.fail_unless_archived(changed, deadline).await;

@@ -25,5 +25,5 @@ async fn unregister(context: &RequestContext, broker: BrokerId) -> Result<RootRe
     authorize_cluster_operation(&context.permissions, Operation::Alter)?;
     let admin = &context.services.admin;
     let epoch = admin.cluster.view().broker(broker).ok_or(RootRejection::UnknownBroker)?.epoch;
-    admin.propose(RootEntry::RemoveBroker { broker, epoch }, default_deadline()).await
+    context.log_and_propose(RootEntry::RemoveBroker { broker, epoch }, default_deadline()).await
 }

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::topics;
-use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
+use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::metadata::{FORMAT_FEATURE, Feature, RootEntry, RootState};
 use crate::protocol::{decode, encode};
 use crate::security::Operation;
@@ -32,7 +32,7 @@ pub async fn update_features(context: &RequestContext, version: i16, body: Bytes
     let levels = authorized.and_then(|()| validate(&admin.cluster.view(), version, &request.feature_updates));
     let result = match levels {
         Ok(_) if request.validate_only => Ok(()),
-        Ok(levels) => update(admin, &request, levels).await,
+        Ok(levels) => update(context, &request, levels).await,
         Err(e) => Err(e),
     };
     let (code, message) = code_and_message(&result);
@@ -46,13 +46,14 @@ pub async fn update_features(context: &RequestContext, version: i16, body: Bytes
 }
 
 async fn update(
-    admin: &AdminService,
+    context: &RequestContext,
     request: &UpdateFeaturesRequest,
     levels: BTreeMap<String, i16>,
 ) -> Result<(), AdminError> {
+    let admin = &context.services.admin;
     let deadline = topics::deadline(request.timeout_ms);
     if !levels.is_empty() {
-        admin.propose(RootEntry::UpdateFeatures { levels }, deadline).await?;
+        context.log_and_propose(RootEntry::UpdateFeatures { levels }, deadline).await?;
     }
     if request.feature_updates.iter().all(|update| update.feature.as_str() != FORMAT_FEATURE.name) {
         return admin.wait_for_archive(&[], deadline).await;

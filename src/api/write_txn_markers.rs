@@ -42,6 +42,10 @@ pub async fn write_txn_markers(context: &RequestContext, version: i16, body: Byt
     let mut results = Vec::with_capacity(request.markers.len());
     // One after another, because two markers may be for the same producer.
     for marker in request.markers {
+        let operation = if marker.transaction_result { "CommitTransaction" } else { "AbortTransaction" };
+        for topic in &marker.topics {
+            context.audit.log_topic_change(operation, &topic.name, format!("producer {}", marker.producer_id.0));
+        }
         results.push(write_marker(service, marker).await);
     }
     protocol::encode(version, &WriteTxnMarkersResponse::default().with_markers(results))

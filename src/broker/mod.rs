@@ -16,8 +16,9 @@
 //! | `service.rs` | passes the requests of other brokers to their handlers |
 //! | `shard_services.rs` | the services of each shard that this broker leads |
 //! | `write_path.rs` | produce, ingest, upload and commit |
-//! | `systemd.rs`, `log_format.rs` | notifications to systemd; the format of log lines |
+//! | `systemd.rs`, `log_format.rs`, `audit_file.rs` | notifications to systemd; the format of log lines; the audit log |
 
+mod audit_file;
 mod bucket_tasks;
 mod client_socket;
 mod compaction_tasks;
@@ -38,6 +39,7 @@ mod systemd;
 mod test_format_level;
 mod write_path;
 
+pub(crate) use audit_file::open_audit_file;
 pub use error::StartError;
 pub use log_format::WithBrokerId;
 pub use run::BrokerServer;

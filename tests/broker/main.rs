@@ -6,10 +6,13 @@
 //! ```
 
 mod api_versions;
+mod audit_log;
 mod authorization;
+mod bare_sasl;
 mod brokers_without_replica;
 mod bucket_ownership;
 mod classic_groups;
+mod commands;
 mod compaction_workers;
 mod configs;
 mod connections;

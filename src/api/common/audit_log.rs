@@ -124,7 +124,7 @@ impl AuditLine {
     }
 }
 
-fn cut(name: &str) -> String {
+pub(super) fn cut(name: &str) -> String {
     name.chars().take(NAME_CHARS_MAX).collect()
 }
 
@@ -163,7 +163,12 @@ impl RequestAudit {
 
     /// Logs a permitted change of a topic that has no operation in ACLs.
     pub(in crate::api) fn log_topic_change(&self, operation: &str, topic: &str, details: String) {
-        let resource = Some(format!("Topic:{topic}"));
+        self.log_details(operation, format!("Topic:{}", cut(topic)), details);
+    }
+
+    /// Logs what a permitted request changes. The caller has applied [`cut`] to the names.
+    pub(super) fn log_details(&self, operation: &str, resource: String, details: String) {
+        let resource = Some(resource);
         self.log.log(AuditLine { resource, reason: Some(details), ..self.line(operation.to_owned(), ALLOWED) });
     }
 

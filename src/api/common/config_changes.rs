@@ -152,7 +152,7 @@ async fn alter(
         }
         let entry =
             RootEntry::AlterConfigs { resource: resource.clone(), before: before.clone(), after: after.clone() };
-        match admin.propose(entry, deadline).await {
+        match context.log_and_propose(entry, deadline).await {
             Err(AdminError::Cluster(MetadataError::Rejected(RootRejection::ConfigsChanged))) => {}
             Ok(_) => {
                 dynamic_config::warn_of_inactive(&resource, name, &before, &after);

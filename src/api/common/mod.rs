@@ -30,6 +30,7 @@ pub mod topics;
 // Configs, quotas, offsets, client metrics, ACLs, authentication, the audit log and errors.
 pub mod acls;
 pub mod audit_log;
+mod audited_changes;
 pub mod authorized_operations;
 pub mod config_changes;
 pub mod config_resource;
