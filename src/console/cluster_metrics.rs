@@ -93,7 +93,7 @@ fn render(snapshot: &ClusterSnapshot, topics: TopicList, groups: GroupList, with
     out.add(UNAVAILABLE, &[], topics.unavailable_shards.union(&groups.unavailable_shards).count());
     out.add(TRUNCATED, &[], u8::from(groups.truncated));
     add_topics(&mut out, snapshot, topics.topics, with_partitions);
-    add_groups(&mut out, groups.groups, with_partitions);
+    add_groups(&mut out, groups.groups);
     out.finish()
 }
 
@@ -155,10 +155,10 @@ fn add_topics(out: &mut Exposition, snapshot: &ClusterSnapshot, mut topics: Vec<
     }
 }
 
-fn add_groups(out: &mut Exposition, mut groups: Vec<GroupReport>, with_partitions: bool) {
+fn add_groups(out: &mut Exposition, mut groups: Vec<GroupReport>) {
     let group_count = groups.len();
     let offsets: usize = groups.iter().flat_map(|group| &group.topics).map(|topic| topic.partitions.len()).sum();
-    let with_partitions = with_partitions && offsets <= COMMITTED_OFFSETS_MAX;
+    let with_partitions = offsets <= COMMITTED_OFFSETS_MAX;
     // Abandoned groups have the largest lag, and must not displace those that are in use.
     groups.sort_by_key(|group| Reverse((group.member_count > 0, group.lag_seconds.unwrap_or(0.0) as u64)));
     let mut remaining = GROUP_TOPICS_MAX;
@@ -246,7 +246,7 @@ mod tests {
         let mut groups: Vec<_> = (0..GROUP_TOPICS_MAX).map(|n| group(&format!("g{n}"), 0, n as f64)).collect();
         groups.extend([group("a\"\\\n", 1, 0.5), group(&"x".repeat(256), 1, 9.0)]);
         let mut out = Exposition::default();
-        add_groups(&mut out, groups, true);
+        add_groups(&mut out, groups);
         let text = out.finish();
         assert!(text.contains(r#"milepost_group_lag_seconds{group="a\"\\\n",topic="t"} 0.5"#));
         assert!(text.contains("\"g1\"") && !text.contains("\"g0\"") && !text.contains("xxx"));

@@ -293,6 +293,13 @@ components:
         history:
           type: array
           items: { type: object, properties: { time_ms: *integer, lag: *integer, lag_seconds: *number } }
+        open_transactions:
+          type: array
+          maxItems: 20
+          description: Open for 30 s or more in partitions that the group has not read to the end, oldest first
+          items:
+            type: object
+            properties: { transactional_id: *string, open_seconds: *number, timeout_seconds: *number, partition_count: *integer }
         members:
           type: array
           maxItems: 100

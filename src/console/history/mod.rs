@@ -3,6 +3,7 @@
 mod events;
 mod journal;
 mod ring;
+pub(super) mod transactions;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,6 +21,7 @@ pub(crate) use journal::JournalHealth;
 use journal::JournalHistory;
 use ring::HistoryRing;
 pub use ring::{Amounts, Interval, Window};
+use transactions::OpenTransaction;
 
 use crate::cache::{CacheMetrics, DamagedObjects};
 use crate::config::version_and_commit;
@@ -50,6 +52,8 @@ pub struct HistoryRequest {
     pub window: Window,
     pub with_topics: bool,
     pub with_clients: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub with_transactions: bool,
 }
 
 /// The response to a [`HistoryRequest`].
@@ -68,6 +72,8 @@ pub struct BrokerHistory {
     /// `None` from a broker that is stopping, or whose release has no journal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) journal: Option<JournalHealth>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) open_transactions: Vec<OpenTransaction>,
 }
 
 /// One interval in charts.
@@ -232,6 +238,7 @@ impl HistoryRecorder {
         let journal = self.record_journal();
         let limited_producers = self.cost.limited_producers();
         let clients = self.cost.misaligned_clients();
+        let open_transactions = if request.with_transactions { transactions::oldest(&self.shards) } else { Vec::new() };
         let state = self.state();
         let ring = &state.rings[request.window as usize];
         let points = ring.intervals().filter(|(_, interval)| interval.seconds > 0.0).map(|(time_ms, interval)| Point {
@@ -249,6 +256,7 @@ impl HistoryRecorder {
             misaligned_clients: if request.with_clients { clients } else { Vec::new() },
             limited_producers,
             journal,
+            open_transactions,
         }
     }
 

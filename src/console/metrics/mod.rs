@@ -9,6 +9,7 @@ mod resources;
 mod response;
 mod shards;
 mod stored_records;
+mod transactions;
 
 use std::fmt;
 use std::sync::Arc;
@@ -130,6 +131,7 @@ impl Collector for MetricSources {
         self.encode_hedges(&mut encoder)?;
         self.encode_lifecycle(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
+        self.encode_transactions(&mut encoder)?;
         self.encode_peers(&mut encoder)?;
         self.encode_aliases(&mut encoder)
     }

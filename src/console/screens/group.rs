@@ -5,8 +5,10 @@ use maud::{Markup, html};
 use serde::Serialize;
 
 use super::groups::{GroupRow, lag_cells};
+use super::open_transactions::OpenTransactions;
 use super::{Answer, Failure, Paging, Params, Screen};
 use crate::console::collector::{BEHIND_SECONDS, Collector, LAG_SPAN_MS, LAG_STEP_MS, LagSample};
+use crate::console::history::HistoryRequest;
 use crate::console::html::chart::{Line, TimeChart};
 use crate::console::html::parts::{pager, table, topic_link};
 use crate::console::html::units::{count, duration, number, quoted, rounded, shortened};
@@ -21,6 +23,7 @@ pub struct GroupDetail {
     summary: GroupRow,
     history: Vec<LagSample>,
     members: Vec<MemberReport>,
+    open_transactions: OpenTransactions,
     /// Those that are behind come first.
     partitions: Vec<PartitionRow>,
     paging: Paging,
@@ -42,7 +45,10 @@ impl Screen for GroupDetail {
 
     async fn collect(collector: &Collector, params: &Params) -> Result<GroupDetail, Failure> {
         let name = params.get("name");
-        let result = collector.group(&collector.state().await?, name).await?;
+        let state = collector.state().await?;
+        let request = HistoryRequest { with_transactions: true, ..HistoryRequest::default() };
+        let (result, histories) = tokio::join!(collector.group(&state, name), collector.histories(&state, request));
+        let result = result?;
         let report = match &*result {
             Ok(report) => report.as_ref().ok_or_else(|| Failure::not_found("group", name))?,
             Err(_) => {
@@ -66,8 +72,10 @@ impl Screen for GroupDetail {
         });
         let summary = GroupRow::new(report, collector);
         let history = collector.lag_history().samples(name);
+        let open_transactions = OpenTransactions::of_group(report, &state.snapshot.root, &histories);
         Ok(GroupDetail {
-            answer: summary.answer(detail(report)),
+            answer: summary.answer(detail(report) + &open_transactions.sentence()),
+            open_transactions,
             summary,
             history,
             members: members.iter().take(MEMBERS_MAX).cloned().collect(),
@@ -121,6 +129,7 @@ impl Screen for GroupDetail {
                 (self.age_chart())
                 (self.chart("Lag in records", rounded, |sample| sample.lag as f64))
             }
+            (self.open_transactions.table())
             (table("Partitions", html! {}, partition_head, partitions))
             (pager(params, &self.paging))
             (table("Members", cut, member_head, members))

@@ -8,6 +8,7 @@ pub(super) mod health;
 mod journal;
 pub(super) mod latency;
 mod limited_producers;
+mod open_transactions;
 pub(super) mod overview;
 mod problems;
 pub(super) mod recovery;

@@ -27,6 +27,7 @@ impl ClassicGroupContext<'_> {
 
     /// Starts a rebalance: all members have to join again.
     pub fn prepare_rebalance(&mut self, group: &mut ClassicGroup) {
+        tracing::info!(group = self.id, generation = group.generation, "rebalance started");
         if group.state == ClassicGroupState::CompletingRebalance {
             // Members that wait for their assignment must join again.
             self.fail_syncs(group, ErrorCode::RebalanceInProgress);
@@ -67,6 +68,7 @@ impl ClassicGroupContext<'_> {
         let missing = group.members.iter().filter(|(_, member)| has_not_joined(member));
         let missing: Vec<String> = missing.map(|(id, _)| id.clone()).collect();
         for id in missing {
+            tracing::info!(group = self.id, member = id, "member removed: no JoinGroup within the rebalance timeout");
             group.remove(&id);
         }
         if !group.members.is_empty() && !group.elect_joined_leader() {
@@ -75,6 +77,7 @@ impl ClassicGroupContext<'_> {
             return;
         }
         group.generation += 1;
+        tracing::info!(group = self.id, generation = group.generation, members = group.members.len(), "new generation");
         group.pending_syncs.clear();
         group.protocol_name = group.select_protocol();
         group.subscribed_topics = group.decode_subscribed_topics();
@@ -129,6 +132,7 @@ impl ClassicGroupContext<'_> {
             let missing = std::mem::take(&mut group.pending_syncs);
             if !missing.is_empty() {
                 for id in &missing {
+                    tracing::info!(group = self.id, member = id, "member removed: no SyncGroup in time");
                     group.remove(id);
                 }
                 self.prepare_rebalance(group);

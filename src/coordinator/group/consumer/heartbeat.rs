@@ -127,7 +127,7 @@ impl ConsumerGroupContext<'_> {
             group.set_current(id, current);
             group.restart_revocation_timer(id, self.now);
         } else {
-            tracing::debug!(group = self.id, member = id, "member left");
+            tracing::info!(group = self.id, member = id, "member left");
             self.remove_member(group, id);
         }
         Ok(HeartbeatResult::left(id, heartbeat.epoch))

@@ -94,13 +94,7 @@ impl<M: ModernMember> ModernGroupContext<'_, M> {
             if has_changed || have_topics_changed {
                 group.set_epoch(group.epoch + 1);
                 let group_type = M::GROUP_TYPE;
-                tracing::debug!(
-                    group = self.id,
-                    group_type,
-                    epoch = group.epoch,
-                    member = member_id,
-                    "new group epoch"
-                );
+                tracing::info!(group = self.id, group_type, epoch = group.epoch, member = member_id, "new group epoch");
             }
         }
     }

@@ -64,7 +64,7 @@ impl ShareGroupContext<'_> {
         if !group.members.contains_key(id) {
             return Err(self.unknown_member(id));
         }
-        tracing::debug!(group = self.id, member = id, "member left");
+        tracing::info!(group = self.id, member = id, "member left");
         self.remove_member(group, id);
         Ok(HeartbeatResult::left(id, heartbeat.epoch))
     }

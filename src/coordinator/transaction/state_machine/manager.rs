@@ -232,6 +232,10 @@ impl TransactionStateManager {
                 }
             };
             if self.active.get(id).is_none_or(|active| active.proposed.is_none()) {
+                if transaction.state == TransactionState::Ongoing {
+                    let TransactionMetadata { producer_id, timeout_ms, .. } = **transaction;
+                    tracing::info!(transactional_id = id, producer_id, timeout_ms, "transaction timed out, aborting");
+                }
                 self.active.entry(id.clone()).or_insert_with(|| ActiveId::new(slot));
                 self.propose(slot, id, transaction.revision, change, Vec::new());
             }
