@@ -81,6 +81,7 @@ pub mod broker;
 pub mod cli;
 #[doc(hidden)]
 pub mod console;
+mod reports;
 #[doc(hidden)]
 pub mod restore;
 #[doc(hidden)]

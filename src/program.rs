@@ -1,10 +1,8 @@
 //! The program `milepost`: runs a command, or a broker with its logs and signals.
 
-use std::fs::File;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{SignalKind, signal};
@@ -13,8 +11,9 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Registry, fmt};
 
-use crate::broker::{BrokerServer, WithBrokerId, notify_systemd};
+use crate::broker::{BrokerServer, WithBrokerId, notify_systemd, open_audit_file};
 use crate::cli;
+use crate::config::command_line::AddedCommand;
 use crate::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat};
 use crate::console::Readiness;
 use crate::types::with_causes;
@@ -29,8 +28,11 @@ const TARGET: &str = "milepost";
 pub fn run_program() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads");
     let matches = Cli::command().get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit());
-    let result = runtime.block_on(run(cli.command, &matches));
+    cli::connection::use_command_config(&matches);
+    let result = match AddedCommand::of(&matches) {
+        Some(command) => runtime.block_on(run_added(command)),
+        None => runtime.block_on(run(Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit()).command, &matches)),
+    };
     // Does not wait for blocking tasks. Their results are no longer needed.
     runtime.shutdown_background();
     match result {
@@ -66,12 +68,30 @@ async fn run(command: CliCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     }
 }
 
+async fn run_added(command: AddedCommand) -> anyhow::Result<()> {
+    match command {
+        AddedCommand::Read(command) => cli::read::run(command).await,
+        AddedCommand::Write(command) => cli::write::run(command).await,
+        AddedCommand::Users(command) => cli::users::run(command).await,
+        AddedCommand::Acls(command) => cli::acls::run(command).await,
+        AddedCommand::Quotas(command) => cli::quotas::run(command).await,
+        AddedCommand::Transactions(command) => cli::transactions::run(command).await,
+        AddedCommand::Topics(command) => cli::trim::run(command).await,
+        AddedCommand::Groups(command) => cli::delete_group::run(command).await,
+        AddedCommand::Brokers(command) => cli::remove_broker::run(command).await,
+        AddedCommand::Config(command) => cli::broker_configs::run(command).await,
+    }
+}
+
 async fn serve(config: Config) -> anyhow::Result<()> {
     // Makes all files private, including those of the disk cache, which a library creates.
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     start_logging(&config)?;
     for name in &config.ignored_environment {
         warn!(target: TARGET, name, "unknown setting in environment variable");
+    }
+    for warning in config.warnings() {
+        warn!(target: TARGET, "{warning}");
     }
     info!(target: TARGET, memory_bytes_max = config.memory_bytes_max, cache_bytes = config.cache_bytes, "starting");
     let mut terminate = signal(SignalKind::terminate())?;
@@ -118,9 +138,7 @@ fn start_logging(config: &Config) -> anyhow::Result<()> {
         LogFormat::Json => stderr.json().map_event_format(|inner| WithBrokerId { broker, format, inner }).boxed(),
     };
     let mut layers = vec![stderr.with_filter(filter).boxed()];
-    if let Some(path) = &config.audit_log {
-        let file = File::options().create(true).append(true).open(path);
-        let file = file.with_context(|| format!("audit_log {}", path.display()))?;
+    if let Some(file) = open_audit_file(config.audit_log.as_deref())? {
         let audit_log = fmt::layer::<Registry>().json().flatten_event(true).with_writer(file);
         let audit_log = audit_log.map_event_format(|inner| WithBrokerId { broker, format: LogFormat::Json, inner });
         layers.push(audit_log.with_filter(Targets::new().with_target("milepost::audit", Level::INFO)).boxed());

@@ -84,6 +84,7 @@ mod push_telemetry;
 mod remove_raft_voter;
 mod renew_delegation_token;
 mod repair;
+mod report;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
@@ -111,6 +112,7 @@ pub use common::topic_description::TopicDescriber;
 pub use common::transactions::TransactionService;
 pub(crate) use deleted_topics::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 pub(crate) use repair::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
+pub(crate) use report::{REPORT_TAG, ReportError, ReportSource};
 
 use crate::api::common::permission_rules as rules;
 use crate::api::common::table_entry::{handler, ordered_handler};
@@ -147,8 +149,7 @@ pub static APIS: &[Api] = &[
     Api::new(ApiKey::DeleteGroups, 0..=2, rules::DELETE_GROUP, First { since: 0 }, handler!(delete_groups)),
     Api::new(ApiKey::OffsetDelete, 0..=0, rules::DELETE_GROUP_READ_TOPIC, AfterErrorCode, handler!(offset_delete)),
     Api::new(ApiKey::ApiVersions, 0..=4, rules::NONE, Missing, handler!(api_versions)),
-    // Many versions of librdkafka do not use SASL with brokers that do not advertise version 0.
-    Api::new(ApiKey::SaslHandshake, 1..=1, rules::NONE, Missing, handler!(sasl_handshake)).advertised_from(0),
+    Api::new(ApiKey::SaslHandshake, 0..=1, rules::NONE, Missing, handler!(sasl_handshake)),
     Api::new(ApiKey::SaslAuthenticate, 0..=2, rules::NONE, Missing, handler!(sasl_authenticate)),
     Api::new(ApiKey::CreateTopics, 2..=7, rules::CREATE_TOPICS, First { since: 2 }, handler!(create_topics)),
     Api::new(ApiKey::DeleteTopics, 1..=6, rules::DELETE_TOPICS, First { since: 1 }, handler!(delete_topics)),
@@ -204,7 +205,7 @@ pub static APIS: &[Api] = &[
         handler!(list_partition_reassignments),
     ),
     Api::new(ApiKey::DescribeQuorum, 0..=2, rules::DESCRIBE_CLUSTER, Missing, handler!(describe_quorum)),
-    Api::new(ApiKey::DescribeCluster, 0..=2, rules::DESCRIBE_CLUSTER, First { since: 0 }, handler!(describe_cluster)),
+    Api::new(ApiKey::DescribeCluster, 0..=2, rules::DESCRIBE_CLUSTER, First { since: 0 }, handler!(report)),
     Api::new(
         ApiKey::ConsumerGroupHeartbeat,
         0..=1,

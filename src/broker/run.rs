@@ -444,6 +444,7 @@ fn api_services(
     let admin_config = AdminConfig::from(config);
     let mut admin = AdminService::new(cluster.clone(), shards.clone(), replicas, quotas, admin_config);
     admin.repairer = Some(Arc::new(repairer));
+    admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone())));
     admin.deleted_topic_retention = config.deleted_topic_retention;
     let admin = Arc::new(admin);
     let groups = GroupService::new(

@@ -3,15 +3,13 @@
 use serde::Serialize;
 
 use crate::cli::cost::format_misaligned;
-use crate::cli::snapshot::read_cluster;
+use crate::cli::report_client::read_report;
 use crate::cli::table::{bytes, print_report, table};
 use crate::config::{ClusterArgs, ReportArgs};
 use crate::console::zone_loss_answer;
-use crate::cost::MisalignedClient;
+use crate::reports::{ClusterOverview, ReportRequest};
 use crate::status::zone_loss::ZoneDependency;
-use crate::status::{
-    BrokerReport, ClusterReport, ReplicaReport, ShardReport, cluster_report, cost_reports, misaligned_clients,
-};
+use crate::status::{BrokerReport, ClusterReport, ReplicaReport, ShardReport};
 use crate::types::{ROOT_SHARD, ShardId};
 
 #[derive(Serialize)]
@@ -19,20 +17,9 @@ struct BrokerList {
     brokers: Vec<BrokerReport>,
 }
 
-#[derive(Serialize)]
-struct ClusterOutput {
-    #[serde(flatten)]
-    report: ClusterReport,
-    misaligned_clients: Vec<MisalignedClient>,
-    zone_dependencies: Option<Vec<ZoneDependency>>,
-}
-
 /// Runs `milepost cluster`.
 pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
-    let snapshot = read_cluster(&cluster).await?;
-    let misaligned_clients = misaligned_clients(&cost_reports(&snapshot).await);
-    let zone_dependencies = snapshot.zone_dependencies();
-    let output = ClusterOutput { report: cluster_report(&snapshot), misaligned_clients, zone_dependencies };
+    let output: ClusterOverview = read_report(&cluster, ReportRequest::Cluster).await?;
     print_report(&output, json, |output| {
         let zones = format_zone_dependencies(output.zone_dependencies.as_deref());
         format!("{}\n{zones}{}", format_tables(&output.report), format_misaligned(&output.misaligned_clients))
@@ -56,7 +43,7 @@ fn shard_name(shard: ShardId) -> String {
 
 /// Runs `milepost brokers list`.
 pub async fn list_brokers(args: &ReportArgs) -> anyhow::Result<()> {
-    let brokers = cluster_report(&read_cluster(&args.cluster).await?).brokers;
+    let brokers = read_report::<ClusterOverview>(&args.cluster, ReportRequest::Cluster).await?.report.brokers;
     print_report(&BrokerList { brokers }, args.json, |list| format_brokers(&list.brokers))
 }
 

@@ -13,14 +13,16 @@ use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
 
 use crate::archive::ArchiveKeys;
-use crate::cli::snapshot::read_cluster;
+use crate::cli::connection::has_command_config_flag;
+use crate::cli::report_client::read_report;
 use crate::cli::table::{print_report, table};
 use crate::config::{
     Cli, ClusterArgs, Config, ConfigCommand, ListenerConfig, ReferenceFormat, ServeArgs, man_page, markdown_reference,
 };
 use crate::metadata::{DirectoryIdentity, IdentityError, read_initial_credentials};
+use crate::reports::ReportRequest;
 use crate::server::Jwks;
-use crate::status::{SettingsReport, settings_report};
+use crate::status::SettingsReport;
 use crate::storage;
 use crate::tls::{CertificateExpiry, ListenerTls, internal_tls};
 use crate::types::{BrokerId, with_causes};
@@ -32,7 +34,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 pub async fn run(command: ConfigCommand) -> anyhow::Result<()> {
     match command {
         ConfigCommand::Check { probe_store, json, args } => check(*args, probe_store, json).await,
-        ConfigCommand::Show { json, cluster, args } if cluster.bootstrap.is_empty() && cluster.internal.is_empty() => {
+        ConfigCommand::Show { json, cluster, args }
+            if cluster.bootstrap.is_empty() && cluster.internal.is_empty() && !has_command_config_flag() =>
+        {
             show_local(*args, json)
         }
         ConfigCommand::Show { json, cluster, args } => {
@@ -75,6 +79,7 @@ async fn check(args: ServeArgs, probe_store: bool, json: bool) -> anyhow::Result
     let checking = async {
         let config = Config::load(args)?;
         warnings.extend(config.ignored_environment.iter().map(|name| format!("{name}: there is no such setting")));
+        warnings.extend(config.warnings());
         check_files(&config, &mut warnings).await?;
         if probe_store {
             let store = storage::open_cluster_store(&config.store, config.zone.as_deref()).await.context("store")?;
@@ -173,7 +178,7 @@ fn show_local(args: ServeArgs, json: bool) -> anyhow::Result<()> {
 }
 
 async fn show_cluster(cluster: &ClusterArgs, json: bool) -> anyhow::Result<()> {
-    let report = settings_report(&read_cluster(cluster).await?).await;
+    let report: SettingsReport = read_report(cluster, ReportRequest::Settings).await?;
     ensure!(!report.brokers.is_empty(), "no broker returned its settings");
     print_report(&report, json, comparison)
 }

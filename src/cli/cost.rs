@@ -7,12 +7,13 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde::Serialize;
 
-use crate::cli::snapshot::read_cluster;
+use crate::cli::report_client::read_report;
 use crate::cli::table::{bytes, print_report, table};
 use crate::config::{Cloud, CostArgs, PlannedArgs, Prices};
 use crate::cost::model::{self, ClusterCosts, ClusterSpec};
 use crate::cost::{Dollars, MisalignedClient, SECONDS_PER_MONTH, TopicUsage, UNKNOWN_ZONE};
-use crate::status::{ClusterCost, CostReports, cluster_cost, cost_reports};
+use crate::reports::{CostSample, ReportRequest};
+use crate::status::{ClusterCost, cost_of_brokers};
 use crate::types::StorageClass;
 
 /// JSON has all of them.
@@ -47,12 +48,12 @@ async fn run_in(cloud: Cloud, has_batch_size: bool, args: CostArgs) -> anyhow::R
         let planned = planned_cost(cluster, cloud, &prices);
         return print_report(&planned, args.json, format_planned);
     }
-    let snapshot = read_cluster(&args.cluster).await?;
-    let earlier = if args.seconds > 0 { cost_reports(&snapshot).await } else { CostReports::new() };
+    let sample = || read_report::<CostSample>(&args.cluster, ReportRequest::Cost);
+    let earlier = if args.seconds > 0 { sample().await? } else { CostSample::default() };
     tokio::time::sleep(Duration::from_secs(args.seconds.into())).await;
-    let reports = cost_reports(&snapshot).await;
+    let CostSample { live_brokers, reports } = sample().await?;
     ensure!(!reports.is_empty(), "no broker has reported its cost");
-    print_report(&cluster_cost(&snapshot, &earlier, &reports), args.json, format_measured)
+    print_report(&cost_of_brokers(&live_brokers, &earlier.reports, &reports), args.json, format_measured)
 }
 
 fn dollars(amount: f64) -> String {

@@ -1,17 +1,17 @@
 //! `milepost finalize-upgrade`: raises the format level of the cluster, after all brokers run the new release.
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use kafka_protocol::messages::UpdateFeaturesRequest;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use serde_json::json;
 
-use crate::cli::audit::{any_live_broker, read_root_state};
 use crate::cli::kafka_client::{KafkaClient, check_error, string};
+use crate::cli::report_client::read_report;
 use crate::config::FinalizeUpgradeArgs;
-use crate::metadata::{ArchivePhase, FORMAT_FEATURE};
+use crate::metadata::FORMAT_FEATURE;
+use crate::reports::{ReportRequest, UpgradePlan};
 use crate::types::FormatLevel;
 
-const UPDATE_FEATURES_VERSION: i16 = 1;
 /// Kafka's `FeatureUpdate.UpgradeType`.
 const UPGRADE: i8 = 1;
 const TIMEOUT_MS: i32 = 20_000;
@@ -24,15 +24,10 @@ const TIMEOUT_MS: i32 = 20_000;
 /// repeat.
 pub async fn run(args: FinalizeUpgradeArgs) -> anyhow::Result<()> {
     let FinalizeUpgradeArgs { cluster, level, dry_run, json } = args;
-    let (client, broker) = any_live_broker(&cluster).await?;
-    let root = read_root_state(&client, &[broker]).await?;
-    let previous = root.format_level();
-    let highest = root.brokers().map(|broker| broker.format_levels.max).max();
-    let level = level.map(FormatLevel).or(highest).context("the cluster has no broker")?;
-    root.check_format_level(level)?;
+    let request = ReportRequest::Upgrade { level: level.map(FormatLevel) };
+    let UpgradePlan { previous, level, awaits_archive } = read_report(&cluster, request).await?;
     // An earlier attempt may have raised the level, and timed out while it waited for the archive.
-    let is_restorable = root.archive_head().is_some_and(|head| head.phase == ArchivePhase::Restorable);
-    if level > previous || (root.is_archive_enabled() && !is_restorable && cluster.internal.is_empty()) {
+    if level > previous || (awaits_archive && cluster.internal.is_empty()) {
         if !cluster.internal.is_empty() {
             let name = FORMAT_FEATURE.name;
             bail!(
@@ -63,6 +58,6 @@ async fn update_level(client: &KafkaClient, level: FormatLevel, validate_only: b
         .with_feature_updates(vec![update])
         .with_validate_only(validate_only);
     let (address, _) = client.metadata(&[]).await?;
-    let response = client.send(&address, UPDATE_FEATURES_VERSION, &request).await?;
+    let response = client.send(&address, &request).await?;
     check_error(response.error_code, response.error_message.as_deref())
 }

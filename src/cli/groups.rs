@@ -4,11 +4,12 @@ use std::collections::HashMap;
 
 use anyhow::{Context, ensure};
 
+use crate::cli::report_client::{check_available, read_report};
 use crate::cli::reset_offsets::reset;
-use crate::cli::snapshot::{check_available, read_cluster};
-use crate::cli::table::{optional, print_report, table};
+use crate::cli::table::{optional, print_report, shortened, table};
 use crate::config::{GroupsCommand, ReportArgs};
-use crate::status::{GroupList, GroupReport, MemberReport, PartitionLag, group_list, group_report};
+use crate::reports::ReportRequest;
+use crate::status::{GroupList, GroupReport, MemberReport, PartitionLag};
 
 pub async fn run(command: GroupsCommand) -> anyhow::Result<()> {
     match command {
@@ -19,14 +20,14 @@ pub async fn run(command: GroupsCommand) -> anyhow::Result<()> {
 }
 
 async fn list(args: &ReportArgs) -> anyhow::Result<()> {
-    let list = group_list(&read_cluster(&args.cluster).await?).await;
+    let list: GroupList = read_report(&args.cluster, ReportRequest::Groups).await?;
     print_report(&list, args.json, format_list)?;
     ensure!(!list.truncated, "the list is incomplete: there are too many committed offsets");
     check_available(&list.unavailable_shards)
 }
 
 async fn describe(id: &str, args: &ReportArgs) -> anyhow::Result<()> {
-    let report = group_report(&read_cluster(&args.cluster).await?, id).await?;
+    let report: Option<GroupReport> = read_report(&args.cluster, ReportRequest::Group { id: id.to_owned() }).await?;
     let report = report.with_context(|| format!("group {id:?} does not exist"))?;
     print_report(&report, args.json, format_group)?;
     let mut partitions = report.topics.iter().flat_map(|topic| &topic.partitions);
@@ -38,7 +39,7 @@ async fn describe(id: &str, args: &ReportArgs) -> anyhow::Result<()> {
 fn format_list(list: &GroupList) -> String {
     let rows = list.groups.iter().map(|group| {
         vec![
-            group.group.clone(),
+            shortened(&group.group),
             group.group_type.clone(),
             group.state.clone(),
             group.member_count.to_string(),
@@ -67,7 +68,7 @@ fn format_group(group: &GroupReport) -> String {
             optional(lag.high_watermark),
             optional(lag.lag),
             seconds(lag.lag_seconds, lag.interpolated),
-            optional(clients.get(&(topic.as_str(), lag.partition)).map(|clients| clients.join(","))),
+            optional(clients.get(&(topic.as_str(), lag.partition)).map(|clients| shortened(&clients.join(",")))),
             remark(lag).to_owned(),
         ]
     });
@@ -92,7 +93,13 @@ fn format_group(group: &GroupReport) -> String {
 fn member_row(member: &MemberReport) -> Vec<String> {
     let partitions: usize = member.assignment.values().map(Vec::len).sum();
     let MemberReport { member, client_id, host, rack, .. } = member;
-    vec![member.clone(), client_id.clone(), host.clone(), optional(rack.as_ref()), partitions.to_string()]
+    vec![
+        shortened(member),
+        shortened(client_id),
+        host.clone(),
+        optional(rack.as_deref().map(shortened)),
+        partitions.to_string(),
+    ]
 }
 
 fn remark(lag: &PartitionLag) -> &'static str {

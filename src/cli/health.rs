@@ -1,28 +1,32 @@
 //! `milepost health`: the problems that the console shows, with an exit code.
 
 use anyhow::ensure;
+use serde_json::Value;
 
-use crate::cli::snapshot::read_cluster;
+use crate::cli::report_client::read_report;
 use crate::cli::table::print_report;
 use crate::config::ReportArgs;
-use crate::console::Health;
+use crate::reports::ReportRequest;
 
 /// Runs `milepost health`.
 ///
 /// # Errors
 /// No broker responds, or a problem is a warning or critical.
 pub async fn run(args: &ReportArgs) -> anyhow::Result<()> {
-    let health = Health::collect(&read_cluster(&args.cluster).await?).await;
+    let health: Value = read_report(&args.cluster, ReportRequest::Health).await?;
     print_report(&health, args.json, format_health)?;
-    ensure!(health.healthy, "the cluster is not healthy");
+    ensure!(health["healthy"] == true, "the cluster is not healthy");
     Ok(())
 }
 
-fn format_health(health: &Health) -> String {
-    let mut text = format!("{}\n{}\n", health.answer.headline, health.answer.detail);
-    for problem in &health.problems {
-        text += &format!("\n{}: {}\n  {}\n", problem.severity.class(), problem.title, problem.advice);
-        text.extend(problem.command.iter().map(|command| format!("  {command}\n")));
+fn format_health(health: &Value) -> String {
+    let [headline, detail] = ["headline", "detail"].map(|name| health["answer"][name].as_str().unwrap_or_default());
+    let mut text = format!("{headline}\n{detail}\n");
+    for problem in health["problems"].as_array().into_iter().flatten() {
+        let [severity, title, advice] =
+            ["severity", "title", "advice"].map(|name| problem[name].as_str().unwrap_or_default());
+        text += &format!("\n{severity}: {title}\n  {advice}\n");
+        text.extend(problem["command"].as_str().map(|command| format!("  {command}\n")));
     }
     text
 }

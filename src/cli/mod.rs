@@ -1,22 +1,37 @@
 //! Commands other than `serve`. They print the state of a running cluster, of the object store or of a log file.
-//! Commands that change a cluster do it with requests of Kafka's protocol, so that ACLs apply; the internal port is only
-//! read. `certificate` creates files.
+//! They use requests of Kafka's protocol, so that ACLs apply. The internal port is only read: by `audit`, and by reports
+//! with a certificate for it. `certificate` creates files.
 
+pub(crate) mod acls;
+mod any_broker;
 pub mod audit;
+pub(crate) mod broker_configs;
 pub mod certificate;
 pub mod cluster;
 pub mod config;
+pub(crate) mod connection;
 pub mod cost;
+pub(crate) mod delete_group;
 pub mod drain;
 pub mod finalize_upgrade;
 pub mod groups;
 pub mod health;
 pub mod inspect;
+pub(crate) mod json_record;
 pub(crate) mod kafka_client;
+mod partitions;
+pub(crate) mod properties;
+pub(crate) mod quotas;
+pub(crate) mod read;
+pub(crate) mod remove_broker;
 pub mod repair;
+mod report_client;
 mod reset_offsets;
 pub(crate) mod restore;
-pub(crate) mod snapshot;
 pub(crate) mod table;
 mod topic_changes;
 pub mod topics;
+pub(crate) mod transactions;
+pub(crate) mod trim;
+pub(crate) mod users;
+pub(crate) mod write;

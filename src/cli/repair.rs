@@ -9,13 +9,10 @@ use serde_json::json;
 
 use crate::api::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
 use crate::cli::kafka_client::{KafkaClient, listed_brokers};
-use crate::cli::snapshot::check_available;
+use crate::cli::report_client::check_available;
 use crate::config::{ChangeArgs, HostPort};
 use crate::lifecycle::Damage;
 use crate::types::{ShardId, with_causes};
-
-/// The first version with tagged fields.
-const DELETE_RECORDS_VERSION: i16 = 2;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
 struct Finding {
@@ -104,7 +101,7 @@ impl Repair {
     async fn send(&self, broker: &HostPort, request: &RepairRequest) -> anyhow::Result<RepairResponse> {
         let request =
             DeleteRecordsRequest::default().with_unknown_tagged_field(REPAIR_TAG, serde_json::to_vec(request)?.into());
-        let response = self.client.send(broker, DELETE_RECORDS_VERSION, &request).await?;
+        let response = self.client.send(broker, &request).await?;
         let field = response.unknown_tagged_fields.get(&REPAIR_TAG);
         let field = field.with_context(|| format!("{broker} has a release without `repair`: upgrade it first"))?;
         let result: Result<RepairResponse, String> = serde_json::from_slice(field)?;

@@ -1,41 +1,21 @@
 //! `milepost groups reset`: computes new offsets for a group, and commits them on request.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use anyhow::{Context, bail, ensure};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use anyhow::{Context, ensure};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka_protocol::messages::{
-    FindCoordinatorRequest, ListGroupsRequest, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
-};
+use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use serde::Serialize;
-use tokio::time::sleep;
 
+use crate::cli::any_broker::{AnyBroker, Coordinator};
 use crate::cli::kafka_client::{KafkaClient, check_error, string};
+use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::table::{optional, print_report, table};
+use crate::config::record_args::Isolation;
 use crate::config::{HostPort, ResetArgs, TopicSelection};
 use crate::protocol::ErrorCode;
-use crate::runtime;
-use crate::types::Timestamp;
 
-const FIND_COORDINATOR_VERSION: i16 = 3;
-const LIST_GROUPS_VERSION: i16 = 5;
-const LIST_OFFSETS_VERSION: i16 = 6;
-const OFFSET_FETCH_VERSION: i16 = 7;
-const OFFSET_COMMIT_VERSION: i16 = 8;
-/// Special timestamps of ListOffsets.
-const LATEST: Timestamp = -1;
-const EARLIEST: Timestamp = -2;
-/// A coordinator is elected and loaded within these attempts.
-const ATTEMPTS_MAX: u32 = 20;
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const EMPTY_STATE: &str = "Empty";
-
-/// Offsets by topic and partition.
-type Offsets = BTreeMap<(String, i32), i64>;
-/// Partitions by topic.
-type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
 #[derive(Serialize)]
 struct ResetReport<'a> {
@@ -59,150 +39,82 @@ struct PartitionReset {
 struct Group {
     coordinator: HostPort,
     state: Option<String>,
-    offsets: Offsets,
+    /// By topic.
+    offsets: BTreeMap<String, Offsets>,
 }
 
 pub(super) async fn reset(reset: &ResetArgs) -> anyhow::Result<()> {
     let ResetArgs { group: id, args, .. } = reset;
-    let client = KafkaClient::new(&args.bootstrap, &args.security)?;
-    let (address, _) = client.metadata(&[]).await?;
-    let group = read_group(&client, &address, id).await.with_context(|| format!("cannot read group {id:?}"))?;
-    let mut partitions = Partitions::new();
+    let broker = AnyBroker::connect(args).await?;
+    let group = broker.retry(|| read_group(&broker, id)).await.with_context(|| format!("cannot read group {id:?}"))?;
+    let mut selections = reset.topics.clone();
     if reset.topics.is_empty() {
         ensure!(group.state.is_some(), "group {id:?} does not exist; with --topic it is created");
         ensure!(!group.offsets.is_empty(), "group {id:?} has no committed offsets: set --topic");
-        for (topic, index) in group.offsets.keys() {
-            partitions.entry(topic.clone()).or_default().insert(*index);
+        for (topic, offsets) in &group.offsets {
+            selections
+                .push(TopicSelection { topic: topic.clone(), partitions: Some(offsets.keys().copied().collect()) });
         }
     }
-    for selection in &reset.topics {
-        let selected = select_partitions(&client, &address, selection).await?;
-        partitions.entry(selection.topic.clone()).or_default().extend(selected);
+    let mut partitions = Vec::new();
+    for selection in &selections {
+        partitions.extend(plan(&broker, reset, selection, &group).await?);
     }
-    let partitions = plan(&client, &address, reset, &partitions, &group.offsets).await?;
+    partitions.sort_by_key(|reset| (reset.topic.clone(), reset.partition));
+    partitions.dedup_by_key(|reset| (reset.topic.clone(), reset.partition));
     if reset.execute {
-        let committing = commit(&client, &group, id, &partitions);
+        let committing = commit(&broker.client, &group, id, &partitions);
         committing.await.with_context(|| format!("cannot reset group {id:?}"))?;
     }
     let report = ResetReport { group: id, state: group.state, executed: reset.execute, partitions };
     print_report(&report, args.json, format_report)
 }
 
-async fn read_group(client: &KafkaClient, address: &HostPort, id: &str) -> anyhow::Result<Group> {
-    let retriable =
-        [ErrorCode::CoordinatorLoadInProgress, ErrorCode::CoordinatorNotAvailable, ErrorCode::NotCoordinator];
-    let mut attempts = 0;
-    loop {
-        attempts += 1;
-        match try_read_group(client, address, id).await? {
-            Ok(group) => return Ok(group),
-            Err(code) if attempts < ATTEMPTS_MAX && retriable.map(ErrorCode::code).contains(&code) => {
-                sleep(RETRY_PAUSE).await;
-            }
-            Err(code) => check_error(code, None)?,
-        }
-    }
-}
-
-/// The inner error is the error code of a response.
-async fn try_read_group(client: &KafkaClient, address: &HostPort, id: &str) -> anyhow::Result<Result<Group, i16>> {
-    let request = FindCoordinatorRequest::default().with_key(string(id));
-    let found = client.send(address, FIND_COORDINATOR_VERSION, &request).await?;
-    if found.error_code != 0 {
-        return Ok(Err(found.error_code));
-    }
-    let coordinator = HostPort { host: found.host.to_string(), port: found.port as u16 };
+async fn read_group(broker: &AnyBroker, id: &str) -> anyhow::Result<Group> {
+    let (client, coordinator) = (&broker.client, broker.coordinator(Coordinator::Group, id).await?);
     // Unlike DescribeGroups, this returns the state of groups of every type.
-    let listed = client.send(&coordinator, LIST_GROUPS_VERSION, &ListGroupsRequest::default()).await?;
+    let listed = client.send(&coordinator, &ListGroupsRequest::default()).await?;
     let request = OffsetFetchRequest::default().with_group_id(string(id).into()).with_topics(None);
-    let fetched = client.send(&coordinator, OFFSET_FETCH_VERSION, &request).await?;
-    if let Some(code) = [listed.error_code, fetched.error_code].into_iter().find(|code| *code != 0) {
-        return Ok(Err(code));
-    }
+    let fetched = client.send(&coordinator, &request).await?;
+    check_error(listed.error_code, None).and(check_error(fetched.error_code, None))?;
     let listing = listed.groups.iter().find(|group| group.group_id.as_str() == id);
     let is_share_group = listing.is_some_and(|group| group.group_type.as_str() == "share");
     ensure!(!is_share_group, "it is a share group: use kafka-share-groups --reset-offsets");
-    let offsets = fetched.topics.iter().flat_map(|topic| {
-        let committed = topic.partitions.iter().filter(|partition| partition.committed_offset >= 0);
-        committed.map(|partition| ((topic.name.to_string(), partition.partition_index), partition.committed_offset))
+    let offsets = fetched.topics.iter().map(|topic| {
+        let offsets = topic.partitions.iter().map(|partition| (partition.partition_index, partition.committed_offset));
+        (topic.name.to_string(), offsets.filter(|(_, offset)| *offset >= 0).collect::<Offsets>())
     });
-    Ok(Ok(Group { coordinator, state: listing.map(|group| group.group_state.to_string()), offsets: offsets.collect() }))
-}
-
-async fn select_partitions(
-    client: &KafkaClient,
-    address: &HostPort,
-    selection: &TopicSelection,
-) -> anyhow::Result<Vec<i32>> {
-    let name = &selection.topic;
-    let topic = client.metadata_from(address, &[name]).await?.topics.pop().context("the broker returned no topic")?;
-    ensure!(topic.error_code != ErrorCode::UnknownTopicOrPartition.code(), "topic {name:?} does not exist");
-    check_error(topic.error_code, None).with_context(|| format!("topic {name:?}"))?;
-    let existing = 0..topic.partitions.len() as i32;
-    let selected = selection.partitions.clone().unwrap_or_else(|| existing.clone().collect());
-    if let Some(missing) = selected.iter().find(|index| !existing.contains(index)) {
-        bail!("topic {name:?} has no partition {missing}");
-    }
-    Ok(selected)
+    let offsets = offsets.filter(|(_, offsets)| !offsets.is_empty()).collect();
+    Ok(Group { coordinator, state: listing.map(|group| group.group_state.to_string()), offsets })
 }
 
 async fn plan(
-    client: &KafkaClient,
-    address: &HostPort,
+    broker: &AnyBroker,
     reset: &ResetArgs,
-    partitions: &Partitions,
-    committed: &Offsets,
+    selection: &TopicSelection,
+    group: &Group,
 ) -> anyhow::Result<Vec<PartitionReset>> {
-    // The ends are read first: a record that arrives before the search by time is not skipped.
-    let ends = list_offsets(client, address, partitions, LATEST).await?;
-    let timestamp = reset.to_time.map_or(EARLIEST, |time| time.timestamp(runtime::now_ms()));
-    let found = list_offsets(client, address, partitions, timestamp).await?;
-    let resets = ends.into_iter().map(|(key, end)| {
-        // -1 if no record is that new.
-        let found = found.get(&key).copied().filter(|offset| *offset >= 0).unwrap_or(end);
+    let partitions = Partitions::select(broker, selection).await?;
+    let ends = partitions.ends(broker, Isolation::ReadUncommitted).await?;
+    let found = match reset.to_time {
+        Some(time) => partitions.at_time(broker, time, &ends).await?,
+        None => partitions.starts(broker).await?,
+    };
+    let resets = ends.into_iter().map(|(partition, end)| {
         let new_offset = match reset.to_offset {
-            Some(offset) => offset.min(end).max(found),
+            Some(offset) => offset.min(end).max(found[&partition]),
             None if reset.to_latest => end,
-            None => found,
+            None => found[&partition],
         };
-        let committed_offset = committed.get(&key).copied();
-        let (topic, partition) = key;
         PartitionReset {
-            topic,
+            topic: selection.topic.clone(),
             partition,
-            committed_offset,
+            committed_offset: group.offsets.get(&selection.topic).and_then(|offsets| offsets.get(&partition)).copied(),
             new_offset,
             new_lag: end.saturating_sub(new_offset).max(0),
         }
     });
     Ok(resets.collect())
-}
-
-/// Any broker serves any partition.
-async fn list_offsets(
-    client: &KafkaClient,
-    address: &HostPort,
-    partitions: &Partitions,
-    timestamp: Timestamp,
-) -> anyhow::Result<Offsets> {
-    let partition =
-        |index: &i32| ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(timestamp);
-    let topics = partitions.iter().map(|(name, indexes)| {
-        ListOffsetsTopic::default()
-            .with_name(string(name).into())
-            .with_partitions(indexes.iter().map(partition).collect())
-    });
-    let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
-    let mut offsets = Offsets::new();
-    for topic in client.send(address, LIST_OFFSETS_VERSION, &request).await?.topics {
-        let name = topic.name.as_str();
-        for partition in &topic.partitions {
-            let index = partition.partition_index;
-            check_error(partition.error_code, None).with_context(|| format!("no offset of {name}:{index}"))?;
-            offsets.insert((name.to_owned(), index), partition.offset);
-        }
-    }
-    Ok(offsets)
 }
 
 async fn commit(client: &KafkaClient, group: &Group, id: &str, resets: &[PartitionReset]) -> anyhow::Result<()> {
@@ -221,7 +133,7 @@ async fn commit(client: &KafkaClient, group: &Group, id: &str, resets: &[Partiti
         .with_group_id(string(id).into())
         .with_generation_id_or_member_epoch(-1)
         .with_topics(topics.collect());
-    let response = client.send(&group.coordinator, OFFSET_COMMIT_VERSION, &request).await?;
+    let response = client.send(&group.coordinator, &request).await?;
     let results = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(|result| (&topic.name, result)));
     let failed: Vec<_> = results.filter(|(_, result)| result.error_code != 0).collect();
     let Some((topic, first)) = failed.first() else { return Ok(()) };

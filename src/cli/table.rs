@@ -5,6 +5,9 @@ use std::io::{ErrorKind, Write};
 
 use serde::Serialize;
 
+/// A longer cell does not widen the other rows.
+const COLUMN_CHARS_MAX: usize = 100;
+
 /// Prints a report as JSON, or as the text that `format` returns. It is no error if a pipe is closed early.
 pub(crate) fn print_report<T: Serialize>(
     report: &T,
@@ -22,11 +25,10 @@ pub(crate) fn print_report<T: Serialize>(
 /// replaced, because clients choose some of the texts.
 pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = 0..header.len();
-    let cell = |row: &Vec<String>, column: usize| {
-        row.get(column).map(|cell| cell.replace(char::is_control, "?")).unwrap_or_default()
-    };
+    let cell =
+        |row: &Vec<String>, column: usize| row.get(column).map(|cell| cell.replace(is_hidden, "?")).unwrap_or_default();
     let width = |column: usize| {
-        let cells = rows.iter().map(|row| cell(row, column).chars().count());
+        let cells = rows.iter().map(|row| cell(row, column).chars().count().min(COLUMN_CHARS_MAX));
         cells.chain([header[column].chars().count()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = columns.clone().map(width).collect();
@@ -45,6 +47,18 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let first = line(header.iter().map(|name| (*name).to_owned()).collect());
     let rest = rows.iter().map(|row| line(columns.clone().map(|column| cell(row, column)).collect()));
     first + &rest.collect::<String>()
+}
+
+/// Control characters, and those that change the direction of the text after them.
+pub(crate) fn is_hidden(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// For a name that a client has chosen. JSON has the exact name.
+pub(crate) fn shortened(name: &str) -> String {
+    let mut chars = name.chars();
+    let start: String = chars.by_ref().take(COLUMN_CHARS_MAX - 1).collect();
+    start.replace(is_hidden, "?") + chars.next().map_or("", |_| "…")
 }
 
 /// `-` for `None`.

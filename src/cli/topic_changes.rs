@@ -12,17 +12,11 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use crate::api::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
-use crate::cli::kafka_client::{
-    ALTER_CONFIGS_VERSION, DELETE, KafkaClient, REQUEST_TIMEOUT_MS, SET, TOPIC_RESOURCE, check_error, string,
-};
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::kafka_client::{DELETE, NO_RESULT, REQUEST_TIMEOUT_MS, SET, TOPIC_RESOURCE, check_error, string};
 use crate::cli::table::print_report;
-use crate::config::{AlterTopicArgs, ChangeArgs, CreateTopicArgs, HostPort};
+use crate::config::{AlterTopicArgs, ChangeArgs, CreateTopicArgs};
 use crate::protocol::ErrorCode;
-
-const CREATE_TOPICS_VERSION: i16 = 7;
-const CREATE_PARTITIONS_VERSION: i16 = 3;
-const DELETE_TOPICS_VERSION: i16 = 5;
-const NO_RESULT: &str = "the broker returned no result";
 
 #[derive(Serialize)]
 struct TopicChange<'a> {
@@ -45,16 +39,9 @@ impl TopicChange<'_> {
     }
 }
 
-/// Every broker accepts every change of a topic.
-async fn any_broker(args: &ChangeArgs) -> anyhow::Result<(KafkaClient, HostPort)> {
-    let client = KafkaClient::new(&args.bootstrap, &args.security)?;
-    let (address, _) = client.metadata(&[]).await?;
-    Ok((client, address))
-}
-
 pub(super) async fn create(create: &CreateTopicArgs) -> anyhow::Result<()> {
     let CreateTopicArgs { name, args, .. } = create;
-    let (client, address) = any_broker(args).await?;
+    let broker = AnyBroker::connect(args).await?;
     let configs = create.configs.iter();
     let configs =
         configs.map(|(k, v)| CreatableTopicConfig::default().with_name(string(k)).with_value(Some(string(v))));
@@ -64,7 +51,7 @@ pub(super) async fn create(create: &CreateTopicArgs) -> anyhow::Result<()> {
         .with_replication_factor(create.replication_factor.unwrap_or(-1))
         .with_configs(configs.collect());
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(REQUEST_TIMEOUT_MS);
-    let result = client.send(&address, CREATE_TOPICS_VERSION, &request).await?.topics.pop().context(NO_RESULT)?;
+    let result = broker.send(&request).await?.topics.pop().context(NO_RESULT)?;
     if create.if_not_exists && result.error_code == ErrorCode::TopicAlreadyExists.code() {
         return TopicChange::new(name, false).print(args, "exists already");
     }
@@ -81,12 +68,12 @@ pub(super) async fn create(create: &CreateTopicArgs) -> anyhow::Result<()> {
 
 pub(super) async fn alter(alter: &AlterTopicArgs) -> anyhow::Result<()> {
     let AlterTopicArgs { name, partitions, args, .. } = alter;
-    let (client, address) = any_broker(args).await?;
+    let broker = AnyBroker::connect(args).await?;
     // Both requests are validated first, so that an invalid command changes nothing.
     for validate_only in [true, false] {
         if !alter.configs.is_empty() || !alter.deleted_configs.is_empty() {
             let request = alter_configs_request(alter).with_validate_only(validate_only);
-            let mut response = client.send(&address, ALTER_CONFIGS_VERSION, &request).await?;
+            let mut response = broker.send(&request).await?;
             let result = response.responses.pop().context(NO_RESULT)?;
             check_error(result.error_code, result.error_message.as_deref())
                 .with_context(|| format!("cannot change the configs of topic {name:?}"))?;
@@ -97,7 +84,7 @@ pub(super) async fn alter(alter: &AlterTopicArgs) -> anyhow::Result<()> {
                 .with_topics(vec![topic.with_count(count).with_assignments(None)])
                 .with_timeout_ms(REQUEST_TIMEOUT_MS)
                 .with_validate_only(validate_only);
-            let mut response = client.send(&address, CREATE_PARTITIONS_VERSION, &request).await?;
+            let mut response = broker.send(&request).await?;
             let result = response.results.pop().context(NO_RESULT)?;
             check_error(result.error_code, result.error_message.as_deref())
                 .with_context(|| format!("cannot add partitions to topic {name:?}"))?;
@@ -120,10 +107,10 @@ fn alter_configs_request(alter: &AlterTopicArgs) -> IncrementalAlterConfigsReque
 }
 
 pub(super) async fn delete(name: &str, if_exists: bool, args: &ChangeArgs) -> anyhow::Result<()> {
-    let (client, address) = any_broker(args).await?;
+    let broker = AnyBroker::connect(args).await?;
     let request = DeleteTopicsRequest::default().with_topic_names(vec![string(name).into()]);
     let request = request.with_timeout_ms(REQUEST_TIMEOUT_MS);
-    let result = client.send(&address, DELETE_TOPICS_VERSION, &request).await?.responses.pop().context(NO_RESULT)?;
+    let result = broker.send(&request).await?.responses.pop().context(NO_RESULT)?;
     if if_exists && result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
         return TopicChange::new(name, false).print(args, "does not exist");
     }
@@ -158,12 +145,12 @@ async fn send_action(
     action: DeletedTopicAction,
     args: &ChangeArgs,
 ) -> anyhow::Result<DeletableTopicResult> {
-    let (client, address) = any_broker(args).await?;
+    let broker = AnyBroker::connect(args).await?;
     let field =
         serde_json::to_vec(&DeletedTopicRequest { name: name.to_owned(), id: id.map(|id| id.to_string()), action })?;
     let request = DeleteTopicsRequest::default()
         .with_timeout_ms(REQUEST_TIMEOUT_MS)
         .with_unknown_tagged_field(DELETED_TOPIC_TAG, field.into());
-    let result = client.send(&address, DELETE_TOPICS_VERSION, &request).await?.responses.pop();
-    result.with_context(|| format!("{address} has a release that keeps no deleted topics"))
+    let result = broker.send(&request).await?.responses.pop();
+    result.with_context(|| format!("{} has a release that keeps no deleted topics", broker.address()))
 }

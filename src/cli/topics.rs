@@ -3,15 +3,15 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context;
-use serde_json::json;
+use clap::Subcommand;
 
-use crate::cli::audit::{any_live_broker, read_root_state};
-use crate::cli::snapshot::{check_available, read_cluster};
+use crate::cli::report_client::{check_available, read_report};
 use crate::cli::table::{bytes, optional, print_report, table};
 use crate::cli::topic_changes;
 use crate::config::{ClusterArgs, ReportArgs, TopicsCommand};
 use crate::metadata::Configs;
-use crate::status::{PartitionStatus, TopicList, TopicReport, topic_list, topic_report};
+use crate::reports::{DeletedTopics, ReportRequest};
+use crate::status::{PartitionStatus, TopicList, TopicReport};
 use crate::types::Timestamp;
 
 pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
@@ -30,41 +30,39 @@ pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
 }
 
 async fn list(with_internal: bool, args: &ReportArgs) -> anyhow::Result<()> {
-    let mut list = topic_list(&read_cluster(&args.cluster).await?, false).await;
+    let mut list: TopicList = read_report(&args.cluster, ReportRequest::Topics).await?;
     list.topics.retain(|topic| with_internal || !topic.internal);
     print_report(&list, args.json, format_list)?;
     check_available(&list.unavailable_shards)
 }
 
 async fn list_deleted(args: &ReportArgs) -> anyhow::Result<()> {
-    let (client, broker) = any_live_broker(&args.cluster).await?;
-    let root = read_root_state(&client, &[broker]).await?;
+    let list: DeletedTopics = read_report(&args.cluster, ReportRequest::DeletedTopics).await?;
     let time = |ms: Timestamp| {
         humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.max(0) as u64)).to_string()
     };
-    let (mut topics, mut rows) = (Vec::new(), Vec::new());
-    for (topic, deletion) in root.retained_topics() {
-        let (id, partitions) = (topic.id.to_string(), topic.placement.len());
-        topics.push(json!({
-            "topic": topic.name,
-            "id": id,
-            "partitions": partitions,
-            "deleted_ms": deletion.time,
-            "kept_until_ms": deletion.purge_time,
-        }));
-        rows.push(vec![topic.name.clone(), id, partitions.to_string(), time(deletion.time), time(deletion.purge_time)]);
-    }
+    let rows = list.topics.iter().map(|topic| {
+        vec![
+            topic.topic.clone(),
+            topic.id.clone(),
+            topic.partitions.to_string(),
+            time(topic.deleted_ms),
+            time(topic.kept_until_ms),
+        ]
+    });
     let header = ["TOPIC", "ID", "PARTITIONS", "DELETED", "KEPT UNTIL"];
-    print_report(&json!({ "topics": topics }), args.json, |_| table(&header, &rows))
+    print_report(&list, args.json, |_| table(&header, &rows.collect::<Vec<_>>()))
 }
 
 /// Runs `milepost topics describe NAME`.
 pub async fn describe(name: &str, cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
-    let snapshot = read_cluster(&cluster).await?;
-    let topic = snapshot.root.topic_by_name(name).with_context(|| format!("topic {name:?} does not exist"))?;
-    let report = topic_report(&snapshot, topic).await;
+    let hint = TopicsCommand::has_subcommand(name).then(|| format!(" (did you mean `milepost topics {name}`?)"));
+    let hint = hint.unwrap_or_default();
+    let reading = read_report(&cluster, ReportRequest::Topic { name: name.to_owned() });
+    let found: Option<(TopicReport, usize)> = reading.await.with_context(|| format!("topic {name:?}{hint}"))?;
+    let (report, live_partitions) = found.with_context(|| format!("topic {name:?} does not exist{hint}"))?;
     print_report(&report, json, format_tables)?;
-    let live = report.partitions.iter().take(topic.live_placement().len());
+    let live = report.partitions.iter().take(live_partitions);
     check_available(&live.filter(|partition| partition.status.is_none()).map(|partition| partition.shard).collect())
 }
 
@@ -112,13 +110,16 @@ fn format_tables(topic: &TopicReport) -> String {
     });
     let configs =
         if topic.configs.is_empty() { String::new() } else { format!("configs {}\n", format_configs(&topic.configs)) };
+    let zones = table(&["ZONE", "GETS (ALL TOPICS)", "FETCHED"], &zones.collect::<Vec<_>>());
+    let all_topics = format!("\n{zones}\nall topics at the last garbage collection: {store}\n");
     format!(
-        "topic {}  id {}  {} pointers  {}\n{configs}\n{}\n{}\nall topics at the last garbage collection: {store}\n",
+        "topic {}  id {}  {} pointers  {}\n{configs}\n{}{}",
         topic.topic,
         topic.id,
         topic.pointers,
         bytes(topic.bytes),
         table(&header, &rows.collect::<Vec<_>>()),
-        table(&["ZONE", "GETS (ALL TOPICS)", "FETCHED"], &zones.collect::<Vec<_>>()),
+        // Empty without a permission on the cluster.
+        if topic.zones.is_empty() { "" } else { &all_topics },
     )
 }

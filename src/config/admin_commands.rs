@@ -2,42 +2,64 @@
 
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Arg, ArgGroup, Args, Subcommand};
 
+use super::command_values::{broker_address, key_and_value, name, path, point_in_time, sasl_mechanism};
 use super::{ClusterArgs, HostPort};
 use crate::security::SaslMechanism;
-use crate::types::Timestamp;
+use crate::types::{Timestamp, input};
+
+/// The id of the flag `--command-config`.
+pub(crate) const COMMAND_CONFIG: &str = "command_config";
+pub(crate) const COMMAND_CONFIG_VARIABLE: &str = "MILEPOST_COMMAND_CONFIG";
 
 /// TLS and SASL for a listener for clients.
 #[derive(Debug, Clone, Default, Args)]
+#[command(arg = command_config_flag())]
+#[command(group = ArgGroup::new("with_tls").args(["client_tls_ca", COMMAND_CONFIG]).multiple(true))]
+#[command(group = ArgGroup::new("with_sasl").args(["sasl_mechanism", COMMAND_CONFIG]).multiple(true))]
 pub struct ClientSecurityArgs {
     /// Use TLS for --bootstrap, and trust the CAs in this PEM file
     #[arg(long, env = "MILEPOST_CLIENT_TLS_CA", value_name = "FILE")]
+    #[arg(value_parser = path())]
     pub client_tls_ca: Option<PathBuf>,
     /// PEM file with a client certificate for --bootstrap
-    #[arg(long, env = "MILEPOST_CLIENT_TLS_CERTIFICATE", value_name = "FILE", requires = "client_tls_ca")]
+    #[arg(long, env = "MILEPOST_CLIENT_TLS_CERTIFICATE", value_name = "FILE", requires = "with_tls")]
+    #[arg(value_parser = path())]
     pub client_tls_certificate: Option<PathBuf>,
     /// PEM file with its private key [default: the file of the certificate]
     #[arg(long, env = "MILEPOST_CLIENT_TLS_KEY", value_name = "FILE", requires = "client_tls_certificate")]
+    #[arg(value_parser = path())]
     pub client_tls_key: Option<PathBuf>,
     /// Use SASL for --bootstrap: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER
-    #[arg(long, env = "MILEPOST_SASL_MECHANISM", value_name = "NAME")]
+    #[arg(long, env = "MILEPOST_SASL_MECHANISM", value_name = "NAME", value_parser = sasl_mechanism)]
     pub sasl_mechanism: Option<SaslMechanism>,
     /// User for SASL. Not needed for OAUTHBEARER
-    #[arg(long, env = "MILEPOST_SASL_USERNAME", value_name = "USER", requires = "sasl_mechanism")]
+    #[arg(long, env = "MILEPOST_SASL_USERNAME", value_name = "USER", requires = "with_sasl")]
     pub sasl_username: Option<String>,
     /// File with the password, or with the token for OAUTHBEARER [default: the variable MILEPOST_SASL_PASSWORD]
-    #[arg(long, env = "MILEPOST_SASL_PASSWORD_FILE", value_name = "FILE", requires = "sasl_mechanism")]
+    #[arg(long, env = "MILEPOST_SASL_PASSWORD_FILE", value_name = "FILE", requires = "with_sasl")]
+    #[arg(value_parser = path())]
     pub sasl_password_file: Option<PathBuf>,
+}
+
+/// Not a field of [`ClientSecurityArgs`], which programs may build with a struct literal.
+fn command_config_flag() -> Arg {
+    Arg::new(COMMAND_CONFIG)
+        .long("command-config")
+        .env(COMMAND_CONFIG_VARIABLE)
+        .value_name("FILE")
+        .value_parser(path())
+        .help("File with the properties of a Kafka client: bootstrap.servers, security.protocol, sasl.* and ssl.*")
 }
 
 /// Arguments of the commands that change something. They use only Kafka's protocol, so ACLs apply.
 #[derive(Debug, Clone, Args)]
 pub struct ChangeArgs {
-    /// Addresses of brokers for clients, separated by commas [default: MILEPOST_BOOTSTRAP, or 127.0.0.1:9092]
-    #[arg(long, value_delimiter = ',')]
+    /// Addresses of brokers for clients, separated by commas [default: MILEPOST_BOOTSTRAP, --command-config, or 127.0.0.1:9092]
+    #[arg(long, alias = "bootstrap-server", value_delimiter = ',', value_parser = broker_address)]
     pub bootstrap: Vec<HostPort>,
     #[command(flatten)]
     pub security: ClientSecurityArgs,
@@ -66,7 +88,7 @@ pub struct CreateTopicArgs {
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     pub replication_factor: Option<i16>,
     /// A topic config, such as retention.ms=86400000. May be repeated
-    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_config)]
+    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub configs: Vec<(String, String)>,
     /// Succeed if the topic exists, and leave it unchanged
     #[arg(long)]
@@ -83,10 +105,10 @@ pub struct AlterTopicArgs {
     #[arg(long, group = "change", value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
     /// Set a topic config. May be repeated
-    #[arg(long = "config", group = "change", value_name = "KEY=VALUE", value_parser = parse_config)]
+    #[arg(long = "config", group = "change", value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub configs: Vec<(String, String)>,
     /// Return a topic config to its default. May be repeated
-    #[arg(long = "delete-config", group = "change", value_name = "KEY")]
+    #[arg(long = "delete-config", group = "change", value_name = "KEY", value_parser = name)]
     pub deleted_configs: Vec<String>,
     #[command(flatten)]
     pub args: ChangeArgs,
@@ -123,7 +145,7 @@ pub struct ResetArgs {
     /// To this offset, or to the nearest one that the partition has
     #[arg(long, group = "target", value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     pub to_offset: Option<i64>,
-    /// To the first record at or after a time in UTC (2026-03-01T08:00:00Z), or a duration before now (90min)
+    /// To the first record at or after a time (2026-03-01T08:00:00Z), a date, or a duration before now (90min)
     #[arg(long, group = "target", value_name = "TIME")]
     pub to_time: Option<PointInTime>,
     /// Commit the new offsets
@@ -146,11 +168,15 @@ impl FromStr for TopicSelection {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some((topic, list)) = text.split_once(':') else {
-            return Ok(TopicSelection { topic: text.to_owned(), partitions: None });
+            return Ok(TopicSelection { topic: name(text)?, partitions: None });
         };
         let partitions =
-            list.split(',').map(|index| index.parse().map_err(|_| format!("'{index}' is not a partition")));
-        Ok(TopicSelection { topic: topic.to_owned(), partitions: Some(partitions.collect::<Result<_, _>>()?) })
+            input::items(list, ',').map(|index| index.parse().map_err(|_| format!("'{index}' is not a partition")));
+        let partitions: Vec<i32> = partitions.collect::<Result<_, _>>()?;
+        if partitions.is_empty() {
+            return Err("expected partitions after the colon, as in orders:0,3".to_owned());
+        }
+        Ok(TopicSelection { topic: name(topic)?, partitions: Some(partitions) })
     }
 }
 
@@ -174,21 +200,8 @@ impl FromStr for PointInTime {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, &'static str> {
-        // After fractions of a second, humantime would ignore an offset.
-        let has_offset = text.contains('+') && !text.ends_with("+00:00");
-        if !has_offset && let Ok(time) = humantime::parse_rfc3339_weak(text) {
-            return Ok(PointInTime::At(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)));
-        }
-        let duration = humantime::parse_duration(text);
-        duration
-            .map(PointInTime::BeforeNow)
-            .map_err(|_| "expected a time in UTC (2026-03-01T08:00:00Z) or a duration (90min)")
+        point_in_time(text)
     }
-}
-
-fn parse_config(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("expected KEY=VALUE")?;
-    Ok((key.to_owned(), value.to_owned()))
 }
 
 #[cfg(test)]
@@ -200,14 +213,14 @@ mod tests {
         let at = |text: &str| text.parse::<PointInTime>().map(|time| time.timestamp(100_000)).ok();
         assert_eq!(at("1970-01-01T00:00:01.5Z"), Some(1500));
         assert_eq!([at("30s"), at("1h"), at("500000000000y")], [Some(70_000), Some(0), Some(0)]);
-        assert_eq!([at("1500"), at("2026-03-01T08:00:00+02:00"), at("yesterday")], [None; 3]);
-        assert_eq!([at("2026-03-01T08:00:00.000+02:00"), at("2026-03-01T08:00:00.000-02:00")], [None; 2]);
+        assert_eq!([at("1500"), at("30M"), at("yesterday")], [None; 3]);
+        assert_eq!([at("1970-01-01T02:00:00.001+02:00"), at("1969-12-31T22:00:00.001-02:00")], [Some(1); 2]);
     }
 
     #[test]
     fn a_topic_may_have_a_list_of_partitions() {
         let partitions = |text: &str| text.parse::<TopicSelection>().map(|selection| selection.partitions);
-        assert_eq!((partitions("a"), partitions("a:0,3")), (Ok(None), Ok(Some(vec![0, 3]))));
+        assert_eq!((partitions("a"), partitions("a:0, 3,")), (Ok(None), Ok(Some(vec![0, 3]))));
         assert!(partitions("a:").is_err() && partitions("a:0-3").is_err());
     }
 }

@@ -1,7 +1,10 @@
+use std::marker::PhantomData;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Subcommand};
 
+use super::command_values::{broker_address, path};
+use super::parse::FlagParser;
 use super::{
     ChangeArgs, ClientSecurityArgs, ConfigError, CostArgs, GroupsCommand, HostPort, InternalTls, InternalTlsMode,
     ReportArgs, ServeArgs, StoreUrl, TopicsCommand,
@@ -9,8 +12,8 @@ use super::{
 use crate::types::BrokerId;
 
 /// A Kafka-protocol broker that keeps record bytes in object storage and replicates only pointers
-#[derive(Debug, Parser)]
-#[command(name = "milepost", version = super::version_and_commit(), propagate_version = true)]
+#[derive(Debug, Args)]
+#[command(version = super::version_and_commit(), propagate_version = true)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: CliCommand,
@@ -36,10 +39,10 @@ pub enum CliCommand {
     },
     /// Show the problems of the cluster, and whether a zone may fail. Exits with 1 unless the cluster is healthy
     Health(ReportArgs),
-    /// List, describe, create, alter and delete topics
+    /// List, describe, create, alter, trim and delete topics
     #[command(subcommand)]
     Topics(TopicsCommand),
-    /// Show the lag of groups, and reset their offsets
+    /// Show the lag of groups, reset their offsets, and delete them
     #[command(subcommand)]
     Groups(GroupsCommand),
     /// The same as `topics describe`
@@ -51,7 +54,7 @@ pub enum CliCommand {
         #[arg(long)]
         json: bool,
     },
-    /// List brokers, and prepare them for maintenance
+    /// List brokers, prepare them for maintenance, and remove them
     #[command(subcommand)]
     Brokers(BrokersCommand),
     /// Raise the format level after all brokers were upgraded. Older releases can then no longer start
@@ -85,7 +88,7 @@ pub enum CliCommand {
     /// Create certificates for TLS between brokers
     #[command(subcommand)]
     Certificate(CertificateCommand),
-    /// Check, show and document the settings of brokers
+    /// Check, show and document the settings of brokers, and change their dynamic configs
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Print the script with which a shell completes commands and flags
@@ -105,7 +108,8 @@ pub enum ConfigCommand {
         #[command(flatten, next_help_heading = "Settings")]
         args: Box<ServeArgs>,
     },
-    /// Print the value and source of every setting; with --bootstrap or --internal, compare the running brokers
+    /// Print the value and source of every setting; with --bootstrap, --command-config or --internal, compare the
+    /// running brokers
     Show {
         /// Print JSON instead of a table
         #[arg(long)]
@@ -132,25 +136,28 @@ pub enum ReferenceFormat {
 /// How a command reaches the brokers. The certificate has the same environment variables as that of a broker.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ClusterArgs {
-    /// Addresses of brokers for clients, separated by commas [default: MILEPOST_BOOTSTRAP, or 127.0.0.1:9092]
-    #[arg(long, value_delimiter = ',')]
+    /// Addresses of brokers for clients, separated by commas [default: MILEPOST_BOOTSTRAP, --command-config, or 127.0.0.1:9092]
+    #[arg(long, alias = "bootstrap-server", value_delimiter = ',', value_parser = broker_address)]
     pub bootstrap: Vec<HostPort>,
     /// Addresses of brokers for other brokers (internal_listen), separated by commas, instead of --bootstrap. Needs a
     /// certificate
-    #[arg(long, conflicts_with = "bootstrap", value_delimiter = ',')]
+    #[arg(long, conflicts_with = "bootstrap", value_delimiter = ',', value_parser = broker_address)]
     pub internal: Vec<HostPort>,
     /// TLS for the internal port of the brokers, as their setting `internal_tls` [default: require if there is a
     /// certificate, otherwise off]
-    #[arg(long, env = "MILEPOST_INTERNAL_TLS")]
+    #[arg(long, env = "MILEPOST_INTERNAL_TLS", value_parser = FlagParser::<InternalTlsMode>(PhantomData))]
     pub tls: Option<InternalTlsMode>,
     /// PEM file with the certificate of a reader (see `milepost certificate`) or of a broker
     #[arg(long, env = "MILEPOST_INTERNAL_TLS_CERTIFICATE")]
+    #[arg(value_parser = path())]
     pub tls_certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate
     #[arg(long, env = "MILEPOST_INTERNAL_TLS_KEY")]
+    #[arg(value_parser = path())]
     pub tls_key: Option<PathBuf>,
     /// PEM file with the certificate of the CA that signs those of the brokers
     #[arg(long, env = "MILEPOST_INTERNAL_TLS_CA")]
+    #[arg(value_parser = path())]
     pub tls_ca: Option<PathBuf>,
     #[command(flatten)]
     pub security: ClientSecurityArgs,
@@ -202,7 +209,7 @@ pub enum CertificateCommand {
         #[arg(long, default_value_t = CERTIFICATE_DAYS)]
         days: u16,
     },
-    /// Create a certificate for commands that only read, such as cluster, topics list, groups list and audit
+    /// Create a certificate for audit, and for reports over the internal port
     Reader {
         /// Directory with the files of the CA
         dir: PathBuf,

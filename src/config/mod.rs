@@ -9,9 +9,12 @@
 //!   (`MILEPOST_SERVICE_HOST`) are ignored.
 //! - **Never**: starts components, listens on sockets, or derives defaults from other brokers.
 
+pub(crate) mod access_args;
 mod admin_commands;
 mod check;
 mod cli;
+pub(crate) mod command_line;
+pub(crate) mod command_values;
 mod cost_args;
 mod effective;
 mod internal_tls;
@@ -19,9 +22,11 @@ mod listener_values;
 mod listeners;
 mod log_filter;
 mod machine;
+pub(crate) mod maintenance_args;
 mod memory;
 mod parse;
 mod prices;
+pub(crate) mod record_args;
 mod reference;
 mod restore_args;
 mod settings;
@@ -47,6 +52,7 @@ pub use admin_commands::{
     AlterTopicArgs, ChangeArgs, ClientSecurityArgs, CreateTopicArgs, GroupsCommand, PointInTime, ReportArgs, ResetArgs,
     TopicSelection,
 };
+pub(crate) use admin_commands::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE};
 pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
 pub use cli::{ConfigCommand, ReferenceFormat};
 pub use cost_args::{CostArgs, PlannedArgs};

@@ -13,7 +13,7 @@ pub struct RestoreArgs {
     /// Fence the cluster, and restore it. Its brokers then need empty data directories
     #[arg(long)]
     pub(crate) execute: bool,
-    /// Give up all that was written after this time: in UTC (2026-03-01T08:00:00Z), or before now (90min)
+    /// Give up all that was written after a time (2026-03-01T08:00:00Z), or a duration before now (90min)
     #[arg(long)]
     pub(crate) to: Option<PointInTime>,
     /// Restore although the cluster still has a controller

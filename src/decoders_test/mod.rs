@@ -3,6 +3,7 @@
 
 mod archive;
 mod client_bytes;
+mod commands;
 mod extents;
 mod internal_bytes;
 mod journal;

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::scram::{is_equal, random_bytes};
+use crate::scram_store::kafka_salt;
 use crate::{ScramCredential, ScramMechanism};
 
 /// One exchange.
@@ -28,6 +29,13 @@ impl ScramClient {
     fn with_nonce(mechanism: ScramMechanism, user: &str, nonce: String) -> ScramClient {
         let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
         ScramClient { mechanism, nonce, bare }
+    }
+
+    /// A new salt and the salted password, for AlterUserScramCredentials. Takes milliseconds.
+    #[doc(hidden)]
+    pub fn salt_password(mechanism: ScramMechanism, password: &str, iterations: u32) -> (Vec<u8>, Vec<u8>) {
+        let salt = kafka_salt(random_bytes());
+        (salt.clone(), mechanism.salted_password(password.as_bytes(), &salt, iterations))
     }
 
     pub fn first_message(&self) -> Vec<u8> {

@@ -1,12 +1,12 @@
 //! The report on brokers, zones and shards.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::metadata::BrokerRegistration;
 use crate::status::ClusterSnapshot;
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, NodeId, ROOT_SHARD, ShardId};
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ClusterReport {
     pub cluster: String,
     pub format_level: FormatLevel,
@@ -16,7 +16,7 @@ pub struct ClusterReport {
     pub shards: Vec<ShardReport>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrokerReport {
     pub broker: BrokerId,
     pub zone: String,
@@ -36,7 +36,7 @@ pub struct BrokerReport {
     pub store_get_bytes: u64,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ZoneReport {
     pub zone: String,
     pub brokers: usize,
@@ -47,7 +47,7 @@ pub struct ZoneReport {
     pub store_get_bytes: u64,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ShardReport {
     /// 0 is the root shard.
     pub shard: ShardId,
@@ -62,7 +62,7 @@ pub struct ShardReport {
     pub moving: bool,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReplicaReport {
     /// `None` for a node that no longer belongs to a broker.
     pub broker: Option<BrokerId>,

@@ -67,6 +67,10 @@ pub fn misaligned_clients(reports: &CostReports) -> Vec<MisalignedClient> {
 
 /// The cost between two reports of each broker. A broker without an earlier report is measured since its start.
 pub fn cluster_cost(snapshot: &ClusterSnapshot, earlier: &CostReports, reports: &CostReports) -> ClusterCost {
+    cost_of_brokers(&snapshot.live_brokers(), earlier, reports)
+}
+
+pub(crate) fn cost_of_brokers(live: &[BrokerId], earlier: &CostReports, reports: &CostReports) -> ClusterCost {
     let mut topics: BTreeMap<String, TopicCost> = BTreeMap::new();
     let mut seconds: f64 = 0.0;
     for (broker, report) in reports {
@@ -86,10 +90,9 @@ pub fn cluster_cost(snapshot: &ClusterSnapshot, earlier: &CostReports, reports: 
     }
     let mut topics: Vec<TopicCost> = topics.into_iter().map(|(topic, cost)| TopicCost { topic, ..cost }).collect();
     topics.sort_by(|a, b| b.dollars_per_month.total().total_cmp(&a.dollars_per_month.total()));
-    let missing = snapshot.root.brokers().filter(|broker| broker.alive && !reports.contains_key(&broker.id));
     ClusterCost {
         seconds,
-        missing_brokers: missing.map(|broker| broker.id).collect(),
+        missing_brokers: live.iter().copied().filter(|broker| !reports.contains_key(broker)).collect(),
         dollars_per_month: topics.iter().fold(0.0, |sum, topic| sum + topic.dollars_per_month.total()),
         plan_dollars_per_month: reports.values().find_map(|report| report.plan_dollars_per_month),
         topics,

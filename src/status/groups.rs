@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::join_all;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::coordinator::coordinator_partition;
 use crate::metadata::{CONSUMER_OFFSETS, RootState};
@@ -24,7 +24,7 @@ const OFFSETS_MAX: usize = 1_000_000;
 const OFFSETS_PER_GROUP: usize = 4;
 const SHARE_GROUP_TYPE: &str = "share";
 
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct GroupList {
     /// Ordered by id.
     pub groups: Vec<GroupReport>,
@@ -34,7 +34,7 @@ pub struct GroupList {
     pub truncated: bool,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GroupReport {
     pub group: String,
     /// `classic`, `consumer` or `share`.
@@ -57,7 +57,7 @@ pub struct GroupReport {
     pub topics: Vec<TopicLag>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MemberReport {
     pub member: String,
     pub instance_id: Option<String>,
@@ -68,7 +68,7 @@ pub struct MemberReport {
     pub assignment: BTreeMap<String, Vec<i32>>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TopicLag {
     pub topic: String,
     /// The sum for the partitions with a committed offset; a negative lag counts as 0. `None` if there is no such
@@ -80,7 +80,7 @@ pub struct TopicLag {
     pub partitions: Vec<PartitionLag>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PartitionLag {
     pub partition: i32,
     /// For a share group, the offset below which all records are acknowledged.
@@ -223,10 +223,9 @@ fn build_report(
     });
     let mut topics: Vec<TopicLag> = topics.collect();
     topics.sort_unstable_by(|a, b| a.topic.cmp(&b.topic));
-    let has_offsets = |topic: &&TopicLag| topic.partitions.iter().any(|partition| partition.committed_offset.is_some());
-    GroupReport {
-        lag: total(topics.iter().filter(has_offsets).map(|topic| topic.lag)),
-        lag_seconds: topics.iter().filter_map(|topic| topic.lag_seconds).reduce(f64::max),
+    let mut report = GroupReport {
+        lag: None,
+        lag_seconds: None,
         group: group.id,
         group_type: group.group_type,
         protocol_type: group.protocol_type,
@@ -235,6 +234,17 @@ fn build_report(
         member_count: group.member_count,
         members: None,
         topics,
+    };
+    report.sum_lag();
+    report
+}
+
+impl GroupReport {
+    /// Sets the lag of the group from that of its topics.
+    pub(super) fn sum_lag(&mut self) {
+        let has_offsets = |topic: &&TopicLag| topic.partitions.iter().any(|lag| lag.committed_offset.is_some());
+        self.lag = total(self.topics.iter().filter(has_offsets).map(|topic| topic.lag));
+        self.lag_seconds = self.topics.iter().filter_map(|topic| topic.lag_seconds).reduce(f64::max);
     }
 }
 

@@ -28,6 +28,7 @@ mod shard_groups;
 mod snapshot;
 mod topic;
 mod topic_list;
+mod visible;
 pub(crate) mod zone_loss;
 
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use serde::de::DeserializeOwned;
 
 pub use broker_status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage, handle_broker_status};
 pub use cluster::{BrokerReport, ClusterReport, ReplicaReport, ShardReport, ZoneReport, cluster_report};
+pub(crate) use cost::cost_of_brokers;
 pub use cost::{ClusterCost, CostReports, TopicCost, cluster_cost, cost_reports, misaligned_clients};
 pub use groups::{GroupList, GroupReport, MemberReport, PartitionLag, TopicLag, group_list, group_report};
 pub use settings::{SettingReport, SettingValue, SettingsReport, settings_report};

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::config::{EffectiveSetting, SettingSource, is_per_broker};
 use crate::rpc;
 use crate::status::ClusterSnapshot;
 use crate::types::BrokerId;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsReport {
     /// The brokers that are compared.
     pub brokers: Vec<BrokerId>,
@@ -21,7 +21,7 @@ pub struct SettingsReport {
     pub settings: Vec<SettingReport>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingReport {
     pub name: String,
     /// Brokers have different values, and this is not normal as for ids, addresses and paths. Sources do not count.
@@ -30,7 +30,7 @@ pub struct SettingReport {
     pub values: Vec<SettingValue>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingValue {
     /// Without secrets. `None` if the setting has no value.
     pub value: Option<String>,

@@ -55,9 +55,19 @@ impl StatusClient {
         kind: u8,
         body: Bytes,
     ) -> Result<T, StatusError> {
+        self.call_within(to, kind, body, BROKER_STATUS_TIMEOUT).await
+    }
+
+    async fn call_within<T: DeserializeOwned>(
+        &self,
+        to: &BrokerRegistration,
+        kind: u8,
+        body: Bytes,
+        status_timeout: Duration,
+    ) -> Result<T, StatusError> {
         let response = match self {
             StatusClient::Broker(cluster) if kind == rpc::BROKER_STATUS => {
-                cluster.node().call(to.node, kind, body, BROKER_STATUS_TIMEOUT).await
+                cluster.node().call(to.node, kind, body, status_timeout).await
             }
             StatusClient::Broker(cluster) => cluster.node().call_bulk(to.node, kind, body, RESPONSE_TIMEOUT).await,
             StatusClient::Command(client) => client.call(&to.internal_address, kind, body, RESPONSE_TIMEOUT).await,
@@ -79,8 +89,13 @@ pub struct ClusterSnapshot {
 impl ClusterSnapshot {
     /// Requests the status of all live brokers in parallel.
     pub async fn read(client: StatusClient, root: Arc<RootState>) -> ClusterSnapshot {
+        ClusterSnapshot::read_within(client, root, BROKER_STATUS_TIMEOUT).await
+    }
+
+    async fn read_within(client: StatusClient, root: Arc<RootState>, timeout: Duration) -> ClusterSnapshot {
         let live: Vec<&BrokerRegistration> = root.brokers().filter(|broker| broker.alive).map(Arc::as_ref).collect();
-        let requests: Vec<_> = live.iter().map(|to| client.call(to, rpc::BROKER_STATUS, Bytes::new())).collect();
+        let requests: Vec<_> =
+            live.iter().map(|to| client.call_within(to, rpc::BROKER_STATUS, Bytes::new(), timeout)).collect();
         let responses = join_all(requests).await;
         let mut statuses = BTreeMap::new();
         let mut errors = BTreeMap::new();
@@ -96,6 +111,14 @@ impl ClusterSnapshot {
     /// As [`ClusterSnapshot::read`], inside of a broker. Takes at most one second.
     pub async fn from_broker(cluster: &Cluster) -> ClusterSnapshot {
         ClusterSnapshot::read(StatusClient::Broker(cluster.clone()), cluster.view()).await
+    }
+
+    pub(crate) async fn from_broker_within(cluster: &Cluster, timeout: Duration) -> ClusterSnapshot {
+        ClusterSnapshot::read_within(StatusClient::Broker(cluster.clone()), cluster.view(), timeout).await
+    }
+
+    pub(crate) fn live_brokers(&self) -> Vec<BrokerId> {
+        self.root.brokers().filter(|broker| broker.alive).map(|broker| broker.id).collect()
     }
 
     /// The broker that leads a shard according to its own status. If there are several, the one with the latest term.

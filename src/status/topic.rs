@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::metadata::{Configs, Topic};
 use crate::rpc;
 use crate::status::{ClusterSnapshot, PartitionStatus, StoreUsage};
 use crate::types::{BrokerId, ROOT_SHARD, ShardId};
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TopicReport {
     pub topic: String,
     pub id: String,
@@ -36,7 +36,17 @@ pub struct PartitionReport {
     pub status: Option<PartitionStatus>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+/// The JSON has the field `partition` twice, which derived code rejects.
+impl<'de> Deserialize<'de> for PartitionReport {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = serde_json::Value::deserialize(deserializer)?;
+        let fields = ["partition", "shard", "leader", "replicas"].iter().map(|name| json[name].clone()).collect();
+        let (partition, shard, leader, replicas) = serde_json::from_value(fields).map_err(serde::de::Error::custom)?;
+        Ok(PartitionReport { partition, shard, leader, replicas, status: serde_json::from_value(json).ok() })
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ZoneGets {
     pub zone: String,
     pub store_gets: u64,

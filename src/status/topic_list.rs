@@ -11,14 +11,14 @@ use crate::shard::ShardState;
 use crate::status::{ClusterSnapshot, encode};
 use crate::types::{Offset, ShardId, TopicId};
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TopicList {
     /// Ordered by name.
     pub topics: Vec<TopicSummary>,
     pub unavailable_shards: BTreeSet<ShardId>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TopicSummary {
     pub topic: String,
     pub id: String,

@@ -83,6 +83,7 @@ pub struct AdminService {
     pub(in crate::api) telemetry: Arc<TelemetryCounters>,
     pub(crate) advertised_brokers: Arc<AdvertisedBrokers>,
     pub(crate) repairer: Option<Arc<Repairer>>,
+    pub(crate) reports: Option<Arc<dyn crate::api::ReportSource>>,
     pub(crate) deleted_topic_retention: Duration,
     pub(in crate::api) audit_log: Arc<AuditLog>,
     /// Limits the passwords that are checked at the same time to half of the cores.
@@ -110,6 +111,7 @@ impl AdminService {
             telemetry: Arc::default(),
             advertised_brokers: Arc::default(),
             repairer: None,
+            reports: None,
             deleted_topic_retention: Duration::ZERO,
             audit_log: Arc::default(),
             password_checks: Arc::new(Semaphore::new(password_checks)),

@@ -3,11 +3,10 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use futures::future::join_all;
-use kafka_protocol::messages::DescribeConfigsRequest;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use milepost_raft::{PeerClient, TransportTls};
 
-use crate::cli::kafka_client::{BROKER_RESOURCE, KafkaClient, check_error, listed_brokers, string};
+use crate::cli::broker_configs;
+use crate::cli::kafka_client::{KafkaClient, listed_brokers};
 use crate::config::{ClusterArgs, HostPort};
 use crate::metadata::{RootState, RootStateMachine};
 use crate::replica::{ReplicaStateBytes, read_replica_state};
@@ -20,7 +19,6 @@ use crate::types::{BrokerId, ROOT_SHARD, ShardId, with_causes};
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first page takes longer, because the broker copies the whole state.
 const STATE_PAGE_TIMEOUT: Duration = Duration::from_secs(120);
-const DESCRIBE_CONFIGS_VERSION: i16 = 4;
 
 /// The address of a broker for requests between brokers, and its store.
 pub(crate) struct BrokerEndpoint {
@@ -103,7 +101,7 @@ async fn any_internal_broker(
     addresses: &[HostPort],
     tls: &TransportTls,
 ) -> anyhow::Result<(PeerClient, BrokerEndpoint)> {
-    for address in addresses {
+    for address in addresses.iter().filter(|address| !address.host.is_empty()) {
         let contacting = async {
             let client = PeerClient::discover(&address.to_string(), tls.clone(), CALL_TIMEOUT).await?;
             let endpoint = internal_endpoint(&client, &address.to_string()).await?;
@@ -144,18 +142,8 @@ async fn list_brokers(kafka: &KafkaClient) -> anyhow::Result<(String, Vec<(Broke
 
 /// Reads the internal address and the store of a broker from its configs.
 async fn endpoint(kafka: &KafkaClient, address: &HostPort, broker: BrokerId) -> anyhow::Result<BrokerEndpoint> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(BROKER_RESOURCE)
-        .with_resource_name(string(&broker.to_string()))
-        .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let response = kafka.send(address, DESCRIBE_CONFIGS_VERSION, &request).await?;
-    let result = response.results.first().context("the broker returned no configs")?;
-    check_error(result.error_code, result.error_message.as_deref())?;
-    let value = |name: &str| {
-        let config = result.configs.iter().find(|c| c.name.as_str() == name)?;
-        config.value.as_ref().map(|v| v.to_string())
-    };
+    let configs = broker_configs::describe(kafka, address, Some(broker)).await?;
+    let value = |name: &str| configs.get(name)?.value.as_deref().map(str::to_owned);
     let internal = value("milepost.internal.listener").context("not a Milepost broker")?;
     Ok(BrokerEndpoint { broker, internal_address: internal, store_url: value("milepost.store") })
 }
@@ -169,7 +157,8 @@ pub(crate) async fn read_root_state(client: &PeerClient, brokers: &[BrokerEndpoi
             Err(e) => eprintln!("broker {}: {}", endpoint.broker, with_causes(e.as_ref())),
         }
     }
-    bail!("no broker returned the cluster metadata")
+    let hint = ": this needs the internal port, and if it has TLS, --tls-certificate, --tls-key and --tls-ca";
+    bail!("no broker returned the cluster metadata{}", if client.tls.is_none() { hint } else { "" })
 }
 
 /// The applied index and state of a broker's replica, or `None` if it has none.

@@ -1,0 +1,193 @@
+//! `milepost acls`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, ensure};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use serde_json::{Value, json};
+
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::kafka_client::{check_error, string};
+use crate::cli::table::{print_report, table};
+use crate::config::access_args::{AclArgs, AclsCommand};
+use crate::security::{
+    AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD,
+};
+
+/// In a filter, the code that matches every type, operation or permission.
+const ANY: i8 = 1;
+
+type Acls = BTreeSet<AclBinding>;
+
+pub(crate) async fn run(command: AclsCommand) -> anyhow::Result<()> {
+    let (AclsCommand::List(flags) | AclsCommand::Create(flags) | AclsCommand::Delete { acls: flags, .. }) = &command;
+    let broker = AnyBroker::connect(&flags.args).await?;
+    let acls = match command {
+        AclsCommand::Create(_) => combinations(flags)?,
+        _ => matching(&broker, flags).await.context("cannot read the ACLs")?,
+    };
+    let (changed, result) = match command {
+        AclsCommand::List(_) => (false, ""),
+        AclsCommand::Create(_) => {
+            create(&broker, &acls).await.context("cannot create all ACLs")?;
+            (true, "\nthese ACLs were created\n")
+        }
+        AclsCommand::Delete { .. } if acls.is_empty() => (false, "\nnothing was changed: no ACL matches\n"),
+        AclsCommand::Delete { execute: false, .. } => (false, "\nnothing was changed: --execute deletes these ACLs\n"),
+        AclsCommand::Delete { .. } => {
+            delete(&broker, &acls).await.context("cannot delete all ACLs")?;
+            (true, "\nthese ACLs were deleted\n")
+        }
+    };
+    let rows: Vec<Vec<String>> = acls.iter().map(row).collect();
+    let fields = ["principal", "permission", "operation", "resource_type", "pattern_type", "resource_name", "host"];
+    let acls: Vec<Value> = rows.iter().map(|row| fields.into_iter().zip(row.clone()).collect()).collect();
+    print_report(&json!({ "acls": acls, "changed": changed }), flags.args.json, |_| {
+        table(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "PATTERN", "NAME", "HOST"], &rows) + result
+    })
+}
+
+fn row(acl: &AclBinding) -> Vec<String> {
+    vec![
+        acl.principal.to_string(),
+        format!("{:?}", acl.permission),
+        format!("{:?}", acl.operation),
+        format!("{:?}", acl.resource_type),
+        format!("{:?}", acl.pattern_type),
+        acl.resource_name.clone(),
+        acl.host.clone(),
+    ]
+}
+
+fn resources(flags: &AclArgs) -> Vec<(ResourceType, PatternType, &str)> {
+    let pattern = if flags.prefixed { PatternType::Prefixed } else { PatternType::Literal };
+    let named = [
+        (ResourceType::Topic, &flags.topic),
+        (ResourceType::Group, &flags.group),
+        (ResourceType::TransactionalId, &flags.transactional_id),
+    ];
+    let named =
+        named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, pattern, name.as_str())));
+    named.chain(flags.cluster.then_some((ResourceType::Cluster, PatternType::Literal, CLUSTER_NAME))).collect()
+}
+
+/// Whether any request needs this operation on such a resource.
+fn applies(operation: Operation, resource: ResourceType) -> bool {
+    use ResourceType::{Cluster, Group, Topic, TransactionalId};
+    let resources: &[ResourceType] = match operation {
+        Operation::All | Operation::Describe => return true,
+        Operation::Read => &[Topic, Group],
+        Operation::Write => &[Topic, TransactionalId],
+        Operation::Create | Operation::Alter => &[Topic, Cluster],
+        Operation::Delete | Operation::DescribeConfigs | Operation::AlterConfigs => &[Topic, Group, Cluster],
+        Operation::ClusterAction | Operation::IdempotentWrite => &[Cluster],
+        Operation::TwoPhaseCommit => &[TransactionalId],
+        Operation::CreateTokens | Operation::DescribeTokens => &[],
+    };
+    resources.contains(&resource)
+}
+
+/// An ACL for each user and resource, with each operation that applies to the resource.
+fn combinations(flags: &AclArgs) -> anyhow::Result<Acls> {
+    let operations = flags.operation.concat();
+    let mut acls = Acls::new();
+    for (resource_type, pattern_type, name) in resources(flags) {
+        let is_misplaced = name.contains(WILDCARD) && (name != WILDCARD || flags.prefixed);
+        ensure!(!is_misplaced, "{name:?}: * is a wildcard only alone; for a prefix, use --prefixed and no *");
+        let applying: Vec<_> = operations.iter().filter(|operation| applies(**operation, resource_type)).collect();
+        ensure!(!applying.is_empty(), "none of {operations:?} applies to a {resource_type:?}");
+        for &operation in applying {
+            acls.extend(flags.user.iter().map(|user| AclBinding {
+                resource_type,
+                pattern_type,
+                resource_name: name.to_owned(),
+                principal: Principal::user(user),
+                host: flags.host.as_deref().unwrap_or(WILDCARD).to_owned(),
+                operation,
+                permission: if flags.deny { PermissionType::Deny } else { PermissionType::Allow },
+            }));
+        }
+    }
+    for operation in operations {
+        ensure!(acls.iter().any(|acl| acl.operation == operation), "{operation:?} applies to none of the resources");
+    }
+    Ok(acls)
+}
+
+/// Filters here, because a filter in the request has only one value of each kind.
+async fn matching(broker: &AnyBroker, flags: &AclArgs) -> anyhow::Result<Acls> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let response = broker.send(&request).await?;
+    check_error(response.error_code, response.error_message.as_deref())?;
+    let acls = response.resources.iter().flat_map(|resource| resource.acls.iter().map(|acl| decode(resource, acl)));
+    let mut acls = acls.collect::<Option<Acls>>().context("the broker has ACLs of an unknown kind")?;
+    let (resources, operations) = (resources(flags), flags.operation.concat());
+    acls.retain(|acl| {
+        let has_resource = match resources[..] {
+            [] => !flags.prefixed || acl.pattern_type == PatternType::Prefixed,
+            _ => resources.contains(&(acl.resource_type, acl.pattern_type, &acl.resource_name)),
+        };
+        let is_excluded = if acl.permission == PermissionType::Deny { flags.allow } else { flags.deny };
+        has_resource
+            && !is_excluded
+            && (flags.user.is_empty() || flags.user.iter().any(|user| acl.principal == Principal::user(user)))
+            && (operations.is_empty() || operations.contains(&acl.operation))
+            && flags.host.as_ref().is_none_or(|host| *host == acl.host)
+    });
+    Ok(acls)
+}
+
+fn decode(resource: &DescribeAclsResource, acl: &AclDescription) -> Option<AclBinding> {
+    Some(AclBinding {
+        resource_type: ResourceType::from_code(resource.resource_type)?,
+        pattern_type: PatternType::from_code(resource.pattern_type)?,
+        resource_name: resource.resource_name.to_string(),
+        principal: acl.principal.parse().ok()?,
+        host: acl.host.to_string(),
+        operation: Operation::from_code(acl.operation)?,
+        permission: PermissionType::from_code(acl.permission_type)?,
+    })
+}
+
+async fn create(broker: &AnyBroker, acls: &Acls) -> anyhow::Result<()> {
+    let creations = acls.iter().map(|acl| {
+        AclCreation::default()
+            .with_resource_type(acl.resource_type.code())
+            .with_resource_name(string(&acl.resource_name))
+            .with_resource_pattern_type(acl.pattern_type.code())
+            .with_principal(string(&acl.principal.to_string()))
+            .with_host(string(&acl.host))
+            .with_operation(acl.operation.code())
+            .with_permission_type(acl.permission.code())
+    });
+    let response = broker.send(&CreateAclsRequest::default().with_creations(creations.collect())).await?;
+    response.results.iter().try_for_each(|result| check_error(result.error_code, result.error_message.as_deref()))
+}
+
+async fn delete(broker: &AnyBroker, acls: &Acls) -> anyhow::Result<()> {
+    let filters = acls.iter().map(|acl| {
+        DeleteAclsFilter::default()
+            .with_resource_type_filter(acl.resource_type.code())
+            .with_resource_name_filter(Some(string(&acl.resource_name)))
+            .with_pattern_type_filter(acl.pattern_type.code())
+            .with_principal_filter(Some(string(&acl.principal.to_string())))
+            .with_host_filter(Some(string(&acl.host)))
+            .with_operation(acl.operation.code())
+            .with_permission_type(acl.permission.code())
+    });
+    for result in broker.send(&DeleteAclsRequest::default().with_filters(filters.collect())).await?.filter_results {
+        check_error(result.error_code, result.error_message.as_deref())?;
+        result.matching_acls.iter().try_for_each(|acl| check_error(acl.error_code, acl.error_message.as_deref()))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! `milepost config get`, `set` and `unset`: the dynamic configs of brokers.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, ensure};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as DescribedConfig;
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use serde_json::json;
+
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::kafka_client::{BROKER_RESOURCE, DELETE, KafkaClient, NO_RESULT, SET, check_error, string};
+use crate::cli::table::{optional, print_report, table};
+use crate::config::HostPort;
+use crate::config::maintenance_args::{ConfigScope, DynamicConfigCommand};
+use crate::dynamic_config::ConfigSource;
+use crate::types::BrokerId;
+
+/// `None` deletes a config.
+type Changes = BTreeMap<String, Option<String>>;
+
+pub(crate) async fn run(command: DynamicConfigCommand) -> anyhow::Result<()> {
+    match command {
+        DynamicConfigCommand::Get { keys, scope } => get(&keys, &scope).await,
+        DynamicConfigCommand::Set { configs, scope } => {
+            change(configs.into_iter().map(|(key, value)| (key, Some(value))).collect(), &scope).await
+        }
+        DynamicConfigCommand::Unset { keys, scope } => {
+            change(keys.into_iter().map(|key| (key, None)).collect(), &scope).await
+        }
+    }
+}
+
+async fn get(keys: &[String], scope: &ConfigScope) -> anyhow::Result<()> {
+    let broker = AnyBroker::connect(&scope.args).await?;
+    let (mut configs, mut rows) = (Vec::new(), Vec::new());
+    for (name, config) in look_up(&broker, scope.broker, keys).await? {
+        let (value, source) = (config.value.as_deref(), source_name(config.config_source));
+        configs.push(json!({ "name": name, "value": value, "source": source, "read_only": config.read_only }));
+        rows.push(vec![name, source.to_owned(), optional(value)]);
+    }
+    let report = json!({ "broker": scope.broker, "configs": configs });
+    print_report(&report, scope.args.json, |_| table(&["CONFIG", "SOURCE", "VALUE"], &rows))
+}
+
+fn source_name(code: i8) -> &'static str {
+    let names = [
+        (ConfigSource::DynamicBroker, "broker"),
+        (ConfigSource::DynamicDefaultBroker, "cluster"),
+        (ConfigSource::StaticBroker, "setting"),
+    ];
+    names.into_iter().find(|(source, _)| *source as i8 == code).map_or("default", |(_, name)| name)
+}
+
+async fn change(changes: Changes, scope: &ConfigScope) -> anyhow::Result<()> {
+    let broker = AnyBroker::connect(&scope.args).await?;
+    // As in Kafka, brokers would store a mistyped name.
+    look_up(&broker, scope.broker, &changes.keys().cloned().collect::<Vec<_>>()).await?;
+    let altering = alter(&broker.client, address(&broker, scope.broker)?, scope.broker, &changes);
+    altering.await.context("cannot change the configs")?;
+    let brokers = scope.broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
+    let report = json!({ "broker": scope.broker, "changes": changes });
+    print_report(&report, scope.args.json, |_| format!("configs of {brokers} changed\n"))
+}
+
+/// A broker handles only its own configs, and those for all brokers.
+fn address(broker: &AnyBroker, id: Option<BrokerId>) -> anyhow::Result<&HostPort> {
+    Ok(if id.is_some() { &broker.listed(id)?.1 } else { broker.address() })
+}
+
+/// The configs with these names, or all. One that is not set for all brokers has the value of a single broker.
+async fn look_up(
+    broker: &AnyBroker,
+    id: Option<BrokerId>,
+    keys: &[String],
+) -> anyhow::Result<BTreeMap<String, DescribedConfig>> {
+    let mut configs = describe(&broker.client, address(broker, id)?, id).await?;
+    if !keys.iter().all(|key| configs.contains_key(key)) {
+        let (id, address) = broker.listed(id)?;
+        configs = describe(&broker.client, address, Some(*id)).await?.into_iter().chain(configs).collect();
+        for key in keys {
+            ensure!(
+                configs.contains_key(key),
+                "there is no config {key:?}: `milepost config get --broker {id}` lists them"
+            );
+        }
+    }
+    configs.retain(|name, _| keys.is_empty() || keys.contains(name));
+    Ok(configs)
+}
+
+/// Without `broker`, the configs that are set for all brokers.
+pub(super) async fn describe(
+    client: &KafkaClient,
+    address: &HostPort,
+    broker: Option<BrokerId>,
+) -> anyhow::Result<BTreeMap<String, DescribedConfig>> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER_RESOURCE)
+        .with_resource_name(broker.map(|id| string(&id.to_string())).unwrap_or_default())
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let result = client.send(address, &request).await?.results.pop().context(NO_RESULT)?;
+    check_error(result.error_code, result.error_message.as_deref())?;
+    Ok(result.configs.into_iter().map(|config| (config.name.to_string(), config)).collect())
+}
+
+pub(super) async fn alter(
+    client: &KafkaClient,
+    address: &HostPort,
+    broker: Option<BrokerId>,
+    changes: &Changes,
+) -> anyhow::Result<()> {
+    let configs = changes.iter().map(|(name, value)| {
+        AlterableConfig::default()
+            .with_name(string(name))
+            .with_config_operation(if value.is_some() { SET } else { DELETE })
+            .with_value(value.as_deref().map(string))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(BROKER_RESOURCE)
+        .with_resource_name(broker.map(|id| string(&id.to_string())).unwrap_or_default())
+        .with_configs(configs.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let result = client.send(address, &request).await?.responses.pop().context(NO_RESULT)?;
+    check_error(result.error_code, result.error_message.as_deref())
+}

@@ -1,0 +1,169 @@
+//! The addresses, TLS and SASL of a command: from its flags, else from variables, else from `--command-config`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use milepost_client::Login;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::cli::properties::Properties;
+use crate::config::command_values::{broker_address, sasl_mechanism};
+use crate::config::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort};
+use crate::security::SaslMechanism;
+use crate::tls::{client_config, read_certificates, read_private_key, with_advice};
+use crate::types::input;
+
+/// The default of the setting `listen`.
+const LOCAL_BROKER: &str = "127.0.0.1:9092";
+const BOOTSTRAP_VARIABLE: &str = "MILEPOST_BOOTSTRAP";
+const PASSWORD_VARIABLE: &str = "MILEPOST_SASL_PASSWORD";
+
+/// The value of `--command-config`. The released types of arguments cannot gain a field, so it belongs to the process,
+/// like the variables.
+static CONFIG_FLAG: OnceLock<PathBuf> = OnceLock::new();
+
+/// Call once, with the command line of the process.
+pub(crate) fn use_command_config(matches: &ArgMatches) {
+    if let Some((_, inner)) = matches.subcommand() {
+        use_command_config(inner);
+    } else if let Ok(Some(path)) = matches.try_get_one::<PathBuf>(COMMAND_CONFIG)
+        && matches.value_source(COMMAND_CONFIG) == Some(ValueSource::CommandLine)
+    {
+        CONFIG_FLAG.get_or_init(|| path.clone());
+    }
+}
+
+pub(super) fn has_command_config_flag() -> bool {
+    CONFIG_FLAG.get().is_some()
+}
+
+pub(super) struct Connection {
+    /// At least one.
+    pub bootstrap: Vec<HostPort>,
+    pub client_id: String,
+    pub tls: Option<Arc<rustls::ClientConfig>>,
+    pub login: Option<Login>,
+}
+
+impl Connection {
+    pub fn load(bootstrap: &[HostPort], flags: &ClientSecurityArgs) -> anyhow::Result<Connection> {
+        let path = CONFIG_FLAG.get().cloned().or_else(|| input::variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from));
+        let Some(path) = path else { return Connection::new(bootstrap, flags, &Properties::default()) };
+        let load = || Connection::new(bootstrap, flags, &Properties::parse(&input::read_text(&path)?)?);
+        load().with_context(|| format!("--command-config {}", path.display()))
+    }
+
+    fn new(bootstrap: &[HostPort], flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Connection> {
+        let (has_sasl, has_tls) = match file.get("security.protocol").map(str::to_ascii_uppercase).as_deref() {
+            None if file.keys().any(|key| key.starts_with("sasl.") || key.starts_with("ssl.")) => {
+                bail!("the properties for SASL or TLS need security.protocol, such as security.protocol=SASL_SSL")
+            }
+            None | Some("PLAINTEXT") => (false, false),
+            Some("SSL") => (false, true),
+            Some("SASL_PLAINTEXT") => (true, false),
+            Some("SASL_SSL") => (true, true),
+            Some(_) => bail!("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"),
+        };
+        let has_tls = has_tls || flags.client_tls_ca.is_some() || flags.client_tls_certificate.is_some();
+        let has_sasl = has_sasl || flags.sasl_mechanism.is_some() || flags.sasl_username.is_some();
+        Ok(Connection {
+            bootstrap: addresses(bootstrap, file)?,
+            client_id: file.get("client.id").unwrap_or("milepost-cli").to_owned(),
+            tls: has_tls.then(|| tls(flags, file)).transpose()?,
+            login: has_sasl.then(|| login(flags, file)).transpose()?,
+        })
+    }
+}
+
+fn addresses(flag: &[HostPort], file: &Properties) -> anyhow::Result<Vec<HostPort>> {
+    let variable = input::variable(BOOTSTRAP_VARIABLE);
+    let variable = variable.as_deref().map(|list| (BOOTSTRAP_VARIABLE, list));
+    let property = file.get("bootstrap.servers").map(|list| ("bootstrap.servers", list));
+    // A forgotten variable must not send a command to another cluster than the one on its command line.
+    let source = if has_command_config_flag() { property.or(variable) } else { variable.or(property) };
+    let mut addresses = flag.to_vec();
+    if flag.is_empty() {
+        let (name, list) = source.unwrap_or(("the default", LOCAL_BROKER));
+        let parsed: Result<_, _> = list.split(',').map(broker_address).collect();
+        addresses = parsed.map_err(|reason| anyhow!("{name}: {reason}"))?;
+    }
+    addresses.retain(|address| !address.host.is_empty());
+    ensure!(!addresses.is_empty(), "the list of brokers is empty: expected --bootstrap HOST:PORT");
+    Ok(addresses)
+}
+
+fn tls(flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Arc<rustls::ClientConfig>> {
+    const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
+    if file.keys().any(|key| key == NAME_CHECK) && !file.get(NAME_CHECK).is_some_and(|v| input::is_keyword(v, "https"))
+    {
+        eprintln!("warning: {NAME_CHECK} has no effect: the names of brokers are always checked");
+    }
+    // The second names are those of librdkafka.
+    let path = |key| file.get(key).map(Path::new);
+    let cas = match flags.client_tls_ca.as_deref().or(path("ssl.truststore.location")).or(path("ssl.ca.location")) {
+        Some(path) => read_certificates(path)?,
+        None if file.get("ssl.truststore.certificates").is_some() => inline_pem(file, "ssl.truststore.certificates")?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    let (certificate, key) = match &flags.client_tls_certificate {
+        Some(certificate) => (Some(certificate.as_path()), flags.client_tls_key.as_deref()),
+        None => (path("ssl.keystore.location").or(path("ssl.certificate.location")), path("ssl.key.location")),
+    };
+    let identity = match certificate {
+        Some(certificate) => Some((read_certificates(certificate)?, read_private_key(key.unwrap_or(certificate))?)),
+        None if file.get("ssl.keystore.key").is_some() => {
+            let chain: Vec<CertificateDer> = inline_pem(file, "ssl.keystore.certificate.chain")?;
+            Some((chain, inline_pem::<PrivateKeyDer>(file, "ssl.keystore.key")?.remove(0)))
+        }
+        None => None,
+    };
+    Ok(Arc::new(client_config(cas, identity).map_err(|e| anyhow!("TLS: {}", with_advice(&e)))?))
+}
+
+/// At least one item. Continued lines have lost their line ends, which the parser of PEM needs.
+fn inline_pem<T: PemObject>(file: &Properties, key: &str) -> anyhow::Result<Vec<T>> {
+    let lines = file.get(key).unwrap_or_default().split("-----").enumerate().map(|(position, part)| {
+        if position % 2 == 1 { format!("\n-----{part}-----\n") } else { part.split_whitespace().collect() }
+    });
+    let items: Result<Vec<T>, _> = T::pem_slice_iter(lines.collect::<String>().as_bytes()).collect();
+    items.ok().filter(|items| !items.is_empty()).with_context(|| format!("{key} must be PEM without encryption"))
+}
+
+fn login(flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Login> {
+    let property = || sasl_mechanism(file.get("sasl.mechanism").or(file.get("sasl.mechanisms")).unwrap_or_default());
+    let mechanism = flags.sasl_mechanism.map_or_else(property, Ok).map_err(|e| anyhow!("sasl.mechanism {e}"))?;
+    let has_token = mechanism == SaslMechanism::OAuthBearer;
+    let jaas = file.get("sasl.jaas.config").map(Properties::parse_jaas).transpose()?.unwrap_or_default();
+    let user = flags.sasl_username.as_deref().or(jaas.get("username")).or(file.get("sasl.username"));
+    let user = input::trim(user.unwrap_or_default());
+    ensure!(!user.is_empty() || has_token, "{mechanism} needs --sasl-username, or a username in sasl.jaas.config");
+    let variable = std::env::var(PASSWORD_VARIABLE).map(|text| without_line_ends(&text)).unwrap_or_default();
+    let password = [Some(variable.as_str()), jaas.get("password"), file.get("sasl.password")];
+    let password = password.into_iter().flatten().find(|text| !text.is_empty()).map(str::to_owned);
+    let token_url = file.get("sasl.oauthbearer.token.endpoint.url").filter(|_| has_token);
+    let token_file = token_url.and_then(|url| url::Url::parse(url).ok().filter(|url| url.scheme() == "file"));
+    let path = match (&flags.sasl_password_file, password, token_file.and_then(|url| url.to_file_path().ok())) {
+        (Some(path), ..) => path.clone(),
+        (_, Some(password), _) => return Ok(Login::new(mechanism, user, move || Ok(password.clone()))),
+        (.., Some(path)) => path,
+        _ => bail!("{mechanism} needs --sasl-password-file or the variable {PASSWORD_VARIABLE}"),
+    };
+    let first = read_password(&path)?;
+    // A token in a file may be renewed, but a pipe can be read only once.
+    Ok(Login::new(mechanism, user, move || if path.is_file() { read_password(&path) } else { Ok(first.clone()) }))
+}
+
+pub(super) fn read_password(path: &Path) -> io::Result<String> {
+    let text = input::read_text(path).map_err(|e| io::Error::other(format!("cannot read {}: {e}", path.display())))?;
+    Ok(without_line_ends(&text))
+}
+
+/// Spaces may be part of a password.
+pub(super) fn without_line_ends(text: &str) -> String {
+    text.trim_end_matches(['\r', '\n']).to_owned()
+}

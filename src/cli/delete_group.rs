@@ -1,0 +1,52 @@
+//! `milepost groups delete`.
+
+use anyhow::{Context, ensure};
+use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use kafka_protocol::messages::{DeleteGroupsRequest, OffsetDeleteRequest};
+use serde_json::json;
+
+use crate::cli::any_broker::{AnyBroker, Coordinator};
+use crate::cli::kafka_client::{NO_RESULT, check_error, string};
+use crate::cli::partitions::Partitions;
+use crate::cli::table::{print_report, shortened};
+use crate::config::maintenance_args::GroupDeletion;
+use crate::protocol::ErrorCode;
+
+pub(crate) async fn run(GroupDeletion::Delete { group, topic, if_exists, args }: GroupDeletion) -> anyhow::Result<()> {
+    let broker = AnyBroker::connect(&args).await?;
+    let (partitions, subject) = match &topic {
+        Some(selection) => {
+            let subject = format!("offsets of group {} for {}", shortened(&group), selection.topic);
+            (Some(Partitions::select(&broker, selection).await?), subject)
+        }
+        None => (None, format!("group {}", shortened(&group))),
+    };
+    let deleting = broker.retry(|| delete(&broker, &group, partitions.as_ref()));
+    let existed = deleting.await.with_context(|| format!("cannot delete {subject}"))?;
+    let text = if existed { format!("{subject} deleted") } else { format!("group {group:?} does not exist") };
+    ensure!(existed || if_exists, text);
+    print_report(&json!({ "group": group, "changed": existed }), args.json, |_| text + "\n")
+}
+
+/// Returns whether the group existed.
+async fn delete(broker: &AnyBroker, group: &str, partitions: Option<&Partitions>) -> anyhow::Result<bool> {
+    let coordinator = broker.coordinator(Coordinator::Group, group).await?;
+    let code = if let Some(Partitions { topic, indexes, .. }) = partitions {
+        let indexes = indexes.iter().map(|index| OffsetDeleteRequestPartition::default().with_partition_index(*index));
+        let topic =
+            OffsetDeleteRequestTopic::default().with_name(string(topic).into()).with_partitions(indexes.collect());
+        let request = OffsetDeleteRequest::default().with_group_id(string(group).into()).with_topics(vec![topic]);
+        let response = broker.client.send(&coordinator, &request).await?;
+        let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|result| result.error_code);
+        codes.find(|code| *code != 0).unwrap_or(response.error_code)
+    } else {
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![string(group).into()]);
+        broker.client.send(&coordinator, &request).await?.results.pop().context(NO_RESULT)?.error_code
+    };
+    if code == ErrorCode::GroupIdNotFound.code() {
+        return Ok(false);
+    }
+    let has_members =
+        [ErrorCode::NonEmptyGroup, ErrorCode::GroupSubscribedToTopic].map(ErrorCode::code).contains(&code);
+    check_error(code, has_members.then_some("the group has members: stop its consumers first")).map(|()| true)
+}

@@ -1,0 +1,94 @@
+//! `milepost quotas`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, ensure};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use serde_json::json;
+
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::kafka_client::{NO_RESULT, check_error, string};
+use crate::cli::table::{print_report, shortened, table};
+use crate::config::ChangeArgs;
+use crate::config::access_args::{EntityKind, QuotaEntity, QuotasCommand};
+
+/// Kafka's entity types.
+const TYPES: [&str; 3] = ["user", "client-id", "ip"];
+
+/// Names by entity type. `None` is the default entity.
+type Entity = BTreeMap<String, Option<String>>;
+type Values = BTreeMap<String, f64>;
+
+pub(crate) async fn run(command: QuotasCommand) -> anyhow::Result<()> {
+    match command {
+        QuotasCommand::List(args) => print(&describe(&AnyBroker::connect(&args).await?).await?, "", &args),
+        QuotasCommand::Set { quotas, entity, args } => {
+            let (entity, values) = (entity_of(entity)?, Values::from_iter(quotas));
+            alter(&AnyBroker::connect(&args).await?, &entity, &values, false).await?;
+            print(&[(entity, values)].into(), "\nthese quotas were set\n", &args)
+        }
+        QuotasCommand::Delete { keys, entity, args } => {
+            let entity = entity_of(entity)?;
+            let broker = AnyBroker::connect(&args).await?;
+            let values = describe(&broker).await?.remove(&entity);
+            let mut values = values.context("there is no such quota (see `milepost quotas list`)")?;
+            for key in &keys {
+                ensure!(values.contains_key(key), "{key:?} is not set, only {:?}", values.keys());
+            }
+            values.retain(|key, _| keys.is_empty() || keys.contains(key));
+            alter(&broker, &entity, &values, true).await?;
+            print(&[(entity, values)].into(), "\nthese quotas were deleted\n", &args)
+        }
+    }
+}
+
+fn entity_of(flags: QuotaEntity) -> anyhow::Result<Entity> {
+    let names = [(EntityKind::User, flags.user), (EntityKind::ClientId, flags.client_id), (EntityKind::Ip, flags.ip)];
+    let mut entity = Entity::new();
+    for (flag, (kind, name)) in TYPES.into_iter().zip(names) {
+        let is_default = flags.default.contains(&kind);
+        ensure!(name.is_none() || !is_default, "--{flag} cannot be combined with --default {flag}");
+        ensure!(name.as_deref() != Some("*"), "quotas have no wildcard: use --default {flag}");
+        if is_default || name.is_some() {
+            entity.insert(flag.to_owned(), name);
+        }
+    }
+    Ok(entity)
+}
+
+async fn describe(broker: &AnyBroker) -> anyhow::Result<BTreeMap<Entity, Values>> {
+    let response = broker.send(&DescribeClientQuotasRequest::default()).await?;
+    check_error(response.error_code, response.error_message.as_deref()).context("cannot read the quotas")?;
+    let entries = response.entries.into_iter().flatten().map(|entry| {
+        let parts = entry.entity.iter();
+        let entity = parts.map(|part| (part.entity_type.to_string(), part.entity_name.as_deref().map(str::to_owned)));
+        (entity.collect(), entry.values.iter().map(|quota| (quota.key.to_string(), quota.value)).collect())
+    });
+    Ok(entries.collect())
+}
+
+async fn alter(broker: &AnyBroker, entity: &Entity, values: &Values, remove: bool) -> anyhow::Result<()> {
+    let parts = entity.iter().map(|(kind, name)| {
+        EntityData::default().with_entity_type(string(kind)).with_entity_name(name.as_deref().map(string))
+    });
+    let ops = values
+        .iter()
+        .map(|(key, value)| OpData::default().with_key(string(key)).with_value(*value).with_remove(remove));
+    let entry = EntryData::default().with_entity(parts.collect()).with_ops(ops.collect());
+    let mut response = broker.send(&AlterClientQuotasRequest::default().with_entries(vec![entry])).await?;
+    let result = response.entries.pop().context(NO_RESULT)?;
+    check_error(result.error_code, result.error_message.as_deref()).context("cannot change the quotas")
+}
+
+fn print(quotas: &BTreeMap<Entity, Values>, result: &str, args: &ChangeArgs) -> anyhow::Result<()> {
+    let (mut entries, mut rows) = (Vec::new(), Vec::new());
+    for (entity, values) in quotas {
+        entries.push(json!({ "entity": entity, "values": values }));
+        let names =
+            TYPES.map(|kind| shortened(entity.get(kind).map_or("-", |name| name.as_deref().unwrap_or("(default)"))));
+        rows.extend(values.iter().map(|(key, value)| [&names[..], &[key.clone(), value.to_string()]].concat()));
+    }
+    let header = ["USER", "CLIENT ID", "IP", "QUOTA", "VALUE"];
+    print_report(&json!({ "quotas": entries }), args.json, |_| table(&header, &rows) + result)
+}

@@ -1,0 +1,87 @@
+//! The formats of `milepost read`.
+
+use std::io::Write;
+
+use anyhow::Context;
+
+use crate::batch::{StoredBatch, records};
+use crate::cli::json_record;
+use crate::cli::read::chunk::Chunk;
+use crate::cli::table::is_hidden;
+use crate::config::record_args::OutputFormat;
+
+const INFLATED_BYTES_MAX: usize = 512 << 20;
+
+pub(super) struct Printer {
+    pub format: OutputFormat,
+    pub is_terminal: bool,
+    /// Printed so far.
+    pub records: u64,
+    pub records_max: u64,
+}
+
+impl Printer {
+    pub fn is_done(&self) -> bool {
+        self.records >= self.records_max
+    }
+
+    pub fn print(&mut self, chunk: &Chunk, out: &mut impl Write) -> anyhow::Result<()> {
+        for batch in &chunk.batches {
+            if self.format == OutputFormat::Batches {
+                out.write_all(batch.bytes())?;
+                self.records += batch.header().count as u64;
+            } else if !self.is_done() {
+                let place = || format!("partition {}, batch at offset {}", chunk.partition, batch.header().base_offset);
+                self.print_records(chunk, batch, out).with_context(place)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn print_records(&mut self, chunk: &Chunk, batch: &StoredBatch, out: &mut impl Write) -> anyhow::Result<()> {
+        let mut json = Vec::new();
+        for record in records::iter(batch.bytes(), INFLATED_BYTES_MAX)? {
+            let record = record?;
+            let offset = batch.header().base_offset.0.saturating_add(record.offset_delta.into());
+            if self.is_done() || !chunk.offsets.contains(&offset) {
+                continue;
+            }
+            let line = if self.format == OutputFormat::Json {
+                json.clear();
+                json_record::encode(&mut json, chunk.partition, offset, &record)?;
+                &json
+            } else {
+                record.value.as_deref().unwrap_or_default()
+            };
+            if self.is_terminal {
+                out.write_all(for_terminal(line).as_bytes())?;
+            } else {
+                out.write_all(line)?;
+            }
+            out.write_all(b"\n")?;
+            self.records += 1;
+        }
+        Ok(())
+    }
+}
+
+/// A record must not control the terminal. The escapes are valid in JSON.
+fn for_terminal(line: &[u8]) -> String {
+    let mut text = String::new();
+    for c in String::from_utf8_lossy(line).chars() {
+        if is_hidden(c) && !matches!(c, '\t' | '\n') {
+            text += &format!("\\u{:04x}", u32::from(c));
+        } else {
+            text.push(c);
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_terminal_gets_no_escape_sequences() {
+        assert_eq!(super::for_terminal(b"\x1b[2J\r\t\xe2\x80\xae\xff"), "\\u001b[2J\\u000d\t\\u202e\u{fffd}");
+    }
+}

@@ -1,0 +1,55 @@
+//! `milepost topics trim`: deletes the oldest records of partitions.
+
+use anyhow::{Context, ensure};
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use serde_json::json;
+
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
+use crate::cli::partitions::{Offsets, Partitions};
+use crate::cli::table::{print_report, table};
+use crate::config::maintenance_args::TopicTrim;
+use crate::config::record_args::Isolation;
+
+pub(crate) async fn run(TopicTrim::Trim(trim): TopicTrim) -> anyhow::Result<()> {
+    let broker = AnyBroker::connect(&trim.args).await?;
+    let selected = Partitions::select(&broker, &trim.topic).await?;
+    let topic = &selected.topic;
+    let starts = selected.starts(&broker).await?;
+    let ends = selected.ends(&broker, Isolation::ReadUncommitted).await?;
+    let targets = match trim.to_time {
+        Some(time) => selected.at_time(&broker, time, &ends).await?,
+        None => ends.iter().map(|(index, end)| (*index, trim.to_offset.unwrap_or(*end))).collect(),
+    };
+    let (mut partitions, mut rows) = (Vec::new(), Vec::new());
+    for (index, &start) in &starts {
+        let (new, end) = (targets[index].max(start), ends[index]);
+        ensure!(new <= end, "{topic}:{index} ends at offset {end}: select other partitions, or use --to-latest");
+        partitions.push(json!({ "partition": index, "log_start_offset": start, "new_log_start_offset": new, "high_watermark": end }));
+        rows.push([(*index).into(), start, new, end, new - start].map(|number| number.to_string()).into());
+    }
+    if trim.execute {
+        broker.retry(|| delete(&broker, topic, &targets)).await?;
+    }
+    let result =
+        if trim.execute { "the records are deleted" } else { "nothing was changed: --execute deletes the records" };
+    print_report(&json!({ "topic": topic, "executed": trim.execute, "partitions": partitions }), trim.args.json, |_| {
+        format!("{}\n{result}\n", table(&["PARTITION", "START", "NEW START", "END", "TO DELETE"], &rows))
+    })
+}
+
+async fn delete(broker: &AnyBroker, name: &str, targets: &Offsets) -> anyhow::Result<()> {
+    let partition = |(index, offset): (&i32, &i64)| {
+        DeleteRecordsPartition::default().with_partition_index(*index).with_offset(*offset)
+    };
+    let topic = DeleteRecordsTopic::default()
+        .with_name(string(name).into())
+        .with_partitions(targets.iter().map(partition).collect());
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(REQUEST_TIMEOUT_MS);
+    for result in broker.send(&request).await?.topics.pop().context(NO_RESULT)?.partitions {
+        check_error(result.error_code, None)
+            .with_context(|| format!("cannot trim {name}:{}", result.partition_index))?;
+    }
+    Ok(())
+}

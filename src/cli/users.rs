@@ -1,0 +1,133 @@
+//! `milepost users`: SCRAM credentials. Passwords are salted here, and are not sent.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
+use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
+use serde_json::json;
+
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::connection::{read_password, without_line_ends};
+use crate::cli::kafka_client::{NO_RESULT, check_error, string};
+use crate::cli::table::{print_report, shortened, table};
+use crate::config::ChangeArgs;
+use crate::config::access_args::{PasswordArgs, UsersCommand};
+use crate::protocol::ErrorCode;
+use crate::security::{ScramClient, ScramMechanism};
+use crate::types::input;
+
+/// The iterations of each mechanism of a user.
+type Credentials = BTreeMap<ScramMechanism, u32>;
+
+pub(crate) async fn run(command: UsersCommand) -> anyhow::Result<()> {
+    match command {
+        UsersCommand::List(args) => list(&args).await,
+        UsersCommand::Create(args) => set_password(&args, true).await,
+        UsersCommand::Alter(args) => set_password(&args, false).await,
+        UsersCommand::Delete { name, if_exists, args } => delete(&name, if_exists, &args).await,
+    }
+}
+
+async fn list(args: &ChangeArgs) -> anyhow::Result<()> {
+    let (mut users, mut rows) = (Vec::new(), Vec::new());
+    for (user, credentials) in describe(&AnyBroker::connect(args).await?, None).await? {
+        let names: Vec<&str> = credentials.keys().map(|mechanism| mechanism.name()).collect();
+        rows.push(vec![user.clone(), names.join(",")]);
+        let credentials =
+            credentials.iter().map(|(kind, count)| json!({ "mechanism": kind.name(), "iterations": count }));
+        users.push(json!({ "user": user, "credentials": credentials.collect::<Vec<_>>() }));
+    }
+    print_report(&json!({ "users": users }), args.json, |_| table(&["USER", "MECHANISMS"], &rows))
+}
+
+async fn set_password(change: &PasswordArgs, is_new: bool) -> anyhow::Result<()> {
+    let PasswordArgs { name, args, .. } = change;
+    let password = new_password(&change.password_file)?;
+    let broker = AnyBroker::connect(args).await?;
+    let existing = describe(&broker, Some(name)).await?.remove(name).unwrap_or_default();
+    ensure!(!is_new || existing.is_empty(), "user {name:?} exists already: `milepost users alter` sets the password");
+    ensure!(is_new || !existing.is_empty(), "user {name:?} does not exist");
+    let all = if is_new { ScramMechanism::ALL.to_vec() } else { existing.keys().copied().collect() };
+    let mechanisms = change.mechanism.map_or(all, |mechanism| vec![mechanism]);
+    for &mechanism in &mechanisms {
+        let iterations = change.iterations.or(existing.get(&mechanism).copied());
+        let iterations = iterations.unwrap_or(*ScramMechanism::ITERATIONS.start());
+        let (salt, salted_password) = ScramClient::salt_password(mechanism, &password, iterations);
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name(string(name))
+            .with_mechanism(mechanism.code())
+            .with_iterations(iterations as i32)
+            .with_salt(salt.into())
+            .with_salted_password(salted_password.into());
+        let altering = alter(&broker, AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]));
+        altering.await.with_context(|| format!("cannot set the password of {name:?} for {}", mechanism.name()))?;
+    }
+    for unchanged in existing.keys().filter(|mechanism| !mechanisms.contains(mechanism)) {
+        eprintln!("warning: the password for {} is unchanged, and PLAIN accepts it too", unchanged.name());
+    }
+    print_change(name, true, if is_new { "created" } else { "changed" }, args)
+}
+
+fn new_password(path: &Path) -> anyhow::Result<String> {
+    let password = if path == Path::new("-") {
+        let mut bytes = Vec::new();
+        std::io::stdin().read_to_end(&mut bytes)?;
+        without_line_ends(&input::decode(&bytes).context("the password must be text in UTF-8")?)
+    } else {
+        read_password(path)?
+    };
+    ensure!(
+        !password.is_empty() && !password.contains(['\r', '\n', '\0']),
+        "--password-file must have one line of text"
+    );
+    if password.trim() != password {
+        eprintln!("warning: the password begins or ends with a space");
+    }
+    Ok(password)
+}
+
+async fn delete(name: &str, if_exists: bool, args: &ChangeArgs) -> anyhow::Result<()> {
+    let broker = AnyBroker::connect(args).await?;
+    let Some(credentials) = describe(&broker, Some(name)).await?.remove(name) else {
+        ensure!(if_exists, "user {name:?} does not exist");
+        return print_change(name, false, "does not exist", args);
+    };
+    for mechanism in credentials.keys() {
+        let deletion = ScramCredentialDeletion::default().with_name(string(name)).with_mechanism(mechanism.code());
+        let altering = alter(&broker, AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]));
+        altering.await.with_context(|| format!("cannot delete the password of {name:?} for {}", mechanism.name()))?;
+    }
+    print_change(name, true, "deleted", args)
+}
+
+async fn describe(broker: &AnyBroker, user: Option<&str>) -> anyhow::Result<BTreeMap<String, Credentials>> {
+    let names = user.map(|name| vec![UserName::default().with_name(string(name))]);
+    let response = broker.send(&DescribeUserScramCredentialsRequest::default().with_users(names)).await?;
+    check_error(response.error_code, response.error_message.as_deref()).context("cannot read the users")?;
+    let mut users = BTreeMap::new();
+    for result in response.results.iter().filter(|result| result.error_code != ErrorCode::ResourceNotFound.code()) {
+        check_error(result.error_code, result.error_message.as_deref())?;
+        let infos = result.credential_infos.iter();
+        let known = infos.filter_map(|info| Some((ScramMechanism::from_code(info.mechanism)?, info.iterations as u32)));
+        users.insert(result.user.to_string(), known.collect());
+    }
+    Ok(users)
+}
+
+/// A request can change only one mechanism of a user (KIP-554).
+async fn alter(broker: &AnyBroker, request: AlterUserScramCredentialsRequest) -> anyhow::Result<()> {
+    let result = broker.send(&request).await?.results.pop().context(NO_RESULT)?;
+    check_error(result.error_code, result.error_message.as_deref())
+}
+
+fn print_change(user: &str, changed: bool, text: &str, args: &ChangeArgs) -> anyhow::Result<()> {
+    print_report(&json!({ "user": user, "changed": changed }), args.json, |_| {
+        format!("user {} {text}\n", shortened(user))
+    })
+}

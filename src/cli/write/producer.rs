@@ -1,0 +1,180 @@
+//! An idempotent producer for one topic.
+
+use std::collections::VecDeque;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+
+use crate::batch::Codec;
+use crate::batch::build::{self, BatchOptions, NewRecord};
+use crate::batch::records::Record;
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
+use crate::cli::partitions::Partitions;
+use crate::cli::write::partitioner::partition_of;
+use crate::config::record_args::Compression;
+use crate::protocol::ErrorCode;
+use crate::types::{Producer, increment_sequence};
+
+/// Below the default of `max.message.bytes`.
+const BATCH_BYTES: usize = 1_000_000;
+/// About the lengths and deltas of an encoded record.
+const RECORD_OVERHEAD_BYTES: usize = 16;
+const ALL_REPLICAS: i16 = -1;
+
+pub(super) struct TopicProducer<'a> {
+    broker: &'a AnyBroker,
+    topic: &'a str,
+    options: BatchOptions,
+    /// By partition.
+    queues: Vec<Queue>,
+    /// Shrinks when the topic rejects a batch as too large. A producer may lack the permission to read that limit.
+    batch_bytes: usize,
+    /// Counts the bytes of records without a key, from a random partition on. They move to the next after each batch.
+    keyless_bytes: usize,
+    pub acknowledged: u64,
+}
+
+#[derive(Clone, Default)]
+struct Queue {
+    records: VecDeque<Record>,
+    sequence: i32,
+    /// Records at the front that are in the current request.
+    in_flight: usize,
+}
+
+impl<'a> TopicProducer<'a> {
+    pub async fn start(
+        broker: &'a AnyBroker,
+        partitions: &'a Partitions,
+        compression: Compression,
+    ) -> anyhow::Result<Self> {
+        let producer = broker.retry(|| async {
+            let response = broker.send(&InitProducerIdRequest::default().with_transactional_id(None)).await?;
+            let is_denied = response.error_code == ErrorCode::ClusterAuthorizationFailed.code();
+            check_error(response.error_code, is_denied.then_some("the permission Write on the topic is required"))?;
+            Ok(Producer { id: response.producer_id.0, epoch: response.producer_epoch })
+        });
+        let codec = match compression {
+            Compression::None => Codec::None,
+            Compression::Gzip => Codec::Gzip,
+            Compression::Snappy => Codec::Snappy,
+            Compression::Lz4 => Codec::Lz4,
+            Compression::Zstd => Codec::Zstd,
+        };
+        let count = partitions.indexes.len();
+        Ok(TopicProducer {
+            broker,
+            topic: &partitions.topic,
+            options: BatchOptions { producer: producer.await?, codec, ..BatchOptions::default() },
+            queues: vec![Queue::default(); count],
+            batch_bytes: BATCH_BYTES,
+            keyless_bytes: rand::random_range(0..count) * BATCH_BYTES,
+            acknowledged: 0,
+        })
+    }
+
+    pub fn add(&mut self, record: Record, partition: Option<i32>) -> anyhow::Result<()> {
+        let count = self.queues.len();
+        let index = match (partition, &record.key) {
+            (Some(index), _) => {
+                ensure!((0..count as i32).contains(&index), "topic {:?} has no partition {index}", self.topic);
+                index as usize
+            }
+            (None, Some(key)) => partition_of(key, count),
+            (None, None) => {
+                self.keyless_bytes += size(&record);
+                self.keyless_bytes / BATCH_BYTES % count
+            }
+        };
+        self.queues[index].records.push_back(record);
+        Ok(())
+    }
+
+    /// Returns when all records are acknowledged.
+    pub async fn flush(&mut self) -> anyhow::Result<()> {
+        while let Some(request) = self.next_request() {
+            let too_large = self.broker.retry(|| self.send(&request)).await?;
+            for (index, queue) in (0..).zip(&mut self.queues) {
+                if too_large.contains(&index) {
+                    let bytes: usize = queue.records.range(..queue.in_flight).map(size).sum();
+                    ensure!(
+                        queue.in_flight > 1,
+                        "a record of about {bytes} bytes exceeds max.message.bytes of the topic"
+                    );
+                    self.batch_bytes = self.batch_bytes.min(bytes / 2);
+                } else {
+                    queue.records.drain(..queue.in_flight);
+                    queue.sequence = increment_sequence(queue.sequence, queue.in_flight as u32);
+                    self.acknowledged += queue.in_flight as u64;
+                }
+                queue.in_flight = 0;
+            }
+        }
+        self.queues.iter_mut().for_each(|queue| queue.records.shrink_to_fit());
+        Ok(())
+    }
+
+    fn next_request(&mut self) -> Option<ProduceRequest> {
+        let waiting = (0..).zip(&mut self.queues).filter(|(_, queue)| !queue.records.is_empty());
+        let batches = waiting.map(|(index, queue)| {
+            PartitionProduceData::default()
+                .with_index(index)
+                .with_records(Some(queue.next_batch(self.batch_bytes, self.options)))
+        });
+        let topic =
+            TopicProduceData::default().with_name(string(self.topic).into()).with_partition_data(batches.collect());
+        let request = ProduceRequest::default().with_acks(ALL_REPLICAS).with_timeout_ms(REQUEST_TIMEOUT_MS);
+        (!topic.partition_data.is_empty()).then(|| request.with_topic_data(vec![topic]))
+    }
+
+    /// Returns the partitions whose batch is too large. The others are written.
+    async fn send(&self, request: &ProduceRequest) -> anyhow::Result<Vec<i32>> {
+        let results = self.broker.send(request).await?.responses.pop().context(NO_RESULT)?.partition_responses;
+        ensure!(results.len() == request.topic_data[0].partition_data.len(), NO_RESULT);
+        let mut too_large = Vec::new();
+        for result in results {
+            if result.error_code == ErrorCode::MessageTooLarge.code() {
+                too_large.push(result.index);
+            } else {
+                let of_record =
+                    result.record_errors.first().and_then(|error| error.batch_index_error_message.as_deref());
+                check_error(result.error_code, of_record.or(result.error_message.as_deref()))
+                    .with_context(|| format!("{}:{}", self.topic, result.index))?;
+            }
+        }
+        Ok(too_large)
+    }
+}
+
+impl Queue {
+    /// Has at least one record.
+    fn next_batch(&mut self, bytes_max: usize, options: BatchOptions) -> Bytes {
+        let mut bytes = 0;
+        let fitting = self.records.iter().take_while(|record| {
+            bytes += size(record);
+            bytes <= bytes_max
+        });
+        self.in_flight = fitting.count().max(1);
+        let records = self.records.range(..self.in_flight);
+        let headers: Vec<Vec<_>> = records
+            .clone()
+            .map(|record| record.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect())
+            .collect();
+        let records = records.zip(&headers).map(|(record, headers)| NewRecord {
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            timestamp: record.timestamp,
+            headers,
+        });
+        build::batch(&records.collect::<Vec<_>>(), &BatchOptions { base_sequence: self.sequence, ..options })
+    }
+}
+
+fn size(record: &Record) -> usize {
+    let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
+    let headers: usize = record.headers.iter().map(|(key, value)| key.len() + length(value)).sum();
+    RECORD_OVERHEAD_BYTES + length(&record.key) + length(&record.value) + headers
+}

@@ -1,0 +1,83 @@
+//! The whole command line. The enums of [`Cli`] are released and cannot gain variants, so further commands are added here.
+
+use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use super::Cli;
+use super::access_args::{AclsCommand, QuotasCommand, UsersCommand};
+use super::maintenance_args::{BrokerRemoval, DynamicConfigCommand, GroupDeletion, TopicTrim, TransactionsCommand};
+use super::record_args::{ReadArgs, WriteArgs};
+use crate::types::input;
+
+// Doc comments on this enum and on those of its skipped variants would replace the help text of the parent command.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AddedCommand {
+    /// Print the records of a topic, or export them to files
+    #[command(alias = "consume")]
+    Read(ReadArgs),
+    /// Write each line of the standard input to a topic
+    #[command(alias = "produce")]
+    Write(WriteArgs),
+    /// List, create and delete users, and change their passwords
+    #[command(subcommand)]
+    Users(UsersCommand),
+    /// List, create and delete ACLs
+    #[command(subcommand)]
+    Acls(AclsCommand),
+    /// List, set and delete the quotas of clients
+    #[command(subcommand)]
+    Quotas(QuotasCommand),
+    /// Show open transactions, and abort them
+    #[command(subcommand)]
+    Transactions(TransactionsCommand),
+    #[command(skip)]
+    Topics(TopicTrim),
+    #[command(skip)]
+    Groups(GroupDeletion),
+    #[command(skip)]
+    Brokers(BrokerRemoval),
+    #[command(skip)]
+    Config(DynamicConfigCommand),
+}
+
+impl AddedCommand {
+    /// `None` for the commands of [`Cli`].
+    pub fn of(matches: &ArgMatches) -> Option<AddedCommand> {
+        let command = match matches.subcommand()? {
+            ("topics", inner) => TopicTrim::from_arg_matches(inner).map(Self::Topics),
+            ("groups", inner) => GroupDeletion::from_arg_matches(inner).map(Self::Groups),
+            ("brokers", inner) => BrokerRemoval::from_arg_matches(inner).map(Self::Brokers),
+            ("config", inner) => DynamicConfigCommand::from_arg_matches(inner).map(Self::Config),
+            _ => Self::from_arg_matches(matches),
+        };
+        command.ok()
+    }
+}
+
+impl Parser for Cli {}
+
+impl CommandFactory for Cli {
+    fn command() -> Command {
+        let command = Cli::augment_args(Command::new("milepost")).mut_subcommands(|parent| match parent.get_name() {
+            "topics" => TopicTrim::augment_subcommands(parent),
+            "groups" => GroupDeletion::augment_subcommands(parent),
+            "brokers" => BrokerRemoval::augment_subcommands(parent),
+            "config" => DynamicConfigCommand::augment_subcommands(parent),
+            _ => parent,
+        });
+        with_input_rules(AddedCommand::augment_subcommands(command))
+    }
+
+    fn command_for_update() -> Command {
+        Cli::augment_args_for_update(Command::new("milepost"))
+    }
+}
+
+/// Keywords have any letter case, and an empty variable is not set.
+fn with_input_rules(command: Command) -> Command {
+    command.mut_subcommands(with_input_rules).mut_args(|arg: Arg| {
+        let variable = arg.get_env().and_then(|name| std::env::var(name).ok());
+        let arg = if variable.is_some_and(|value| input::trim(&value).is_empty()) { arg.env(None) } else { arg };
+        let takes_values = arg.get_action().takes_values();
+        arg.ignore_case(takes_values)
+    })
+}

@@ -1,0 +1,128 @@
+//! Arguments of the commands `read` and `write`.
+
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum, value_parser};
+use serde::{Deserialize, Serialize};
+
+use super::command_values::{key_and_value, name, path};
+use super::{ChangeArgs, PointInTime, TopicSelection};
+use crate::types::input;
+
+#[derive(Debug, Args)]
+pub(crate) struct ReadArgs {
+    /// A topic, or some of its partitions as in orders:0,3
+    #[arg(value_name = "TOPIC[:PARTITIONS]")]
+    pub topic: TopicSelection,
+    /// Where to begin: earliest, latest, a time (2026-03-01T08:00:00Z) or a duration before now (90min)
+    #[arg(long, default_value = "earliest", value_name = "TIME", value_parser = log_position)]
+    pub from: LogPosition,
+    /// Begin at this offset, which each selected partition must have
+    #[arg(long, conflicts_with = "from", value_name = "OFFSET", value_parser = value_parser!(i64).range(0..))]
+    pub from_offset: Option<i64>,
+    /// End before the first record at or after this time [default: at the end offsets when the command starts]
+    #[arg(long, value_name = "TIME")]
+    pub to: Option<PointInTime>,
+    /// Wait for new records, and do not end
+    #[arg(long, short, conflicts_with = "to")]
+    pub follow: bool,
+    /// End after this many records
+    #[arg(long, short = 'n', conflicts_with = "output", value_parser = value_parser!(u64).range(1..))]
+    pub count: Option<u64>,
+    /// Whether to leave out the records of aborted and open transactions
+    #[arg(long, default_value = "read_committed")]
+    pub isolation: Isolation,
+    /// A line with the value, a line of JSON, or Kafka's record batches [default: value; json with --json or --output]
+    #[arg(long)]
+    pub format: Option<OutputFormat>,
+    /// Write a file for each partition to this directory. A later run continues where this one has ended
+    #[arg(long, value_name = "DIR", value_parser = path())]
+    pub output: Option<PathBuf>,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum LogPosition {
+    Earliest,
+    Latest,
+    Time(PointInTime),
+}
+
+/// The discriminants are Kafka's codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[value(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Isolation {
+    #[value(alias = "read-uncommitted")]
+    ReadUncommitted = 0,
+    #[value(alias = "read-committed")]
+    ReadCommitted = 1,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum OutputFormat {
+    Value,
+    Json,
+    Batches,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WriteArgs {
+    #[arg(value_parser = name)]
+    pub topic: String,
+    /// A line is a value, or a record as `read --format json` prints it
+    #[arg(long, default_value = "value")]
+    pub format: InputFormat,
+    /// The key of all records that have none
+    #[arg(long, short)]
+    pub key: Option<String>,
+    /// Each line has a key, this text, and the value. \t is a tab
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "format"])]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub key_separator: Option<String>,
+    /// A header for all records. May be repeated
+    #[arg(long, short = 'H', value_name = "KEY=VALUE", value_parser = key_and_value)]
+    pub header: Vec<(String, String)>,
+    /// The timestamp of all records that have none: a time, or a duration before now [default: now]
+    #[arg(long, value_name = "TIME")]
+    pub timestamp: Option<PointInTime>,
+    /// Write to this partition [default: by the key, as Kafka's Java producer does]
+    #[arg(long, short, value_parser = value_parser!(i32).range(0..))]
+    pub partition: Option<i32>,
+    /// Write each record to the partition that its JSON names
+    #[arg(long, conflicts_with = "partition", requires = "format")]
+    pub keep_partitions: bool,
+    /// Compression of the batches
+    #[arg(long, default_value = "none")]
+    pub compression: Compression,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum InputFormat {
+    Value,
+    Json,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Compression {
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+fn log_position(text: &str) -> Result<LogPosition, String> {
+    match input::trim(text).to_ascii_lowercase().as_str() {
+        "earliest" | "beginning" => Ok(LogPosition::Earliest),
+        "latest" | "end" => Ok(LogPosition::Latest),
+        // As a duration, it would mean the end of the log.
+        "0" => Err("write earliest, or --from-offset 0".to_owned()),
+        _ => text.parse().map(LogPosition::Time).map_err(|e| format!("{e}; or earliest, latest, or --from-offset")),
+    }
+}

@@ -1,0 +1,94 @@
+//! What a broker still does, for `milepost brokers drain`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::controller::{can_drain_further, placement};
+use crate::metadata::{ANY_ZONE, BrokerRegistration};
+use crate::status::ClusterSnapshot;
+use crate::status::zone_loss::{ZoneDependency, zone_dependencies};
+use crate::types::{BrokerId, NodeId, ROOT_SHARD};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DrainStatus {
+    pub is_alive: bool,
+    pub is_draining: bool,
+    /// Of its first listener.
+    pub host: String,
+    pub port: u16,
+    /// Another broker is running and not draining.
+    pub has_successor: bool,
+    pub open_replicas: usize,
+    /// `None` while the root shard has no leader.
+    pub remaining: Option<Remaining>,
+    /// After all draining brokers have stopped.
+    pub zone_dependencies: Option<Vec<ZoneDependency>>,
+}
+
+/// The remaining load of a broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Remaining {
+    pub replicas: usize,
+    pub leads: usize,
+    /// Shards of which it serves partitions.
+    pub serves: usize,
+    /// No more replicas can move.
+    pub is_final: bool,
+    /// Shards that would lose their majority without it and the other draining brokers.
+    pub needed_by: usize,
+}
+
+/// `None` if the broker is not registered.
+pub(super) fn drain_status(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<DrainStatus> {
+    let root = &snapshot.root;
+    let registration = root.broker(broker)?;
+    let dependencies = |voters: Vec<NodeId>| zone_dependencies(root, &voters, |other| is_staying(snapshot, other));
+    Some(DrainStatus {
+        is_alive: registration.alive,
+        is_draining: root.is_draining(broker),
+        host: registration.host.clone(),
+        port: registration.port,
+        has_successor: root.brokers().any(|other| other.id != broker && is_staying(snapshot, other)),
+        open_replicas: snapshot.statuses.get(&broker).map_or(0, |status| status.shards.len()),
+        remaining: remaining(snapshot, broker),
+        zone_dependencies: snapshot.root_voters().map(dependencies),
+    })
+}
+
+fn is_staying(snapshot: &ClusterSnapshot, broker: &BrokerRegistration) -> bool {
+    snapshot.root.is_available(broker) && snapshot.statuses.contains_key(&broker.id)
+}
+
+fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<Remaining> {
+    let root = &snapshot.root;
+    let registration = root.broker(broker)?;
+    let node = registration.node;
+    let replicated = || root.shards().filter(|shard| shard.members().any(|member| member == node));
+    // The last broker of a zone keeps the partitions of the clients there until it stops.
+    let is_last_in_zone = !root.brokers().any(|b| b.zone == registration.zone && root.is_available(b));
+    let zones = [ANY_ZONE, &registration.zone];
+    let serving_zones = if is_last_in_zone { &zones[..1] } else { &zones[..] };
+    let serves = root.shards().filter(|shard| {
+        let mut ranges = serving_zones.iter().filter_map(|zone| shard.serving.get(*zone)).flatten();
+        ranges.any(|range| range.broker == broker)
+    });
+    let is_alive = |node| root.broker_by_node(node).is_some_and(|b| is_staying(snapshot, b) && b.id != broker);
+    let needs_it = |voters: &[NodeId]| voters.iter().filter(|voter| is_alive(**voter)).count() * 2 <= voters.len();
+    let needed_by = replicated().filter(|shard| needs_it(&shard.voters)).count();
+    // The metadata does not contain the voters of the root shard.
+    let (root_leader, quorum) = snapshot.leader(ROOT_SHARD)?;
+    let root_voters = snapshot.root_voters().unwrap_or_default();
+    let current = root_voters.iter().copied().collect();
+    let desired_root_voters = placement::root_voters(root, &current, quorum.leader, |_| true);
+    // A draining controller first transfers its leadership.
+    let root_is_changing =
+        root_voters.iter().any(|voter| root_leader == broker && is_alive(*voter)) || desired_root_voters != current;
+    let is_root_voter = root_voters.contains(&node);
+    Some(Remaining {
+        replicas: replicated().count() + usize::from(is_root_voter),
+        leads: root.shards().filter(|shard| snapshot.leader(shard.id).is_some_and(|(id, _)| id == broker)).count()
+            + usize::from(root_leader == broker),
+        serves: serves.count(),
+        is_final: root.is_draining(broker) && !can_drain_further(root, node) && !(is_root_voter && root_is_changing),
+        needed_by: needed_by + usize::from(is_root_voter && needs_it(&root_voters)),
+    })
+}

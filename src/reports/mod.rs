@@ -1,0 +1,61 @@
+//! The reports that commands print. A broker collects them for its clients. With the internal port, the command does.
+//!
+//! - **In**: a [`ReportRequest`], and the permissions of the caller.
+//! - **Out**: a [`Report`] as JSON.
+//! - **Promises**: permissions are checked before any work, and before a name is looked up. Needs no quorum.
+//! - **Never**: changes anything; returns the cluster metadata itself.
+//! - **Limits**: [`REQUEST_BYTES_MAX`], [`CONCURRENT_REPORTS_MAX`], and those of `status`.
+//!
+//! Commands and brokers may be of different releases: names in the JSON stay, and a new field needs a default.
+
+mod collect;
+mod drain;
+mod request;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+
+pub(crate) use collect::{ClusterOverview, CostSample, DeletedTopics, Report, UpgradePlan, collect};
+pub(crate) use drain::{DrainStatus, Remaining};
+pub(crate) use request::ReportRequest;
+
+use crate::api::{ReportError, ReportSource};
+use crate::metadata::Cluster;
+use crate::protocol::ErrorCode;
+use crate::security::Permissions;
+use crate::status::ClusterSnapshot;
+
+/// Twice the longest group id.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+/// Of topics and groups, which may be large and which every user can request. Reports on the cluster do not wait for them.
+const CONCURRENT_REPORTS_MAX: usize = 2;
+/// Longer than in the console, because scripts act on a broker that is reported as silent.
+const BROKER_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Collects reports for the clients of a broker.
+pub(crate) struct Reports {
+    cluster: Cluster,
+    turns: Semaphore,
+}
+
+impl Reports {
+    pub fn new(cluster: Cluster) -> Reports {
+        Reports { cluster, turns: Semaphore::new(CONCURRENT_REPORTS_MAX) }
+    }
+}
+
+#[async_trait]
+impl ReportSource for Reports {
+    async fn report(&self, permissions: &Permissions, request: &[u8]) -> Result<Bytes, ReportError> {
+        let request = (request.len() <= REQUEST_BYTES_MAX).then(|| serde_json::from_slice(request).ok()).flatten();
+        let unknown = || ReportError::new(ErrorCode::InvalidRequest, "the broker's release has no such report");
+        let request: ReportRequest = request.ok_or_else(unknown)?;
+        request.authorize(permissions)?;
+        let snapshot = ClusterSnapshot::from_broker_within(&self.cluster, BROKER_STATUS_TIMEOUT).await;
+        let _turn = if request.is_about_cluster() { None } else { self.turns.acquire().await.ok() };
+        collect(&snapshot, &request, permissions).await
+    }
+}

@@ -1,0 +1,48 @@
+//! The kinds of reports, and the permissions that they need.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::ReportError;
+use crate::protocol::ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+use crate::security::Operation::{Describe, DescribeConfigs};
+use crate::security::{Permissions, Resource};
+use crate::types::{BrokerId, FormatLevel};
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ReportRequest {
+    Topics,
+    DeletedTopics,
+    Topic { name: String },
+    Groups,
+    Group { id: String },
+    Cluster,
+    Health,
+    Cost,
+    Settings,
+    Drain { broker: BrokerId },
+    Upgrade { level: Option<FormatLevel> },
+}
+
+impl ReportRequest {
+    pub(super) fn is_about_cluster(&self) -> bool {
+        !matches!(self, Self::Topics | Self::DeletedTopics | Self::Topic { .. } | Self::Groups | Self::Group { .. })
+    }
+
+    /// Lists need no permission, because they are filtered.
+    pub(super) fn authorize(&self, permissions: &Permissions) -> Result<(), ReportError> {
+        let (operation, resource, code) = match self {
+            Self::Topics | Self::DeletedTopics | Self::Groups => return Ok(()),
+            Self::Topic { name } => (Describe, Resource::Topic(name), TopicAuthorizationFailed),
+            Self::Group { id } => (Describe, Resource::Group(id), GroupAuthorizationFailed),
+            Self::Settings => (DescribeConfigs, Resource::Cluster, ClusterAuthorizationFailed),
+            // Release 0.1.0 requires this permission, so its users may have no other.
+            _ if permissions.has(DescribeConfigs, Resource::Cluster) => return Ok(()),
+            _ => (Describe, Resource::Cluster, ClusterAuthorizationFailed),
+        };
+        if permissions.allows(operation, resource) {
+            return Ok(());
+        }
+        Err(ReportError::new(code, format!("the permission {operation:?} on {resource:?} is required")))
+    }
+}
