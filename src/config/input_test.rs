@@ -166,6 +166,8 @@ fn an_error_shows_a_correct_form() {
         ("zone.cidrs = '10.0.0.0/8=a'", "zone_cidrs?"),
         ("connections.max.idle.ms = 5", "connections_max_idle?"),
         ("[listener_name.a]\nzone = 'a'", "before the first table"),
+        ("broker_id =\u{a0}1", "plain spaces"),
+        ("zone = “a”", "unexpected character '“'"),
         ("gc_interval = 60", "10min"),
         ("memory = 1.5", "4MiB"),
         ("memory = '1,5GiB'", "1.5GiB"),

@@ -99,6 +99,10 @@ fn file_error(text: &str, error: &toml::de::Error) -> String {
     let reason = if is_unknown { "there is no such setting" } else { error.message() };
     let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return reason.to_owned() };
     let line = before.matches('\n').count();
+    // Text from a web page has other spaces and quotes, which look correct.
+    if let Some(odd) = text[before.len()..].chars().next().filter(|c| !c.is_ascii()) {
+        return format!("line {}: unexpected character {odd:?}: use plain spaces and quotes", line + 1);
+    }
     // A value can have several lines, so its key can be on an earlier one.
     let lines = text.lines().take(line + 1).map(str::trim).filter(|line| !line.starts_with(['"', '\'', '#', ']']));
     let statement = lines.filter(|line| !line.is_empty()).last().unwrap_or_default();
