@@ -43,6 +43,8 @@ const FURTHER_QUERY_BYTES_MIN: usize = 1 << 20;
 const REPLAY_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A response may have this many bytes of extents, however small the cache is.
 const REPLAY_BYTES_MIN: usize = 4 << 20;
+/// A replay checks and copies up to 50 MB for one response. Other tasks get the thread after this many bytes.
+const YIELD_BYTES: usize = 1 << 20;
 
 /// Serves the APIs that read partitions.
 pub struct FetchService {
@@ -275,6 +277,9 @@ impl FetchService {
             (true, true) => timeout_at(deadline, reads.next()).await.ok().flatten(),
             (true, false) => reads.next().now_or_never().flatten(),
         } {
+            if read.is_some() && bytes % YIELD_BYTES + partition.records.len() >= YIELD_BYTES {
+                tokio::task::yield_now().await;
+            }
             bytes += partition.records.len();
             partitions[slot].1 = partition;
             served.extend(read);

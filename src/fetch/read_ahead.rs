@@ -1,6 +1,6 @@
 //! Loads the next bytes of readers that catch up, while they process a response.
 //!
-//! A **stream** is a series of reads of a partition, each beginning where the last one ended. Its window doubles with each
+//! A **stream** is a series of reads of a partition, each beginning where the last one ended. Its window grows fourfold with each
 //! read, up to the bytes of a second and to its share of the cache. A single read after a seek loads nothing more.
 
 use std::collections::{BTreeMap, HashMap};
@@ -83,7 +83,7 @@ impl Streams {
         }
         let continued = self.open.remove(&(read.location.partition, read.offset)).map(|last| {
             let reads_per_second = (1.0 / last.last_read.elapsed().as_secs_f64()) as u64;
-            let window = (2 * last.window.max(read.bytes)).min(read.bytes * reads_per_second.clamp(2, READS_MAX));
+            let window = (4 * last.window.max(read.bytes)).min(read.bytes * reads_per_second.clamp(2, READS_MAX));
             // One short or late read does not end the read-ahead.
             let window = window.max(last.window / 2).min(bytes_max / (self.open.len() as u64 + 1));
             Stream { last_read: Instant::now(), window, ..last }

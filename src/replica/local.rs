@@ -12,7 +12,7 @@ use crate::replica::query::{self, PartitionQuery, QueryError, QueryResponse, Que
 use crate::replica::read_index::apply_read_index;
 use crate::replica::wire::{ITEMS_MAX, POINTERS_MAX};
 use crate::replica::{ChangeWaiter, ReaderLocation, ShardReplica};
-use crate::shard::{ShardState, Slot};
+use crate::shard::Slot;
 use crate::types::Partition;
 
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,6 +44,7 @@ pub(super) async fn wait_for_data(
     deadline: Instant,
     reader: ReaderLocation,
 ) -> QueryResponses {
+    let first_index = shard.replica().applied_index();
     let mut responses = read(shard, queries, reader);
     if responses.iter().any(is_ahead) {
         // The offset is past the end of this replica, but other replicas may have more. Only an offset past everything
@@ -60,7 +61,9 @@ pub(super) async fn wait_for_data(
     while !is_complete(&responses) && Instant::now() < deadline {
         let partitions: Vec<Partition> = queries.iter().map(|query| query.partition).collect();
         wake_on_change(shard.replica(), &partitions, &waiter, reader);
-        responses = read(shard, queries, reader);
+        if shard.replica().applied_index() != first_index {
+            responses = read(shard, queries, reader);
+        }
         if !is_complete(&responses) {
             if timeout_at(deadline, waiter.notified()).await.is_err() {
                 // Nothing has changed.
@@ -81,8 +84,7 @@ pub(super) fn wake_on_change(
 ) -> bool {
     let mut found = 0;
     for partitions in partitions.chunks(QUERIES_PER_LOCK) {
-        let slot = |state: &ShardState, partition| Some(state.partition(partition)?.slot);
-        let slots: Vec<Slot> = replica.read(|state| partitions.iter().filter_map(|p| slot(state, p)).collect());
+        let slots: Vec<Slot> = replica.read(|state| partitions.iter().filter_map(|p| state.slot_of(p)).collect());
         replica.wake_on_change(&slots, waiter, reader);
         found += slots.len();
     }

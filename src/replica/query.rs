@@ -99,10 +99,16 @@ pub struct FetchedPointers {
     pub is_ahead: bool,
 }
 
+/// Seconds of write-ahead objects. Pointers into journal segments do not count: hundreds of them share one GET.
+const CATCH_UP_POINTERS_MIN: usize = 32;
+
 impl FetchedPointers {
     /// Whether the reader is far behind the end of the log. Records are only compacted seconds or minutes after they were written.
     pub fn is_catching_up(&self) -> bool {
-        self.has_more || self.pointers.first().is_some_and(|pointer| pointer.level > 0)
+        let stored = self.pointers.iter().filter(|pointer| pointer.control.is_none() && !pointer.object.is_segment());
+        self.has_more
+            || self.pointers.first().is_some_and(|pointer| pointer.level > 0)
+            || stored.take(CATCH_UP_POINTERS_MIN).count() == CATCH_UP_POINTERS_MIN
     }
 
     /// Keeps the first pointers. `bytes` and `aborted` still cover all of them.
@@ -226,6 +232,10 @@ fn fetch(
         is_ahead: offset > partition.high_watermark,
         ..FetchedPointers::default()
     };
+    // Most partitions of a wide Fetch have no new records.
+    if offset >= partition.high_watermark {
+        return Ok(fetched);
+    }
     let end = if read_committed { partition.first_unstable_offset() } else { partition.high_watermark };
     for pointer in partition.pointers.from_offset(offset).take_while(|pointer| pointer.base_offset < end) {
         if fetched.bytes >= bytes_max && !fetched.pointers.is_empty() {

@@ -168,6 +168,11 @@ impl ShardState {
         self.partitions.get(&self.slots.get(id)?)
     }
 
+    #[doc(hidden)]
+    pub fn slot_of(&self, id: &Partition) -> Option<Slot> {
+        self.slots.get(id)
+    }
+
     pub fn partition_in_slot(&self, slot: Slot) -> Option<&Arc<PartitionState>> {
         self.partitions.get(&slot)
     }
