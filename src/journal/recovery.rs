@@ -44,10 +44,10 @@ impl Segments {
 
     /// `checked` is dropped after the first check.
     pub(super) async fn watch_directory(self: Arc<Self>, checked: oneshot::Sender<()>) {
-        let (mut checked, mut longer) = (Some(checked), BTreeMap::new());
+        let (mut checked, mut longer, mut uncopied) = (Some(checked), BTreeMap::new(), Vec::new());
         loop {
             if (self.disk.initialized() || self.has_unread_files())
-                && let Err(error) = self.check(&mut longer).await
+                && let Err(error) = self.check(&mut longer, &mut uncopied).await
             {
                 warn!(dir = %self.dir.display(), %error, "journal_dir cannot be used");
             }
@@ -56,14 +56,20 @@ impl Segments {
         }
     }
 
-    async fn check(self: &Arc<Self>, longer: &mut BTreeMap<String, Instant>) -> io::Result<()> {
+    /// `uncopied` has the damaged files that keep their names.
+    async fn check(
+        self: &Arc<Self>,
+        longer: &mut BTreeMap<String, Instant>,
+        uncopied: &mut Vec<String>,
+    ) -> io::Result<()> {
         let disk = self.clone().open().await?;
         if self.has_unread_files() {
-            self.read_files(&disk).await?;
+            self.read_files(&disk, uncopied).await?;
         }
         let listed = disk.clone();
         let names = blocking(move || listed.list()).await?;
-        self.damaged_files.store(names.iter().filter(|name| name.ends_with(DAMAGED)).count(), Relaxed);
+        let damaged = names.iter().filter(|name| name.ends_with(DAMAGED) || uncopied.contains(name));
+        self.damaged_files.store(damaged.count(), Relaxed);
         for name in names.into_iter().filter(|name| name.ends_with(LONGER)) {
             if longer.entry(name.clone()).or_insert_with(Instant::now).elapsed() > LONGER_KEPT {
                 let disk = disk.clone();
@@ -74,7 +80,7 @@ impl Segments {
     }
 
     /// A file that cannot be read is left for the next check.
-    async fn read_files(self: &Arc<Self>, disk: &Arc<dyn LogDisk>) -> io::Result<()> {
+    async fn read_files(self: &Arc<Self>, disk: &Arc<dyn LogDisk>, uncopied: &mut Vec<String>) -> io::Result<()> {
         let marker = marker::read(&*self.store, Instant::now() + CHECK_INTERVAL).await;
         let paths = marker.and_then(|marker| marker.paths()).map_err(io::Error::other)?;
         let (unread, mut failed) = (self.unread.borrow().clone(), BTreeMap::new());
@@ -85,7 +91,10 @@ impl Segments {
             };
             let (disk, file, segment) = (disk.clone(), name.clone(), Segment::new(id, key.clone()));
             match blocking(move || recover(&*disk, &file, segment)).await {
-                Ok(Some((segment, wait))) => self.hold(Arc::new(segment), sleep(wait)),
+                Ok(Some((segment, wait))) => {
+                    uncopied.extend(segment.keeps_file.then_some(name));
+                    self.hold(Arc::new(segment), sleep(wait));
+                }
                 Ok(None) => {}
                 Err(error) => {
                     error!(name, %error, "journal file cannot be read");

@@ -194,3 +194,19 @@ async fn a_file_that_cannot_be_read_is_tried_again() {
     sleep(DOUBT_WAIT).await;
     assert_eq!((stored_frames(&*store).await, running.0.damaged_files()), (2, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_doubtful_file_that_cannot_be_copied_is_uploaded_and_kept() {
+    let store = bucket_of("c").await;
+    let Holder { running, dir } = Holder::with_frames(&store, 3).await;
+    drop(running);
+    let file = files(dir.path()).remove(0);
+    let mut bytes = std::fs::read(&file).unwrap();
+    bytes[55] ^= 1;
+    std::fs::write(&file, &bytes).unwrap();
+    std::fs::create_dir(format!("{}.damaged.tmp", file.display())).unwrap();
+    let running = Segments::start(store.clone(), dir.path().into(), 1000).await;
+    sleep(2 * DOUBT_WAIT).await;
+    assert_eq!((stored_frames(&*store).await, std::fs::read(file).unwrap()), (2, bytes));
+    assert_eq!(running.0.damaged_files(), 1);
+}
