@@ -92,7 +92,8 @@ def sweep(system: str, loads: list[float], seconds: float) -> Iterator[Row]:
     is_kafka = system == "kafka"
     workload = Workload(system, 12, mb_per_second=10 if is_kafka else 1, batch_bytes=262_144, linger_ms=5,
                         acks="1" if system == "early" else "all", configs=TOPIC_CONFIGS[system])
-    setup = None if is_kafka else Setup(has_zonal_buckets=system == "zonal")
+    # A steady load has spent the saved requests, which a new broker would use for the first hour.
+    setup = None if is_kafka else Setup(has_zonal_buckets=system == "zonal", puts_burst=5)
     with start(setup) as cluster, start_load(cluster, workload, keep=True) as results:
         # For the JVMs.
         time.sleep(5 * seconds if is_kafka else seconds)

@@ -25,6 +25,7 @@ class Setup:
     has_zonal_buckets: bool = False
     puts_per_second: int | None = None
     compaction_delay: str = "10min"
+    puts_burst: int | None = None
 
 
 def start(setup: Setup | None) -> AbstractContextManager[Cluster]:
@@ -41,4 +42,6 @@ def start(setup: Setup | None) -> AbstractContextManager[Cluster]:
     }
     if setup.puts_per_second:
         settings["MILEPOST_PUTS_PER_SECOND"] = str(setup.puts_per_second)
+    if setup.puts_burst:
+        settings["MILEPOST_PUTS_BURST"] = str(setup.puts_burst)
     return start_cluster("Milepost", workload, **settings)
