@@ -15,7 +15,7 @@ pub(crate) enum TopicClass {
     Auto,
 }
 
-fn is_true(configs: &Configs, name: &str) -> bool {
+pub(crate) fn is_true(configs: &Configs, name: &str) -> bool {
     configs.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
@@ -75,13 +75,23 @@ pub(crate) fn acknowledges_early(configs: &Configs, resolver: ConfigResolver<'_>
 
 /// Whether any broker may write the topic to its journal.
 pub(crate) fn may_use_journal(view: &RootState, topic: &Topic) -> bool {
+    !is_internal(&topic.name) && allows_journal(view, &ConfigResourceId::Topic(topic.id), &topic.configs)
+}
+
+/// Whether these configs of a topic or of brokers select the journal on any broker.
+pub(crate) fn allows_journal(view: &RootState, resource: &ConfigResourceId, configs: &Configs) -> bool {
     let has_journal = |configs: &Configs| Some(TopicClass::from_name(configs.get(STORAGE_CLASS)?).has_journal());
     let by_default = || {
         let resources =
             view.brokers().map(|broker| ConfigResourceId::Broker(broker.id)).chain([ConfigResourceId::AllBrokers]);
         resources.filter_map(|resource| has_journal(view.configs(&resource)?)).any(|has_journal| has_journal)
     };
-    !is_internal(&topic.name) && !topic.is_strict() && has_journal(&topic.configs).unwrap_or_else(by_default)
+    match resource {
+        ConfigResourceId::Topic(_) => {
+            !is_true(configs, STRICT_CONFIG) && has_journal(configs).unwrap_or_else(by_default)
+        }
+        _ => has_journal(configs) == Some(true),
+    }
 }
 
 /// Checks that the cluster can store a class.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::metadata::ArchiveHead;
 use crate::metadata::{Deletion, SliceRange};
 use crate::security::{AclBinding, ClusterSecret, ScramChange};
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, TopicId};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, Timestamp, TopicId};
 
 const VERSION: u8 = 6;
 
@@ -111,6 +111,9 @@ pub enum RootEntry {
     /// Ends a round of the log archive.
     #[serde(rename = "archive")]
     AdvanceArchive(ArchiveHead),
+    /// Precedes a change of configs that moves a topic into or out of the journal. [`TopicId::ZERO`] is the default class.
+    #[serde(rename = "class")]
+    AnnounceClassChange { topic: TopicId, time: Timestamp },
     /// Sets the first voters of restored shards, beginning with the preferred leader.
     #[serde(rename = "place")]
     PlaceRestoredShards { shards: Vec<(ShardId, Vec<NodeId>)> },
@@ -398,6 +401,7 @@ impl RootEntry {
             | RootEntry::UndeleteTopic { .. }
             | RootEntry::CompleteCreation { .. }
             | RootEntry::AdvanceArchive(_)
+            | RootEntry::AnnounceClassChange { .. }
             | RootEntry::PlaceRestoredShards { .. } => FormatLevel::SECOND,
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => FormatLevel::TEST,

@@ -239,6 +239,27 @@ fn root_entries_and_snapshots_of_the_second_level_keep_their_bytes() {
 }
 
 #[test]
+fn a_class_change_keeps_its_bytes_and_counts_for_five_minutes() {
+    let mut state = RootState::default();
+    entries().into_iter().for_each(|entry| drop(state.apply(entry)));
+    state.apply(RootEntry::UpdateFeatures { levels: [(FORMAT_FEATURE.name.to_owned(), 2)].into() });
+    let [changed, other] = [1, 3].map(|id| state.topic(TopicId::from_bytes([id; 16])).unwrap().clone());
+    let changing = |state: &RootState, time| [&changed, &other].map(|topic| state.is_changing_class(topic, time));
+    let entry = RootEntry::AnnounceClassChange { topic: changed.id, time: 1000 };
+    let mut bytes = entry.encode().to_vec();
+    let snapshot_start = bytes.len();
+    state.apply(entry);
+    write_state(&state, &mut bytes).unwrap();
+    golden::check("metadata/class_change", &bytes);
+    assert_eq!(RootStateMachine::read_snapshot(&bytes[snapshot_start..]).unwrap(), state);
+    assert_eq!([changing(&state, 300_999), changing(&state, 301_000)], [[true, false], [false, false]]);
+    state.apply(RootEntry::AnnounceClassChange { topic: other.id, time: 301_000 });
+    assert_eq!(changing(&state, 0), [false, true]);
+    state.apply(RootEntry::AnnounceClassChange { topic: TopicId::ZERO, time: 301_000 });
+    assert_eq!(changing(&state, 301_000), [true, true]);
+}
+
+#[test]
 fn root_responses_keep_their_bytes() {
     let responses = [
         RootResponse::Done,

@@ -56,8 +56,7 @@ impl JournalLosses {
             if lost.iter().any(|pointer| state.is_settled(pointer)) {
                 report.add_loss("the bucket lacks journal segments of brokers that have ended".into());
             }
-            // The class may have changed a moment ago.
-            if may_use_journal(root, topic) && !topic.deleting
+            if (may_use_journal(root, topic) || root.is_changing_class(topic, report.time_ms)) && !topic.deleting
                 || pointers().any(|pointer| !state.is_settled(&pointer))
                 || tail
                     .batches

@@ -6,8 +6,10 @@
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{AdminError, AdminService};
-use crate::metadata::ArchivePhase;
-use crate::types::ShardId;
+use crate::dynamic_config::topic_class::{allows_journal, is_true};
+use crate::metadata::{ArchivePhase, ConfigResourceId, Configs, RootEntry, RootState, STRICT_CONFIG};
+use crate::runtime::now_ms;
+use crate::types::{FormatLevel, ShardId, TopicId};
 
 impl AdminService {
     /// Waits until the archive has the cluster metadata and these shards as they are now, or is off.
@@ -37,6 +39,29 @@ impl AdminService {
         self.wait_for_archive(&[], deadline).await?;
         let is_starting = self.cluster.view().archive_head().is_some_and(|head| head.phase != ArchivePhase::Restorable);
         if is_starting { self.wait_until_restorable(deadline).await } else { Ok(()) }
+    }
+
+    /// Takes the configs before and after a change. A restore must know each topic that may have records only in journals, but
+    /// brokers use a new class before the archive has it, and finish their batches with the old one afterwards.
+    pub(in crate::api) async fn announce_class_change(
+        &self,
+        view: &RootState,
+        resource: &ConfigResourceId,
+        configs: [&Configs; 2],
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let [before, after] = configs.map(|configs| allows_journal(view, resource, configs));
+        // An announced change of the default class does not cover strict topics.
+        let [was_strict, is_strict] = configs.map(|of| view.may_have_left_journal() && is_true(of, STRICT_CONFIG));
+        if (before, was_strict) == (after, is_strict) || view.format_level() < FormatLevel::SECOND {
+            return Ok(());
+        }
+        let topic = if let ConfigResourceId::Topic(id) = resource { *id } else { TopicId::ZERO };
+        self.propose(RootEntry::AnnounceClassChange { topic, time: now_ms() }, deadline).await?;
+        if after || was_strict {
+            self.wait_for_archive(&[], deadline).await.map_err(|_| AdminError::ClassNotChanged)?;
+        }
+        Ok(())
     }
 
     /// Replaces these results by an error, unless the cluster metadata is archived in time.

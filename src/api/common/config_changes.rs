@@ -150,6 +150,7 @@ async fn alter(
         if validate_only || after == before {
             return Ok(());
         }
+        admin.announce_class_change(&view, &resource, [&before, &after], deadline).await?;
         let entry =
             RootEntry::AlterConfigs { resource: resource.clone(), before: before.clone(), after: after.clone() };
         match admin.propose(entry, deadline).await {

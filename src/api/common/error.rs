@@ -73,6 +73,8 @@ pub enum AdminError {
          request to wait again."
     )]
     NotArchived,
+    #[error("The configs were not changed: a topic cannot begin to use the journal while the log archive is stalled.")]
+    ClassNotChanged,
     #[error(
         "The format level was raised, but the log archive is not complete, so the cluster cannot be restored yet. Check \
          the object store and that all shards have a leader. Repeat the request to wait again."
@@ -119,9 +121,10 @@ impl AdminError {
             AdminError::TopicExists(_) => ErrorCode::TopicAlreadyExists,
             AdminError::UnknownTopic(_) | AdminError::NotRetained => ErrorCode::UnknownTopicOrPartition,
             AdminError::InvalidUpdateVersion(_) => ErrorCode::InvalidUpdateVersion,
-            AdminError::TimedOut | AdminError::NotArchived | AdminError::ArchiveIncomplete => {
-                ErrorCode::RequestTimedOut
-            }
+            AdminError::TimedOut
+            | AdminError::NotArchived
+            | AdminError::ClassNotChanged
+            | AdminError::ArchiveIncomplete => ErrorCode::RequestTimedOut,
             AdminError::MismatchedEndpointType => ErrorCode::MismatchedEndpointType,
             AdminError::UnsupportedEndpointType(_) => ErrorCode::UnsupportedEndpointType,
             AdminError::InvalidReplicaAssignment(_) => ErrorCode::InvalidReplicaAssignment,

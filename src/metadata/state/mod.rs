@@ -234,6 +234,7 @@ impl RootState {
                 RootResponse::Done
             }
             RootEntry::AdvanceArchive(head) => self.advance_archive(head),
+            RootEntry::AnnounceClassChange { topic, time } => self.announce_class_change(topic, time),
             RootEntry::PlaceRestoredShards { shards } => self.place_restored_shards(shards),
             RootEntry::SetServing { zone, shards } => self.set_serving(&zone, shards),
             RootEntry::SetLoads { shards } => self.set_loads(shards),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{RootState, Shard, Topic};
 use crate::metadata::cluster::PRODUCER_ID_BASE;
-use crate::metadata::{ConfigResourceId, Configs, Deletion, Incarnation, RootResponse};
+use crate::metadata::{ConfigResourceId, Configs, Deletion, Incarnation, RootResponse, is_internal};
 use crate::security::ScramStore;
 use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestamp, TopicId, arc_map};
 
@@ -21,6 +21,10 @@ pub(crate) const STRICT_CONFIG: &str = "milepost.archive.strict";
 /// The configs of this broker, which does not exist, are the claims of the bucket.
 pub(crate) const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN));
 
+/// From the announcement of a class change until all batches with the old class have their results. Far above the timeouts
+/// of the request, of a broker's session and of a commit.
+const CLASS_CHANGE_MS: Timestamp = 300_000;
+
 /// The fields of the state that need format level 2.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Recovery {
@@ -31,6 +35,9 @@ pub(super) struct Recovery {
     pub retained: OrdMap<TopicId, Arc<Deletion>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_have_left_journal: bool,
+    /// The times of recent announcements. Empty unless the previous field is set, because fields are encoded by position.
+    #[serde(default, with = "arc_map", skip_serializing_if = "OrdMap::is_empty")]
+    class_changes: OrdMap<TopicId, Arc<Timestamp>>,
 }
 
 /// Names a segment of the log archive. A segment has all that was acknowledged with any lower one.
@@ -132,6 +139,23 @@ impl RootState {
         }
     }
 
+    pub(super) fn announce_class_change(&mut self, topic: TopicId, time: Timestamp) -> RootResponse {
+        let Recovery { class_changes, may_have_left_journal, .. } = self.recovery.get_or_insert_default();
+        *may_have_left_journal = true;
+        for (ended, _) in class_changes.clone().iter().filter(|(_, at)| time.saturating_sub(***at) >= CLASS_CHANGE_MS) {
+            class_changes.remove(ended);
+        }
+        class_changes.insert(topic, Arc::new(time));
+        RootResponse::Done
+    }
+
+    /// Whether brokers may use the journal for the topic at this time or later, whatever class it has in this state.
+    pub(crate) fn is_changing_class(&self, topic: &Topic, time: Timestamp) -> bool {
+        let announced_at = |id| self.recovery.as_ref()?.class_changes.get(&id);
+        let is_recent = |id| announced_at(id).is_some_and(|at| time.saturating_sub(**at) < CLASS_CHANGE_MS);
+        !is_internal(&topic.name) && (is_recent(topic.id) || is_recent(TopicId::ZERO) && !topic.is_strict())
+    }
+
     pub(crate) fn archive_head(&self) -> Option<&ArchiveHead> {
         self.recovery.as_ref()?.archive.as_ref()
     }
@@ -230,6 +254,7 @@ impl RootState {
             (shard.id, RestoredShard { checkpoint: checkpoints[&shard.id], former_brokers, voters: Vec::new() })
         });
         self.recovery.get_or_insert_default().restored = restored.collect();
+        self.recovery.get_or_insert_default().class_changes.clear();
         for shard in self.shards.values_mut().map(Arc::make_mut) {
             shard.voters.clear();
             // Without initial voters, no node initializes an empty group.

@@ -3,7 +3,7 @@ use std::time::Duration;
 use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
 use tokio::time::timeout;
 
-use super::harness::{Brokers, JOURNAL, SEGMENT};
+use super::harness::{Brokers, CLASS, JOURNAL, SEGMENT};
 use crate::support::transactional_client::TransactionalClient;
 use crate::support::{TRANSACTION_KEY, wait_until};
 
@@ -67,4 +67,21 @@ async fn a_commit_waits_for_its_segments_so_a_restore_has_all_its_records() {
     let report = lose_all_and_restore(&mut brokers, ()).await;
     assert_eq!((report.lost.len(), report.transactions_aborted), (0, 0));
     brokers.expect(0, "kk").await;
+}
+
+#[tokio::test]
+async fn a_topic_that_has_just_left_the_journal_is_uncertain() {
+    let brokers = Brokers::start(JOURNAL, &[]).await;
+    brokers.set_class("regional").await;
+    assert!(!run(&brokers, false, false).await.unwrap().uncertain.is_empty());
+}
+
+#[tokio::test]
+async fn a_topic_does_not_enter_the_journal_before_the_archive_knows_it() {
+    let mut brokers = Brokers::start((CLASS, "regional"), &[]).await;
+    let gates = (brokers.hold_puts("/archive/"), brokers.hold_puts(SEGMENT));
+    assert!(timeout(Duration::from_secs(1), brokers.set_class("journal")).await.is_err());
+    brokers.write(0, "a").await;
+    let report = lose_all_and_restore(&mut brokers, gates).await;
+    assert_eq!((report.tail_records, report.losses.len()), (1, 0));
 }
