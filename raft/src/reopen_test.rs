@@ -123,3 +123,24 @@ fn a_group_can_be_opened_after_the_caller_that_closed_it_was_cancelled() {
     let _ = node.run(async { node.raft.close_group(GroupId(1)).now_or_never() });
     eventually(|| node.run(node.raft.open_group(GroupId(1), Arc::new(Journal::default()))).is_ok());
 }
+
+#[test]
+fn a_group_gets_a_leader_although_its_first_candidate_was_lost_after_the_votes() {
+    use openraft::storage::RaftLogStorage;
+
+    let (cluster, id, voters) = (RaftTestCluster::start(2, 1, |_| {}), GroupId(2), node_set([1, 2, 3]));
+    let groups = Vec::from_iter(cluster.nodes.iter().map(|node| {
+        node.run(async {
+            let open = async || node.raft.open_group(id, Arc::new(Journal::default())).await.unwrap();
+            open().await.log().clone().save_vote(&types::Vote::new(1, NodeId(3))).await.unwrap();
+            node.raft.close_group(id).await;
+            let voted = open().await;
+            voted.initialize(voters.clone()).await.unwrap();
+            assert!(voted.voters().is_empty());
+            node.raft.close_group(id).await;
+            node.raft.initialize_closed_group(id, voters.clone()).await.unwrap();
+            open().await
+        })
+    }));
+    eventually(|| groups.iter().any(|group| group.leadership().borrow().is_ready));
+}

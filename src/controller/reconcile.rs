@@ -58,9 +58,14 @@ pub async fn reconcile_shards(
             }
         }
         for shard in shards_to_close(&view, node_id, &shards, &mut left_since, Instant::now()) {
+            let initial_voters = initial_voters_if_stuck(&view, node_id, &shards, shard);
             shards.remove(shard);
             closed(shard);
-            if view.shard(shard).is_some() {
+            if let Some(voters) = initial_voters {
+                cluster.node().close_group(shard).await;
+                let result = cluster.node().initialize_closed_group(shard, voters).await;
+                warn!(shard = shard.0, ?result, "the first leader of the shard sent no entry, replica initialized");
+            } else if view.shard(shard).is_some() {
                 cluster.node().close_group(shard).await;
                 info!(shard = shard.0, "shard moved away, replica closed");
             } else if let Err(e) = cluster.node().remove_group(shard).await {
@@ -74,7 +79,22 @@ pub async fn reconcile_shards(
     }
 }
 
-/// Open shards that this node has not been a member of for [`CLOSE_DELAY`]. `left_since` remembers since when.
+/// A replica is stuck if it has voted, but has neither members nor contact to a leader. It cannot become a candidate.
+fn initial_voters_if_stuck(
+    view: &RootState,
+    node_id: NodeId,
+    shards: &LocalShards,
+    id: ShardId,
+) -> Option<BTreeSet<NodeId>> {
+    let (voters, shard) = (&view.shard(id)?.initial_voters, shards.get(id)?);
+    let is_stuck = voters.contains(&node_id)
+        && shard.group.voters().is_empty()
+        && shard.group.leadership().borrow().term > 0
+        && shard.group.last_contact().is_none_or(|at| at.elapsed() > INITIALIZE_DELAY);
+    is_stuck.then(|| voters.iter().copied().collect())
+}
+
+/// Open shards that have been stuck, or without this node as a member, for [`CLOSE_DELAY`]. `left_since` remembers since when.
 fn shards_to_close(
     view: &RootState,
     node_id: NodeId,
@@ -84,7 +104,8 @@ fn shards_to_close(
 ) -> Vec<ShardId> {
     // A dropped shard has no members.
     let has_left = |id: &ShardId| view.shard(*id).is_none_or(|shard| !shard.members().any(|node| node == node_id));
-    let left: BTreeSet<ShardId> = shards.all().iter().map(|shard| shard.id).filter(has_left).collect();
+    let must_close = |id: &ShardId| has_left(id) || initial_voters_if_stuck(view, node_id, shards, *id).is_some();
+    let left: BTreeSet<ShardId> = shards.all().iter().map(|shard| shard.id).filter(must_close).collect();
     left_since.retain(|shard, _| left.contains(shard));
     let is_due = |shard: &ShardId| now.duration_since(*left_since.entry(*shard).or_insert(now)) >= CLOSE_DELAY;
     left.into_iter().filter(is_due).collect()

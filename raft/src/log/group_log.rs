@@ -179,6 +179,18 @@ impl GroupLog {
         Ok(())
     }
 
+    /// Does nothing if the log has or had an entry.
+    pub(crate) async fn write_first(&self, entry: LogEntry) -> io::Result<()> {
+        if self.vote_floor().is_some() || self.state().last().is_some() {
+            return Ok(());
+        }
+        let mut encoded = Vec::new();
+        let len = LogRecord::Entry(entry.clone()).encode(self.group, &mut encoded);
+        self.submit_and_wait(LogChange::Entries(vec![(entry.log_id.index, len)]), None, encoded).await?;
+        self.state().entries.push_back(entry);
+        Ok(())
+    }
+
     async fn write_and_wait(&self, change: LogChange, record: LogRecord) -> io::Result<()> {
         let mut encoded = Vec::new();
         record.encode(self.group, &mut encoded);

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::RaftNode;
+use super::{GroupLog, OpeningGroup, RaftNode, lock};
 use crate::apply::{CapturedState, write_snapshot};
 use crate::snapshot::LatestSnapshot;
-use crate::types::{Membership, SnapshotMeta, StoredMembership, log_id};
+use crate::types::{EntryPayload, LogEntry, Membership, SnapshotMeta, StoredMembership, log_id};
 use crate::{GroupId, NodeError, NodeId, WriteSnapshot};
 
 impl RaftNode {
@@ -38,5 +38,25 @@ impl RaftNode {
             write_snapshot(id, self.inner.snapshot_dir.clone(), LatestSnapshot::default(), state).await
         };
         writing.await.map(drop).map_err(NodeError::io(format!("writing the first state of group {id}")))
+    }
+
+    /// As [`crate::RaftGroup::initialize`], for a closed group. openraft does not initialize a replica that has voted. So a
+    /// group has no candidate if its first one is lost between the votes and its first append.
+    ///
+    /// # Errors
+    /// [`NodeError::AlreadyOpen`]; [`NodeError::Io`]: the call can be repeated.
+    #[doc(hidden)]
+    pub async fn initialize_closed_group(&self, id: GroupId, voters: BTreeSet<NodeId>) -> Result<(), NodeError> {
+        let members = Membership::new(vec![voters.clone()], voters).map_err(|e| NodeError::Refused(e.to_string()))?;
+        if !lock(&self.inner.opened).insert(id) {
+            return Err(NodeError::AlreadyOpen(id));
+        }
+        let _writing = OpeningGroup { node: &self.inner, id, is_open: false };
+        let Some(state) = lock(&self.inner.unopened).get(&id).cloned() else { return Ok(()) };
+        let log = GroupLog::new(id, self.inner.log.clone(), state);
+        let entry = LogEntry { log_id: log_id(0, 0), payload: EntryPayload::Membership(members) };
+        log.write_first(entry).await.map_err(NodeError::io("initializing a group"))?;
+        lock(&self.inner.unopened).insert(id, log.to_log_state());
+        Ok(())
     }
 }

@@ -4,4 +4,5 @@ mod configs;
 mod early;
 mod failures;
 mod harness;
+mod new_shard;
 mod restore;
