@@ -105,6 +105,10 @@ impl Segment {
         self.state.send_modify(|state| (state.is_closed, state.stored_len) = (true, Some(len)));
     }
 
+    pub fn is_stored(&self) -> bool {
+        self.state.borrow().stored_len.is_some()
+    }
+
     /// Waits until the bucket has the segment, and returns its length there.
     pub async fn stored(&self) -> u64 {
         let mut state = self.state.subscribe();

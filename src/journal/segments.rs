@@ -146,6 +146,10 @@ impl Segments {
             Some(disk) => disk.clone(),
             None => self.spawn(self.clone().open()).await?.ok_or_else(stopping)??,
         };
+        // An upload that ended before the directory was open would not remove the file.
+        if segment.is_stored() {
+            return Ok(false);
+        }
         let is_synced = blocking(move || segment.file.append(&*disk, &frame, syncs)).await?;
         // The next owner of the directory may have read the file already.
         if *self.has_stopped.borrow() { Err(stopping()) } else { Ok(is_synced) }

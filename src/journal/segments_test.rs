@@ -210,3 +210,15 @@ async fn a_doubtful_file_that_cannot_be_copied_is_uploaded_and_kept() {
     assert_eq!((stored_frames(&*store).await, std::fs::read(file).unwrap()), (2, bytes));
     assert_eq!(running.0.damaged_files(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_is_stored_before_the_directory_is_open_leaves_no_file() {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("new");
+    let running = Segments::start(bucket_of("c").await, dir.clone(), 1000).await;
+    let (segment, frame) = (running.0.create(id(), key(), Duration::ZERO), Bytes::from_static(b"frame"));
+    assert!(segment.push(0, frame.clone()));
+    running.0.emptied().await;
+    assert!(!running.0.sync(segment, frame, true).await.unwrap());
+    assert!(files(&dir).is_empty());
+}
