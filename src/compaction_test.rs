@@ -301,7 +301,7 @@ impl Log {
         let location = PartitionLocation { partition: self.partition(slot).id, shard: SHARD };
         let limits = ReadLimits { bytes_max, allow_large_first_batch: true };
         let FetchedRecords { batches, aborted, .. } =
-            read_records(cache, &location, &fetched, offset, limits).await.unwrap();
+            read_records(cache, &location, &fetched, offset, limits, &false.into()).await.unwrap();
         // With one batch, the response may contain aborted transactions that begin after it.
         let is_needed = |first_offset: Offset| read_committed && (bytes_max > 1 || first_offset <= offset);
         let aborted = aborted.iter().filter(|txn| is_needed(txn.first_offset));

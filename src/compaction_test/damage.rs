@@ -84,7 +84,7 @@ impl Log {
         while offset < self.partition(0).high_watermark {
             let response = self.query(0, true, QueryKind::Fetch { offset, bytes_max: usize::MAX });
             let QueryResponse::Fetched(fetched) = response else { panic!("not a response to a fetch") };
-            let Ok(read) = read_records(cache, &location, &fetched, offset, limits).await else {
+            let Ok(read) = read_records(cache, &location, &fetched, offset, limits, &false.into()).await else {
                 return (consumed, false);
             };
             let mut rest = Bytes::from(read.batches.to_vec());

@@ -24,7 +24,8 @@ async fn read(batches: &str, query_bytes: usize, limits: ReadLimits) -> (Vec<i64
     let query = QueryKind::Fetch { offset: Offset(0), bytes_max: query_bytes };
     let QueryResponse::Fetched(fetched) = log.query(0, false, query) else { panic!("not a response to a fetch") };
     let location = PartitionLocation { partition: log.partition(0).id, shard: SHARD };
-    let records = read_records(&*log.cache().await, &location, &fetched, Offset(0), limits).await.unwrap();
+    let records =
+        read_records(&*log.cache().await, &location, &fetched, Offset(0), limits, &false.into()).await.unwrap();
     let mut rest = Bytes::from(records.batches.to_vec());
     let offsets = std::iter::from_fn(|| Some(StoredBatch::split_from(&mut rest).ok()?.last_offset().0));
     (offsets.collect(), records.continue_at)
@@ -41,4 +42,18 @@ async fn empty_batches_are_skipped_if_a_later_batch_follows() {
     assert_eq!(read("eeer", 100, all).await, (vec![1], Some(Offset(2))));
     assert_eq!(read("ree", usize::MAX, all).await, (vec![0, 2], None));
     assert_eq!(read("eee", usize::MAX, all).await, (vec![2], None));
+}
+
+#[tokio::test]
+async fn a_read_that_is_due_returns_the_cached_batches_and_no_empty_one_after_them() {
+    let log = log_of("rrer").await;
+    let query = QueryKind::Fetch { offset: Offset(0), bytes_max: usize::MAX };
+    let QueryResponse::Fetched(fetched) = log.query(0, false, query) else { panic!("not a response to a fetch") };
+    let (cache, location) = (log.cache().await, PartitionLocation { partition: log.partition(0).id, shard: SHARD });
+    for pointer in &fetched.pointers[..3] {
+        cache.get_range(pointer.object, pointer.byte_range()).await.unwrap();
+    }
+    let limits = ReadLimits { bytes_max: usize::MAX, allow_large_first_batch: true };
+    let records = read_records(&cache, &location, &fetched, Offset(0), limits, &true.into()).await.unwrap();
+    assert_eq!(records.next_offset, Some(Offset(2)));
 }

@@ -1,4 +1,6 @@
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -238,7 +240,7 @@ impl FetchService {
         client: &ClientMeter,
     ) -> Vec<(usize, FetchPartition)> {
         let mut remaining_bytes = params.bytes_max;
-        let (mut has_records, mut has_only_extents) = (false, true);
+        let (mut has_records, mut has_only_extents, mut has_segments) = (false, true, false);
         let mut partitions = Vec::with_capacity(lookups.len());
         let (mut reads, mut ranges) = (FuturesUnordered::new(), Vec::new());
         let mut lookups: Vec<(usize, LookupResult)> = lookups.into_iter().enumerate().collect();
@@ -267,6 +269,7 @@ impl FetchService {
             remaining_bytes -= stored_bytes(&fetched).min(bytes_max);
             has_records = true;
             has_only_extents &= begins_with_extent(&fetched);
+            has_segments |= fetched.pointers.iter().any(|pointer| pointer.object.is_segment());
             ranges.extend(known_ranges(&fetched, requested.offset, bytes_max));
             reads.push(self.read_partition(params, requested, location, fetched, limits).map(move |read| (slot, read)));
         }
@@ -283,6 +286,14 @@ impl FetchService {
             bytes += partition.records.len();
             partitions[slot].1 = partition;
             served.extend(read);
+        }
+        // Chunks arrive between any two requests, so a partition from another broker's journal is never loaded completely.
+        if has_segments {
+            params.is_due.store(true, Relaxed);
+            for (slot, (partition, read)) in Pin::new(&mut reads).iter_pin_mut().filter_map(FutureExt::now_or_never) {
+                partitions[slot].1 = partition;
+                served.extend(read);
+            }
         }
         self.read_ahead.continue_after(served);
         partitions
@@ -328,7 +339,7 @@ impl FetchService {
         loop {
             // Readers that are far behind have a separate budget for GETs, so that a backfill does not delay the others.
             let cache = if fetched.is_catching_up() { &self.catch_up_cache } else { &self.cache };
-            let records = read_records(cache, location, fetched, offset, limits).await;
+            let records = read_records(cache, location, fetched, offset, limits, &params.is_due).await;
             match &records {
                 _ if queries_left == 0 => return records,
                 Ok(FetchedRecords { continue_at: Some(next), .. }) => offset = *next,

@@ -1,3 +1,7 @@
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::Poll;
+
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use tracing::{error, warn};
@@ -128,13 +132,15 @@ fn merge_aborted(
     aborted
 }
 
-/// Loads the batches of the pointers' blocks, a few at a time, and patches their headers for the reader.
+/// Loads the batches of the pointers' blocks, a few at a time, and patches their headers for the reader. A poll after
+/// `is_due` was set returns the batches that are loaded, if there are any.
 pub(crate) async fn read_records(
     cache: &Cache,
     location: &PartitionLocation,
     fetched: &FetchedPointers,
     mut offset: Offset,
     limits: ReadLimits,
+    is_due: &AtomicBool,
 ) -> Result<FetchedRecords, LoadError> {
     let corrupt = |e: BatchError| {
         error!(partition = ?location.partition, error = %e, "stored batches are corrupt");
@@ -153,15 +159,21 @@ pub(crate) async fn read_records(
         let load = |block: Block| async move {
             let loaded =
                 if is_catching_up { load_unshared(cache, &block).await } else { load_batches(cache, &block).await };
-            (block, loaded)
+            loaded.map(|bytes| (block, bytes))
         };
         let has_blocks = !blocks.is_empty();
         let mut loads = stream::iter(blocks).map(load).buffered(simulated::limit("parallel_loads", loads_max, 1..=2));
-        while has_room && let Some((block, bytes)) = loads.next().await {
-            has_room = match bytes {
-                Ok(bytes) => batches.append_block(&block, bytes, offset).map_err(corrupt)?,
+        while has_room {
+            let has_batches = !batches.out.is_empty();
+            let next = poll_fn(|context| match loads.poll_next_unpin(context) {
+                Poll::Pending if has_batches && is_due.load(Relaxed) => Poll::Ready(Some(Err(LoadError::Unavailable))),
+                polled => polled,
+            });
+            let Some(loaded) = next.await else { break };
+            has_room = match loaded {
+                Ok((block, bytes)) => batches.append_block(&block, bytes, offset).map_err(corrupt)?,
                 // Return the batches before the failed one.
-                Err(_) if !batches.out.is_empty() => false,
+                Err(_) if has_batches => false,
                 Err(error) => return Err(error),
             };
         }

@@ -1,3 +1,5 @@
+use std::sync::atomic::AtomicBool;
+
 use kafka_protocol::messages::FetchRequest;
 
 use crate::fetch::RESPONSE_BYTES_MAX;
@@ -11,6 +13,8 @@ const TOPIC_IDS_VERSION: i16 = 13;
 
 /// The parameters of a Fetch request, within this broker's limits.
 pub(super) struct FetchParams {
+    /// The response waits for no more loads.
+    pub is_due: AtomicBool,
     pub fetch: SessionFetch,
     pub bytes_min: usize,
     pub bytes_max: usize,
@@ -25,6 +29,7 @@ pub(super) struct FetchParams {
 impl FetchParams {
     pub fn new(request: &FetchRequest, fetch: SessionFetch, other_zone: Option<String>) -> FetchParams {
         FetchParams {
+            is_due: AtomicBool::new(false),
             fetch,
             bytes_min: request.min_bytes.max(0) as usize,
             bytes_max: (request.max_bytes.max(0) as usize).min(RESPONSE_BYTES_MAX),
