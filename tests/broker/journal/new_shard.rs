@@ -15,7 +15,8 @@ async fn a_new_shard_gets_a_leader_although_its_first_candidate_is_lost_after_th
     let candidate = brokers.server(2).cluster().clone();
     let id = ShardId(candidate.view().shards().map(|shard| shard.id.0).max().unwrap() + 1);
     let group = candidate.node().open_group(id, Arc::new(ShardReplica::default())).await.unwrap();
-    let create = RootEntry::CreateShard { replication_factor: 3, voters: voters.clone(), preferred: voters[2] };
+    // Each broker is the preferred leader of a shard already, and would get no second one.
+    let create = RootEntry::CreateShard { replication_factor: 3, voters: voters.clone(), preferred: NodeId(100) };
     candidate.propose(create, Duration::from_secs(30)).await.unwrap();
     let shards = [0, 1].map(|n| brokers.server(n).shards().clone());
     let leaderships = || shards.iter().filter_map(|open| Some(*open.get(id)?.group.leadership().borrow()));
