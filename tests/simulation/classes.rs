@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milepost::dynamic_config::STORAGE_CLASS;
+use milepost::metadata::RootState;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 
@@ -45,6 +46,11 @@ pub fn padding(cluster: &SimulatedCluster) -> Option<(&'static [u8], Option<&'st
 
 pub async fn set_default(cluster: &SimulatedCluster) {
     let Some(class) = cluster.setup.class else { return };
+    // In a cluster with one zone, the backup is in that zone too, and J1 does not hold.
+    let has_two_zones = |view: &RootState| view.brokers().any(|a| view.brokers().any(|b| a.zone != b.zone));
+    while !cluster.newest_metadata().is_some_and(|metadata| has_two_zones(&metadata.view())) {
+        sleep(BACKOFF).await;
+    }
     while alter_config(cluster.random_broker(), Resource::AllBrokers, STORAGE_CLASS, Some(class.name())).await
         != Some(0)
     {

@@ -57,7 +57,9 @@ impl DeletionChecker {
                     lost.insert(object);
                 }
             });
-            if !lost.is_empty() {
+            // The replicas of starting brokers are not visible, and may have a newer state. Later calls check that one.
+            let is_visible = || cluster.brokers.borrow().values().any(|broker| broker.shards.get(*shard).is_some());
+            if !lost.is_empty() && is_visible() {
                 let violation = format!("5: shard {shard} at index {index} references deleted objects: {lost:?}");
                 cluster.history.report_violation(violation);
             }

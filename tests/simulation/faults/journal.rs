@@ -37,6 +37,10 @@ impl FaultInjector {
                 self.lose_zone(sim, now, zone);
             }
         }
+        // Few seeds are left for these faults.
+        if self.may_lose_directory && self.counts.contains_key(POWER_CUT) && cluster.setup.restore.is_none() {
+            self.start_cluster_fault(sim, now, self.directory_loss);
+        }
         if self.power_cut_at.is_some_and(|at| at <= now) && cluster.broker_ids().any(is_needed) {
             self.cut_all_power(sim, now);
         }
