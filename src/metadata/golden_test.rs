@@ -241,7 +241,9 @@ fn root_entries_and_snapshots_of_the_second_level_keep_their_bytes() {
 #[test]
 fn a_class_change_keeps_its_bytes_and_counts_for_five_minutes() {
     let mut state = RootState::default();
-    entries().into_iter().for_each(|entry| drop(state.apply(entry)));
+    for entry in entries() {
+        state.apply(entry);
+    }
     state.apply(RootEntry::UpdateFeatures { levels: [(FORMAT_FEATURE.name.to_owned(), 2)].into() });
     let [changed, other] = [1, 3].map(|id| state.topic(TopicId::from_bytes([id; 16])).unwrap().clone());
     let changing = |state: &RootState, time| [&changed, &other].map(|topic| state.is_changing_class(topic, time));
