@@ -57,9 +57,7 @@ impl DeletionChecker {
                     lost.insert(object);
                 }
             });
-            // The replicas of starting brokers are not visible, and may have a newer state. Later calls check that one.
-            let is_visible = || cluster.brokers.borrow().values().any(|broker| broker.shards.get(*shard).is_some());
-            if !lost.is_empty() && is_visible() {
+            if !lost.is_empty() {
                 let violation = format!("5: shard {shard} at index {index} references deleted objects: {lost:?}");
                 cluster.history.report_violation(violation);
             }
