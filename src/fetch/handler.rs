@@ -287,7 +287,7 @@ impl FetchService {
             partitions[slot].1 = partition;
             served.extend(read);
         }
-        // Chunks arrive between any two requests, so a partition from another broker's journal is never loaded completely.
+        // Return the loaded prefixes. A partition in another broker's journal has new chunks at each request, and would starve.
         if has_segments {
             params.is_due.store(true, Relaxed);
             for (slot, (partition, read)) in Pin::new(&mut reads).iter_pin_mut().filter_map(FutureExt::now_or_never) {

@@ -99,7 +99,7 @@ pub struct FetchedPointers {
     pub is_ahead: bool,
 }
 
-/// Seconds of write-ahead objects. Pointers into journal segments do not count: hundreds of them share one GET.
+/// A reader with this many pointers ahead is catching up. Those into journal segments do not count: hundreds share one GET.
 const CATCH_UP_POINTERS_MIN: usize = 32;
 
 impl FetchedPointers {

@@ -73,7 +73,9 @@ pub enum AdminError {
          request to wait again."
     )]
     NotArchived,
-    #[error("The configs were not changed: a topic cannot begin to use the journal while the log archive is stalled.")]
+    #[error(
+        "Nothing was changed: while the log archive is stalled, no topic enters the journal or stops being strict."
+    )]
     ClassNotChanged,
     #[error(
         "The format level was raised, but the log archive is not complete, so the cluster cannot be restored yet. Check \
