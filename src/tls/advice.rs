@@ -30,8 +30,9 @@ pub(crate) fn with_advice(error: &Error) -> String {
         }
         Error::InvalidCertificate(CertificateError::Other(other)) => match other.0.downcast_ref() {
             Some(UnsupportedSignatureAlgorithmContext(_) | UnsupportedSignatureAlgorithmForPublicKeyContext(_)) => {
-                "the signature of a certificate has an unsupported algorithm: sign it again with \
-                 `openssl x509 -sha256 -in OLD -CA CA -CAkey KEY -days 365 -out NEW`, by a CA with RSA, P-256 or P-384"
+                "the signature of a certificate has an unsupported algorithm: sign its request again with \
+                 `openssl x509 -req -sha256 -in REQUEST -CA CA -CAkey KEY -days 365 -out NEW` and the former -extfile, \
+                 by a CA with RSA, P-256 or P-384"
                     .to_owned()
             }
             Some(CaUsedAsEndEntity) => {

@@ -35,8 +35,8 @@ def run(command: str) -> None:
 
 def issue(name: str, key: str = "-newkey rsa:2048", options: str = "", ca: str = "ca") -> None:
     """Without extensions, OpenSSL before 3.2 writes X.509 version 1."""
-    run(f"openssl req -new {key} -nodes -subj /CN=localhost -keyout {name}.pem -out request")
-    run(f"openssl x509 -req -in request -CA {ca}.pem -CAkey {ca}.pem -set_serial 1 {options} >>{name}.pem")
+    run(f"openssl req -new {key} -nodes -subj /CN=localhost -keyout {name}.pem -out {name}.csr")
+    run(f"openssl x509 -req -in {name}.csr -CA {ca}.pem -CAkey {ca}.pem -set_serial 1 {options} >>{name}.pem")
 
 
 def create_files() -> None:
@@ -124,8 +124,9 @@ def check_clients() -> None:
     check_refused("sha1", "-sha256")
     check_refused("p521", "P-521")
     check_refused("plain", "SNI", server_name="kafka.1")
-    run("openssl x509 -sha256 -in sha1.pem -CA ca.pem -CAkey ca.pem -days 365 -out renewed.pem")
-    run("openssl pkey -in sha1.pem >>renewed.pem")
+    run("cp sha1.csr REQUEST && cp ca.pem CA && cp ca.pem KEY")
+    run(re.findall("`(openssl x509 -req .*?)`", LOG.read_text())[0])
+    run("(cat NEW; openssl pkey -in sha1.pem) >renewed.pem")
     assert is_served("renewed")
     for offset, mechanism in enumerate(["SCRAM-SHA-256", "PLAIN"]):
         producer = KafkaProducer(
