@@ -15,7 +15,7 @@ use rcgen::{
 use crate::config::CertificateCommand;
 use crate::runtime::now;
 use crate::tls::certificate_uri;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, input};
 
 const CA: &str = "ca";
 const CA_DAYS: u16 = 3650;
@@ -43,9 +43,9 @@ fn create_ca(dir: &Path) -> anyhow::Result<()> {
 /// Creates a certificate for a broker, or for readers if there is no broker id. Replaces the previous one.
 fn issue(dir: &Path, broker: Option<BrokerId>, hosts: Vec<String>, days: u16) -> anyhow::Result<()> {
     let ca_path = dir.join(format!("{CA}-key.pem"));
-    let ca_key = fs::read_to_string(&ca_path)
+    let ca_key = input::read_text(&ca_path)
         .with_context(|| format!("{}: create a CA with `milepost certificate ca`", ca_path.display()))?;
-    let ca = Issuer::new(ca_params()?, KeyPair::from_pem(&ca_key)?);
+    let ca = Issuer::new(ca_params()?, KeyPair::from_pem(&ca_key).with_context(|| ca_path.display().to_string())?);
     let name = broker.map_or("reader".to_owned(), |id| format!("broker-{id}"));
     let mut params = params(&name, hosts, days)?;
     params.subject_alt_names.push(SanType::URI(certificate_uri(broker).try_into()?));

@@ -1,10 +1,11 @@
 //! The users of a new cluster, from the file in `initial_credentials_file`.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use crate::security::{InvalidScramLine, ScramChange, parse_scram_credentials};
 use crate::tls::is_readable_by_others;
+use crate::types::input;
 
 /// The file cannot be used. The error contains no part of it, because it has passwords.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +27,7 @@ pub enum InitialCredentialsError {
 /// private keys, and not only a warning: whoever can read the file can become an administrator.
 pub fn read_initial_credentials(file: &Path) -> Result<Vec<ScramChange>, InitialCredentialsError> {
     let path = file.to_owned();
-    let text = match fs::read_to_string(file) {
+    let text = match input::read_text(file) {
         Ok(text) => text,
         Err(cause) => return Err(InitialCredentialsError::Unreadable { path, cause }),
     };
@@ -42,10 +43,18 @@ pub fn read_initial_credentials(file: &Path) -> Result<Vec<ScramChange>, Initial
 
 #[cfg(test)]
 mod tests {
-    use std::fs::Permissions;
+    use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn the_file_may_be_in_utf_16() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "\u{feff}SCRAM-SHA-256=[name=zoë,password=secret]\r\n".encode_utf16();
+        fs::write(&file, text.flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+        assert_eq!(read_initial_credentials(file.path()).unwrap()[0].user, "zoë");
+    }
 
     #[test]
     fn other_users_must_not_be_able_to_read_the_file() {

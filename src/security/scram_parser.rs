@@ -46,6 +46,9 @@ fn parse_line(text: &str) -> Result<ScramChange, &'static str> {
     let fields = fields.ok_or("the fields are not in brackets")?.split(',').map(parse_field);
     let fields: Option<HashMap<&str, &str>> = fields.collect();
     let mut fields = fields.ok_or("a field has no equals sign, or the password contains a comma")?;
+    if fields.keys().any(|name| name.contains(|c: char| c.is_whitespace() || c.is_uppercase())) {
+        return Err("the names of fields are in lower case and without spaces, as in [name=alice,password=…]");
+    }
     let user = fields.remove("name").filter(|name| !name.is_empty()).ok_or("there is no name")?;
     let salt = fields.remove("salt").map(|salt| BASE64.decode(salt)).transpose();
     let salt = salt.map_err(|_| "the salt is not in Base64")?;
@@ -140,6 +143,14 @@ mod tests {
         ] {
             let error = parse_scram_credentials(&format!("SCRAM-SHA-256=[name=a,password=x]\n{text}")).unwrap_err();
             assert!(error.line == 2 && !error.to_string().contains(PASSWORD), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_error_for_spaces_or_capitals_shows_the_form() {
+        for fields in ["name=a, password=x", "name = a,password = x", "NAME=a,password=x"] {
+            let error = parse_scram_credentials(&format!("SCRAM-SHA-256=[{fields}]")).unwrap_err();
+            assert!(error.to_string().contains("[name=alice,"), "{error}");
         }
     }
 
