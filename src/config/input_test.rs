@@ -64,15 +64,35 @@ fn keywords_and_units_have_any_case() {
     );
 }
 
+const PROTECTIONS_AND_DATA: &str = "archive_key_file audit_log authorizer broker_id cluster_id config \
+    connections_max_reauth console data_dir initial_credentials_file internal_tls journal_dir \
+    console_keystore console_login metrics_login \
+    listener_security_protocol_map listeners ssl_client_auth ssl_enabled_protocols store";
+
 #[test]
-fn an_empty_variable_is_not_set() {
-    let names = VALUES.iter().chain(LISTENER_VALUES).map(|(name, ..)| *name).chain(["config"]);
+fn an_empty_value_neither_turns_a_protection_off_nor_selects_other_data() {
+    for name in PROTECTIONS_AND_DATA.split(' ') {
+        let variable = format!("MILEPOST_{}", name.to_uppercase());
+        for value in ["", " \r\n"] {
+            let error = load(&[], &[(&variable, value)], None).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("{variable}: is empty")), "{error}");
+        }
+    }
+    for flag in ["--store=", "--store=,", "--listeners="] {
+        assert!(load(&[flag], &[], None).is_err(), "{flag}");
+    }
+}
+
+#[test]
+fn any_other_empty_variable_is_not_set() {
+    let names = VALUES.iter().chain(LISTENER_VALUES).map(|(name, ..)| *name);
+    let names = names.filter(|name| !PROTECTIONS_AND_DATA.split(' ').any(|refused| refused == *name));
     let names = names.filter(|name| *name != "zone" && !name.contains("expected"));
     let empty: Vec<_> = names.map(|name| (format!("MILEPOST_{}", name.to_uppercase()), "\r".to_owned())).collect();
     let config = Config::load_from(ServeArgs::default(), empty.clone()).unwrap();
     assert_eq!(config, load(&[], &[], None).unwrap());
     let warnings = warnings::find(&config, &empty).join("\n");
-    assert!(warnings.contains("MILEPOST_AUTHORIZER is empty") && !warnings.contains("SEEDS"), "{warnings}");
+    assert!(warnings.contains("MILEPOST_GC_INTERVAL is empty") && !warnings.contains("SEEDS"), "{warnings}");
     assert_eq!(load_texts(&[("zone", "")]).zone, None);
     assert!(Cli::try_parse_from(["milepost", "serve", "--data-dir="]).is_err());
 }

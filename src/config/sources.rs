@@ -11,6 +11,30 @@ use crate::types::input;
 /// An empty zone means none. An empty issuer or audience must not disable the check of tokens.
 const MAY_BE_EMPTY: [&str; 3] = ["zone", "sasl-oauthbearer-expected-issuer", "sasl-oauthbearer-expected-audience"];
 
+/// Their defaults turn a protection off, or select other data. An empty value is more likely a failed substitution.
+const NEED_A_VALUE: &[&str] = &[
+    "archive-key-file",
+    "audit-log",
+    "authorizer",
+    "broker-id",
+    "cluster-id",
+    "config",
+    "connections-max-reauth",
+    "console",
+    "console-keystore",
+    "console-login",
+    "data-dir",
+    "initial-credentials-file",
+    "internal-tls",
+    "journal-dir",
+    "listener-security-protocol-map",
+    "listeners",
+    "metrics-login",
+    "ssl-client-auth",
+    "ssl-enabled-protocols",
+    "store",
+];
+
 /// Variables of other commands, without the prefix.
 const COMMAND_VARIABLES: &[&str] = &[
     "BOOTSTRAP",
@@ -52,6 +76,10 @@ pub(super) fn from_environment(
             continue;
         }
         if input::trim(&value).is_empty() && !MAY_BE_EMPTY.contains(&flag.as_str()) {
+            if NEED_A_VALUE.contains(&flag.as_str()) {
+                let reason = "is empty: set a value, or remove the variable to use the default".to_owned();
+                return Err(ConfigError::Environment { variable, reason });
+            }
             continue;
         }
         let parsed = EnvironmentParser::try_parse_from([format!("--{flag}={value}")])
