@@ -100,6 +100,7 @@ mod write_txn_markers;
 use std::time::Duration;
 
 pub use common::admin::{AdminConfig, AdminService};
+pub(crate) use common::audit_log::{AuditLog, RequestAudit};
 pub use common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
 pub use common::error::AdminError;
 pub use common::groups::GroupService;
@@ -112,7 +113,7 @@ pub use common::topic_description::TopicDescriber;
 pub use common::transactions::TransactionService;
 pub(crate) use deleted_topics::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 pub(crate) use repair::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
-pub(crate) use report::{REPORT_TAG, ReportError, ReportSource};
+pub(crate) use report::{FIRST_ATTEMPT_TAG, REPORT_TAG, ReportError, ReportSource};
 
 use crate::api::common::permission_rules as rules;
 use crate::api::common::table_entry::{handler, ordered_handler};

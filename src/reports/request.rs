@@ -36,8 +36,6 @@ impl ReportRequest {
             Self::Topic { name } => (Describe, Resource::Topic(name), TopicAuthorizationFailed),
             Self::Group { id } => (Describe, Resource::Group(id), GroupAuthorizationFailed),
             Self::Settings => (DescribeConfigs, Resource::Cluster, ClusterAuthorizationFailed),
-            // Release 0.1.0 requires this permission, so its users may have no other.
-            _ if permissions.has(DescribeConfigs, Resource::Cluster) => return Ok(()),
             _ => (Describe, Resource::Cluster, ClusterAuthorizationFailed),
         };
         if permissions.allows(operation, resource) {

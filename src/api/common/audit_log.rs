@@ -167,7 +167,7 @@ impl RequestAudit {
     }
 
     /// Logs what a permitted request changes. The caller has applied [`cut`] to the names.
-    pub(super) fn log_details(&self, operation: &str, resource: String, details: String) {
+    pub(crate) fn log_details(&self, operation: &str, resource: String, details: String) {
         let resource = Some(resource);
         self.log.log(AuditLine { resource, reason: Some(details), ..self.line(operation.to_owned(), ALLOWED) });
     }
