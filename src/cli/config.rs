@@ -85,6 +85,7 @@ async fn check(args: ServeArgs, probe_store: bool, json: bool) -> anyhow::Result
             let store = storage::open_cluster_store(&config.store, config.zone.as_deref()).await.context("store")?;
             store_problems = storage::diagnose(&*store, Instant::now() + PROBE_TIMEOUT, &mut warnings).await;
             ensure!(store_problems.is_empty(), store_problems.join("\n"));
+            storage::RangeSigner::probe(&store, &config).await.context("store")?;
         }
         anyhow::Ok(())
     };
@@ -107,6 +108,7 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
     for listener in &config.client_listeners {
         check_listener(listener).await.with_context(|| format!("listener {}", listener.name))?;
     }
+    crate::console::open_tls(config, &CertificateExpiry::default())?;
     if let Some(files) = config.internal_tls.clone() {
         internal_tls(files, Some(config.broker_id)).context("internal_tls")?;
     }
@@ -118,7 +120,12 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
                 "initial_credentials_file: {file} does not exist, so this broker cannot create a cluster"
             ));
         }
-        Some(file) => drop(read_initial_credentials(file)?),
+        Some(file) => {
+            let users = read_initial_credentials(file)?.into_iter().map(|change| change.user);
+            for user in users.filter(|user| user.trim() != user || user.contains(char::is_control)) {
+                warnings.push(format!("initial_credentials_file: the name {user:?} is used literally"));
+            }
+        }
         None => {}
     }
     ArchiveKeys::read(config.archive_key_file.as_deref()).map_err(anyhow::Error::msg)?;

@@ -21,27 +21,39 @@ use crate::types::input;
 /// The default of the setting `listen`.
 const LOCAL_BROKER: &str = "127.0.0.1:9092";
 const BOOTSTRAP_VARIABLE: &str = "MILEPOST_BOOTSTRAP";
+const CA_VARIABLE: &str = "MILEPOST_CLIENT_TLS_CA";
 const PASSWORD_VARIABLE: &str = "MILEPOST_SASL_PASSWORD";
 
-/// The value of `--command-config`. The released types of arguments cannot gain a field, so it belongs to the process,
-/// like the variables.
-static CONFIG_FLAG: OnceLock<PathBuf> = OnceLock::new();
+/// Not set in a program that uses commands as a library, perhaps with several clusters.
+static INVOCATION: OnceLock<Invocation> = OnceLock::new();
+
+/// The one command that this process runs.
+struct Invocation {
+    /// The value of `--command-config`. The released types of arguments cannot gain a field.
+    config_flag: Option<PathBuf>,
+    /// Shared by all clients of the command, because a file may be a pipe, which can be read only once.
+    connection: OnceLock<Connection>,
+}
 
 /// Call once, with the command line of the process.
 pub(crate) fn use_command_config(matches: &ArgMatches) {
     if let Some((_, inner)) = matches.subcommand() {
-        use_command_config(inner);
-    } else if let Ok(Some(path)) = matches.try_get_one::<PathBuf>(COMMAND_CONFIG)
-        && matches.value_source(COMMAND_CONFIG) == Some(ValueSource::CommandLine)
-    {
-        CONFIG_FLAG.get_or_init(|| path.clone());
+        return use_command_config(inner);
     }
+    let path = matches.try_get_one::<PathBuf>(COMMAND_CONFIG).ok().flatten();
+    let config_flag = path.filter(|_| matches.value_source(COMMAND_CONFIG) == Some(ValueSource::CommandLine)).cloned();
+    INVOCATION.get_or_init(|| Invocation { config_flag, connection: OnceLock::new() });
+}
+
+fn config_flag() -> Option<PathBuf> {
+    INVOCATION.get()?.config_flag.clone()
 }
 
 pub(super) fn has_command_config_flag() -> bool {
-    CONFIG_FLAG.get().is_some()
+    config_flag().is_some()
 }
 
+#[derive(Clone)]
 pub(super) struct Connection {
     /// At least one.
     pub bootstrap: Vec<HostPort>,
@@ -52,9 +64,20 @@ pub(super) struct Connection {
 
 impl Connection {
     pub fn load(bootstrap: &[HostPort], flags: &ClientSecurityArgs) -> anyhow::Result<Connection> {
-        let path = CONFIG_FLAG.get().cloned().or_else(|| input::variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from));
+        let Some(Invocation { connection, .. }) = INVOCATION.get() else { return Connection::read(bootstrap, flags) };
+        let loaded = connection.get().cloned().map_or_else(|| Connection::read(bootstrap, flags), Ok)?;
+        Ok(connection.get_or_init(|| loaded).clone())
+    }
+
+    fn read(bootstrap: &[HostPort], flags: &ClientSecurityArgs) -> anyhow::Result<Connection> {
+        let path = config_flag().or_else(|| input::variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from));
         let Some(path) = path else { return Connection::new(bootstrap, flags, &Properties::default()) };
-        let load = || Connection::new(bootstrap, flags, &Properties::parse(&input::read_text(&path)?)?);
+        let load = || {
+            let file = Properties::parse(&input::read_text(&path)?)?;
+            // A pipe is empty if its program has failed. The default broker may belong to another cluster.
+            ensure!(file.keys().next().is_some() || !bootstrap.is_empty(), "the file has no properties");
+            Connection::new(bootstrap, flags, &file)
+        };
         load().with_context(|| format!("--command-config {}", path.display()))
     }
 
@@ -71,6 +94,9 @@ impl Connection {
         };
         let has_tls = has_tls || flags.client_tls_ca.is_some() || flags.client_tls_certificate.is_some();
         let has_sasl = has_sasl || flags.sasl_mechanism.is_some() || flags.sasl_username.is_some();
+        if !has_tls {
+            refuse_empty(CA_VARIABLE, "to connect without TLS")?;
+        }
         Ok(Connection {
             bootstrap: addresses(bootstrap, file)?,
             client_id: file.get("client.id").unwrap_or("milepost-cli").to_owned(),
@@ -78,6 +104,13 @@ impl Connection {
             login: has_sasl.then(|| login(flags, file)).transpose()?,
         })
     }
+}
+
+/// An empty variable is often a failed substitution. It must neither turn TLS off nor select another cluster.
+fn refuse_empty(variable: &str, effect: &str) -> anyhow::Result<()> {
+    let is_empty = std::env::var(variable).is_ok_and(|value| input::trim(&value).is_empty());
+    ensure!(!is_empty, "{variable} is empty: set a value, or remove the variable {effect}");
+    Ok(())
 }
 
 fn addresses(flag: &[HostPort], file: &Properties) -> anyhow::Result<Vec<HostPort>> {
@@ -88,6 +121,11 @@ fn addresses(flag: &[HostPort], file: &Properties) -> anyhow::Result<Vec<HostPor
     let source = if has_command_config_flag() { property.or(variable) } else { variable.or(property) };
     let mut addresses = flag.to_vec();
     if flag.is_empty() {
+        if source.is_none() {
+            for variable in [BOOTSTRAP_VARIABLE, COMMAND_CONFIG_VARIABLE] {
+                refuse_empty(variable, "to use the local broker")?;
+            }
+        }
         let (name, list) = source.unwrap_or(("the default", LOCAL_BROKER));
         let parsed: Result<_, _> = list.split(',').map(broker_address).collect();
         addresses = parsed.map_err(|reason| anyhow!("{name}: {reason}"))?;
@@ -154,6 +192,9 @@ fn login(flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Login>
         _ => bail!("{mechanism} needs --sasl-password-file or the variable {PASSWORD_VARIABLE}"),
     };
     let first = read_password(&path)?;
+    if first.is_empty() || (!has_token && first.trim() != first) {
+        eprintln!("warning: {} is empty, or has spaces that count as part of the password", path.display());
+    }
     // A token in a file may be renewed, but a pipe can be read only once.
     Ok(Login::new(mechanism, user, move || if path.is_file() { read_password(&path) } else { Ok(first.clone()) }))
 }
@@ -163,7 +204,8 @@ pub(super) fn read_password(path: &Path) -> io::Result<String> {
     Ok(without_line_ends(&text))
 }
 
-/// Spaces may be part of a password.
+/// Also removes blank lines at the end. Spaces in the same line may be part of a password.
 pub(super) fn without_line_ends(text: &str) -> String {
-    text.trim_end_matches(['\r', '\n']).to_owned()
+    let (visible, blank) = text.split_at(text.trim_end().len());
+    visible.to_owned() + blank.split(['\r', '\n']).next().unwrap_or_default()
 }

@@ -1,5 +1,7 @@
 //! `milepost topics trim`: deletes the oldest records of partitions.
 
+use std::time::Duration;
+
 use anyhow::{Context, ensure};
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -9,10 +11,14 @@ use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::table::{print_report, table};
+use crate::config::PointInTime;
 use crate::config::maintenance_args::TopicTrim;
 use crate::config::record_args::Isolation;
 
 pub(crate) async fn run(TopicTrim::Trim(trim): TopicTrim) -> anyhow::Result<()> {
+    // As a timestamp, 0 would keep all records. As a duration, it deletes them all.
+    let is_zero = trim.to_time == Some(PointInTime::BeforeNow(Duration::ZERO));
+    ensure!(!is_zero, "--to-time 0 is ambiguous: --to-latest deletes all records");
     let broker = AnyBroker::connect(&trim.args).await?;
     let selected = Partitions::select(&broker, &trim.topic).await?;
     let topic = &selected.topic;

@@ -1,6 +1,7 @@
 //! The client's side of SASL.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
@@ -14,10 +15,11 @@ use crate::{BrokerError, ClientError};
 /// The first version with the lifetime of the session.
 const SASL_VERSION: i16 = 1;
 
+#[derive(Clone)]
 pub struct Login {
     mechanism: SaslMechanism,
     user: String,
-    secret: Box<dyn Fn() -> io::Result<String> + Send + Sync>,
+    secret: Arc<dyn Fn() -> io::Result<String> + Send + Sync>,
 }
 
 impl Login {
@@ -27,7 +29,7 @@ impl Login {
         user: &str,
         secret: impl Fn() -> io::Result<String> + Send + Sync + 'static,
     ) -> Login {
-        Login { mechanism, user: user.to_owned(), secret: Box::new(secret) }
+        Login { mechanism, user: user.to_owned(), secret: Arc::new(secret) }
     }
 
     /// Returns the lifetime of the session, if it has one.
@@ -42,7 +44,7 @@ impl Login {
         let last = match self.mechanism {
             SaslMechanism::Plain => send(connection, format!("\0{}\0{secret}", self.user).into()).await?,
             SaslMechanism::OAuthBearer => {
-                let response = send(connection, format!("n,,\x01auth=Bearer {secret}\x01\x01").into()).await?;
+                let response = send(connection, format!("n,,\x01auth=Bearer {}\x01\x01", secret.trim()).into()).await?;
                 // RFC 7628: a rejection is a message of the server.
                 if !response.auth_bytes.is_empty() {
                     let reason = String::from_utf8_lossy(&response.auth_bytes).replace(char::is_control, "?");

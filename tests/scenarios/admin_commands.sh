@@ -128,7 +128,8 @@ grants_alice_her_own_topics() {
 
 applies_acls() { # MECHANISM
     export MILEPOST_SASL_PASSWORD=secret
-    if [ "$1" = OAUTHBEARER ]; then MILEPOST_SASL_PASSWORD=$(signed_token issuer 3600); fi
+    # Spaces are not part of a token.
+    if [ "$1" = OAUTHBEARER ]; then MILEPOST_SASL_PASSWORD="$(signed_token issuer 3600) "; fi
     as_alice "$1" exits 0 created topics create "alice-$1" &&
         as_alice "$1" exits 0 committed groups reset alice --topic "alice-$1" --to-latest --execute &&
         as_alice "$1" exits 1 TopicAuthorizationFailed topics create bob &&

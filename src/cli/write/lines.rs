@@ -63,6 +63,9 @@ fn split(mut input: impl BufRead, mut send: impl FnMut(Bytes) -> anyhow::Result<
         if std::mem::take(&mut is_first) {
             let is_utf16 = matches!(line, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
             ensure!(!is_utf16, "the input is UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`");
+            if line.contains(&b'\r') {
+                eprintln!("warning: CR alone does not end a record; `tr '\\r' '\\n'` converts such line ends");
+            }
             line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         }
         send(Bytes::copy_from_slice(line))?;

@@ -9,6 +9,9 @@ mod lines;
 mod partitioner;
 mod producer;
 
+use std::ops::Range;
+use std::sync::Once;
+
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use serde_json::json;
@@ -23,6 +26,11 @@ use crate::cli::write::producer::TopicProducer;
 use crate::config::TopicSelection;
 use crate::config::record_args::{InputFormat, WriteArgs};
 use crate::runtime::now_ms;
+use crate::types::Timestamp;
+
+/// As seconds, the years 2001 to 2286. As milliseconds, they are so old that retention deletes the record.
+const LIKELY_SECONDS: Range<Timestamp> = 1_000_000_000..10_000_000_000;
+static SECONDS_WARNING: Once = Once::new();
 
 pub(crate) async fn run(mut write: WriteArgs) -> anyhow::Result<()> {
     write.key_separator = write.key_separator.map(|text| text.replace("\\t", "\t"));
@@ -56,13 +64,19 @@ fn add(producer: &mut TopicProducer, write: &WriteArgs, line: Bytes) -> anyhow::
         (InputFormat::Json, _) if line.trim_ascii().is_empty() => return Ok(()),
         (InputFormat::Json, _) => json_record::decode(&line, timestamp)?,
         (InputFormat::Value, None) => plain(None, line),
-        (InputFormat::Value, Some(_)) if line.is_empty() => return Ok(()),
         (InputFormat::Value, Some(separator)) => {
             let at = line.windows(separator.len()).position(|window| window == separator.as_bytes());
+            if at.is_none() && line.trim_ascii().is_empty() {
+                return Ok(());
+            }
             let at = at.with_context(|| format!("there is no {separator:?} after a key"))?;
             plain(Some(line.slice(..at)), line.slice(at + separator.len()..))
         }
     };
+    if LIKELY_SECONDS.contains(&record.timestamp) {
+        SECONDS_WARNING
+            .call_once(|| eprintln!("warning: timestamps are in milliseconds, so {} is in 1970", record.timestamp));
+    }
     record.key = record.key.or_else(|| write.key.clone().map(Bytes::from));
     record.headers.extend(write.header.iter().cloned().map(|(key, value)| (key.into(), Some(value.into()))));
     ensure!(named_partition.is_some() || !write.keep_partitions, "--keep-partitions needs JSON with a partition");

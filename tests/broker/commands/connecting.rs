@@ -27,6 +27,14 @@ async fn each_form_of_a_connection_works_or_names_its_fault() {
         fs::write(dir.join("saved"), file).unwrap();
         assert_eq!(shell.listed("brokers list --command-config saved", "broker").await, [0]);
     }
+    // `cost` connects twice.
+    shell.feed("cost --seconds 1 --command-config /dev/stdin", &text).await;
+    shell.rejects("topics list --command-config /dev/stdin", b"", "no properties").await;
+    for variable in ["MILEPOST_BOOTSTRAP", "MILEPOST_COMMAND_CONFIG", "MILEPOST_CLIENT_TLS_CA"] {
+        // Without a user, the command cannot reach the default address even if it accepts the variable.
+        let shell = Shell::new(dir, &[(variable, "")]);
+        shell.fails("topics list --sasl-mechanism plain", &format!("{variable} is empty")).await;
+    }
     for (right, wrong, reason) in [
         ("security.protocol=SASL_SSL", "", "need security.protocol"),
         ("SASL_SSL", "SASL_TLS", "security.protocol must be"),
@@ -41,7 +49,7 @@ async fn each_form_of_a_connection_works_or_names_its_fault() {
         shell.fails("topics list --command-config saved", reason).await;
     }
 
-    fs::write(dir.join("password"), "\u{feff}admin-secret\r\n").unwrap();
+    fs::write(dir.join("password"), "\u{feff}admin-secret\r\n \r\n").unwrap();
     let variables = [
         ("MILEPOST_BOOTSTRAP", &*format!(" {address} ,\n")),
         ("MILEPOST_CLIENT_TLS_CA", "ca.pem\r"),
@@ -54,6 +62,10 @@ async fn each_form_of_a_connection_works_or_names_its_fault() {
     ];
     let shell = Shell::new(dir, &variables);
     shell.ok("topics create t").await;
+    shell.feed("cost --seconds 1 --sasl-password-file /dev/stdin", "admin-secret").await;
+    shell.rejects("topics list --sasl-password-file /dev/stdin", b"admin-secret \n", "has spaces").await;
+    fs::write(dir.join("users"), "SCRAM-SHA-512=[name=admin ,password=x]").unwrap();
+    shell.warns("config check --initial-credentials-file users", "", "\"admin \" is used literally").await;
     let line = format!("topics list --bootstrap-server ,\tSASL_SSL://{address},\t{address},");
     assert_eq!(shell.listed(&line, "topic").await, ["t"]);
     shell.fails("topics list --bootstrap=", "empty").await;

@@ -1,6 +1,7 @@
 //! The commands for the daily work, as processes against running brokers.
 
 mod connecting;
+mod direct_reads;
 mod records;
 mod secured;
 
@@ -18,20 +19,20 @@ use tokio::time::timeout;
 use crate::support::{TEST_TIMEOUT, TestCluster, config};
 
 /// Runs `milepost` in a directory, with only these variables. Command lines are split at spaces.
-struct Shell {
+pub struct Shell {
     dir: PathBuf,
     variables: Vec<(&'static str, String)>,
 }
 
 impl Shell {
-    fn new(dir: &Path, variables: &[(&'static str, &str)]) -> Shell {
+    pub fn new(dir: &Path, variables: &[(&'static str, &str)]) -> Shell {
         Shell {
             dir: dir.to_owned(),
             variables: variables.iter().map(|(name, value)| (*name, value.to_string())).collect(),
         }
     }
 
-    fn spawn(&self, line: &str) -> Child {
+    pub fn spawn(&self, line: &str) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_milepost"));
         command
             .args(line.split(' '))
@@ -49,13 +50,13 @@ impl Shell {
         timeout(TEST_TIMEOUT, child.wait_with_output()).await.expect(line).unwrap()
     }
 
-    async fn feed(&self, line: &str, input: &str) -> String {
+    pub async fn feed(&self, line: &str, input: &str) -> String {
         let output = self.run(line, input.as_bytes()).await;
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
-    async fn ok(&self, line: &str) -> String {
+    pub async fn ok(&self, line: &str) -> String {
         self.feed(line, "").await
     }
 
@@ -69,7 +70,13 @@ impl Shell {
         list.as_array().unwrap().iter().map(|item| item[field].clone()).collect()
     }
 
-    async fn fails(&self, line: &str, reason: &str) {
+    async fn warns(&self, line: &str, input: &str, warning: &str) {
+        let output = self.run(line, input.as_bytes()).await;
+        let count = String::from_utf8_lossy(&output.stderr).matches(warning).count();
+        assert!(output.status.success() && count == 1, "{line}: {output:?}");
+    }
+
+    pub async fn fails(&self, line: &str, reason: &str) {
         self.rejects(line, b"text\n", reason).await;
     }
 
@@ -84,7 +91,7 @@ impl Shell {
 }
 
 /// Starts a broker with SASL over TLS, ACLs and the super user `admin`. Its internal port requires a certificate.
-async fn start_secured(cluster: &TestCluster, dir: &Path, id: usize, more_flags: &[&str]) -> BrokerServer {
+pub async fn start_secured(cluster: &TestCluster, dir: &Path, id: usize, more_flags: &[&str]) -> BrokerServer {
     let shell = Shell::new(dir, &[]);
     if id == 0 {
         shell.ok("certificate ca .").await;
@@ -125,7 +132,7 @@ fn properties(broker: &BrokerServer, user: &str) -> String {
     )
 }
 
-fn log_in(dir: &Path, broker: &BrokerServer, user: &str) -> Shell {
+pub fn log_in(dir: &Path, broker: &BrokerServer, user: &str) -> Shell {
     fs::write(dir.join(user), properties(broker, user)).unwrap();
     Shell::new(dir, &[("MILEPOST_COMMAND_CONFIG", user)])
 }

@@ -48,6 +48,11 @@ async fn records_are_read_as_they_were_written() {
     shell.rejects("write copy -p 1", b"\xff\xfea\0", "UTF-16").await;
     shell.rejects("write copy -p 1 --key-separator :", b"a:1\nb:2\nc\nd:4", "writing 2 lines: line 3").await;
     assert_eq!(shell.ok("read copy:1").await, "1\n2\n");
+    shell.warns("write copy -p 2", "a\rb\r", "CR alone").await;
+    shell.feed("write copy -p 2 --key-separator :", "k:c\n \n").await;
+    let in_seconds = "{\"value\":\"d\",\"timestamp\":1772323200}\n".repeat(2);
+    shell.warns("write copy -p 2 --format json", &in_seconds, "milliseconds").await;
+    assert_eq!(shell.ok("read copy:2").await, "a\rb\r\nc\nd\nd\n");
     shell.fails("write copy -p 3", "no partition 3").await;
     shell.fails("write missing", "does not exist").await;
     broker.shut_down().await;
@@ -85,6 +90,9 @@ async fn an_export_continues_exactly_and_never_skips_deleted_records() {
     shell.ok("topics trim t --to-latest").await;
     shell.fails("topics trim t:0 --to-offset 6 --execute", "ends at offset 5").await;
     shell.ok("topics trim t:0 --to-offset 4 --execute").await;
+    shell.fails("topics trim t --to-time 0 --execute", "ambiguous").await;
+    shell.ok("topics trim t --to-time 1h --execute").await;
+    shell.ok("topics trim t:0 --to-offset 1 --execute").await;
     assert_eq!(shell.ok("read t").await, "e\n");
     shell.fails(EXPORT, "from 3 on were deleted").await;
     shell.ok("topics delete t").await;
