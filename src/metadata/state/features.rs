@@ -4,6 +4,7 @@
 //! times, however a start and a change are interleaved.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::metadata::{FORMAT_FEATURE, RootRejection, RootResponse, RootState};
 use crate::types::{FormatLevel, FormatRange};
@@ -60,7 +61,12 @@ impl RootState {
         {
             return RootResponse::Rejected(rejection);
         }
+        let was_first = self.format_level().is_first();
         self.features.extend(levels);
+        if was_first && !self.format_level().is_first() {
+            // The first level does not record which voter changes have started.
+            self.shards.values_mut().for_each(|shard| Arc::make_mut(shard).record_start());
+        }
         self.features_epoch += 1;
         RootResponse::Done
     }

@@ -28,13 +28,23 @@ impl Shard {
 
     /// Sets the target voters. Until the Raft group has them, it may have any of the earlier voter sets. Removed nodes
     /// never vote again, so they are left out, which keeps the number of sets small when new nodes are replaced again.
-    fn set_target_voters(&mut self, voters: Vec<NodeId>, is_removed: impl Fn(&NodeId) -> bool) {
+    ///
+    /// With `records_starts`, a pending target is already among these sets if a leader was allowed to change to it.
+    fn set_target_voters(&mut self, voters: Vec<NodeId>, records_starts: bool, is_removed: impl Fn(&NodeId) -> bool) {
         self.voters_version += 1;
         let previous = BTreeSet::from_iter(std::mem::replace(&mut self.voters, voters));
         if previous != BTreeSet::from_iter(self.voters.iter().copied()) {
-            let all = std::mem::take(&mut self.possible_voters).into_iter().chain([previous]);
+            let previous = (!records_starts || self.possible_voters.is_empty()).then_some(previous);
+            let all = std::mem::take(&mut self.possible_voters).into_iter().chain(previous);
             self.possible_voters =
                 all.map(|voters| voters.into_iter().filter(|node| !is_removed(node)).collect()).collect();
+        }
+    }
+
+    /// From now on the Raft group may get the target voters.
+    pub(super) fn record_start(&mut self) {
+        if !self.possible_voters.is_empty() {
+            self.possible_voters.insert(self.voters.iter().copied().collect());
         }
     }
 }
@@ -92,8 +102,9 @@ impl RootState {
 
     fn set_target_voters_of(&mut self, id: ShardId, voters: Vec<NodeId>) {
         let registered: BTreeSet<NodeId> = self.brokers.values().map(|broker| broker.node).collect();
+        let records_starts = !self.format_level().is_first();
         if let Some(shard) = self.shards.get_mut(&id) {
-            Arc::make_mut(shard).set_target_voters(voters, |node| !registered.contains(node));
+            Arc::make_mut(shard).set_target_voters(voters, records_starts, |node| !registered.contains(node));
         }
     }
 
@@ -169,13 +180,16 @@ impl RootState {
         RootResponse::Done
     }
 
-    /// Changes nothing: a leader with outdated metadata is rejected before it changes the voters.
-    pub(super) fn start_voter_change(&self, id: ShardId, change: u64) -> RootResponse {
-        if self.shards.get(&id).is_some_and(|shard| shard.voters_version == change) {
-            RootResponse::Done
-        } else {
-            RootResponse::Rejected(RootRejection::ShardChanged)
+    /// A leader with outdated metadata is rejected before it changes the voters.
+    pub(super) fn start_voter_change(&mut self, id: ShardId, change: u64) -> RootResponse {
+        let records_starts = !self.format_level().is_first();
+        let Some(shard) = self.shards.get_mut(&id).filter(|shard| shard.voters_version == change) else {
+            return RootResponse::Rejected(RootRejection::ShardChanged);
+        };
+        if records_starts {
+            Arc::make_mut(shard).record_start();
         }
+        RootResponse::Done
     }
 
     /// The Raft group has exactly the voters of this change, so former members may close their replicas.
@@ -210,236 +224,5 @@ impl RootState {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::controller::placement;
-    use crate::metadata::RootEntry;
-    use crate::metadata::sample::{self, brokers, nodes, stop};
-    use crate::types::{LeaderEpoch, TopicId};
-
-    const SHARD: ShardId = ShardId(1);
-
-    fn rejected(rejection: RootRejection) -> RootResponse {
-        RootResponse::Rejected(rejection)
-    }
-
-    /// Shard 1 has the voters 1 to 3. Nodes 4 and 5 have no replicas.
-    fn view() -> RootState {
-        let mut view = brokers(&["a", "b", "c", "d", "e"]);
-        sample::create_shard(&mut view, [1, 2, 3]);
-        view
-    }
-
-    fn move_to(view: &mut RootState, from: &[u64], to: &[u64]) -> RootResponse {
-        let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
-        view.apply(RootEntry::MoveShard { shard: SHARD, from: nodes(from), to: nodes(to), by_operator: true })
-    }
-
-    /// The Raft group gets the voters of the latest change.
-    fn complete_change(view: &mut RootState) {
-        let change = view.shard(SHARD).unwrap().voters_version;
-        view.apply(RootEntry::CompleteVoterChange { shard: SHARD, change });
-    }
-
-    /// The voters and the members of the shard. The first voter must be the preferred leader.
-    fn replicas(view: &RootState) -> (Vec<NodeId>, Vec<NodeId>) {
-        let shard = view.shard(SHARD).unwrap();
-        assert_eq!(shard.voters[0], shard.preferred_leader);
-        (shard.voters.clone(), shard.members().collect())
-    }
-
-    #[test]
-    fn old_voters_stay_members_until_the_shard_has_moved() {
-        let mut view = view();
-        assert_eq!(move_to(&mut view, &[1, 2, 3], &[4, 2, 5]), RootResponse::Done);
-        assert_eq!(replicas(&view), (nodes([4, 2, 5]), nodes([4, 2, 5, 1, 3])));
-        assert!(view.shard(SHARD).unwrap().is_moving() && view.shard(SHARD).unwrap().initial_voters.is_empty());
-        assert_eq!(move_to(&mut view, &[1, 2, 3], &[4, 2, 5]), RootResponse::Done, "a retry");
-        assert_eq!(move_to(&mut view, &[4, 2, 5], &[1, 2, 3]), rejected(RootRejection::MoveInProgress));
-        complete_change(&mut view);
-        assert_eq!(replicas(&view), (nodes([4, 2, 5]), nodes([4, 2, 5])));
-    }
-
-    #[test]
-    fn a_late_message_about_an_earlier_move_does_not_complete_a_later_one() {
-        let mut view = view();
-        move_to(&mut view, &[1, 2, 3], &[4, 2, 5]);
-        let first = view.shard(SHARD).unwrap().voters_version;
-        complete_change(&mut view);
-        move_to(&mut view, &[4, 2, 5], &[1, 2, 3]);
-        complete_change(&mut view);
-        // The same voters as the first time, while the group still has 1, 2 and 3.
-        move_to(&mut view, &[1, 2, 3], &[4, 2, 5]);
-        view.apply(RootEntry::CompleteVoterChange { shard: SHARD, change: first });
-        assert_eq!(replicas(&view).1, nodes([4, 2, 5, 1, 3]), "1 and 3 must not close their replicas");
-        let start = |view: &mut RootState, change| view.apply(RootEntry::StartVoterChange { shard: SHARD, change });
-        assert_eq!(start(&mut view, first), rejected(RootRejection::ShardChanged), "a leader with outdated metadata");
-        let newest = view.shard(SHARD).unwrap().voters_version;
-        assert_eq!(start(&mut view, newest), RootResponse::Done);
-    }
-
-    #[test]
-    fn a_move_is_cancelled_once() {
-        let mut view = view();
-        assert_eq!(view.apply(RootEntry::CancelMove { shard: SHARD }), rejected(RootRejection::NoMoveInProgress));
-        move_to(&mut view, &[1, 2, 3], &[4, 2, 3]);
-        assert_eq!(view.apply(RootEntry::CancelMove { shard: SHARD }), RootResponse::Done);
-        assert_eq!(replicas(&view), (nodes([1, 2, 3]), nodes([1, 2, 3, 4])));
-        assert_eq!(view.apply(RootEntry::CancelMove { shard: SHARD }), rejected(RootRejection::NoMoveInProgress));
-        assert_eq!(
-            move_to(&mut view, &[1, 2, 3], &[1, 2, 5]),
-            rejected(RootRejection::MoveInProgress),
-            "4 may still be a member"
-        );
-        complete_change(&mut view);
-        assert_eq!(move_to(&mut view, &[1, 2, 3], &[1, 2, 5]), RootResponse::Done);
-    }
-
-    #[test]
-    fn another_order_changes_only_the_preferred_leader() {
-        let mut view = view();
-        assert_eq!(move_to(&mut view, &[1, 2, 3], &[3, 1, 2]), RootResponse::Done);
-        assert_eq!(replicas(&view), (nodes([3, 1, 2]), nodes([3, 1, 2])));
-        assert!(!view.shard(SHARD).unwrap().is_moving());
-    }
-
-    #[test]
-    fn invalid_replicas_are_rejected() {
-        let mut view = view();
-        for to in [&[1, 2][..], &[1, 2, 2], &[1, 2, 3, 4], &[]] {
-            assert_eq!(move_to(&mut view, &[1, 2, 3], to), rejected(RootRejection::ShardChanged), "{to:?}");
-        }
-        assert_eq!(move_to(&mut view, &[1, 2, 3], &[1, 2, 9]), rejected(RootRejection::UnknownNode));
-        assert_eq!(move_to(&mut view, &[1, 2, 4], &[1, 2, 5]), rejected(RootRejection::ShardChanged));
-        assert_eq!(replicas(&view).0, nodes([1, 2, 3]));
-    }
-
-    #[test]
-    fn a_stopped_broker_is_removed_with_its_directory() {
-        let mut view = view();
-        let epoch = view.broker(BrokerId(2)).unwrap().epoch;
-        let remove = |view: &mut RootState, broker, epoch| view.apply(RootEntry::RemoveBroker { broker, epoch });
-        assert_eq!(remove(&mut view, BrokerId(2), epoch), rejected(RootRejection::BrokerAlive));
-        stop(&mut view, BrokerId(2));
-        assert_eq!(
-            remove(&mut view, BrokerId(2), BrokerEpoch(epoch.0 + 100)),
-            rejected(RootRejection::UnknownBroker),
-            "another epoch"
-        );
-        assert_eq!(remove(&mut view, BrokerId(2), epoch), RootResponse::Done);
-        assert!(view.broker(BrokerId(2)).is_none() && view.directory_by_node(NodeId(3)).is_none());
-        assert_eq!(remove(&mut view, BrokerId(2), epoch), rejected(RootRejection::UnknownBroker));
-    }
-
-    /// Creates a topic with one partition, in the shard.
-    fn create_topic(view: &mut RootState) -> TopicId {
-        sample::topic(view, "t", 1, 1, 1)
-    }
-
-    #[test]
-    fn a_broker_is_not_removed_if_a_shard_would_lose_its_majority() {
-        let mut view = view();
-        let epochs = [stop(&mut view, BrokerId(0)), stop(&mut view, BrokerId(1))];
-        let remove = |view: &mut RootState, broker, epoch| view.apply(RootEntry::RemoveBroker { broker, epoch });
-        let id = create_topic(&mut view);
-        assert_eq!(remove(&mut view, BrokerId(0), epochs[0]), RootResponse::Done);
-        assert_eq!(remove(&mut view, BrokerId(1), epochs[1]), rejected(RootRejection::MajorityWouldBeLost));
-        view.apply(RootEntry::DeleteTopic { topic: id, epoch: LeaderEpoch(0) });
-        view.apply(RootEntry::RemoveTopic { topic: id });
-        assert_eq!(remove(&mut view, BrokerId(1), epochs[1]), RootResponse::Done, "an empty shard loses nothing");
-    }
-
-    /// Stops and removes a broker.
-    fn remove(view: &mut RootState, broker: BrokerId) -> RootResponse {
-        let epoch = stop(view, broker);
-        view.apply(RootEntry::RemoveBroker { broker, epoch })
-    }
-
-    /// The controller replaces removed nodes in the shard.
-    fn replace_nodes(view: &mut RootState) {
-        let of_shard = |entry: &RootEntry| matches!(entry, RootEntry::SetVoters { shard: SHARD, .. });
-        for entry in placement::shard_changes(view).into_iter().filter(of_shard) {
-            view.apply(entry);
-        }
-    }
-
-    #[test]
-    fn voters_that_the_group_may_not_have_yet_do_not_count() {
-        let mut view = brokers(&["a", "b", "c", "d"]);
-        sample::create_shard(&mut view, [1, 2, 3]);
-        create_topic(&mut view);
-        stop(&mut view, BrokerId(0));
-        assert_eq!(remove(&mut view, BrokerId(2)), RootResponse::Done);
-        replace_nodes(&mut view);
-        assert_eq!(replicas(&view).0, nodes([1, 2, 4]));
-        assert!(!view.shard(SHARD).unwrap().is_moving(), "a replacement is not a move, so it can't be cancelled");
-        assert_eq!(
-            remove(&mut view, BrokerId(0)),
-            rejected(RootRejection::MajorityWouldBeLost),
-            "the group may still have 1, 2 and 3"
-        );
-        assert_eq!(remove(&mut view, BrokerId(1)), rejected(RootRejection::MajorityWouldBeLost));
-        complete_change(&mut view);
-        assert_eq!(remove(&mut view, BrokerId(0)), RootResponse::Done, "the group has 1, 2 and 4");
-    }
-
-    #[test]
-    fn replacing_new_nodes_again_adds_no_voter_sets() {
-        let mut view = brokers(&["a", "b", "c", "d", "e", "f"]);
-        sample::create_shard(&mut view, [1, 2, 3]);
-        create_topic(&mut view);
-        for broker in 2..5 {
-            assert_eq!(remove(&mut view, BrokerId(broker)), RootResponse::Done);
-            replace_nodes(&mut view);
-            assert_eq!(replicas(&view).0, nodes([1, 2, broker as u64 + 2]));
-            assert_eq!(
-                view.shard(SHARD).unwrap().possible_voters,
-                BTreeSet::from([BTreeSet::from_iter(nodes([1, 2]))])
-            );
-        }
-        assert_eq!(remove(&mut view, BrokerId(1)), rejected(RootRejection::MajorityWouldBeLost));
-    }
-
-    #[test]
-    fn during_a_move_both_old_and_new_voters_keep_their_majority() {
-        let moving = || {
-            let mut view = brokers(&["a", "b", "c", "d", "e", "f"]);
-            sample::create_shard(&mut view, [1, 2, 3]);
-            create_topic(&mut view);
-            assert_eq!(move_to(&mut view, &[1, 2, 3], &[4, 5, 6]), RootResponse::Done);
-            view
-        };
-        for cancelled in [false, true] {
-            for [first, second] in [[0, 1], [3, 4]] {
-                let mut view = moving();
-                if cancelled {
-                    assert_eq!(view.apply(RootEntry::CancelMove { shard: SHARD }), RootResponse::Done);
-                }
-                assert_eq!(remove(&mut view, BrokerId(first)), RootResponse::Done);
-                replace_nodes(&mut view);
-                assert_eq!(
-                    remove(&mut view, BrokerId(second)),
-                    rejected(RootRejection::MajorityWouldBeLost),
-                    "{first} {cancelled}"
-                );
-            }
-        }
-        let mut view = moving();
-        complete_change(&mut view);
-        assert_eq!([0, 1, 2].map(|former| remove(&mut view, BrokerId(former))), [(); 3].map(|()| RootResponse::Done));
-    }
-
-    #[test]
-    fn a_replacement_after_a_cancelled_move_is_not_a_move() {
-        let mut view = view();
-        move_to(&mut view, &[1, 2, 3], &[4, 2, 3]);
-        view.apply(RootEntry::CancelMove { shard: SHARD });
-        stop(&mut view, BrokerId(3));
-        remove(&mut view, BrokerId(2));
-        replace_nodes(&mut view);
-        assert_eq!(replicas(&view), (nodes([1, 2, 5]), nodes([1, 2, 5, 4, 3])));
-        assert_eq!(view.apply(RootEntry::CancelMove { shard: SHARD }), rejected(RootRejection::NoMoveInProgress));
-        complete_change(&mut view);
-        assert!(!view.shard(SHARD).unwrap().has_pending_voter_change());
-    }
-}
+#[path = "moves_test.rs"]
+mod tests;
