@@ -50,6 +50,7 @@ nav:
       - docs/operations.md
       - docs/storage-classes.md
       - docs/clients.md
+      - docs/direct-reads.md
       - docs/recovery.md
       - docs/console.md
       - docs/cost.md

@@ -1,13 +1,16 @@
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 
 use crate::api::{ApiResult, RequestContext};
+use crate::quota::QuotaType;
 
 /// Fetch (API 1).
 ///
 /// # Errors
 /// The body does not follow the protocol.
 pub async fn fetch(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
-    context
+    let response = context
         .services
         .fetch
         .fetch(
@@ -18,5 +21,12 @@ pub async fn fetch(context: &RequestContext, version: i16, body: Bytes) -> ApiRe
             context.poll_time_max,
             &context.connection.meter,
         )
-        .await
+        .await;
+    let (admin, located_bytes) = (&context.services.admin, context.connection.meter.located_bytes.swap(0, Relaxed));
+    if located_bytes > 0 && admin.quotas.is_enabled() {
+        // The router adds the bytes of the response, and sets the throttle time for both.
+        let client = admin.quota_client(&context.connection, context.client.client_id.as_deref());
+        admin.quotas.record(QuotaType::Fetch, &client, located_bytes as f64);
+    }
+    response
 }

@@ -8,6 +8,7 @@ use anyhow::Context;
 use kafka_protocol::ResponseError::{ConcurrentTransactions, CorruptMessage, UnknownTopicId, UnknownTopicOrPartition};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use milepost_client::{BrokerError, Call, ClientError};
+use milepost_reader::{Reader, ReaderConfig};
 use tokio::time::{Instant, sleep};
 
 use crate::cli::kafka_client::{KafkaClient, check_error, listed_brokers, string};
@@ -55,6 +56,12 @@ impl AnyBroker {
 
     pub fn address(&self) -> &HostPort {
         &self.addresses[self.failures.load(Relaxed) % self.addresses.len()]
+    }
+
+    pub fn reader(&self, mut config: ReaderConfig) -> Reader {
+        config.warn = |message| eprintln!("{message}");
+        let brokers = self.addresses.iter().map(|address| (address.host.clone(), address.port));
+        Reader::new(self.client.client.clone(), brokers.collect(), config)
     }
 
     /// The given broker, or else the first that is listed.

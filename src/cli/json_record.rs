@@ -15,7 +15,8 @@ const EXAMPLE: &str = r#"{"key":"k","value":"text","headers":[{"key":"h","value"
 /// The end of the year 9999.
 const TIMESTAMP_MAX: Timestamp = 253_402_300_799_999;
 
-pub(super) fn encode(out: &mut Vec<u8>, partition: i32, offset: i64, record: &Record) -> io::Result<()> {
+pub(super) fn encode(out: &mut Vec<u8>, partition: i32, record: &milepost_reader::Record) -> io::Result<()> {
+    let offset = record.offset;
     write!(out, r#"{{"partition":{partition},"offset":{offset},"timestamp":{},"#, record.timestamp)?;
     encode_pair(out, record.key.as_deref(), record.value.as_deref())?;
     out.write_all(br#","headers":["#)?;
@@ -118,7 +119,8 @@ mod tests {
         ) {
             let record = Record { offset_delta: 0, timestamp: 5, key, value, headers };
             let mut line = Vec::new();
-            encode(&mut line, 3, 7, &record).unwrap();
+            let Record { key, value, headers, .. } = record.clone();
+            encode(&mut line, 3, &milepost_reader::Record { offset: 7, timestamp: 5, key, value, headers }).unwrap();
             assert!(!line.contains(&b'\n'));
             assert_eq!(decode(&line, 0).unwrap(), (record, Some(3)));
         }

@@ -1,6 +1,7 @@
 //! The client of commands: [`milepost_client`] with their flags, and with errors for operators.
 
 use std::io;
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use futures::future::BoxFuture;
@@ -40,7 +41,7 @@ impl Connector for RuntimeConnector {
 
 pub(crate) struct KafkaClient {
     pub bootstrap: Vec<HostPort>,
-    client: Client,
+    pub client: Arc<Client>,
 }
 
 impl KafkaClient {
@@ -52,7 +53,7 @@ impl KafkaClient {
         let Connection { bootstrap, client_id, tls, login } = Connection::load(bootstrap, security)?;
         let mut config = ClientConfig::new(&client_id, RuntimeConnector);
         (config.tls, config.login) = (tls, login);
-        Ok(KafkaClient { bootstrap, client: Client::new(config) })
+        Ok(KafkaClient { bootstrap, client: Arc::new(Client::new(config)) })
     }
 
     /// The first bootstrap address that responds, with its Metadata for these topics. Creates no topic.

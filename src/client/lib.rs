@@ -21,3 +21,4 @@ pub use client::{Client, ClientConfig};
 pub use connection::{Connector, Stream};
 pub use error::{BrokerError, ClientError};
 pub use login::Login;
+pub use milepost_security::SaslMechanism;

@@ -13,8 +13,9 @@ use serde::{Deserialize, Deserializer};
 
 use super::text::SettingText;
 use super::{
-    ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode, ListenerAddress,
-    ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias, ZoneCidr, ZoneListener,
+    ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode,
+    ListenerAddress, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias,
+    ZoneCidr, ZoneListener,
 };
 use crate::security::{AuthorizerMode, Principal, SaslMechanism};
 use crate::types::input;
@@ -135,7 +136,7 @@ macro_rules! enumerations {
     };
 }
 
-enumerations!(GroupAssignor, GroupMigrationPolicy, InternalTlsMode, LogFormat, SslClientAuth);
+enumerations!(GroupAssignor, GroupMigrationPolicy, InternalTlsMode, DirectReadMode, LogFormat, SslClientAuth);
 
 fn keyword<T: Setting>(text: &str, values: &[T]) -> Result<T, String> {
     let found = values.iter().find(|value| input::is_keyword(text, &value.text())).cloned();

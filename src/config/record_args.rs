@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum, value_parser};
 use serde::{Deserialize, Serialize};
 
 use super::command_values::{key_and_value, name, path};
-use super::{ChangeArgs, PointInTime, TopicSelection};
+use super::{ChangeArgs, PointInTime, StoreUrl, TopicSelection};
 use crate::types::input;
 
 #[derive(Debug, Args)]
@@ -39,6 +39,12 @@ pub(crate) struct ReadArgs {
     /// Write a file for each partition to this directory. A later run continues where this one has ended
     #[arg(long, value_name = "DIR", value_parser = path())]
     pub output: Option<PathBuf>,
+    /// Load compacted records from this store with your own credentials, for brokers with direct_reads=keys
+    #[arg(long, value_name = "URL")]
+    pub store: Option<StoreUrl>,
+    /// Get all records from a broker, also if it offers direct reads
+    #[arg(long, conflicts_with = "store")]
+    pub no_direct: bool,
     #[command(flatten)]
     pub args: ChangeArgs,
 }
@@ -50,15 +56,23 @@ pub(crate) enum LogPosition {
     Time(PointInTime),
 }
 
-/// The discriminants are Kafka's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[value(rename_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Isolation {
     #[value(alias = "read-uncommitted")]
-    ReadUncommitted = 0,
+    ReadUncommitted,
     #[value(alias = "read-committed")]
-    ReadCommitted = 1,
+    ReadCommitted,
+}
+
+impl From<Isolation> for milepost_reader::Isolation {
+    fn from(isolation: Isolation) -> Self {
+        match isolation {
+            Isolation::ReadUncommitted => Self::ReadUncommitted,
+            Isolation::ReadCommitted => Self::ReadCommitted,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 
 use super::{
-    ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode, ListenerAddress,
-    ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias, ZoneCidr, ZoneListener,
+    ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode,
+    ListenerAddress, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias,
+    ZoneCidr, ZoneListener,
 };
 use crate::security::{AuthorizerMode, Principal, SaslMechanism};
 
@@ -33,7 +34,7 @@ macro_rules! setting_text {
 
 setting_text! {
     bool, i16, i32, u16, u32, u64, usize, f64, HostPort, SaslMechanism => |value| value.to_string();
-    GroupAssignor, GroupMigrationPolicy, InternalTlsMode, LogFormat, SslClientAuth => |value| value_name(value);
+    GroupAssignor, GroupMigrationPolicy, InternalTlsMode, DirectReadMode, LogFormat, SslClientAuth => |value| value_name(value);
     String => |text| without_secrets(text);
     PathBuf => |path| path.display().to_string();
     ByteSize => |size| exact_size(size.0);

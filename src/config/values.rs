@@ -352,6 +352,16 @@ impl fmt::Display for StoreUrls {
     }
 }
 
+/// What readers get to load compacted records from the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum DirectReadMode {
+    Off,
+    Signed,
+    Keys,
+}
+
 /// Format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]

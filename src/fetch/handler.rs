@@ -3,16 +3,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::messages::FetchRequest;
+use milepost_reader::lookup::{self, Location, Lookup};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::batch::BufList;
 use crate::cache::Cache;
 use crate::controller::ServedBytes;
 use crate::cost::ObjectAccess;
+use crate::fetch::direct::{DirectReads, skip_to};
 use crate::fetch::locate::{self, PartitionLocation};
 use crate::fetch::offsets_topic_warning::OffsetsTopicWarning;
 use crate::fetch::partition_set::RequestedPartition;
@@ -62,6 +64,7 @@ pub struct FetchService {
     object_access: Arc<ObjectAccess>,
     pub(crate) timestamp_searcher: TimestampSearcher,
     offsets_topic_warning: OffsetsTopicWarning,
+    pub(crate) direct_reads: Option<Arc<DirectReads>>,
 }
 
 impl FetchService {
@@ -89,6 +92,7 @@ impl FetchService {
             object_access,
             timestamp_searcher,
             offsets_topic_warning: OffsetsTopicWarning::default(),
+            direct_reads: None,
         }
     }
 
@@ -112,6 +116,7 @@ impl FetchService {
             Err(error) => return fetch::encode(version, error_response(error)),
         };
         let mut params = FetchParams::new(&request, fetch, self.other_zone(&request.rack_id));
+        let lookup = self.direct_reads.as_ref().and_then(|direct| direct.lookup_of(&request));
         // It can be much larger than the memory that is charged during the wait.
         drop(request);
         let visibility =
@@ -127,7 +132,7 @@ impl FetchService {
                 .await
             {
                 params.fetch.watch = Some(watch);
-                return self.respond(version, params.fetch, SessionChanges::default(), Vec::new());
+                return self.respond(version, params.fetch, SessionChanges::default(), Vec::new(), &[]);
             }
         }
         // Each topic is looked up once, but none whose partitions have all been removed from the session.
@@ -154,6 +159,7 @@ impl FetchService {
             lookup.as_ref().is_ok_and(|fetched| fetched.pointers.is_empty() && !fetched.is_ahead)
         };
         let has_no_data = lookups.iter().all(has_nothing);
+        let extents = self.locate_extents(lookup, &mut params, &locations, &mut lookups, client).await;
         self.limit_replays(&mut params, &mut lookups);
         let (bytes, is_catching_up) = expected_bytes(&params, &lookups);
         if bytes > 0 {
@@ -176,8 +182,8 @@ impl FetchService {
         let is_empty = |(_, p): &(usize, FetchPartition)| {
             p.records.is_empty() && p.error == ErrorCode::None && p.preferred_read_replica.is_none()
         };
-        let has_time = Instant::now() < deadline;
-        if has_time && params.bytes_min > 0 && !partitions.is_empty() && partitions.iter().all(is_empty) {
+        let may_wait = Instant::now() < deadline && extents.is_empty();
+        if may_wait && params.bytes_min > 0 && !partitions.is_empty() && partitions.iter().all(is_empty) {
             // Nothing could be read, for example because the store is unavailable. Do not let the client retry in a
             // busy loop.
             RequestTrace::measure_wait(sleep_until(deadline)).await;
@@ -187,7 +193,26 @@ impl FetchService {
         params.fetch.is_quiet = has_no_data && partitions.is_empty();
         params.fetch.watch = watch.flatten().filter(|_| params.fetch.is_quiet);
         let topics = by_topic(&params.fetch.partitions, partitions);
-        self.respond(version, params.fetch, changes, topics)
+        self.respond(version, params.fetch, changes, topics, &extents)
+    }
+
+    async fn locate_extents(
+        &self,
+        lookup: Option<Lookup>,
+        params: &mut FetchParams,
+        locations: &[LocationResult],
+        lookups: &mut [LookupResult],
+        client: &ClientMeter,
+    ) -> Vec<Location> {
+        let (Some(direct), Some(lookup)) = (&self.direct_reads, lookup) else { return Vec::new() };
+        // Boxed, because it would enlarge the future of every Fetch.
+        let extents = Box::pin(direct.locate(lookup, params, lookups)).await;
+        let bytes = extents.iter().map(|extent| extent.len).sum();
+        if let Some(location) = locations.iter().flatten().next() {
+            direct.count(&self.cluster.view(), location.partition.topic, bytes);
+            client.located_bytes.fetch_add(bytes, Relaxed);
+        }
+        extents
     }
 
     fn respond(
@@ -196,12 +221,14 @@ impl FetchService {
         fetch: SessionFetch,
         changes: SessionChanges,
         topics: Vec<FetchTopic>,
+        extents: &[Location],
     ) -> Result<BufList, protocol::ProtocolError> {
         let response = match self.sessions.end(fetch, changes) {
             Ok(session_id) => FetchResponse { session_id, topics, ..empty_response() },
             Err(error) => error_response(error),
         };
-        fetch::encode(version, response)
+        let json = || BytesMut::from(&serde_json::to_vec(extents).expect("it has no map")[..]).into();
+        fetch::encode_with_field(version, response, (!extents.is_empty()).then(|| (lookup::TAG as u32, json())))
     }
 
     /// An empty response for a client that is over its quota. An open session continues.
@@ -295,7 +322,9 @@ impl FetchService {
                 served.extend(read);
             }
         }
-        self.read_ahead.continue_after(served);
+        if !params.is_direct {
+            self.read_ahead.continue_after(served);
+        }
         partitions
     }
 
@@ -342,6 +371,7 @@ impl FetchService {
             let records = read_records(cache, location, fetched, offset, limits, &params.is_due).await;
             match &records {
                 _ if queries_left == 0 => return records,
+                Ok(FetchedRecords { continue_at: Some(next), .. }) if params.is_direct => return Ok(skip_to(*next)),
                 Ok(FetchedRecords { continue_at: Some(next), .. }) => offset = *next,
                 Err(LoadError::NotFound) => {}
                 _ => return records,

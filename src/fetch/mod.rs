@@ -18,6 +18,7 @@
 
 mod assemble;
 mod blocks;
+mod direct;
 mod handler;
 mod locate;
 mod offsets_topic_warning;
@@ -41,6 +42,7 @@ pub(crate) use blocks::{
     BLOCK_BYTES, Block, BlockEntry, ExtentIndex, INDEX_BYTES_MAX, encode_index, index_end, load_index, locate_blocks,
     read_index, split_extent,
 };
+pub(crate) use direct::DirectReads;
 pub use handler::FetchService;
 pub(crate) use locate::{PartitionLocation, find_topic, locate_partition};
 pub(crate) use partition_lookup::{PartitionLookup, look_up_partitions};

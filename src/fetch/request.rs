@@ -15,6 +15,8 @@ const TOPIC_IDS_VERSION: i16 = 13;
 pub(super) struct FetchParams {
     /// The response waits for no more loads.
     pub is_due: AtomicBool,
+    /// The reader loads some of the requested extents itself.
+    pub is_direct: bool,
     pub fetch: SessionFetch,
     pub bytes_min: usize,
     pub bytes_max: usize,
@@ -30,6 +32,7 @@ impl FetchParams {
     pub fn new(request: &FetchRequest, fetch: SessionFetch, other_zone: Option<String>) -> FetchParams {
         FetchParams {
             is_due: AtomicBool::new(false),
+            is_direct: false,
             fetch,
             bytes_min: request.min_bytes.max(0) as usize,
             bytes_max: (request.max_bytes.max(0) as usize).min(RESPONSE_BYTES_MAX),

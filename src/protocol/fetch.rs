@@ -99,6 +99,15 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// # Errors
 /// `Invalid` if a topic has an id in a version with names, or a name in a version with ids.
 pub fn encode(version: i16, response: FetchResponse) -> Result<BufList, ProtocolError> {
+    encode_with_field(version, response, None)
+}
+
+/// As [`encode`], with a further tagged field. Only flexible versions can have one.
+pub(crate) fn encode_with_field(
+    version: i16,
+    response: FetchResponse,
+    field: Option<(u32, BufList)>,
+) -> Result<BufList, ProtocolError> {
     let compact = version >= FLEXIBLE_SINCE;
     // Enough for an empty response.
     let mut out = BufList::from(BytesMut::with_capacity(128));
@@ -121,11 +130,11 @@ pub fn encode(version: i16, response: FetchResponse) -> Result<BufList, Protocol
         }
         writer.no_tagged_fields();
     }
-    if version >= 16 && !response.node_endpoints.is_empty() {
-        writer.varint(1);
-        writer.tagged(0, encode_endpoints(&response.node_endpoints));
-    } else {
-        writer.no_tagged_fields();
+    if compact {
+        let has_endpoints = version >= 16 && !response.node_endpoints.is_empty();
+        let endpoints = has_endpoints.then(|| (0, encode_endpoints(&response.node_endpoints)));
+        writer.varint(u32::from(has_endpoints) + u32::from(field.is_some()));
+        endpoints.into_iter().chain(field).for_each(|(tag, body)| writer.tagged(tag, body));
     }
     Ok(out)
 }

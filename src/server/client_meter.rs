@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milepost_raft::{SocketMeter, WireBytes};
@@ -35,6 +35,8 @@ pub struct ClientMeter {
     pub listener: Arc<str>,
     pub(super) socket: Arc<SocketMeter>,
     pub(crate) window: ProducerWindow,
+    /// Bytes for direct reads that are not charged to the quota yet.
+    pub(crate) located_bytes: AtomicU64,
     client_id: OnceLock<Box<str>>,
     rack: OnceLock<Box<str>>,
     topics: Mutex<BTreeMap<TopicId, RecordBytes>>,
@@ -48,6 +50,7 @@ impl ClientMeter {
             address: address.to_canonical(),
             listener,
             socket: Arc::default(),
+            located_bytes: AtomicU64::new(0),
             window: ProducerWindow::default(),
             client_id: OnceLock::new(),
             rack: OnceLock::new(),

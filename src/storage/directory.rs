@@ -49,6 +49,12 @@ impl DirectoryStore {
         DirectoryStore::open_with(root.into(), sync_directory).await
     }
 
+    /// Creates and removes nothing, so it needs no permission to write.
+    pub(crate) fn for_reading(root: PathBuf) -> io::Result<DirectoryStore> {
+        fs::read_dir(&root)?;
+        Ok(DirectoryStore { root: Arc::from(root), sync: sync_directory, sync_failed: Arc::default() })
+    }
+
     async fn open_with(root: PathBuf, sync: SyncFn) -> Result<DirectoryStore, StorageError> {
         let directory = DirectoryStore { root: Arc::from(root), sync, sync_failed: Arc::default() };
         directory

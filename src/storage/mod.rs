@@ -72,11 +72,13 @@ pub use hedger::{HedgeMetrics, Hedger};
 pub(crate) use http::BucketSetting;
 pub use inspect::{Inspection, inspect};
 pub use memory::InMemoryStore;
+pub(crate) use open::open_for_reading;
 pub use open::{check_store_url, open_cluster_store, open_store};
 pub use paths::{KeyPrefix, ObjectKey, ObjectName, ObjectPaths};
 pub use probe::probe;
 pub(crate) use probe::{diagnose, probe_at_start};
 pub use put_idempotent::put_idempotent;
+pub(crate) use s3::RangeSigner;
 pub use s3::S3Store;
 pub use zonal::ZonalStore;
 
@@ -147,6 +149,12 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
 
     /// The requests to this bucket, if they are counted.
     fn request_counters(&self) -> Option<&RequestCounters> {
+        None
+    }
+
+    /// The bucket, if the store is a single one of S3.
+    #[doc(hidden)]
+    fn as_s3(&self) -> Option<&S3Store> {
         None
     }
 

@@ -49,6 +49,12 @@ pub async fn open_store(url: &str) -> Result<Arc<dyn ObjectStore>, StorageError>
     Ok(open_observed(&url).await?.0)
 }
 
+/// As [`open_store`], but leaves a directory as it is.
+pub(crate) async fn open_for_reading(url: &Url) -> Result<Arc<dyn ObjectStore>, StorageError> {
+    let Ok(Location::Directory(path)) = locate(url) else { return Ok(open_observed(url).await?.0) };
+    Ok(Arc::new(DirectoryStore::for_reading(path).map_err(|e| StorageError::refused("open", e))?))
+}
+
 async fn open_observed(url: &Url) -> Result<(Arc<dyn ObjectStore>, Arc<Observed>), StorageError> {
     let observed = Arc::new(Observed::new(url.host_str().unwrap_or_default()));
     let store: Arc<dyn ObjectStore> = match locate(url).map_err(|reason| StorageError::refused("open", reason))? {

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Compares `milepost read` with Kafka's console consumer, and `milepost write` with kcat. Then kills an export, and the
-# broker of a running `write`.
+# broker of a running `write`. Reads use signed ranges.
 #
 #   tests/scenarios/record_commands.sh
 #
-# Settings: PROFILE=dev.
+# Settings: PROFILE=dev, OLD_BINARY (brokers of a release without direct reads).
 set -u -o pipefail
 HERE=$(dirname "${BASH_SOURCE[0]}")
 . "$HERE/../lib/test_cluster.sh"
@@ -18,7 +18,7 @@ long_lines() { seq -f '%01000.0f' 60000; }
 # One producer for each codec. Their transactions overlap, and a third of them abort.
 write_transactions() { # TOPIC
     "$STOCK_BUILD/python/bin/python" - "$CLUSTER_BOOTSTRAP" "$1" <<'EOF'
-import sys
+import random, sys
 from confluent_kafka import Producer
 
 producers = [
@@ -31,7 +31,7 @@ for turn in range(3):
     for number, producer in enumerate(producers):
         producer.begin_transaction()
         for n in range(40):
-            producer.produce(sys.argv[2], key=f"{number}-{turn * 9 + n}", value=f"{turn}é" * n or None)
+            producer.produce(sys.argv[2], key=f"{number}-{turn * 9 + n}", value="é" * n + random.randbytes(30 * n).hex() or None)
         producer.flush()
     for number, producer in enumerate(producers):
         producer.commit_transaction() if (turn + number) % 3 else producer.abort_transaction()
@@ -53,11 +53,15 @@ for r in map(json.loads, sys.stdin):
 
 has_records() { same "$(milepost read "$1" --isolation read_uncommitted | wc -l)" "$2"; } # TOPIC COUNT
 
+is_direct() { [ -n "${OLD_BINARY:-}" ] || milepost read "$1" 2>&1 >/dev/null | grep 'read directly'; } # TOPIC
+
+reads_changing_logs() { "$STOCK_BUILD/python/bin/python" "$HERE/changing_logs.py" "$CLUSTER_BIN/milepost" "$CLUSTER_BOOTSTRAP"; }
+
 reads_like_java() { # TOPIC CONFIG RECORDS
     local isolation
     milepost topics create "$1" --partitions 1 --config "$2" --config max.compaction.lag.ms=1000 && write_transactions "$1" || return
     for _ in $(seq 9); do until_true has_records "$1" "$3" && break; done
-    has_records "$1" "$3" || return
+    has_records "$1" "$3" && until_true is_direct "$1" || return
     for isolation in read_committed read_uncommitted; do
         diff <(java_records "$1" $isolation) <(own_records "$1" $isolation) || return
     done
@@ -95,10 +99,17 @@ continues_a_killed_export() {
 }
 
 { install_kcat && install_java "" && install_python; } || fail "installing the clients"
+if [ -n "${OLD_BINARY:-}" ]; then
+    # shellcheck disable=SC2034
+    CLUSTER_BINARY=('' "$OLD_BINARY" "$OLD_BINARY" "$OLD_BINARY")
+else
+    export MILEPOST_DIRECT_READS=signed MILEPOST_RESTORE_WINDOW=0s
+fi
 MILEPOST_COMPACTION_DELAY_MAX=1s MILEPOST_GC_INTERVAL=1s cluster_start "$TEST_DIR/cluster" 3 || fail "starting the cluster"
 export MILEPOST_BOOTSTRAP=$CLUSTER_BOOTSTRAP
 claim "reads append times like Java" reads_like_java appended message.timestamp.type=LogAppendTime 600
 # The committed transactions have 254 distinct keys.
 claim "reads a cleaned log like Java" reads_like_java cleaned cleanup.policy=compact 254
+[ -n "${OLD_BINARY:-}" ] || claim "reads changing logs" reads_changing_logs
 for name in partitions_like_kcat writes_once_although_its_broker_is_killed continues_a_killed_export; do claim $name $name; done
 tally record_commands || fail "a command"

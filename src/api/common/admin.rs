@@ -84,12 +84,13 @@ pub struct AdminService {
     pub(crate) advertised_brokers: Arc<AdvertisedBrokers>,
     pub(crate) repairer: Option<Arc<Repairer>>,
     pub(crate) reports: Option<Arc<dyn crate::api::ReportSource>>,
+    pub(crate) direct_reads: Option<Arc<crate::fetch::DirectReads>>,
     pub(crate) deleted_topic_retention: Duration,
-    pub(in crate::api) audit_log: Arc<AuditLog>,
+    pub(crate) audit_log: Arc<AuditLog>,
     /// Limits the passwords that are checked at the same time to half of the cores.
-    pub(in crate::api) password_checks: Arc<Semaphore>,
+    pub(crate) password_checks: Arc<Semaphore>,
     /// The queues of clients that wait for the above.
-    pub(in crate::api) password_queues: Arc<AddressQueues>,
+    pub(crate) password_queues: Arc<AddressQueues>,
 }
 
 impl AdminService {
@@ -112,6 +113,7 @@ impl AdminService {
             advertised_brokers: Arc::default(),
             repairer: None,
             reports: None,
+            direct_reads: None,
             deleted_topic_retention: Duration::ZERO,
             audit_log: Arc::default(),
             password_checks: Arc::new(Semaphore::new(password_checks)),

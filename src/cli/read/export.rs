@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use milepost_reader::Chunk;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::read::OUTPUT_BUFFER_BYTES;
-use crate::cli::read::chunk::Chunk;
 use crate::cli::read::printer::Printer;
 use crate::cli::table::{bytes, print_report};
 use crate::config::record_args::{Isolation, OutputFormat};
@@ -146,7 +146,9 @@ impl Export {
         let mut file = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, self.append_to(chunk.partition)?);
         printer.print(chunk, &mut file)?;
         file.flush()?;
-        let position = Position { offset: chunk.offsets.end, bytes: file.get_ref().metadata()?.len() };
+        let whole_batch = chunk.batches.last().filter(|_| printer.format == OutputFormat::Batches);
+        let offset = chunk.offsets.end.max(whole_batch.map_or(0, |batch| batch.offsets().end));
+        let position = Position { offset, bytes: file.get_ref().metadata()?.len() };
         self.checkpoint.partitions.insert(chunk.partition, position);
         self.unsynced.insert(chunk.partition);
         Ok(())

@@ -2,13 +2,12 @@
 //!
 //! - **Promises**: the records of a partition are in offset order, and each is returned once. Records that are deleted
 //!   before they are read, damaged batches and a recreated topic are errors.
-//! - **Limits**: three Fetch responses and one decompressed batch are in memory.
+//! - **Limits**: the memory of the reader, two further responses or extents, and one decompressed batch.
 //!
 //! ```text
-//! fetcher ── chunks of one response ──▶ blocking task: printer ──▶ stdout, or the files of an export
+//! fetcher ── chunks ──▶ blocking task: printer ──▶ stdout, or the files of an export
 //! ```
 
-pub(crate) mod chunk;
 mod export;
 mod fetcher;
 mod printer;
@@ -16,13 +15,12 @@ mod printer;
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 use anyhow::ensure;
+use milepost_reader::Chunk;
 use tokio::sync::mpsc;
 
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::partitions::{Offsets, Partitions};
-use crate::cli::read::chunk::Chunk;
 use crate::cli::read::export::Export;
-use crate::cli::read::fetcher::Fetcher;
 use crate::cli::read::printer::Printer;
 use crate::config::record_args::{LogPosition, OutputFormat, ReadArgs};
 
@@ -31,6 +29,7 @@ const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 pub(crate) async fn run(read: ReadArgs) -> anyhow::Result<()> {
     let printer = printer(&read)?;
     let broker = AnyBroker::connect(&read.args).await?;
+    let reader = broker.reader(fetcher::reader_config(&read).await?);
     let partitions = Partitions::select(&broker, &read.topic).await?;
     let export = read.output.as_ref().map(|dir| Export::open(dir, &partitions, printer.format, read.isolation));
     let export = export.transpose()?;
@@ -41,7 +40,7 @@ pub(crate) async fn run(read: ReadArgs) -> anyhow::Result<()> {
         ends = partitions.at_time(&broker, time, &ends).await?;
     }
     let ranges = starts.iter().map(|(index, start)| (*index, *start..if read.follow { i64::MAX } else { ends[index] }));
-    let fetcher = Fetcher::new(&broker, &read, partitions.topic_id, ranges.collect());
+    let ranges = ranges.collect();
     let (sender, receiver) = mpsc::channel(1);
     let json = read.args.json;
     let output = tokio::task::spawn_blocking(move || match export {
@@ -49,7 +48,7 @@ pub(crate) async fn run(read: ReadArgs) -> anyhow::Result<()> {
         None => print(printer, receiver).or_else(ignore_closed_pipe),
     });
     let fetched = tokio::select! {
-        result = fetcher.run(&sender) => result,
+        result = fetcher::fetch(&reader, &read, partitions.topic_id, ranges, &sender) => result,
         () = sender.closed() => Ok(()),
     };
     drop(sender);

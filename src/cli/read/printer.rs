@@ -3,14 +3,11 @@
 use std::io::Write;
 
 use anyhow::Context;
+use milepost_reader::{Batch, Chunk};
 
-use crate::batch::{StoredBatch, records};
 use crate::cli::json_record;
-use crate::cli::read::chunk::Chunk;
 use crate::cli::table::is_hidden;
 use crate::config::record_args::OutputFormat;
-
-const INFLATED_BYTES_MAX: usize = 512 << 20;
 
 pub(super) struct Printer {
     pub format: OutputFormat,
@@ -29,26 +26,25 @@ impl Printer {
         for batch in &chunk.batches {
             if self.format == OutputFormat::Batches {
                 out.write_all(batch.bytes())?;
-                self.records += batch.header().count as u64;
+                self.records += batch.record_count() as u64;
             } else if !self.is_done() {
-                let place = || format!("partition {}, batch at offset {}", chunk.partition, batch.header().base_offset);
+                let place = || format!("partition {}, batch at offset {}", chunk.partition, batch.offsets().start);
                 self.print_records(chunk, batch, out).with_context(place)?;
             }
         }
         Ok(())
     }
 
-    fn print_records(&mut self, chunk: &Chunk, batch: &StoredBatch, out: &mut impl Write) -> anyhow::Result<()> {
+    fn print_records(&mut self, chunk: &Chunk, batch: &Batch, out: &mut impl Write) -> anyhow::Result<()> {
         let mut json = Vec::new();
-        for record in records::iter(batch.bytes(), INFLATED_BYTES_MAX)? {
+        for record in batch.records() {
             let record = record?;
-            let offset = batch.header().base_offset.0.saturating_add(record.offset_delta.into());
-            if self.is_done() || !chunk.offsets.contains(&offset) {
+            if self.is_done() || !chunk.offsets.contains(&record.offset) {
                 continue;
             }
             let line = if self.format == OutputFormat::Json {
                 json.clear();
-                json_record::encode(&mut json, chunk.partition, offset, &record)?;
+                json_record::encode(&mut json, chunk.partition, &record)?;
                 &json
             } else {
                 record.value.as_deref().unwrap_or_default()

@@ -78,6 +78,7 @@ pub async fn connect(config: S3Config, options: S3Options, observed: Arc<Observe
     let url = location.as_ref().map(ObjectLocation::base_url).or(config.endpoint.as_deref()).or(shared.endpoint_url());
     Ok(S3Store {
         client,
+        http: http.clone(),
         // Without TLS, only a signature protects the payload from changes.
         sign_payload: http.check_server(url)?,
         direct: location.map(|location| DirectClient::new(http, location, credentials.clone(), observed)),

@@ -2,11 +2,12 @@
 //! broker with small objects. The credentials are those of the SDK.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aws_sdk_s3::config::Credentials;
 use aws_sigv4::http_request::{
-    PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SigningSettings, UriPathNormalizationMode,
-    sign,
+    PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SignatureLocation, SigningParams,
+    SigningSettings, UriPathNormalizationMode, sign,
 };
 use aws_sigv4::sign::v4;
 use aws_smithy_runtime_api::box_error::BoxError;
@@ -101,18 +102,39 @@ impl DirectClient {
         attempt.in_time(sending).await?
     }
 
-    fn sign(&self, request: ObjectRequest<'_>, identity: &Identity) -> Result<Request<ChunkedBytes>, BoxError> {
-        let ObjectRequest { method, key, headers, body, signs_body } = request;
-        let url = format!("{}{}", self.location.base_url, utf8_percent_encode(key, ENCODED));
-        let parameters = v4::SigningParams::builder()
+    /// A URL for a GET with this value of the header `Range`.
+    pub async fn presign(&self, key: &str, range: &str, validity: Duration) -> Result<String, BoxError> {
+        let (identity, url) = (self.credentials.get().await.into(), self.url(key));
+        let mut settings = self.settings.clone();
+        settings.signature_location = SignatureLocation::QueryParams;
+        settings.payload_checksum_kind = PayloadChecksumKind::NoHeader;
+        settings.expires_in = Some(validity);
+        let signable =
+            SignableRequest::new("GET", &url, [("range", range)].into_iter(), SignableBody::UnsignedPayload)?;
+        let (signature, _) = sign(signable, &self.parameters(&identity, settings))?.into_parts();
+        let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(signature.params()).finish();
+        Ok(format!("{url}?{query}"))
+    }
+
+    fn url(&self, key: &str) -> String {
+        format!("{}{}", self.location.base_url, utf8_percent_encode(key, ENCODED))
+    }
+
+    fn parameters<'a>(&'a self, identity: &'a Identity, settings: SigningSettings) -> SigningParams<'a> {
+        v4::SigningParams::builder()
             .identity(identity)
             .region(&self.location.region)
             .name(&self.location.service)
             .time(self.observed.signing_time())
-            .settings(self.settings.clone())
+            .settings(settings)
             .build()
             .expect("all parameters are set")
-            .into();
+            .into()
+    }
+
+    fn sign(&self, request: ObjectRequest<'_>, identity: &Identity) -> Result<Request<ChunkedBytes>, BoxError> {
+        let ObjectRequest { method, key, headers, body, signs_body } = request;
+        let (url, parameters) = (self.url(key), self.parameters(identity, self.settings.clone()));
         let signed_body =
             if signs_body { SignableBody::Precomputed(sha256_hex(&body)) } else { SignableBody::UnsignedPayload };
         let signed_headers = headers.iter().map(|(name, value)| (*name, value.as_str()));

@@ -6,6 +6,7 @@
 
 mod client;
 mod direct;
+mod range_signer;
 mod sdk_http;
 
 use std::error::Error;
@@ -24,11 +25,12 @@ use bytes::Bytes;
 use md5::{Digest, Md5};
 
 use crate::storage::http::{
-    Attempt, CredentialsCache, ErrorResponse, Observed, check_stored, crc32c_to_store, date_of_error, find_cause,
-    format_crc32c, header, last_position, one_line, parse_crc32c, read_object,
+    Attempt, CredentialsCache, ErrorResponse, HttpClient, Observed, check_stored, crc32c_to_store, date_of_error,
+    find_cause, format_crc32c, header, last_position, one_line, parse_crc32c, read_object,
 };
 pub(super) use crate::storage::s3::client::connect;
 use crate::storage::s3::direct::{DirectClient, ObjectRequest};
+pub(crate) use crate::storage::s3::range_signer::RangeSigner;
 use crate::storage::{
     ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata, ObjectStore,
     PAGE_KEYS_MAX, StorageError, paths,
@@ -60,6 +62,7 @@ pub(crate) struct S3Options {
 #[derive(Debug)]
 pub struct S3Store {
     client: Client,
+    http: HttpClient,
     /// Used for GET and PUT. `None` for directory buckets.
     direct: Option<DirectClient>,
     bucket: String,
@@ -175,6 +178,10 @@ impl S3Store {
 
 #[async_trait]
 impl ObjectStore for S3Store {
+    fn as_s3(&self) -> Option<&S3Store> {
+        Some(self)
+    }
+
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let crc32c = format_crc32c(crc32c_to_store(key, &bytes));
         let attempt = Attempt::Put { key, len: bytes.len() };

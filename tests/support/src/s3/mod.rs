@@ -267,7 +267,12 @@ impl RequestHandler {
         Ok(response)
     }
 
-    async fn execute(&self, operation: Operation, request: Request<Bytes>) -> io::Result<Response<Body>> {
+    async fn execute(&self, operation: Operation, mut request: Request<Bytes>) -> io::Result<Response<Body>> {
+        if request.uri().query().is_some_and(|query| query.contains("X-Amz-Signature"))
+            && let Some(range) = self.control.with_settings(|settings| settings.presigned_range.clone())
+        {
+            request.headers_mut().insert("range", range.parse().map_err(io::Error::other)?);
+        }
         if !self.control.with_settings(|settings| settings.allows(operation, request.headers())) {
             return Ok(error(403, "AccessDenied"));
         }

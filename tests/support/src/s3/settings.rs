@@ -26,6 +26,8 @@ pub struct BucketSettings {
     pub put_request_headers: BTreeMap<String, String>,
     /// Added to the response of each successful PUT.
     pub put_response_headers: BTreeMap<String, String>,
+    /// A presigned GET is served as if it had this `Range`, like a cache that uses only the URL as its key.
+    pub presigned_range: Option<String>,
     /// Bandwidth of one read, in addition to its latency.
     pub get_bytes_per_second: Option<u64>,
 }
