@@ -28,7 +28,7 @@ pub mod records;
 mod stored;
 mod streamed;
 mod validate;
-mod varint;
+pub(crate) mod varint;
 
 #[cfg(test)]
 mod records_test;

@@ -129,7 +129,7 @@ impl StoredBatch {
 #[derive(Debug, Clone)]
 pub struct StoredRecords {
     header: BatchHeader,
-    plain: Bytes,
+    pub(crate) plain: Bytes,
 }
 
 impl StoredRecords {
@@ -206,7 +206,7 @@ pub struct StoredRecord<'a> {
     /// The position of the record, including its length, in the decompressed records.
     range: Range<usize>,
     /// Key, value and headers with their lengths.
-    pub(super) fields: &'a [u8],
+    pub(crate) fields: &'a [u8],
 }
 
 impl StoredRecord<'_> {

@@ -1,7 +1,7 @@
 //! Decodes the varints in Kafka's records. [`put_signed`](crate::types::varint::put_signed) encodes them.
 
 /// Decodes a varint of at most five bytes and advances `bytes`.
-pub(super) fn get_i32(bytes: &mut &[u8]) -> Option<i32> {
+pub(crate) fn get_i32(bytes: &mut &[u8]) -> Option<i32> {
     let raw = u32::try_from(get(bytes, 5)?).ok()?;
     Some((raw >> 1) as i32 ^ -((raw & 1) as i32))
 }

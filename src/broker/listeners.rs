@@ -10,7 +10,7 @@ use tracing::warn;
 use crate::broker::StartError;
 use crate::broker::client_socket::ClientSocket;
 use crate::config::{Config, HostPort, ListenerConfig, SecurityProtocol};
-use crate::console::{HttpServer, Readiness};
+use crate::console::{self, HttpServer, Readiness};
 use crate::metadata::{FORMAT_LEVELS, ListenerEndpoint, RELEASE, RegistrationRequest};
 use crate::security::AuthorizerMode;
 use crate::server::{Jwks, KafkaServer, ListenerSecurity, SaslPolicy};
@@ -25,8 +25,7 @@ pub(super) struct ClientListeners {
 }
 
 impl ClientListeners {
-    pub async fn bind(config: &Config) -> Result<ClientListeners, StartError> {
-        let certificates = CertificateExpiry::default();
+    pub async fn bind(config: &Config, certificates: CertificateExpiry) -> Result<ClientListeners, StartError> {
         let mut bound = ClientListeners { listeners: Vec::new(), addresses: Vec::new(), certificates };
         for settings in &config.client_listeners {
             let security = security(settings, &bound.certificates).await?;
@@ -132,11 +131,25 @@ pub(super) async fn resolve(option: &'static str, address: &HostPort) -> Result<
 }
 
 /// Opens the HTTP port, if there is one. Not part of the simulated network.
-pub(super) async fn open_http(config: &Config, readiness: &Readiness) -> Result<Option<HttpServer>, StartError> {
+pub(super) async fn open_http(
+    config: &Config,
+    readiness: &Readiness,
+    certificates: &CertificateExpiry,
+) -> Result<Option<HttpServer>, StartError> {
     let Some(address) = &config.metrics_listen else { return Ok(None) };
     let listener = tokio::net::TcpListener::bind((address.host.as_str(), address.port)).await;
     let listener = listener.map_err(|e| listen_error("metrics_listen", address, e))?;
-    Ok(Some(HttpServer::start(listener, readiness.clone())))
+    let tls = console::open_tls(config, certificates);
+    let tls = tls.map_err(|cause| StartError::Tls { listener: console::LISTENER.to_owned(), cause })?;
+    if config.authorizer.mode == AuthorizerMode::Acl {
+        if config.console && !config.console_login {
+            warn!(%address, "without console_login, the console shows everybody all topics and groups");
+        }
+        if !config.metrics_login {
+            warn!(%address, "without metrics_login, the metrics show everybody the names of topics and groups");
+        }
+    }
+    Ok(Some(HttpServer::start_with_tls(listener, readiness.clone(), tls)))
 }
 
 fn listen_error(option: &'static str, address: &HostPort, cause: io::Error) -> StartError {

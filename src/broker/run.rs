@@ -30,7 +30,7 @@ use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::transaction::TransactionConfig;
 use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
-use crate::fetch::{FetchService, prefetch};
+use crate::fetch::{DirectReads, FetchService, prefetch};
 use crate::journal::{Journal, RunningSegments, Segments};
 use crate::lifecycle::{Repairer, advance_settled_watermarks};
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
@@ -39,6 +39,7 @@ use crate::quota::Quotas;
 use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, ShardReplica, StateCopies};
 use crate::server::{KafkaServer, ServerLimits};
 use crate::storage::{self, ObjectPaths, ObjectStore};
+use crate::tls::CertificateExpiry;
 use crate::types::ShardId;
 use crate::zone::ZoneMapping;
 
@@ -59,6 +60,7 @@ pub(super) struct BrokerContext {
     pub recovery: Recovery,
     pub journal: Arc<Journal>,
     pub early: Arc<EarlyAcks>,
+    pub direct_reads: Option<Arc<DirectReads>>,
     pub served_bytes: Arc<ServedBytes>,
     pub cost: Arc<CostLedger>,
     pub readiness: Readiness,
@@ -118,7 +120,8 @@ impl BrokerServer {
         // Before the probe, which writes to the store: that may be a part of a data directory that must stay as it is.
         DirectoryIdentity::load(&config.data_dir).map_err(JoinError::from)?;
         let keys = Recovery::read_keys(&config)?;
-        let http = open_http(&config, &readiness).await?;
+        let certificates = CertificateExpiry::default();
+        let http = open_http(&config, &readiness, &certificates).await?;
         let report_wait = |reason: String| readiness.set(ReadinessState::Joining(reason));
         report_wait("waiting for the object store".to_owned());
         let store = match store {
@@ -126,8 +129,9 @@ impl BrokerServer {
             None => storage::open_cluster_store(&config.store, config.zone.as_deref()).await?,
         };
         storage::probe_at_start(&*store, Instant::now() + PROBE_TIMEOUT).await?;
+        let signer = storage::RangeSigner::probe(&store, &config).await?;
         // Before joining, so that a start changes nothing in the cluster if another process listens at an address.
-        let clients = ClientListeners::bind(&config).await?;
+        let clients = ClientListeners::bind(&config, certificates).await?;
         let segments = Segments::start(store.clone(), config.journal_dir.clone(), config.journal_bytes).await;
         let JoinedCluster { cluster, rpc, paths, store, archive, repair } =
             join_cluster(&config, &store, &clients, &keys, &report_wait).await?;
@@ -136,6 +140,7 @@ impl BrokerServer {
         let context = BrokerContext {
             journal: Arc::new(Journal::new(cluster.clone(), paths.clone(), store.clone(), segments.0.clone())),
             early: Arc::new(EarlyAcks::new(cluster.clone())),
+            direct_reads: DirectReads::new(config.direct_reads, signer, &paths),
             cost: Arc::new(CostLedger::new(&config, store.clone())),
             config,
             cluster,
@@ -182,7 +187,7 @@ impl BrokerServer {
         let uploads = write_path.upload_counters.clone();
         let repairer = start_compaction(&context, &shard_services, rpc, &cache, uploads, &mut background);
         let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache, repairer);
-        let admin = services.admin.clone();
+        let (admin, fetch) = (services.admin.clone(), services.fetch.clone());
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
         background.push(start_cost_accounting(&context, &shard_services, &server));
@@ -205,7 +210,7 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(sources, recovery, rpc, http.as_ref()));
+        background.push(start_console(sources, fetch, recovery, rpc, http.as_ref()));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
@@ -408,6 +413,7 @@ fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, serv
 /// A broker without an HTTP port also keeps its history, for the consoles of the others.
 fn start_console(
     sources: MetricSources,
+    fetch: Arc<FetchService>,
     recovery: &Recovery,
     rpc: &RpcService,
     http: Option<&HttpServer>,
@@ -415,7 +421,7 @@ fn start_console(
     let history = Arc::new(console::HistoryRecorder::new(&sources));
     rpc.set_history(history.clone());
     if let Some(http) = http {
-        http.attach(console::routes_with_archive(sources, history.clone(), Some(recovery.archive.clone())));
+        http.attach(console::all_routes(sources, history.clone(), Some(recovery.archive.clone()), Some(fetch)));
     }
     tokio::spawn(history.run())
 }
@@ -432,7 +438,7 @@ fn api_services(
     let replicas = Arc::new(ReplicaReader::new(cluster.clone(), shards.clone()));
     let zones = ZoneMapping::from(config);
     let object_access = context.cost.object_access().clone();
-    let fetch = FetchService::new(
+    let mut fetch = FetchService::new(
         cluster.clone(),
         replicas.clone(),
         cache.clone(),
@@ -443,6 +449,8 @@ fn api_services(
     let quotas = Arc::new(Quotas::new(cluster.clone()));
     let admin_config = AdminConfig::from(config);
     let mut admin = AdminService::new(cluster.clone(), shards.clone(), replicas, quotas, admin_config);
+    fetch.direct_reads = context.direct_reads.clone();
+    admin.direct_reads = context.direct_reads.clone();
     admin.repairer = Some(Arc::new(repairer));
     admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone())));
     admin.deleted_topic_retention = config.deleted_topic_retention;

@@ -6,8 +6,9 @@ use url::Url;
 use super::listeners::client_listeners;
 use super::machine::MachineLimits;
 use super::{
-    ByteSize, CacheDiskConfig, Cloud, Config, ConfigError, GroupAssignor, GroupMigrationPolicy, HostPort,
-    HumanDuration, InternalTls, LogFormat, PartialConfig, StoreUrl, StoreUrls, ZoneCidr, log_filter, memory,
+    ByteSize, CacheDiskConfig, Cloud, Config, ConfigError, DirectReadMode, GroupAssignor, GroupMigrationPolicy,
+    HostPort, HumanDuration, InternalTls, LogFormat, PartialConfig, StoreUrl, StoreUrls, ZoneCidr, console, log_filter,
+    memory,
 };
 use crate::security::Authorizer;
 use crate::types::{BrokerId, NodeId};
@@ -49,6 +50,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
     let duration = |setting: Option<HumanDuration>, default: Duration| setting.map_or(default, |duration| duration.0);
     let client_listeners = client_listeners(&settings)?;
     let authorizer = authorizer(&settings);
+    let (console_tls, console_login_lifetime) = (console::tls(&settings)?, console::login_lifetime(&settings)?);
     let internal_listen = settings.internal_listen.unwrap_or_else(|| loopback(9192));
     let internal_advertise =
         advertised_address("internal_advertise", settings.internal_advertise, "internal_listen", &internal_listen)?;
@@ -112,6 +114,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         archive_interval: duration(settings.archive_interval, Duration::from_secs(1)),
         restore_window: duration(settings.restore_window.or(settings.gc_interval), Duration::from_secs(3600)),
         archive_key_file: settings.archive_key_file,
+        direct_reads: settings.direct_reads.unwrap_or(DirectReadMode::Off),
         auto_restore: settings.auto_restore.unwrap_or(false),
         deleted_topic_retention: duration(settings.deleted_topic_retention, Duration::from_secs(24 * 3600)),
         offsets_retention: duration(settings.offsets_retention, Duration::from_secs(7 * 24 * 3600)),
@@ -125,7 +128,11 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         connections_max_idle: duration(settings.connections_max_idle, Duration::from_secs(600)),
         exit_delay: duration(settings.exit_delay, Duration::ZERO),
         metrics_listen: settings.metrics_listen,
+        metrics_login: settings.metrics_login.unwrap_or(false),
         console: settings.console.unwrap_or(true),
+        console_tls,
+        console_login: settings.console_login.unwrap_or(false),
+        console_login_lifetime,
         zone_cidrs: settings.zone_cidrs.unwrap_or_default(),
         zone_aliases: settings.zone_aliases.unwrap_or_default(),
         authorizer,

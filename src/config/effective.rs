@@ -20,6 +20,7 @@ const PER_BROKER: &[&str] = &[
     "internal_listen",
     "internal_advertise",
     "metrics_listen",
+    "console_keystore",
     "ssl_keystore_location",
     "internal_tls_certificate",
     "internal_tls_key",

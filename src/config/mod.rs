@@ -15,6 +15,7 @@ mod check;
 mod cli;
 pub(crate) mod command_line;
 pub(crate) mod command_values;
+mod console;
 mod cost_args;
 mod effective;
 mod internal_tls;
@@ -68,8 +69,8 @@ pub use settings::{PartialConfig, ServeArgs};
 pub use tokens::TokenConfig;
 pub use topics_command::TopicsCommand;
 pub use values::{
-    ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, LogFormat, StoreUrl, StoreUrls, ZoneAlias,
-    ZoneCidr, ZoneListener, is_unprotected,
+    ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, LogFormat, StoreUrl,
+    StoreUrls, ZoneAlias, ZoneCidr, ZoneListener, is_unprotected,
 };
 pub use version::{COMMIT, VERSION, version_and_commit};
 
@@ -145,6 +146,7 @@ pub struct Config {
     pub archive_key_file: Option<PathBuf>,
     pub auto_restore: bool,
     pub deleted_topic_retention: Duration,
+    pub direct_reads: DirectReadMode,
     pub journal_dir: PathBuf,
     pub journal_bytes: usize,
     pub offsets_retention: Duration,
@@ -157,7 +159,12 @@ pub struct Config {
     pub connections_max_idle: Duration,
     pub exit_delay: Duration,
     pub metrics_listen: Option<HostPort>,
+    pub metrics_login: bool,
     pub console: bool,
+    /// `None` without `console_keystore`.
+    pub console_tls: Option<ListenerTlsConfig>,
+    pub console_login: bool,
+    pub console_login_lifetime: Duration,
     pub zone_cidrs: Vec<ZoneCidr>,
     pub zone_aliases: Vec<ZoneAlias>,
     pub authorizer: Authorizer,

@@ -8,9 +8,9 @@ use serde::Deserialize;
 use super::parse::{self, FlagParser, Setting};
 use super::text::SettingText;
 use super::{
-    ByteSize, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode, ListenerAddress,
-    ListenerSettings, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias,
-    ZoneCidr, ZoneListener,
+    ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode,
+    ListenerAddress, ListenerSettings, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion,
+    ZoneAlias, ZoneCidr, ZoneListener,
 };
 use crate::security::{AuthorizerMode, Principal, SaslMechanism};
 
@@ -178,6 +178,9 @@ settings! {
     /// Limit for these records, on disk and also in memory. Beyond it, new ones wait for the bucket
     /// [default: a quarter of `memory_bytes_max`]
     journal_bytes: ByteSize,
+    /// Lets `milepost read` load compacted records from the bucket: with `signed` URLs, or with `keys` and its own
+    /// credentials, which read all topics [default: off]
+    direct_reads: DirectReadMode,
     /// Size of compacted objects [default: 32MiB]
     compacted_object_bytes: ByteSize,
     /// Records are compacted after this time at the latest [default: 10min]
@@ -284,9 +287,21 @@ settings! {
     exit_delay: HumanDuration,
     /// Listen address for metrics [default: disabled]
     metrics_listen: HostPort,
-    /// Serve the console and its API on `metrics_listen`. They have no authentication, and show the names of topics,
-    /// groups and clients [default: true]
+    /// Require HTTP Basic for the metrics, which name all topics and groups. The user needs Describe on the cluster
+    /// [default: false]
+    metrics_login: bool,
+    /// Serve the console and its API on `metrics_listen`. Without console_login, they show everybody the names of topics,
+    /// groups and clients, and the records of a cluster without security [default: true]
     console: bool,
+    /// PEM file with a private key and a certificate chain. The console then requires HTTPS, while probes and metrics
+    /// also accept HTTP. It is read again when it changes [default: none]
+    console_keystore: PathBuf,
+    /// Require the password of a user for the console, and show only what the ACLs allow [default: false]
+    console_login: bool,
+    /// Time after which a login to the console ends [default: 8h]
+    console_login_lifetime: HumanDuration,
+    /// Accept console_login and metrics_login without console_keystore, for a proxy that provides TLS [default: false]
+    allow_login_without_tls: bool,
     /// Zones of clients by address, as 10.1.0.0/16=az1, separated by commas [default: none]
     zone_cidrs: Vec<ZoneCidr>,
     /// Additional client listeners, one per zone, as az1=:9094@broker-1:9094 with the advertised address after

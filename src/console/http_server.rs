@@ -14,7 +14,9 @@ use tracing::error;
 
 use crate::console::limited_listener::LimitedListener;
 use crate::console::metrics::{encode_response, process_registry};
+use crate::console::tls_listener::{Peer, TlsListener};
 use crate::console::{Readiness, ReadinessState};
+use crate::tls::ListenerTls;
 
 /// Serves `/live` and `/ready` until it is dropped, and other routes while they are attached.
 pub struct HttpServer {
@@ -30,6 +32,12 @@ struct SharedRoutes {
 
 impl HttpServer {
     pub fn start(listener: TcpListener, readiness: Readiness) -> HttpServer {
+        HttpServer::start_with_tls(listener, readiness, None)
+    }
+
+    /// With `tls`, the port accepts both HTTP and HTTPS.
+    pub(crate) fn start_with_tls(listener: TcpListener, readiness: Readiness, tls: Option<ListenerTls>) -> HttpServer {
+        let listener = TlsListener::new(LimitedListener::new(listener), tls);
         let routes = Arc::new(SharedRoutes { readiness, attached: RwLock::default() });
         let router = Router::new()
             // Depends on nothing. Otherwise an outage of the store would make an orchestrator restart every broker.
@@ -38,7 +46,7 @@ impl HttpServer {
             .fallback(call_attached)
             .with_state(routes.clone());
         let task = tokio::spawn(async {
-            if let Err(e) = axum::serve(LimitedListener::new(listener), router).await {
+            if let Err(e) = axum::serve(listener, router.into_make_service_with_connect_info::<Peer>()).await {
                 error!(error = %e, "HTTP server stopped");
             }
         });

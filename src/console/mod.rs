@@ -5,10 +5,13 @@
 //! `status` reports        ─┴─▶ collector/ (on demand, shared) ─▶ screens/ (answer, evidence) ─▶ HTML or JSON
 //! ```
 //! - **In**: handles of the broker's components. **Out**: their state, read on each request.
-//! - **Promises**: pages need no quorum, and wait at most 3 s for other brokers. They escape all names.
-//! - **Never**: changes anything; shows records or secrets; sends requests while no page is open.
+//! - **Promises**: pages without records need no quorum, and wait at most 3 s for other brokers. All escape names and
+//!   records. Reports are shared unfiltered, and each screen removes what its viewer may not see (`access/`).
+//! - **Never**: changes anything; shows secrets; shows records of a secured cluster without a login; sends requests while
+//!   no page is open.
 //! - **Limits**: 64 connections. One more closes the oldest. docs/console.md has the limits of the history.
 
+pub(crate) mod access;
 mod cluster_metrics;
 mod collector;
 mod history;
@@ -18,14 +21,19 @@ mod limited_listener;
 mod metrics;
 mod pages;
 mod readiness;
-mod screens;
+pub(crate) mod records;
+pub(crate) mod screens;
 mod shared_result;
+mod tls_listener;
 
 use std::sync::Arc;
 
 use axum::Router;
+use axum::middleware::from_fn_with_state;
+use tracing::warn;
 
 use crate::archive::Archive;
+use crate::fetch::FetchService;
 
 pub use history::HistoryRecorder;
 pub use http_server::HttpServer;
@@ -34,18 +42,37 @@ pub use readiness::{Readiness, ReadinessState};
 pub(crate) use screens::health::Health;
 pub(crate) use screens::zone_loss::zone_loss_answer;
 pub use shared_result::SharedResult;
+pub(crate) use tls_listener::open_tls;
+
+/// The name of the HTTP port in the audit log and in the metrics of certificates.
+pub(crate) const LISTENER: &str = "console";
 
 /// The routes of a running broker, for [`HttpServer::attach`].
 pub fn routes(sources: MetricSources, history: Arc<HistoryRecorder>) -> Router {
-    routes_with_archive(sources, history, None)
+    all_routes(sources, history, None, None)
 }
 
-/// As [`routes`], with the metrics of the log archive.
-pub(crate) fn routes_with_archive(
+/// As [`routes`], with the metrics of the log archive and with records.
+pub(crate) fn all_routes(
     sources: MetricSources,
     history: Arc<HistoryRecorder>,
     archive: Option<Arc<Archive>>,
+    fetch: Option<Arc<FetchService>>,
 ) -> Router {
-    let pages = if sources.config.console { pages::router(&sources, history) } else { Router::new() };
-    cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources, archive)).merge(pages)
+    let gate = access::Gate::new(&sources);
+    let config = &sources.config;
+    let is_exposed = config.metrics_listen.as_ref().is_some_and(|address| !address.is_loopback());
+    if is_exposed && config.console && !config.console_login && !gate.is_secured() {
+        warn!("without console_login or console = false, everybody who reaches metrics_listen can read all records");
+    }
+    let pages =
+        sources.config.console.then(|| pages::router(collector::Collector::start(&sources, history, fetch), &gate));
+    let metrics_login = sources.config.metrics_login;
+    let mut metrics = cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources, archive));
+    if metrics_login {
+        metrics = metrics
+            .route_layer(from_fn_with_state(gate.clone(), access::guard_metrics))
+            .route_layer(from_fn_with_state(gate, access::require_tls));
+    }
+    metrics.merge(pages.unwrap_or_default())
 }

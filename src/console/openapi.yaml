@@ -4,8 +4,10 @@ info:
   version: "1"
   description: >-
     Each path returns the content of one screen, for the whole cluster. Every broker serves it on the port of
-    metrics_listen, without authentication. Later releases may add fields. The sentences are for people and may change.
+    metrics_listen. With console_login it requires HTTP Basic, and returns what the ACLs of the user allow.
+    Later releases may add fields. The sentences are for people and may change.
 servers: [{ url: /api/v1 }]
+security: [{}, { basic: [] }]
 paths:
   /overview:
     get:
@@ -76,7 +78,60 @@ paths:
       responses:
         "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Recovery" } } } }
         default: *failure
+  /records:
+    get:
+      summary: Up to 50 committed records, partition by partition. Keys and values are cut after 256 bytes
+      parameters:
+        - *name
+        - { name: partition, in: query, description: By default all, schema: &natural { type: integer, minimum: 0 } }
+        - { name: offset, in: query, description: The first offset in each partition, schema: *natural }
+        - { name: time, in: query, description: "Instead of offset: a time, a date or a duration before now", schema: { type: string } }
+        - { name: key, in: query, description: "The whole key, as text or as 0x00ff", schema: { type: string } }
+        - { name: from, in: query, description: The field next of the previous response, schema: { type: string } }
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Records" } } } }
+        default: *failure
+  /record:
+    get:
+      summary: One record. Its key and value are cut after 64,000 bytes
+      parameters: &position
+        - *name
+        - { name: partition, in: query, required: true, schema: *natural }
+        - { name: offset, in: query, required: true, schema: *natural }
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/RecordDetail" } } } }
+        default: *failure
+  /record.bin:
+    get:
+      summary: The whole value of one record
+      parameters: *position
+      responses:
+        "200": { description: The bytes, content: { application/octet-stream: {} } }
+        default: *failure
+  /configs:
+    get:
+      summary: The settings and dynamic configs of the brokers, or the configs of one topic
+      parameters: [{ name: name, in: query, description: A topic, schema: { type: string } }, *page, *search]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Configs" } } } }
+        default: *failure
+  /users:
+    get:
+      summary: The users with a password
+      parameters: [*page, *search]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Users" } } } }
+        default: *failure
+  /acls:
+    get:
+      summary: The ACLs. The search is for principals and names of resources
+      parameters: [*page, *search]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Acls" } } } }
+        default: *failure
 components:
+  securitySchemes:
+    basic: { type: http, scheme: basic }
   parameters:
     name: { name: name, in: query, required: true, schema: { type: string } }
     window: { name: window, in: query, description: The period of rates and charts, schema: { enum: [5m, 1h, 24h], default: 5m } }
@@ -85,10 +140,12 @@ components:
     sort: { name: sort, in: query, schema: { enum: [cost, name, received, stored, put, get, storage, cross_zone], default: cost } }
   responses:
     Failure:
-      description: 400 for an invalid parameter, 404 for an unknown name, 503 if the data is not available now (retry)
+      description: >-
+        400 for an invalid parameter, 401 without a valid login, 403 without permission, 404 for an unknown name,
+        429 after too many failed logins, 503 if the data is not available now (retry)
       content:
         application/json: { schema: { type: object, properties: { answer: &answer { $ref: "#/components/schemas/Answer" } } } }
-        text/plain: { schema: { type: string, description: "The broker is starting, stopping or busy" } }
+        text/plain: { schema: { type: string, description: "The broker is starting, stopping or busy, or requires TLS" } }
   schemas:
     Severity: { enum: [ok, info, warning, critical] }
     Answer:
@@ -299,7 +356,7 @@ components:
           description: Open for 30 s or more in partitions that the group has not read to the end, oldest first
           items:
             type: object
-            properties: { transactional_id: *string, open_seconds: *number, timeout_seconds: *number, partition_count: *integer }
+            properties: { transactional_id: { type: [string, "null"], description: Null without the permission Describe on it }, open_seconds: *number, timeout_seconds: *number, partition_count: *integer }
         members:
           type: array
           maxItems: 100
@@ -440,3 +497,81 @@ components:
         lag_seconds: { type: [number, "null"], description: How long a round with all shards is overdue }
         absent_shards: { type: array, items: *integer, description: Shards that the last successful round did not reach }
         omits_secrets: { type: boolean, description: "There are users or hidden broker configs, but no archive_key_file" }
+    RecordField:
+      type: [object, "null"]
+      properties:
+        encoding: { enum: [text, hex] }
+        content: { type: string }
+        bytes: { type: integer, description: The whole length }
+        truncated: { type: boolean }
+    Record:
+      type: object
+      properties:
+        partition: *natural
+        offset: *natural
+        timestamp: { type: integer, description: Milliseconds since 1970 }
+        key: &field { $ref: "#/components/schemas/RecordField" }
+        value: *field
+        headers: { type: array, maxItems: 32, items: { type: object, properties: { key: *field, value: *field } } }
+        header_count: *natural
+    RecordDetail:
+      type: object
+      properties: { answer: *answer, record: &record { $ref: "#/components/schemas/Record" } }
+    Records:
+      type: object
+      properties:
+        answer: *answer
+        records: { type: array, items: *record }
+        partitions:
+          type: array
+          description: Those that this request has visited
+          items:
+            type: object
+            properties: { partition: *natural, log_start_offset: *natural, last_stable_offset: *natural, high_watermark: *natural }
+        scanned_records: *natural
+        skipped: { type: [string, "null"], description: A sentence about a batch that is invalid or too large }
+        next: { type: [string, "null"], description: "Repeat the request with this as from, even without records. Null at the end" }
+    Configs:
+      type: object
+      properties:
+        answer: *answer
+        paging: { $ref: "#/components/schemas/Paging" }
+        configs:
+          type: array
+          items:
+            type: object
+            properties:
+              name: { type: string }
+              value: { type: [string, "null"], description: "With *** for secrets" }
+              source: { enum: [topic, broker, cluster, flag, variable, file, default] }
+              brokers: { type: array, items: *natural, description: Empty for all }
+    Users:
+      type: object
+      properties:
+        answer: *answer
+        paging: { $ref: "#/components/schemas/Paging" }
+        users:
+          type: array
+          items:
+            type: object
+            properties:
+              user: { type: string }
+              mechanisms: { type: array, items: { type: string } }
+              super_user: { type: boolean }
+    Acls:
+      type: object
+      properties:
+        answer: *answer
+        paging: { $ref: "#/components/schemas/Paging" }
+        acls:
+          type: array
+          items:
+            type: object
+            properties:
+              principal: { type: string }
+              host: { type: string }
+              permission: { enum: [Allow, Deny] }
+              operation: { type: string }
+              resource_type: { type: string }
+              pattern_type: { enum: [Literal, Prefixed] }
+              resource_name: { type: string }

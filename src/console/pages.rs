@@ -2,26 +2,26 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderValue, StatusCode, Uri};
-use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{Html, IntoResponse, Response};
+use axum::middleware::{Next, from_fn_with_state, map_response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
+use axum::{Extension, Router};
 use bytes::Bytes;
 use maud::html;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::console::MetricSources;
+use crate::console::access::{self, Gate, Viewer};
 use crate::console::collector::Collector;
-use crate::console::history::HistoryRecorder;
 use crate::console::html::layout::{ICON, Page, SCRIPT, STYLE};
 use crate::console::screens::{
-    Answer, Failure, Params, Screen, brokers, group, groups, latency, overview, recovery, topic, topics, zones,
+    Answer, Failure, Params, Screen, acls, brokers, configs, group, groups, latency, overview, record, records,
+    recovery, topic, topics, users, zones,
 };
 
 /// Half of the connections of the port remain for probes and metrics.
@@ -29,23 +29,23 @@ const REQUESTS_MAX: usize = 32;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// A table of 100,000 topics has tens of megabytes, which stay in memory until the client has read them.
+/// A table of topics or a value can have tens of megabytes, which stay in memory until the client has read them.
 static DOWNLOADS: Semaphore = Semaphore::const_new(2);
 
 struct Download {
-    text: String,
+    content: Vec<u8>,
     _permit: SemaphorePermit<'static>,
 }
 
 impl AsRef<[u8]> for Download {
     fn as_ref(&self) -> &[u8] {
-        self.text.as_bytes()
+        &self.content
     }
 }
 
 type Routes = Router<Arc<Collector>>;
 
-pub(super) fn router(sources: &MetricSources, recorder: Arc<HistoryRecorder>) -> Router {
+pub(super) fn router(collector: Arc<Collector>, gate: &Arc<Gate>) -> Router {
     Router::new()
         .merge(screen::<overview::Overview>("/"))
         .merge(screen::<zones::Zones>("/zones"))
@@ -56,13 +56,24 @@ pub(super) fn router(sources: &MetricSources, recorder: Arc<HistoryRecorder>) ->
         .merge(screen::<group::GroupDetail>("/group"))
         .merge(screen::<brokers::Brokers>("/brokers"))
         .merge(screen::<recovery::Recovery>("/recovery"))
+        .merge(screen::<records::Records>("/records"))
+        .merge(screen::<record::RecordDetail>("/record"))
+        .merge(screen::<configs::Configs>("/configs"))
+        .merge(screen::<users::Users>("/users"))
+        .merge(screen::<acls::Acls>("/acls"))
         .route("/api/v1/topics.csv", get(topics_csv))
+        .route("/api/v1/record.bin", get(record_value))
+        .route_layer(from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), limit_requests))
+        .route_layer(from_fn_with_state(gate.clone(), access::identify))
+        // The routes below need no login.
         .route("/api/v1/openapi.yaml", get(([(CONTENT_TYPE, "application/yaml")], include_str!("openapi.yaml"))))
         .route("/assets/console.css", asset("text/css; charset=utf-8", STYLE))
         .route("/assets/console.js", asset("text/javascript; charset=utf-8", SCRIPT))
         .route("/assets/icon.svg", asset("image/svg+xml", ICON))
-        .route_layer(from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), protect))
-        .with_state(Collector::start(sources, recorder))
+        .with_state(collector)
+        .merge(access::login::routes(gate))
+        .route_layer(from_fn_with_state(gate.clone(), access::require_tls))
+        .route_layer(map_response(restrict_browsers))
 }
 
 fn screen<S: Screen>(path: &str) -> Routes {
@@ -74,48 +85,86 @@ fn asset(content_type: &'static str, content: &'static str) -> MethodRouter<Arc<
     get(([(CONTENT_TYPE, content_type), (CACHE_CONTROL, "max-age=86400")], content))
 }
 
-/// Limits the requests in progress, and sets the headers that restrict browsers.
-async fn protect(State(permits): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
-    let mut response = match permits.try_acquire() {
+async fn limit_requests(State(permits): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
+    match permits.try_acquire() {
         Ok(_permit) => next.run(request).await,
         Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "too many requests to the console\n").into_response(),
-    };
+    }
+}
+
+async fn restrict_browsers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    // With `no-referrer`, browsers would send the login form with `Origin: null`.
+    headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }
 
-async fn collect<S: Screen>(collector: &Collector, uri: &Uri) -> Result<(S, Params), Failure> {
+fn authorized_params<S: Screen>(viewer: &Viewer, uri: &Uri) -> Result<Params, Failure> {
     let params = Params::parse(uri.query().unwrap_or_default())?;
-    Ok((S::collect(collector, &params).await?, params))
+    S::authorize(viewer, &params).map(|()| params)
 }
 
-async fn page<S: Screen>(State(collector): State<Arc<Collector>>, uri: Uri) -> Response {
-    let render = |answer: &Answer, evidence, params: &Params| {
-        let page = Page { section: S::SECTION, question: S::QUESTION, answer, evidence, json_path: S::PATH };
-        Html(page.render(&collector.cluster, params).into_string())
+async fn page<S: Screen>(collector: State<Arc<Collector>>, viewer: Extension<Viewer>, uri: Uri) -> Response {
+    if uri.path() == "/" && !viewer.sees_cluster() {
+        return Redirect::to("topics").into_response();
+    }
+    let render = |status, answer: &Answer, evidence, params: &Params| {
+        // Each refresh of a denied page would count in the audit log.
+        let refreshes = S::REFRESHES && status != StatusCode::FORBIDDEN;
+        let page = Page { section: S::SECTION, question: S::QUESTION, answer, evidence, json_path: S::PATH, refreshes };
+        (status, Html(page.render(&collector.cluster, params, &viewer).into_string())).into_response()
     };
-    match &collect::<S>(&collector, &uri).await {
-        Ok((screen, params)) => render(screen.answer(), screen.evidence(params), params).into_response(),
-        Err(failure) => (failure.status, render(&failure.answer, html! {}, &Params::default())).into_response(),
+    let params = match authorized_params::<S>(&viewer, &uri) {
+        Ok(params) => params,
+        Err(failure) => return render(failure.status, &failure.answer, html! {}, &Params::default()),
+    };
+    match S::collect(&collector, &params, &viewer).await {
+        Ok(screen) => render(StatusCode::OK, screen.answer(), screen.evidence(&params), &params),
+        Err(failure) => render(failure.status, &failure.answer, S::form(&params), &params),
     }
 }
 
-async fn api<S: Screen>(State(collector): State<Arc<Collector>>, uri: Uri) -> Result<Response, Failure> {
-    Ok(json(&collect::<S>(&collector, &uri).await?.0))
+async fn api<S: Screen>(
+    collector: State<Arc<Collector>>,
+    viewer: Extension<Viewer>,
+    uri: Uri,
+) -> Result<Response, Failure> {
+    let params = authorized_params::<S>(&viewer, &uri)?;
+    Ok(json(&S::collect(&collector, &params, &viewer).await?))
 }
 
-async fn topics_csv(State(collector): State<Arc<Collector>>, uri: Uri) -> Result<Response, Failure> {
+async fn topics_csv(
+    collector: State<Arc<Collector>>,
+    viewer: Extension<Viewer>,
+    uri: Uri,
+) -> Result<Response, Failure> {
+    let params = authorized_params::<topics::Topics>(&viewer, &uri)?;
+    download("text/csv", "topic-costs.csv", topics::csv(&collector, &params, &viewer)).await
+}
+
+async fn record_value(
+    collector: State<Arc<Collector>>,
+    viewer: Extension<Viewer>,
+    uri: Uri,
+) -> Result<Response, Failure> {
+    let params = authorized_params::<record::RecordDetail>(&viewer, &uri)?;
+    download("application/octet-stream", "value.bin", record::value(&collector, &params, &viewer)).await
+}
+
+async fn download<T: Into<Vec<u8>>>(
+    content_type: &str,
+    file: &str,
+    content: impl Future<Output = Result<T, Failure>>,
+) -> Result<Response, Failure> {
     let Ok(_permit) = DOWNLOADS.try_acquire() else {
         return Ok((StatusCode::SERVICE_UNAVAILABLE, "too many downloads\n").into_response());
     };
-    let text = topics::csv(&collector, &Params::parse(uri.query().unwrap_or_default())?).await?;
-    let csv = Bytes::from_owner(Download { text, _permit });
-    let headers = [(CONTENT_TYPE, "text/csv"), (CONTENT_DISPOSITION, "attachment; filename=\"topic-costs.csv\"")];
-    Ok((headers, csv).into_response())
+    let body = Bytes::from_owner(Download { content: content.await?.into(), _permit });
+    let disposition = format!("attachment; filename=\"{file}\"");
+    Ok(([(CONTENT_TYPE, content_type), (CONTENT_DISPOSITION, &disposition)], body).into_response())
 }
 
 fn json(body: &impl Serialize) -> Response {

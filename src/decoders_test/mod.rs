@@ -4,9 +4,11 @@
 mod archive;
 mod client_bytes;
 mod commands;
+mod console;
 mod extents;
 mod internal_bytes;
 mod journal;
+mod reader;
 
 use milepost_test_support::fuzz::CountingAllocator;
 

@@ -16,6 +16,7 @@ mod commands;
 mod compaction_workers;
 mod configs;
 mod connections;
+mod console;
 mod consumer_groups;
 mod controller;
 mod credentials;

@@ -1,12 +1,8 @@
 // The checks of run.sh. CONSOLE is the URL of broker 1. At the end, all brokers of BROKER_PIDS are killed.
 import assert from "node:assert/strict";
-import { execSync } from "node:child_process";
-import AxeBuilder from "@axe-core/playwright";
-import Ajv from "ajv";
-import { chromium } from "playwright-core";
-import YAML from "yaml";
+import { checkAppearance, checkSchema, headline, open, page, run } from "./page.js";
 
-const { CONSOLE, BROKER_PIDS, HOSTILE_NAME, SCREENSHOTS } = process.env;
+const { CONSOLE, BROKER_PIDS, HOSTILE_NAME } = process.env;
 const pids = BROKER_PIDS.split(" ").map(Number);
 // Name: path, and the first line under the load of load.py.
 const SCREENS = {
@@ -15,43 +11,17 @@ const SCREENS = {
   topics: ["topics", /^“[\w-]+” costs the most: \$[\d.]+ of \$\d/],
   topic: ["topic?name=clicks", /^“clicks” has [\d.]+\sMB in 12 partitions/],
   latency: ["latency", /^Produce takes [\d.]+\sm?s on average/],
-  groups: ["groups", /^“billing” is \d+\s(s|min) behind/],
-  group: ["group?name=billing", /^“billing” is \d+\s(s|min) behind/],
+  groups: ["groups", /^“billing” is [\d.]+\s(s|min) behind/],
+  group: ["group?name=billing", /^“billing” is [\d.]+\s(s|min) behind/],
   brokers: ["brokers", /^Yes, any one of them/],
   recovery: ["recovery", /^Yes, to now or to a time since \d{4}-/],
 };
 
-const browser = await chromium.launch({ executablePath: execSync("command -v chromium").toString().trim() });
-const context = await browser.newContext({ viewport: { width: 1280, height: 800 } });
-const page = await context.newPage();
-const unexpected = [];
-page.setDefaultTimeout(60_000);
-page.on("dialog", (dialog) => unexpected.push(`dialog ${dialog.message()}`) && dialog.dismiss());
-page.on("pageerror", (error) => unexpected.push(error.message));
-page.on("console", (message) => /Content Security Policy/.test(message.text()) && unexpected.push(message.text()));
-page.on("request", (request) => request.url().startsWith(CONSOLE) || unexpected.push(request.url()));
-
-const open = (path) => page.goto(`${CONSOLE}/${path}`);
-const headline = (text) => page.locator("h1", { hasText: text }).waitFor();
 const api = (path) => fetch(`${CONSOLE}/api/v1/${path}`);
 const refreshed = async () => {
   // The second request starts after the first response was shown.
   for (const _ of [1, 2]) await page.waitForRequest((request) => request.resourceType() === "fetch");
 };
-
-async function checkAppearance(name) {
-  for (const width of [390, 1280]) {
-    await page.setViewportSize({ width, height: 800 });
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is wider than ${width} px`);
-    for (const colorScheme of ["dark", "light"]) {
-      await page.emulateMedia({ colorScheme });
-      if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${name}-${width}-${colorScheme}.png`, fullPage: true });
-      const { violations } = await new AxeBuilder({ page }).setLegacyMode().analyze();
-      const found = violations.map(({ id, impact, nodes }) => `${name}, ${width} px, ${colorScheme}: ${impact} ${id} ${nodes[0].target}`);
-      assert.deepEqual(found, []);
-    }
-  }
-}
 
 async function checkScreens() {
   for (const [name, [path, answer]] of Object.entries(SCREENS)) {
@@ -64,22 +34,12 @@ async function checkScreens() {
   console.log("axe: no finding on any screen, at both widths and in both themes");
 }
 
-// Every field must be described, and every described field must be present.
-function strict(schema) {
-  if (typeof schema !== "object" || schema === null) return;
-  Object.values(schema).forEach(strict);
-  if (schema.properties) Object.assign(schema, { additionalProperties: false, required: Object.keys(schema.properties) });
-}
-
 async function checkApi() {
-  const { paths, components } = YAML.parse(await (await api("openapi.yaml")).text(), { maxAliasCount: -1 });
-  strict(components.schemas);
+  const openapi = await (await api("openapi.yaml")).text();
   const bodies = {};
   for (const [name, [path]] of Object.entries(SCREENS)) {
-    const { schema } = paths[`/${name}`].get.responses[200].content["application/json"];
-    const validate = new Ajv({ strict: false, allErrors: true }).compile({ ...schema, components });
     bodies[name] = await (await api(path || name)).json();
-    assert.ok(validate(bodies[name]), `${name}: ${JSON.stringify(validate.errors)}`);
+    checkSchema(openapi, name, bodies[name]);
   }
   // load.py produces 100 records of 4,000 bytes per second to this topic, and fewer on a busy machine.
   const clicks = bodies.topics.topics.find(({ topic }) => topic === "clicks");
@@ -105,7 +65,7 @@ async function checkJournalsAndProducers() {
   await row("Producers that their window limits", /gateway.*class=journal.*sensors.*5 requests with one partition each/);
   assert.equal((await (await api("latency")).json()).limited_producers.length, 1);
   await open("brokers");
-  await row("Journals", /^1Ready(Journal|Bucket)This load costs \$\d/);
+  await row("Journals", /^1Ready(Journal|Bucket)This load adds \$\d/);
   // Its bytes go to the backup and to readers. On a busy machine, some fall back to the bucket.
   const [payments] = (await (await api("topics?search=payments")).json()).topics;
   const copies = payments.dollars_per_month.cross_zone / 0.01863e-9 / (730 * 3600) / payments.received_bytes_per_second;
@@ -183,17 +143,11 @@ async function checkFailures() {
   await checkAppearance("lost");
 }
 
-try {
+await run(async () => {
   await checkScreens();
   await checkApi();
   await checkJournalsAndProducers();
   if (HOSTILE_NAME) await checkHostileNames();
   await checkKeyboardAndRefresh();
   await checkFailures();
-  assert.deepEqual(unexpected, []);
-} catch (error) {
-  console.error(`${page.url()} shows:\n${await page.innerText("body")}`);
-  throw error;
-} finally {
-  await browser.close();
-}
+});

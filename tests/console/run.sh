@@ -9,18 +9,7 @@ set -uo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$here/../lib/test_cluster.sh"
 . "$here/../clients/install.sh"
-
-install_browser() {
-    local there=$STOCK_BUILD/console
-    if ! command -v chromium >/dev/null; then
-        [ "$EUID" -eq 0 ] && command -v apt-get >/dev/null || fail "chromium is not on PATH: install it, and the font Inter"
-        apt-get update -q >/dev/null && DEBIAN_FRONTEND=noninteractive apt-get install -y -q chromium fonts-inter >/dev/null || return
-    fi
-    mkdir -p "$there" && cp "$here"/*.js "$there/" || return
-    [ "$there/installed" -nt "$here/package.json" ] && return
-    cp "$here/package.json" "$there/" &&
-        npm install --silent --no-audit --no-fund --no-package-lock --prefix "$there" && touch "$there/installed"
-}
+. "$here/install.sh"
 
 install_python && install_browser || fail "installation"
 export HOSTILE_NAME=${HOSTILE_NAME-'"><img src=x onerror=alert(1)></script>&name=x'}

@@ -3,6 +3,7 @@
 mod lag_history;
 mod report_cache;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -19,12 +20,15 @@ use report_cache::ReportCache;
 use crate::config::Prices;
 use crate::console::MetricSources;
 use crate::console::history::{Amounts, BrokerHistory, HistoryRecorder, HistoryRequest, Point};
+use crate::console::records::RecordBrowser;
 use crate::console::screens::Failure;
 use crate::console::screens::recovery::Recovery;
 use crate::dynamic_config::StaticBrokerConfigs;
+use crate::fetch::FetchService;
 use crate::metadata::{Cluster, Topic};
 use crate::rpc;
 use crate::runtime::now_ms;
+use crate::security::Authorizer;
 use crate::status::{
     self, ClusterReport, ClusterSnapshot, GroupList, GroupReport, ReplicaReport, SettingsReport, StatusError,
     TopicList, TopicReport,
@@ -37,6 +41,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 pub struct Collector {
     pub cluster: Cluster,
     pub recorder: Arc<HistoryRecorder>,
+    pub records: RecordBrowser,
+    pub authorizer: Authorizer,
     pub prices: Prices,
     pub static_configs: StaticBrokerConfigs,
     /// Pages with work for each topic take turns, so that they use at most one core.
@@ -62,11 +68,17 @@ pub struct ClusterState {
 pub struct Histories(pub BTreeMap<BrokerId, BrokerHistory>);
 
 impl Collector {
-    pub fn start(sources: &MetricSources, recorder: Arc<HistoryRecorder>) -> Arc<Collector> {
+    pub fn start(
+        sources: &MetricSources,
+        recorder: Arc<HistoryRecorder>,
+        fetch: Option<Arc<FetchService>>,
+    ) -> Arc<Collector> {
         let seconds = Duration::from_secs;
         let collector = Arc::new(Collector {
             cluster: sources.cluster.clone(),
             recorder,
+            records: RecordBrowser::new(fetch),
+            authorizer: sources.config.authorizer.clone(),
             prices: *sources.cost.prices(),
             static_configs: StaticBrokerConfigs::from(&sources.config),
             large_tasks: Arc::new(Semaphore::new(1)),
@@ -161,19 +173,13 @@ impl Collector {
         self.topics.get(id, collect).await.ok_or_else(Failure::collecting)
     }
 
-    /// Ordered by urgency: groups that are behind although they have members, then by lag in seconds.
+    /// Ordered by [`urgency`].
     pub async fn group_list(&self, state: &Arc<ClusterState>) -> Result<Arc<GroupList>, Failure> {
         let state = state.clone();
         let history = self.lag_history.clone();
         let collect = async move {
             let mut list = status::group_list(&state.snapshot).await;
-            let seconds = |group: &GroupReport| group.lag_seconds.unwrap_or(-1.0);
-            // Rounded, so that the rows of groups that keep up do not change places all the time.
-            let key = |group: &GroupReport| {
-                let behind = if seconds(group) >= BEHIND_SECONDS { seconds(group) as i64 } else { 0 };
-                std::cmp::Reverse((behind > 0 && group.member_count > 0, behind))
-            };
-            list.groups.sort_by_cached_key(key);
+            list.groups.sort_by_cached_key(urgency);
             let mut history = history.lock().expect("no holder panics");
             list.groups.iter().take(lag_history::GROUPS_MAX / 2).for_each(|group| history.record(now_ms(), group));
             list
@@ -208,6 +214,13 @@ impl Collector {
         let own = state.report.brokers.iter().find(|broker| broker.broker == self.cluster.broker_id());
         own.map(|broker| format!("--bootstrap {}", broker.address)).unwrap_or_default()
     }
+}
+
+/// Groups that are behind although they have members come first, then those with the most lag in seconds.
+pub fn urgency(group: &GroupReport) -> Reverse<(bool, i64)> {
+    // Rounded, so that the rows of groups that keep up do not change places all the time.
+    let behind = group.lag_seconds.filter(|seconds| *seconds >= BEHIND_SECONDS).unwrap_or(0.0) as i64;
+    Reverse((behind > 0 && group.member_count > 0, behind))
 }
 
 impl Histories {

@@ -10,6 +10,8 @@ use crate::metadata::RootState;
 use crate::types::BrokerId;
 
 const EVENTS_MAX: usize = 200;
+/// More than a text names.
+const TOPICS_MAX: usize = 10;
 const AGE_MAX_MS: i64 = 24 * 3600 * 1000;
 
 #[derive(Debug, Clone, Serialize)]
@@ -17,20 +19,26 @@ pub struct Event {
     pub time_ms: i64,
     pub severity: Severity,
     pub text: String,
+    /// At least those that the text names.
+    #[serde(skip)]
+    pub topics: Vec<String>,
 }
+
+/// The severity, text and topics of an event.
+type Change = (Severity, String, Vec<String>);
 
 /// The latest events, newest first.
 #[derive(Default)]
 pub struct EventLog(VecDeque<Event>);
 
 impl EventLog {
-    pub fn push(&mut self, time_ms: i64, severity: Severity, text: String) {
+    pub fn push(&mut self, time_ms: i64, (severity, text, topics): Change) {
         // Applications that create topics all the time must not displace failures.
         if self.0.len() == EVENTS_MAX {
             let routine = self.0.iter().rposition(|event| event.severity == Severity::Info);
             self.0.remove(routine.unwrap_or(EVENTS_MAX - 1));
         }
-        self.0.push_front(Event { time_ms, severity, text });
+        self.0.push_front(Event { time_ms, severity, text, topics });
     }
 
     pub fn recent(&self, now_ms: i64) -> Vec<Event> {
@@ -38,11 +46,12 @@ impl EventLog {
     }
 }
 
-pub(super) fn metadata_changes(before: &RootState, after: &RootState) -> Vec<(Severity, String)> {
+pub(super) fn metadata_changes(before: &RootState, after: &RootState) -> Vec<Change> {
     let mut changes = Vec::new();
     for broker in after.brokers() {
-        let mut push =
-            |severity, what| changes.push((severity, format!("Broker {} in {} {what}.", broker.id, broker.zone)));
+        let mut push = |severity, what| {
+            changes.push((severity, format!("Broker {} in {} {what}.", broker.id, broker.zone), Vec::new()))
+        };
         match before.broker(broker.id) {
             None => push(Severity::Ok, "joined the cluster"),
             Some(old) if old.alive && !broker.alive => push(Severity::Warning, "went down"),
@@ -57,7 +66,7 @@ pub(super) fn metadata_changes(before: &RootState, after: &RootState) -> Vec<(Se
         }
     }
     for broker in before.brokers().filter(|broker| after.broker(broker.id).is_none()) {
-        changes.push((Severity::Info, format!("Broker {} was unregistered.", broker.id)));
+        changes.push((Severity::Info, format!("Broker {} was unregistered.", broker.id), Vec::new()));
     }
     let mut topics = [("Created", Vec::new()), ("Deleted", Vec::new()), ("Changed the configs of", Vec::new())];
     for change in after.changed_topics(before) {
@@ -69,15 +78,16 @@ pub(super) fn metadata_changes(before: &RootState, after: &RootState) -> Vec<(Se
         }
     }
     for (verb, names) in topics.iter().filter(|(_, names)| !names.is_empty()) {
-        changes.push((Severity::Info, format!("{verb} {}.", named("topic", names))));
+        let topics = names.iter().take(TOPICS_MAX).map(|name| name.to_string()).collect();
+        changes.push((Severity::Info, format!("{verb} {}.", named("topic", names)), topics));
     }
     changes
 }
 
-pub(super) fn controller_change(controller: Option<BrokerId>) -> (Severity, String) {
+pub(super) fn controller_change(controller: Option<BrokerId>) -> Change {
     match controller {
-        Some(broker) => (Severity::Info, format!("Broker {broker} became the controller.")),
-        None => (Severity::Warning, "The root shard lost its leader.".to_owned()),
+        Some(broker) => (Severity::Info, format!("Broker {broker} became the controller."), Vec::new()),
+        None => (Severity::Warning, "The root shard lost its leader.".to_owned(), Vec::new()),
     }
 }
 
@@ -94,14 +104,14 @@ mod tests {
             sample::topic(&mut after, &format!("t{index}"), index + 1, 1, 3);
         }
         let changes = metadata_changes(&before, &after);
-        assert!(matches!(&changes[..], [(_, text)] if text.ends_with("and 3 more.")), "{changes:?}");
+        assert!(matches!(&changes[..], [(_, text, _)] if text.ends_with("and 3 more.")), "{changes:?}");
     }
 
     #[test]
     fn routine_events_do_not_displace_a_failure() {
         let mut log = EventLog::default();
-        log.push(0, Severity::Warning, "failure".to_owned());
-        (1..1000).for_each(|time| log.push(time, Severity::Info, String::new()));
+        log.push(0, (Severity::Warning, "failure".to_owned(), Vec::new()));
+        (1..1000).for_each(|time| log.push(time, (Severity::Info, String::new(), Vec::new())));
         let events = log.recent(1000);
         assert_eq!((events.len(), events[EVENTS_MAX - 1].text.as_str()), (EVENTS_MAX, "failure"));
         assert!(log.recent(AGE_MAX_MS + 1000).is_empty());

@@ -186,7 +186,7 @@ impl HistoryRecorder {
             if std::mem::replace(&mut controller, self.cluster.controller()) != controller {
                 changes.push(controller_change(controller));
             }
-            changes.into_iter().for_each(|(severity, text)| self.state().events.push(time_ms, severity, text));
+            changes.into_iter().for_each(|change| self.state().events.push(time_ms, change));
             if std::mem::replace(&mut failed_uploads, self.uploads.failed.load(Relaxed)) != failed_uploads {
                 self.state().last_failed_upload = Some(Instant::now());
             }

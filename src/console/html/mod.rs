@@ -3,4 +3,5 @@
 pub(super) mod chart;
 pub(super) mod layout;
 pub(super) mod parts;
+pub(super) mod record;
 pub(super) mod units;

@@ -58,7 +58,7 @@ pub fn search(params: &Params, label: &str) -> Markup {
     html! {
         form role="search" {
             input type="search" name="search" value=(params.get("search")) placeholder=(label) aria-label=(label);
-            @for name in ["window", "sort"].into_iter().filter(|name| !params.get(name).is_empty()) {
+            @for name in ["name", "window", "sort"].into_iter().filter(|name| !params.get(name).is_empty()) {
                 input type="hidden" name=(name) value=(params.get(name));
             }
         }

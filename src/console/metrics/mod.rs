@@ -2,6 +2,7 @@
 
 mod aliases;
 mod archive;
+mod direct_reads;
 mod journal;
 mod process;
 mod requests;
@@ -126,6 +127,7 @@ impl Collector for MetricSources {
         self.encode_clients(&mut encoder)?;
         self.encode_certificates(&mut encoder)?;
         self.encode_uploads(&mut encoder)?;
+        self.encode_direct_reads(&mut encoder)?;
         self.encode_journal(&mut encoder)?;
         self.encode_cache(&mut encoder)?;
         self.encode_hedges(&mut encoder)?;

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::journal::{self, JournalRow};
 use super::shards::{ShardHealth, shard_names};
 use super::{Answer, Failure, Paging, Params, Screen, Severity, capitalized};
+use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::history::BrokerHealth;
 use crate::console::html::parts::{badge, command, pager, table};
@@ -71,7 +72,7 @@ impl Screen for Brokers {
     const SECTION: &'static str = "Brokers";
     const QUESTION: &'static str = "Can I stop a broker?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<Brokers, Failure> {
+    async fn collect(collector: &Collector, params: &Params, _: &Viewer) -> Result<Brokers, Failure> {
         let state = collector.state().await?;
         let (histories, settings) =
             tokio::join!(collector.histories(&state, params.history()), collector.settings(&state));

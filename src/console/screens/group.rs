@@ -7,11 +7,14 @@ use serde::Serialize;
 use super::groups::{GroupRow, lag_cells};
 use super::open_transactions::OpenTransactions;
 use super::{Answer, Failure, Paging, Params, Screen};
+use crate::console::access::Viewer;
 use crate::console::collector::{BEHIND_SECONDS, Collector, LAG_SPAN_MS, LAG_STEP_MS, LagSample};
 use crate::console::history::HistoryRequest;
 use crate::console::html::chart::{Line, TimeChart};
 use crate::console::html::parts::{pager, table, topic_link};
 use crate::console::html::units::{count, duration, number, quoted, rounded, shortened};
+use crate::protocol::ApiKey;
+use crate::security::{Operation, Resource};
 use crate::status::{GroupReport, MemberReport, PartitionLag};
 use crate::types::Offset;
 
@@ -43,7 +46,11 @@ impl Screen for GroupDetail {
     const SECTION: &'static str = "Groups";
     const QUESTION: &'static str = "Does this group keep up?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<GroupDetail, Failure> {
+    fn authorize(viewer: &Viewer, params: &Params) -> Result<(), Failure> {
+        viewer.require(ApiKey::DescribeGroups, Operation::Describe, Resource::Group(params.get("name")))
+    }
+
+    async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<GroupDetail, Failure> {
         let name = params.get("name");
         let state = collector.state().await?;
         let request = HistoryRequest { with_transactions: true, ..HistoryRequest::default() };
@@ -57,6 +64,8 @@ impl Screen for GroupDetail {
             }
         };
         let _turn = collector.large_tasks.acquire().await;
+        let visible = viewer.group(report);
+        let report = &*visible.report;
         let members = report.members.as_deref().unwrap_or_default();
         let mut partitions: Vec<(&String, &PartitionLag)> =
             report.topics.iter().flat_map(|topic| topic.partitions.iter().map(|lag| (&topic.topic, lag))).collect();
@@ -70,9 +79,10 @@ impl Screen for GroupDetail {
             let client_id = members.iter().find(is_owner).map(|member| member.client_id.clone());
             PartitionRow { topic: (*topic).clone(), client_id, lag: (*lag).clone() }
         });
-        let summary = GroupRow::new(report, collector);
-        let history = collector.lag_history().samples(name);
-        let open_transactions = OpenTransactions::of_group(report, &state.snapshot.root, &histories);
+        let summary = GroupRow::new(&visible, collector);
+        let history = if visible.is_whole { collector.lag_history().samples(name) } else { Vec::new() };
+        let open_transactions =
+            OpenTransactions::of_group(report, &state.snapshot.root, &histories, &viewer.permissions);
         Ok(GroupDetail {
             answer: summary.answer(detail(report) + &open_transactions.sentence()),
             open_transactions,
@@ -125,9 +135,11 @@ impl Screen for GroupDetail {
             html! { th { "Client and member id" } th.wide { "Address" } th.wide { "Rack" } th.n { "Partitions" } };
         let cut = html! { @if self.summary.member_count > MEMBERS_MAX { span.note { "The first " (MEMBERS_MAX) } } };
         html! {
-            div.columns {
-                (self.age_chart())
-                (self.chart("Lag in records", rounded, |sample| sample.lag as f64))
+            @if !self.history.is_empty() {
+                div.columns {
+                    (self.age_chart())
+                    (self.chart("Lag in records", rounded, |sample| sample.lag as f64))
+                }
             }
             (self.open_transactions.table())
             (table("Partitions", html! {}, partition_head, partitions))

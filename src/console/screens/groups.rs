@@ -4,10 +4,11 @@ use maud::{Markup, html};
 use serde::Serialize;
 
 use super::{Answer, Failure, Paging, Params, Screen, Severity, verb};
+use crate::console::access::{Viewer, VisibleGroup};
 use crate::console::collector::{BEHIND_SECONDS, Collector, Trend};
 use crate::console::html::parts::{badge, group_link, pager, search, table};
 use crate::console::html::units::{count, duration, list, named, number, quoted};
-use crate::status::{GroupList, GroupReport};
+use crate::status::GroupList;
 
 /// The most topics that are named for a group.
 const TOPICS_MAX: usize = 20;
@@ -19,7 +20,7 @@ pub struct Groups {
     paging: Paging,
 }
 
-/// A [`GroupReport`] without its members and partitions.
+/// A group without its members and partitions.
 #[derive(Serialize)]
 pub(super) struct GroupRow {
     pub group: String,
@@ -40,15 +41,19 @@ impl Screen for Groups {
     const SECTION: &'static str = "Groups";
     const QUESTION: &'static str = "Which group lags?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<Groups, Failure> {
+    /// The list is filtered.
+    fn authorize(_: &Viewer, _: &Params) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<Groups, Failure> {
         let list = collector.group_list(&collector.state().await?).await?;
         let _turn = collector.large_tasks.acquire().await;
-        let search = params.get("search").trim().to_lowercase();
-        let matches = |group: &&GroupReport| search.is_empty() || group.group.to_lowercase().contains(&search);
-        let matching: Vec<&GroupReport> = list.groups.iter().filter(matches).collect();
+        let (visible, matches) = (viewer.groups(&list), params.search());
+        let matching: Vec<_> = visible.iter().filter(|group| matches(&group.report.group)).collect();
         let (page, paging) = params.page_of(&matching);
         Ok(Groups {
-            answer: answer(&list, list.groups.first().map(|group| GroupRow::new(group, collector))),
+            answer: answer(&list, &visible, visible.first().map(|group| GroupRow::new(group, collector))),
             groups: page.iter().map(|group| GroupRow::new(group, collector)).collect(),
             paging,
         })
@@ -90,7 +95,7 @@ impl Screen for Groups {
 }
 
 impl GroupRow {
-    pub fn new(report: &GroupReport, collector: &Collector) -> GroupRow {
+    pub fn new(VisibleGroup { report, is_whole }: &VisibleGroup<'_>, collector: &Collector) -> GroupRow {
         GroupRow {
             group: report.group.clone(),
             group_type: report.group_type.clone(),
@@ -100,7 +105,7 @@ impl GroupRow {
             topics: report.topics.iter().take(TOPICS_MAX).map(|topic| topic.topic.clone()).collect(),
             lag: report.lag,
             lag_seconds: report.lag_seconds,
-            trend: collector.lag_history().trend(&report.group).filter(|_| is_behind(report.lag_seconds)),
+            trend: collector.lag_history().trend(&report.group).filter(|_| *is_whole && is_behind(report.lag_seconds)),
         }
     }
 
@@ -155,9 +160,9 @@ pub(super) fn lag_cells(lag: Option<i64>, lag_seconds: Option<f64>) -> Markup {
 }
 
 /// `first` is the most urgent group.
-fn answer(list: &GroupList, first: Option<GroupRow>) -> Answer {
-    let total = count(list.groups.len(), "group");
-    let behind = list.groups.iter().filter(|group| is_behind(group.lag_seconds)).count();
+fn answer(list: &GroupList, visible: &[VisibleGroup<'_>], first: Option<GroupRow>) -> Answer {
+    let total = count(visible.len(), "group");
+    let behind = visible.iter().filter(|group| is_behind(group.report.lag_seconds)).count();
     if !list.unavailable_shards.is_empty() {
         let shards = Vec::from_iter(&list.unavailable_shards);
         let detail = format!("There is no response from {}. The overview shows the cause.", named("shard", &shards));
@@ -165,12 +170,12 @@ fn answer(list: &GroupList, first: Option<GroupRow>) -> Answer {
     }
     let cut = if list.truncated { " There are more groups than can be listed." } else { "" };
     match first {
-        None => Answer::new(Severity::Info, "There are no groups yet.", ""),
+        None => Answer::new(Severity::Info, "There are no groups to show.", ""),
         Some(first) if behind > 0 => {
             first.answer(format!("{behind} of {total} {} behind.{cut}", verb(behind, "is", "are")))
         }
         Some(_) => {
-            let largest = list.groups.iter().filter_map(|group| group.lag_seconds).fold(0.0, f64::max);
+            let largest = visible.iter().filter_map(|group| group.report.lag_seconds).fold(0.0, f64::max);
             Answer::new(
                 Severity::Ok,
                 "No group is behind.",

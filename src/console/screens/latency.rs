@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::limited_producers::{self, ProducerAdvice};
 use super::{Answer, Coverage, Failure, Params, Screen, Severity};
+use crate::console::access::Viewer;
 use crate::console::collector::{Collector, Histories};
 use crate::console::html::chart::{Line, TimeChart, bar};
 use crate::console::html::parts::{table, window_picker};
@@ -98,7 +99,7 @@ impl Screen for Latency {
     const SECTION: &'static str = "Latency";
     const QUESTION: &'static str = "Where is the time spent?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<Latency, Failure> {
+    async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<Latency, Failure> {
         let state = collector.state().await?;
         let histories = collector.histories(&state, params.history()).await;
         let mut sum = StageSnapshot::default();
@@ -135,7 +136,7 @@ impl Screen for Latency {
             put_advice: put_advice(&histories, buffer.mean_seconds.unwrap_or(0.0)),
             produce_stages: produce_stages.into(),
             fetch_stages: fetch_stages.into(),
-            limited_producers: limited_producers::advice(&histories),
+            limited_producers: limited_producers::advice(&histories, viewer),
             brokers: brokers.collect(),
             history: history.collect(),
         })

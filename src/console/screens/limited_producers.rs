@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::Severity::Info;
 use super::problems::Problems;
 use super::{ROWS_PER_PAGE, capitalized};
+use crate::console::access::Viewer;
 use crate::console::collector::Histories;
 use crate::console::html::parts::{table, topic_link};
 use crate::console::html::units::{bytes, count, duration, quoted, shortened};
@@ -25,13 +26,14 @@ pub(super) struct ProducerAdvice {
 }
 
 /// A producer that several brokers report is returned once.
-fn producers(histories: &Histories) -> impl ExactSizeIterator<Item = &LimitedProducer> {
+fn producers<'a>(histories: &'a Histories, viewer: &Viewer) -> impl ExactSizeIterator<Item = &'a LimitedProducer> {
     let all = histories.0.values().flat_map(|history| &history.limited_producers);
+    let all = all.filter(|producer| viewer.sees_topic(&producer.topic));
     BTreeMap::from_iter(all.map(|producer| ((&producer.client_id, producer.address), producer))).into_values()
 }
 
-pub(super) fn advice(histories: &Histories) -> Vec<ProducerAdvice> {
-    let listed = producers(histories).take(ROWS_PER_PAGE);
+pub(super) fn advice(histories: &Histories, viewer: &Viewer) -> Vec<ProducerAdvice> {
+    let listed = producers(histories, viewer).take(ROWS_PER_PAGE);
     listed.map(|producer| ProducerAdvice { producer: producer.clone(), fix: fix(&producer.window) }).collect()
 }
 
@@ -72,8 +74,8 @@ pub(super) fn render(advice: &[ProducerAdvice]) -> Markup {
 }
 
 impl Problems {
-    pub fn check_producers(&mut self, histories: &Histories) {
-        let mut producers = producers(histories);
+    pub fn check_producers(&mut self, histories: &Histories, viewer: &Viewer) {
+        let mut producers = producers(histories, viewer);
         let Some(LimitedProducer { client_id, address, topic, window }) = producers.next() else { return };
         let title = format!("Producer {} at {address} is limited by its window.", quoted(client_id));
         let mut advice = format!(

@@ -1,7 +1,9 @@
 //! One file for each screen: the type that the API returns, how it is computed, and its HTML. `openapi.yaml` describes
 //! the types.
 
+pub(super) mod acls;
 pub(super) mod brokers;
+pub(super) mod configs;
 pub(super) mod group;
 pub(super) mod groups;
 pub(super) mod health;
@@ -11,11 +13,14 @@ mod limited_producers;
 mod open_transactions;
 pub(super) mod overview;
 mod problems;
+pub(super) mod record;
+pub(super) mod records;
 pub(super) mod recovery;
 mod savings;
 mod shards;
 pub(super) mod topic;
 pub(super) mod topics;
+pub(super) mod users;
 pub(super) mod zone_loss;
 pub(super) mod zones;
 
@@ -26,12 +31,13 @@ use maud::Markup;
 use serde::Serialize;
 use url::form_urlencoded;
 
+use crate::console::access::Viewer;
 use crate::console::collector::{ClusterState, Collector, Histories};
 use crate::console::history::{HistoryRequest, Window};
 use crate::console::html::units::{duration, named, quoted};
 use crate::types::BrokerId;
 
-const ROWS_PER_PAGE: usize = 50;
+pub(super) const ROWS_PER_PAGE: usize = 50;
 
 pub trait Screen: Serialize + Sized + Send + 'static {
     /// In the API, and of the page except for the overview.
@@ -39,8 +45,25 @@ pub trait Screen: Serialize + Sized + Send + 'static {
     /// The entry of the navigation.
     const SECTION: &'static str;
     const QUESTION: &'static str;
+    /// Whether the page loads itself again and again.
+    const REFRESHES: bool = true;
 
-    fn collect(collector: &Collector, params: &Params) -> impl Future<Output = Result<Self, Failure>> + Send;
+    /// Runs before any work, and before a name is looked up.
+    fn authorize(viewer: &Viewer, _: &Params) -> Result<(), Failure> {
+        viewer.require_cluster()
+    }
+
+    /// Shown with a failure, so that the input can be corrected.
+    fn form(_: &Params) -> Markup {
+        Markup::default()
+    }
+
+    /// Leaves out the topics, groups and transactional ids that `viewer` may not describe.
+    fn collect(
+        collector: &Collector,
+        params: &Params,
+        viewer: &Viewer,
+    ) -> impl Future<Output = Result<Self, Failure>> + Send;
     fn answer(&self) -> &Answer;
     fn evidence(&self, params: &Params) -> Markup;
 }
@@ -97,7 +120,7 @@ impl Failure {
         Failure::new(StatusCode::SERVICE_UNAVAILABLE, "The brokers have not responded yet.", detail)
     }
 
-    fn not_found(noun: &str, name: &str) -> Failure {
+    pub fn not_found(noun: &str, name: &str) -> Failure {
         Failure::new(
             StatusCode::NOT_FOUND,
             format!("There is no {noun} {}.", quoted(name)),
@@ -117,9 +140,9 @@ pub struct Params {
 impl Params {
     /// Ignores unknown names.
     pub fn parse(query: &str) -> Result<Params, Failure> {
-        let is_known = |name: &str| ["name", "page", "search", "sort", "window"].contains(&name);
+        let known = ["from", "key", "name", "offset", "page", "partition", "search", "sort", "time", "window"];
         let pairs = form_urlencoded::parse(query.as_bytes()).into_owned();
-        let values: BTreeMap<String, String> = pairs.filter(|(name, _)| is_known(name)).collect();
+        let values: BTreeMap<String, String> = pairs.filter(|(name, _)| known.contains(&name.as_str())).collect();
         let window = values
             .get("window")
             .map_or(Some(Window::default()), |key| Window::ALL.into_iter().find(|window| window.key() == key));
@@ -131,7 +154,7 @@ impl Params {
         })
     }
 
-    fn invalid(name: &str, expected: &str) -> Failure {
+    pub fn invalid(name: &str, expected: &str) -> Failure {
         Failure::new(StatusCode::BAD_REQUEST, format!("The parameter {name} is invalid."), format!("Use {expected}."))
     }
 
@@ -150,6 +173,12 @@ impl Params {
     /// The URL of another screen. Keeps only the window.
     pub fn link_to(&self, path: &str) -> String {
         query(path, self.values.get("window").map(|window| ("window", window.as_str())))
+    }
+
+    /// Whether a name contains the parameter `search`, in any case.
+    fn search(&self) -> impl Fn(&str) -> bool {
+        let search = self.get("search").trim().to_lowercase();
+        move |name| search.is_empty() || name.to_lowercase().contains(&search)
     }
 
     fn history(&self) -> HistoryRequest {

@@ -9,6 +9,7 @@ use crate::console::collector::{BEHIND_SECONDS, Histories};
 use crate::console::html::parts::table;
 use crate::console::html::units::{duration, quoted, shortened};
 use crate::metadata::RootState;
+use crate::security::{Operation, Permissions, Resource};
 use crate::status::GroupReport;
 use crate::types::Partition;
 
@@ -20,7 +21,8 @@ pub(super) struct OpenTransactions(Vec<TransactionRow>);
 
 #[derive(Serialize)]
 struct TransactionRow {
-    transactional_id: String,
+    /// `None` if the viewer may not describe it.
+    transactional_id: Option<String>,
     open_seconds: f64,
     timeout_seconds: f64,
     /// Those in which the group has records to read.
@@ -28,20 +30,31 @@ struct TransactionRow {
 }
 
 impl OpenTransactions {
-    pub(super) fn of_group(report: &GroupReport, root: &RootState, histories: &Histories) -> OpenTransactions {
+    pub(super) fn of_group(
+        report: &GroupReport,
+        root: &RootState,
+        histories: &Histories,
+        permissions: &Permissions,
+    ) -> OpenTransactions {
         let mut unread = HashSet::new();
         for lags in &report.topics {
             let Some(topic) = root.topic_by_name(&lags.topic) else { continue };
             let behind = lags.partitions.iter().filter(|partition| partition.lag != Some(0));
             unread.extend(behind.map(|lag| Partition { topic: topic.id, index: lag.partition }));
         }
-        OpenTransactions::in_partitions(&unread, histories)
+        OpenTransactions::in_partitions(&unread, histories, |id| {
+            permissions.includes(Operation::Describe, Resource::TransactionalId(id))
+        })
     }
 
-    fn in_partitions(unread: &HashSet<Partition>, histories: &Histories) -> OpenTransactions {
+    fn in_partitions(
+        unread: &HashSet<Partition>,
+        histories: &Histories,
+        is_visible: impl Fn(&str) -> bool,
+    ) -> OpenTransactions {
         let all = histories.0.values().flat_map(|history| &history.open_transactions);
         let rows = all.filter(|open| open.open_seconds >= BEHIND_SECONDS).map(|open| TransactionRow {
-            transactional_id: open.id.clone(),
+            transactional_id: is_visible(&open.id).then(|| open.id.clone()),
             open_seconds: open.open_seconds,
             timeout_seconds: open.timeout_seconds,
             partition_count: open.partitions.iter().filter(|partition| unread.contains(partition)).count(),
@@ -55,7 +68,8 @@ impl OpenTransactions {
     /// A sentence about the oldest, to follow another one. A coordinator does not know the isolation level of a group.
     pub(super) fn sentence(&self) -> String {
         let Some(oldest) = self.0.first() else { return String::new() };
-        let (id, age) = (quoted(&oldest.transactional_id), duration(oldest.open_seconds));
+        let id = oldest.transactional_id.as_deref().map_or("another user".to_owned(), quoted);
+        let age = duration(oldest.open_seconds);
         format!(" The transaction of {id} has been open for {age}: with read_committed, the group cannot read past it.")
     }
 
@@ -66,7 +80,10 @@ impl OpenTransactions {
         let rows = html! {
             @for row in &self.0 {
                 tr {
-                    th scope="row" { bdi { (shortened(&row.transactional_id)) } }
+                    th scope="row" {
+                        @if let Some(id) = &row.transactional_id { bdi { (shortened(id)) } }
+                        @else { span.muted { "Hidden by ACLs" } }
+                    }
                     td.n.wide { (row.partition_count) }
                     td.n { (duration(row.open_seconds)) }
                     td.n { (duration(row.timeout_seconds)) }
@@ -95,9 +112,12 @@ mod tests {
             partitions: vec![partition(index)],
         });
         let history = BrokerHistory { open_transactions: open.into(), ..BrokerHistory::default() };
-        let found =
-            OpenTransactions::in_partitions(&[partition(0)].into(), &Histories([(BrokerId(1), history)].into()));
-        assert!(found.0.iter().map(|row| &row.transactional_id).eq(["<b>", "old"]));
+        let found = OpenTransactions::in_partitions(
+            &[partition(0)].into(),
+            &Histories([(BrokerId(1), history)].into()),
+            |id| id != "old",
+        );
+        assert!(found.0.iter().map(|row| row.transactional_id.as_deref()).eq([Some("<b>"), None]));
         assert!(found.sentence().contains("“<b>”") && found.table().0.contains("&lt;b&gt;"));
     }
 }

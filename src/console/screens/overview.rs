@@ -7,6 +7,7 @@ use super::problems::{Problem, Problems};
 use super::shards::ShardHealth;
 use super::zone_loss::zone_loss_answer;
 use super::{Answer, Coverage, Failure, Params, Screen, Severity};
+use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::history::Event;
 use crate::console::html::chart::{Line, TimeChart};
@@ -48,7 +49,7 @@ impl Screen for Overview {
     const SECTION: &'static str = "Overview";
     const QUESTION: &'static str = "Is the cluster healthy?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<Overview, Failure> {
+    async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<Overview, Failure> {
         let state = collector.state().await?;
         let (histories, groups, recovery) = tokio::join!(
             collector.histories(&state, params.history()),
@@ -68,9 +69,9 @@ impl Screen for Overview {
             problems.check_recovery(recovery);
         }
         problems.check_journals(&histories);
-        problems.check_producers(&histories);
+        problems.check_producers(&histories, viewer);
         problems.check_cost(&histories);
-        problems.check_clients(&histories, groups.as_deref().ok());
+        problems.check_clients(&histories, &groups.as_deref().map(|list| viewer.groups(list)).unwrap_or_default());
         let mut problems = problems.found;
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
         let topics = state.snapshot.root.live_topics().filter(|topic| !is_internal(&topic.name));
@@ -81,6 +82,8 @@ impl Screen for Overview {
             received_bytes_per_second: point.received_bytes_per_second,
             sent_bytes_per_second: point.sent_bytes_per_second,
         });
+        let mut events = collector.recorder.events();
+        events.retain(|event| event.topics.iter().all(|topic| viewer.sees_topic(topic)));
         Ok(Overview {
             answer: answer(&problems, &shards, zones.as_deref()),
             problems,
@@ -94,7 +97,7 @@ impl Screen for Overview {
             sent_bytes_per_second: rate.sent_bytes,
             dollars_per_month: rate.dollars.total() * SECONDS_PER_MONTH,
             throughput: throughput.collect(),
-            events: collector.recorder.events(),
+            events,
         })
     }
 

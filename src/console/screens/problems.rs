@@ -7,10 +7,11 @@ use serde::Serialize;
 use super::Severity::{Critical, Info, Warning};
 use super::shards::{ShardHealth, shard_names};
 use super::{Severity, capitalized, query, verb};
+use crate::console::access::VisibleGroup;
 use crate::console::collector::{BEHIND_SECONDS, Histories};
 use crate::console::history::BrokerHealth;
 use crate::console::html::units::{count, duration, list, named, quoted, round_dollars};
-use crate::status::{BrokerReport, ClusterReport, GroupList};
+use crate::status::{BrokerReport, ClusterReport};
 use crate::types::{BrokerId, ROOT_SHARD};
 
 #[derive(Debug, Clone, Serialize)]
@@ -192,8 +193,8 @@ impl Problems {
         }
     }
 
-    pub fn check_clients(&mut self, histories: &Histories, groups: Option<&GroupList>) {
-        let groups = groups.iter().flat_map(|list| &list.groups);
+    pub fn check_clients(&mut self, histories: &Histories, groups: &[VisibleGroup<'_>]) {
+        let groups = groups.iter().map(|group| &group.report);
         let behind: Vec<_> = groups.filter(|g| g.member_count > 0 && g.lag_seconds >= Some(BEHIND_SECONDS)).collect();
         if let Some(group) = behind.first() {
             let lag = duration(group.lag_seconds.unwrap_or_default());

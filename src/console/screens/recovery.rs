@@ -8,6 +8,7 @@ use super::problems::Problems;
 use super::shards::names_of;
 use super::{Answer, Failure, Params, Screen, Severity};
 use crate::archive::ArchiveStatus;
+use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::html::parts::{command, stat};
 use crate::console::html::units::{clock, duration, timestamp};
@@ -157,7 +158,7 @@ impl Screen for Recovery {
     const SECTION: &'static str = "Recovery";
     const QUESTION: &'static str = "Could I restore now, and to when?";
 
-    async fn collect(collector: &Collector, _: &Params) -> Result<Recovery, Failure> {
+    async fn collect(collector: &Collector, _: &Params, _: &Viewer) -> Result<Recovery, Failure> {
         let state = collector.state().await?;
         collector.recovery(&state).await.as_deref().cloned().ok_or_else(Failure::collecting)
     }

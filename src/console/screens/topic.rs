@@ -4,19 +4,24 @@ use maud::{Markup, html};
 use serde::Serialize;
 
 use super::topics::{cost_stats, largest_kind};
-use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity};
+use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity, query};
+use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::history::HistoryRequest;
 use crate::console::html::chart::bar;
 use crate::console::html::parts::{group_link, pager, table, window_picker};
 use crate::console::html::units::{byte_rate, bytes, count, duration, number, quoted, round_dollars, shortened};
 use crate::cost::{Dollars, SECONDS_PER_MONTH};
-use crate::dynamic_config::{self, ConfigResolver, ConfigSource, LATENCY, STORAGE_CLASS};
-use crate::metadata::Configs;
+use crate::dynamic_config::{self, ConfigSource, LATENCY, STORAGE_CLASS};
+use crate::metadata::{Configs, RootState};
+use crate::protocol::ApiKey;
+use crate::security::{Operation, Resource};
 use crate::status::{GroupList, PartitionReport, PartitionStatus, TopicReport};
 
 /// These are shown even if they have their default.
 const MAIN_CONFIGS: [&str; 5] = ["cleanup.policy", "retention.bytes", "retention.ms", LATENCY, STORAGE_CLASS];
+const LINKS: [(Operation, (&str, &str)); 2] =
+    [(Operation::Read, ("Browse records", "records")), (Operation::DescribeConfigs, ("All configs", "configs"))];
 const READERS_MAX: usize = 20;
 
 #[derive(Serialize)]
@@ -32,6 +37,9 @@ pub struct TopicDetail {
     configs: Vec<TopicConfig>,
     partitions: Vec<PartitionReport>,
     paging: Paging,
+    /// Labels and paths of the further screens that the viewer may open.
+    #[serde(skip)]
+    links: Vec<(&'static str, &'static str)>,
 }
 
 /// A group with committed offsets in the topic.
@@ -43,10 +51,10 @@ struct Reader {
 }
 
 #[derive(Serialize)]
-struct TopicConfig {
-    name: &'static str,
-    value: String,
-    source: &'static str,
+pub(super) struct TopicConfig {
+    pub name: &'static str,
+    pub value: String,
+    pub source: &'static str,
 }
 
 impl Screen for TopicDetail {
@@ -54,7 +62,11 @@ impl Screen for TopicDetail {
     const SECTION: &'static str = "Topics";
     const QUESTION: &'static str = "What does this topic contain?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<TopicDetail, Failure> {
+    fn authorize(viewer: &Viewer, params: &Params) -> Result<(), Failure> {
+        viewer.require(ApiKey::Metadata, Operation::Describe, Resource::Topic(params.get("name")))
+    }
+
+    async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<TopicDetail, Failure> {
         let state = collector.state().await?;
         let root = &state.snapshot.root;
         let name = params.get("name");
@@ -79,6 +91,10 @@ impl Screen for TopicDetail {
             _ => "It has caused no cost, or too little to be counted separately.".to_owned(),
         };
         let (partitions, paging) = params.page_of(&report.partitions);
+        let sees_configs = viewer.permissions.includes(Operation::DescribeConfigs, Resource::Topic(name));
+        let mut configs = configs(collector, root, &topic.configs);
+        configs.retain(|config| sees_configs && (config.source != "default" || MAIN_CONFIGS.contains(&config.name)));
+        let links = LINKS.into_iter().filter(|(operation, _)| viewer.sees_private(*operation, Resource::Topic(name)));
         Ok(TopicDetail {
             answer: answer(&report, detail),
             topic: report.topic.clone(),
@@ -87,8 +103,9 @@ impl Screen for TopicDetail {
             received_bytes_per_second: rate.unwrap_or_default().received_bytes,
             sent_bytes_per_second: rate.unwrap_or_default().sent_bytes,
             dollars_per_month: month,
-            groups: groups.map(|groups| readers(&groups, name)).unwrap_or_default(),
-            configs: configs(collector.static_configs.resolver(root, collector.cluster.broker_id()), &topic.configs),
+            groups: groups.map(|groups| readers(&groups, name, viewer)).unwrap_or_default(),
+            configs,
+            links: links.map(|(_, link)| link).collect(),
             partitions: partitions.to_vec(),
             paging,
         })
@@ -117,10 +134,15 @@ impl Screen for TopicDetail {
             }
         };
         html! {
+            div.controls {
+                @for (label, path) in &self.links { a.button href=(query(path, [("name", &*self.topic)])) { (label) } }
+            }
             (window_picker(params, &self.coverage.remark()))
             (cost_stats(&self.dollars_per_month))
             div.columns {
-                (table("Configs", html! {}, html! { th { "Name" } th { "Value" } th.wide { "Set by" } }, configs))
+                @if !self.configs.is_empty() {
+                    (table("Configs", html! {}, html! { th { "Name" } th { "Value" } th.wide { "Set by" } }, configs))
+                }
                 (table("Groups", html! {}, html! { th { "Group" } th.n { "Lag in records" } th.n { "Behind" } },
                     groups))
             }
@@ -198,23 +220,23 @@ fn answer(report: &TopicReport, detail: String) -> Answer {
     Answer::new(Severity::Info, headline, detail)
 }
 
-fn readers(list: &GroupList, topic: &str) -> Vec<Reader> {
+fn readers(list: &GroupList, topic: &str, viewer: &Viewer) -> Vec<Reader> {
     let readers = list.groups.iter().filter_map(|group| {
         let lag = group.topics.iter().find(|lag| lag.topic == topic)?;
         Some(Reader { group: group.group.clone(), lag: lag.lag, lag_seconds: lag.lag_seconds })
     });
-    readers.take(READERS_MAX).collect()
+    readers.filter(|reader| viewer.sees_group(&reader.group)).take(READERS_MAX).collect()
 }
 
-fn configs<'a>(resolver: ConfigResolver<'a>, own: &'a Configs) -> Vec<TopicConfig> {
+pub(super) fn configs(collector: &Collector, root: &RootState, own: &Configs) -> Vec<TopicConfig> {
+    let resolver = collector.static_configs.resolver(root, collector.cluster.broker_id());
     let configs = dynamic_config::topic::all().filter_map(|config| {
         let (_, value, source) = resolver.synonyms(Some((own, ConfigSource::DynamicTopic)), config).next()?;
         let source = match source {
             ConfigSource::DynamicTopic => "topic",
             ConfigSource::DynamicBroker | ConfigSource::StaticBroker => "broker",
             ConfigSource::DynamicDefaultBroker => "cluster",
-            _ if MAIN_CONFIGS.contains(&config.name) => "default",
-            _ => return None,
+            _ => "default",
         };
         Some(TopicConfig { name: config.name, value: value.to_owned(), source })
     });

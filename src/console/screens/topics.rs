@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use serde::Serialize;
 
 use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity};
+use crate::console::access::Viewer;
 use crate::console::collector::{Collector, Histories};
 use crate::console::history::{Amounts, HistoryRequest};
 use crate::console::html::chart::bar;
@@ -61,8 +62,13 @@ impl Screen for Topics {
     const SECTION: &'static str = "Topics";
     const QUESTION: &'static str = "What does each topic cost?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<Topics, Failure> {
-        with_rows(collector, params, |rows, coverage, params| {
+    /// The list is filtered.
+    fn authorize(_: &Viewer, _: &Params) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<Topics, Failure> {
+        with_rows(collector, params, viewer, |rows, coverage, params| {
             let mut total = Dollars::default();
             rows.iter().for_each(|row| total.add(&row.dollars_per_month));
             let (page, paging) = params.page_of(rows);
@@ -158,8 +164,8 @@ impl TopicRow {
 }
 
 /// All rows that match the search, as CSV. Topic names need no quotes.
-pub async fn csv(collector: &Collector, params: &Params) -> Result<String, Failure> {
-    with_rows(collector, params, |rows, _, _| {
+pub async fn csv(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<String, Failure> {
+    with_rows(collector, params, viewer, |rows, _, _| {
         let mut text = "topic,partitions,stored_bytes,received_bytes_per_second,sent_bytes_per_second,put_dollars,\
                         get_dollars,storage_dollars,cross_zone_dollars,dollars_per_month\r\n"
             .to_owned();
@@ -186,6 +192,7 @@ pub async fn csv(collector: &Collector, params: &Params) -> Result<String, Failu
 async fn with_rows<T: Send + 'static>(
     collector: &Collector,
     params: &Params,
+    viewer: &Viewer,
     build: fn(&[TopicRow], Coverage, &Params) -> T,
 ) -> Result<T, Failure> {
     let key = sort_key(params.get("sort"))?;
@@ -193,11 +200,15 @@ async fn with_rows<T: Send + 'static>(
     let request = HistoryRequest { with_topics: true, ..params.history() };
     let (histories, list) = tokio::join!(collector.histories(&state, request), collector.topic_list(&state));
     let list = list?;
-    let params = params.clone();
+    let (params, viewer) = (params.clone(), viewer.clone());
     let permit = collector.large_tasks.clone().acquire_owned().await;
     let task = spawn_blocking(move || {
         let _permit = permit;
         let mut rows = matching_rows(&list, &histories, params.get("search"));
+        rows.retain(|row| match row.topic.as_str() {
+            CLUSTER | OTHER_TOPICS => viewer.sees_cluster(),
+            topic => viewer.sees_topic(topic),
+        });
         rows.sort_by(|a, b| key(b).total_cmp(&key(a)));
         build(&rows, Coverage::new(params.window, &state, &histories), &params)
     });
@@ -243,7 +254,7 @@ fn answer(rows: &[TopicRow], total: &Dollars, coverage: &Coverage, search: &str)
     let total = round_dollars(total.total());
     let Some(largest) = topics().max_by(|a, b| cost(a).total_cmp(&cost(b))) else {
         let headline = if search.is_empty() {
-            "There are no topics yet.".to_owned()
+            "There are no topics to show.".to_owned()
         } else {
             format!("No topic matches {}.", quoted(search))
         };
@@ -254,7 +265,7 @@ fn answer(rows: &[TopicRow], total: &Dollars, coverage: &Coverage, search: &str)
     }
     let number = count(topics().count(), "topic");
     let scope = if search.is_empty() {
-        format!("{number} and the cluster itself")
+        if rows.iter().any(|row| row.topic == CLUSTER) { format!("{number} and the cluster itself") } else { number }
     } else {
         format!("the {number} with {} in the name", quoted(search))
     };

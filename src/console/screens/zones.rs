@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use serde::Serialize;
 
 use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity, capitalized};
+use crate::console::access::Viewer;
 use crate::console::collector::{Collector, Histories};
 use crate::console::history::{HistoryRequest, Interval};
 use crate::console::html::parts::{pager, table, window_picker};
@@ -49,7 +50,7 @@ impl Screen for Zones {
     const SECTION: &'static str = "Zones";
     const QUESTION: &'static str = "Which zone causes cost?";
 
-    async fn collect(collector: &Collector, params: &Params) -> Result<Zones, Failure> {
+    async fn collect(collector: &Collector, params: &Params, _: &Viewer) -> Result<Zones, Failure> {
         let state = collector.state().await?;
         let histories = collector.histories(&state, HistoryRequest { with_clients: true, ..params.history() }).await;
         let zones = state.report.zones.iter().map(|zone| if zone.zone.is_empty() { UNKNOWN_ZONE } else { &zone.zone });

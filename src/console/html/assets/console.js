@@ -55,6 +55,8 @@ async function refresh() {
     let state = "does not respond";
     try {
       const response = await fetch(location.href, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+      // The login or a permission has ended. The same address now has the form, or the denial.
+      if ([401, 403].includes(response.status)) return location.reload();
       if (response.status === 503) state = "is starting, stopping or busy";
       show(new DOMParser().parseFromString(await response.text(), "text/html"));
       updated = new Date();
@@ -95,4 +97,4 @@ addEventListener("click", ({ target }) => {
   }
 });
 
-setTimeout(refresh, REFRESH_MS);
+addEventListener("DOMContentLoaded", () => "refreshes" in document.body.dataset && setTimeout(refresh, REFRESH_MS));

@@ -1,0 +1,171 @@
+//! Who sends a request to the console, and what that user may see.
+//!
+//! - **In**: the cookie of a login, or HTTP Basic. **Out**: a [`Viewer`] with the current ACLs, or a refusal.
+//! - **Promises**: needs no quorum. A login ends as soon as this broker has applied a change of the user's passwords.
+//! - **Never**: keeps a password; accepts one without TLS if the console has a certificate.
+
+mod failure_limit;
+pub(super) mod login;
+mod passwords;
+pub(crate) mod request;
+mod sessions;
+mod viewer;
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+use passwords::Passwords;
+use request::Credentials;
+use sessions::Sessions;
+pub(super) use viewer::{Viewer, VisibleGroup};
+
+use crate::api::{AuditLog, RequestAudit};
+use crate::config::SecurityProtocol;
+use crate::console::screens::Failure;
+use crate::console::tls_listener::Peer;
+use crate::console::{LISTENER, MetricSources};
+use crate::metadata::Cluster;
+use crate::protocol::ApiKey;
+use crate::security::{Authorizer, AuthorizerMode, Permissions, Principal};
+use crate::server::ClientConnection;
+
+pub(super) struct Gate {
+    cluster: Cluster,
+    authorizer: Arc<Authorizer>,
+    audit_log: Arc<AuditLog>,
+    passwords: Arc<Passwords>,
+    sessions: Sessions,
+    requires_login: bool,
+    requires_tls: bool,
+    has_secured_listener: bool,
+}
+
+impl Gate {
+    pub fn new(sources: &MetricSources) -> Arc<Gate> {
+        let MetricSources { config, cluster, admin, .. } = sources;
+        Arc::new(Gate {
+            cluster: cluster.clone(),
+            authorizer: Arc::new(config.authorizer.clone()),
+            audit_log: admin.audit_log.clone(),
+            passwords: Arc::new(Passwords::new(admin)),
+            sessions: Sessions::new(config.console_login_lifetime),
+            requires_login: config.console_login,
+            requires_tls: config.console_tls.is_some(),
+            has_secured_listener: config.client_listeners.iter().any(|own| own.protocol != SecurityProtocol::Plaintext),
+        })
+    }
+
+    fn audit(&self, peer: Peer, user: Option<&str>) -> RequestAudit {
+        let connection = Arc::new(ClientConnection::new(0, peer.address, LISTENER.into()));
+        connection.set_principal(user.map_or_else(Principal::anonymous, Principal::user));
+        RequestAudit { log: self.audit_log.clone(), connection, client_id: None, api: ApiKey::SaslAuthenticate }
+    }
+
+    /// Users and ACLs count too, because other brokers may have security settings that this one lacks.
+    pub fn is_secured(&self) -> bool {
+        let view = self.cluster.view();
+        self.has_secured_listener
+            || self.authorizer.mode != AuthorizerMode::Off
+            || !view.scram_credentials().is_empty()
+            || !view.acls().is_empty()
+    }
+
+    fn viewer(&self, peer: Peer, user: Option<String>, headers: &HeaderMap) -> Viewer {
+        let view = self.cluster.view();
+        let RequestAudit { log, connection, .. } = self.audit(peer, user.as_deref());
+        let permissions = match user {
+            Some(_) => connection.permissions(&self.authorizer, view.acls()),
+            None => Permissions::unrestricted(),
+        };
+        let login_reason = match user {
+            None if self.is_secured() => Some("The cluster has TLS, users or ACLs"),
+            // A foreign page can make its own name resolve to this machine (DNS rebinding).
+            None if connection.address.ip().is_loopback() && request::has_dns_name(headers) => {
+                Some("The request is local, but its URL has neither localhost nor an IP address")
+            }
+            _ => None,
+        };
+        Viewer { login_reason, user, permissions, connection, log }
+    }
+
+    /// Browsers send a cookie to all ports of a host, so the name has the broker. The prefix keeps other hosts and
+    /// pages without TLS from setting it.
+    fn cookie_name(&self) -> String {
+        format!("{}milepost-{}", if self.requires_tls { "__Host-" } else { "" }, self.cluster.broker_id())
+    }
+
+    fn user_of_cookie(&self, headers: &HeaderMap) -> Result<String, Failure> {
+        let token = request::cookie(headers, &self.cookie_name());
+        let token = token.ok_or_else(|| unauthorized("Log in to continue.", "Use the password of a Kafka user."))?;
+        let causes = "It has expired, the password has changed, or the broker has restarted.";
+        let user = self.sessions.user(token, self.cluster.view().scram_credentials());
+        user.ok_or_else(|| unauthorized("Your login has ended.", causes))
+    }
+
+    async fn user_of_script(&self, peer: Peer, headers: &HeaderMap) -> Result<String, Failure> {
+        let Some(header) = headers.get(AUTHORIZATION) else { return self.user_of_cookie(headers) };
+        let credentials = Credentials::from_basic(header.as_bytes());
+        let credentials =
+            credentials.ok_or_else(|| unauthorized("The credentials are malformed.", "Use HTTP Basic."))?;
+        self.passwords.check(credentials, self.cluster.view(), self.audit(peer, None)).await
+    }
+}
+
+fn unauthorized(headline: &str, detail: &str) -> Failure {
+    Failure::new(StatusCode::UNAUTHORIZED, headline, detail)
+}
+
+/// Browsers get no challenge: they would keep the password, and send it even after a logout.
+fn refuse_script(failure: Failure, headers: &HeaderMap) -> Response {
+    let mut response = failure.into_response();
+    if response.status() == StatusCode::UNAUTHORIZED && !request::is_from_browser(headers) {
+        let challenge = HeaderValue::from_static("Basic realm=\"Milepost\", charset=\"UTF-8\"");
+        response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    }
+    response
+}
+
+/// Does not redirect, because a script that follows redirects would keep sending its password in clear text.
+pub(super) async fn require_tls(State(gate): State<Arc<Gate>>, request: Request, next: Next) -> Response {
+    if gate.requires_tls && !Peer::of(&request).is_encrypted {
+        return (StatusCode::FORBIDDEN, "TLS is required: use https:// with the same port\n").into_response();
+    }
+    next.run(request).await
+}
+
+/// Adds the [`Viewer`] to a request for a page or for the API.
+pub(super) async fn identify(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) -> Response {
+    let peer = Peer::of(&request);
+    let user = if !gate.requires_login {
+        None
+    } else if request.uri().path().starts_with("/api/") {
+        match gate.user_of_script(peer, request.headers()).await {
+            Ok(user) => Some(user),
+            Err(failure) => return refuse_script(failure, request.headers()),
+        }
+    } else {
+        match gate.user_of_cookie(request.headers()) {
+            Ok(user) => Some(user),
+            Err(failure) => return login::form(failure, &request.uri().to_string(), ""),
+        }
+    };
+    let viewer = gate.viewer(peer, user, request.headers());
+    request.extensions_mut().insert(viewer);
+    next.run(request).await
+}
+
+/// Metrics name all topics and groups. So do DescribeLogDirs and ListGroups, with the same permission.
+pub(super) async fn guard_metrics(State(gate): State<Arc<Gate>>, request: Request, next: Next) -> Response {
+    let peer = Peer::of(&request);
+    let viewer =
+        gate.user_of_script(peer, request.headers()).await.map(|user| gate.viewer(peer, Some(user), request.headers()));
+    match viewer.and_then(|viewer| viewer.require_cluster()) {
+        Ok(()) => next.run(request).await,
+        Err(failure) => refuse_script(failure, request.headers()),
+    }
+}

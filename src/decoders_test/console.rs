@@ -1,0 +1,40 @@
+//! The input of the console: credentials, cookies, parameters, and the fields of records.
+
+use axum::http::header::COOKIE;
+use axum::http::{HeaderMap, HeaderValue};
+use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
+use url::Url;
+
+use super::unchanged;
+use crate::console::access::request::{Credentials, cookie, local_target};
+use crate::console::records::query::{Position, Query};
+use crate::console::records::row::RecordRow;
+use crate::console::screens::Params;
+
+const LIMIT: AllocationLimit = AllocationLimit { base: 256 << 10, factor: 128 };
+
+#[test]
+fn input_of_the_console() {
+    let mut fuzz = Fuzzer::new(13);
+    fuzz.run("headers", &["Basic YTpiOmM=", "a=b; login=c"].map(Vec::from), LIMIT, unchanged, |bytes| {
+        assert!(Credentials::from_basic(&bytes).is_none_or(|found| !found.user.contains(':')));
+        let headers = HeaderMap::from_iter(HeaderValue::from_bytes(&bytes).map(|value| (COOKIE, value)));
+        assert!(cookie(&headers, "login").is_none_or(|token| !token.contains(';')));
+    });
+    let base = Url::parse("https://proxy.example/console/").unwrap();
+    let urls = ["/records?name=a&partition=1&offset=1,000&key=0x00ff&from=1:2", "//a.example/\\..?name=%0a&time=5min"];
+    fuzz.run("URLs", &urls.map(Vec::from), LIMIT, unchanged, |bytes| {
+        let text = String::from_utf8_lossy(&bytes);
+        let target = local_target(&text);
+        assert!(
+            HeaderValue::from_str(&target).is_ok() && base.join(&target).unwrap().as_str().starts_with(base.as_str())
+        );
+        let query = Params::parse(&text).and_then(|params| Query::list(&params));
+        assert!(query.ok().and_then(|query| query.offset).is_none_or(|offset| offset >= 0));
+    });
+    fuzz.run("records", &[b"\x02k\x0aabc\xc3\xa9\x04\x02h\x01\x00\x02\xff".to_vec()], LIMIT, unchanged, |bytes| {
+        let row = RecordRow::decode(Position { partition: 0, offset: 0 }, 0, &bytes, 4);
+        assert!(serde_json::to_vec(&row).unwrap().len() < 8192);
+    });
+    fuzz.finish("console");
+}
