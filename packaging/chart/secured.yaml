@@ -8,5 +8,6 @@ users:
   mechanisms: [SCRAM-SHA-512]
   superUsers: ["User:admin"]
   authorizer: acl
-# The console has no login, and would show all topics and groups to every pod.
-env: [{name: MILEPOST_CONSOLE, value: "false"}]
+console: {login: true}
+# Closes the metrics, which name all topics and groups. Only Prometheus reads this Secret: brokers start without it.
+monitoring: {loginSecret: milepost-metrics}

@@ -87,6 +87,10 @@ users:
   # `acl` enforces ACLs, `report` only logs.
   authorizer: ""
 
+console:
+  # Requires HTTPS, with the certificate of `tls`, and the password of a user. Probes and metrics still accept HTTP.
+  login: false
+
 # More settings of all brokers, in the format of milepost.toml.
 config: ""
 
@@ -124,6 +128,9 @@ monitoring:
   prometheus: false
   # A ConfigMap with the dashboard, for the sidecar of Grafana.
   grafana: false
+  # Metrics then require HTTPS and a user with Describe on the cluster. Prometheus reads this Secret, with the entries
+  # username, password and ca.crt. Needs console.login.
+  loginSecret: ""
   # Labels by which Prometheus selects its objects, such as `release: prometheus`.
   labels: {}
 

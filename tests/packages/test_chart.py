@@ -87,6 +87,19 @@ def test_each_broker_has_an_external_service():
         render(external={"host": "k.example"})
 
 
+def test_prometheus_gets_the_credentials_of_closed_metrics():
+    command = "helm template milepost --kube-version 1.30.0 --set store=s3://b,monitoring.prometheus=true,monitoring.loginSecret=scraper"
+    objects = {(own["kind"], own["metadata"]["name"]): own for own in yaml.safe_load_all(run(command, CHART, "-f", SECURED)) if own}
+    assert {"name": "MILEPOST_METRICS_LOGIN", "value": "true"} in pod(objects)["containers"][0]["env"]
+    for scrape in [*objects["PodMonitor", "milepost"]["spec"]["podMetricsEndpoints"], objects["ScrapeConfig", "milepost-cluster"]["spec"]]:
+        assert scrape["scheme"].lower() == "https" and scrape["tlsConfig"]["serverName"] == "milepost.default.svc"
+        assert scrape["basicAuth"]["password"] == {"name": "scraper", "key": "password"}
+    with pytest.raises(Failed, match="needs `console.login`"):
+        run(command, CHART)
+    with pytest.raises(Failed, match="needs `tls.secret`"):
+        render(console={"login": True})
+
+
 def create_secrets():
     Path("tls-combined.pem").write_text(run("cat key.pem ca.crt"))
     run("kubectl create secret generic milepost-tls --from-file=tls-combined.pem --from-file=ca.crt")
@@ -131,3 +144,11 @@ def test_the_secured_example_serves_only_its_users():
         for user, error in [("alice", "authorization failed"), ("bob", "Authentication failed")]:
             with pytest.raises(Failed, match=error):
                 run(kcat(outside, user), "-C", "-e")
+        curl, console = "curl -fsS --noproxy * --cacert ca.crt", f"127.0.0.1:{local_port(0, 9292)}"
+        assert "milepost_" in run(curl, "-uadmin:secret", f"https://{console}/metrics")
+        records = f"https://{console}/api/v1/records?name=orders"
+        assert json.loads(run(curl, "-uadmin:secret", records))["records"][0]["value"]["content"] == "record"
+        for credentials, status in [([], "401"), (["-ualice:secret"], "403")]:
+            for url in [records, f"https://{console}/metrics"]:
+                with pytest.raises(Failed, match=status):
+                    run(curl, *credentials, url)

@@ -94,6 +94,12 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if and (.Values.tls).clientAuth (not .Values.tls.secret) }}
 {{- fail "`tls.clientAuth` needs `tls.secret`" }}
 {{- end }}
+{{- if and (.Values.console).login (not (.Values.tls).secret) }}
+{{- fail "`console.login` needs `tls.secret`" }}
+{{- end }}
+{{- if and .Values.monitoring.loginSecret (not (.Values.console).login) }}
+{{- fail "`monitoring.loginSecret` needs `console.login`" }}
+{{- end }}
 {{- if and .Values.zones (not (hasKey .Values.listeners .Values.zoneProtocol)) }}
 {{- fail "set `zoneProtocol` to one of `listeners`" }}
 {{- end }}

@@ -16,6 +16,13 @@
 - {name: MILEPOST_SSL_TRUSTSTORE_LOCATION, value: /etc/milepost/tls/ca.crt}
 {{- end }}
 {{- end }}
+{{- if (.Values.console).login }}
+- {name: MILEPOST_CONSOLE_LOGIN, value: "true"}
+- {name: MILEPOST_CONSOLE_KEYSTORE, value: "/etc/milepost/tls/{{ .Values.tls.keystore }}"}
+{{- end }}
+{{- if .Values.monitoring.loginSecret }}
+- {name: MILEPOST_METRICS_LOGIN, value: "true"}
+{{- end }}
 {{- if (.Values.internalTls).secret }}
 - {name: MILEPOST_INTERNAL_TLS, value: {{ .Values.internalTls.mode | default "require" }}}
 - {name: MILEPOST_INTERNAL_TLS_CA, value: /etc/milepost/internal-tls/ca.pem}
@@ -34,4 +41,15 @@
 {{- with (.Values.users).authorizer }}
 - {name: MILEPOST_AUTHORIZER, value: {{ quote . }}}
 {{- end }}
+{{- end }}
+
+{{- /* The credentials of Prometheus. It connects to the addresses of pods, which the certificate does not have. */}}
+{{- define "milepost.scrapeLogin" -}}
+{{- $secret := quote .Values.monitoring.loginSecret -}}
+basicAuth:
+  username: {name: {{ $secret }}, key: username}
+  password: {name: {{ $secret }}, key: password}
+tlsConfig:
+  ca: {secret: {name: {{ $secret }}, key: ca.crt}}
+  serverName: {{ include "milepost.name" . }}.{{ .Release.Namespace }}.svc
 {{- end }}

@@ -12,6 +12,10 @@ spec:
     matchLabels: {{- include "milepost.selector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: http
+      {{- if .Values.monitoring.loginSecret }}
+      scheme: https
+      {{- include "milepost.scrapeLogin" . | nindent 6 }}
+      {{- end }}
       relabelings:
         - {targetLabel: job, replacement: {{ $name }}}
 ---
@@ -23,6 +27,10 @@ metadata:
   labels: {{ $labels }}
 spec:
   metricsPath: /metrics/cluster
+  {{- if .Values.monitoring.loginSecret }}
+  scheme: HTTPS
+  {{- include "milepost.scrapeLogin" . | nindent 2 }}
+  {{- end }}
   staticConfigs:
     - targets: ["{{ $name }}.{{ .Release.Namespace }}.svc:9292"]
       labels: {job: {{ $name }}-cluster, namespace: {{ quote .Release.Namespace }}}

@@ -37,6 +37,10 @@ spec:
   {{- include "milepost.ipFamilies" $ }}
   publishNotReadyAddresses: true
   selector: {{- include "milepost.selector" . | nindent 4 }}
+  {{- if (.Values.console).login }}
+  # A login is valid at one broker.
+  sessionAffinity: ClientIP
+  {{- end }}
   ports:
     - {name: http, port: 9292}
 {{- range $id := until (int .Values.brokers) }}
