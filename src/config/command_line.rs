@@ -55,8 +55,9 @@ impl AddedCommand {
 
 impl Parser for Cli {}
 
+// The lifetimes are those of clap's derived signatures, which are released.
 impl CommandFactory for Cli {
-    fn command() -> Command {
+    fn command<'b>() -> Command {
         let command = Cli::augment_args(Command::new("milepost")).mut_subcommands(|parent| match parent.get_name() {
             "topics" => TopicTrim::augment_subcommands(parent),
             "groups" => GroupDeletion::augment_subcommands(parent),
@@ -67,7 +68,7 @@ impl CommandFactory for Cli {
         with_input_rules(AddedCommand::augment_subcommands(command))
     }
 
-    fn command_for_update() -> Command {
+    fn command_for_update<'b>() -> Command {
         Cli::augment_args_for_update(Command::new("milepost"))
     }
 }

@@ -327,16 +327,17 @@ settings! {
     audit_log: PathBuf,
 }
 
+// The lifetimes are those of clap's derived signatures, which are released.
 impl Args for PartialConfig {
     fn group_id() -> Option<clap::Id> {
         Flags::group_id()
     }
 
-    fn augment_args(command: Command) -> Command {
+    fn augment_args<'b>(command: Command) -> Command {
         Flags::augment_args(command)
     }
 
-    fn augment_args_for_update(command: Command) -> Command {
+    fn augment_args_for_update<'b>(command: Command) -> Command {
         Flags::augment_args_for_update(command)
     }
 }
