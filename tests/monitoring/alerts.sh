@@ -13,7 +13,7 @@ set -u
 
 # The last three need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
-    expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
+    reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
     lost_bucket missing_objects taken_keys)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
@@ -148,6 +148,14 @@ failing_journal() {
     rm "${files[0]}.damaged"
 }
 
+# No alert, but these metrics exist only afterwards.
+reader_and_transaction() {
+    clients leave-open events-az1 || fail "opening a transaction"
+    monitor wait-for 'milepost_transaction_open_seconds and on (topic) milepost_last_stable_offset_lag' || fail "no open transaction"
+    "$CLUSTER_BIN/milepost" read events-az1 --bootstrap "$CLUSTER_BOOTSTRAP" >/dev/null || fail "reading"
+    monitor wait-for 'milepost_direct_read_bytes_total{topic="events-az1"}' || fail "no lookup was counted"
+}
+
 # The clients of az3 have to use brokers in other zones.
 lost_brokers() {
     cluster_kill_broker 3
@@ -261,7 +269,7 @@ start_regional_cluster() {
     install_certificate 90 || fail "creating a certificate"
     for n in 1 2 3; do
         CLUSTER_LISTENERS[n]=,SSL://127.0.0.1:$(free_port $((400 + n)))
-        CLUSTER_ARGS[n]="--ssl-keystore-location $TEST_DIR/keystore.pem --gc-interval 6s"
+        CLUSTER_ARGS[n]="--ssl-keystore-location $TEST_DIR/keystore.pem --gc-interval 6s --direct-reads signed"
         # One PUT request per second costs $13 a month.
         CLUSTER_ARGS[n]+=" --puts-per-second 6 --puts-burst 20 --cost-plan-dollars-per-month 170"
     done

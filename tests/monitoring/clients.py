@@ -3,6 +3,7 @@
 usage: clients.py BOOTSTRAP create TOPIC [CONFIG=VALUE...]
        clients.py BOOTSTRAP produce TOPIC ZONE RECORDS_PER_SECOND [RECORD_BYTES]
        clients.py BOOTSTRAP consume TOPIC ZONE
+       clients.py BOOTSTRAP leave-open TOPIC
 
 An empty ZONE is a client without a zone. The environment variable ACKS sets the acks of a producer.
 """
@@ -44,4 +45,12 @@ def consume(topic, zone):
         consumer.poll(1)
 
 
-{"create": create, "produce": produce, "consume": consume}[sys.argv[2]](*sys.argv[3:])
+def leave_open(topic):
+    producer = Producer({**settings("producer", "az1"), "transactional.id": "open", "transaction.timeout.ms": 15_000})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce(topic, "open")
+    producer.flush()
+
+
+{"create": create, "produce": produce, "consume": consume, "leave-open": leave_open}[sys.argv[2]](*sys.argv[3:])
