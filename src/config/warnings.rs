@@ -1,4 +1,4 @@
-//! Values that are valid, but probably not what the operator means. A broker starts with them.
+//! Values that are valid, but probably mistakes. A broker starts with them.
 
 use super::{ByteSize, Config, ENVIRONMENT_PREFIX, SettingSource, log_filter};
 use crate::types::input;

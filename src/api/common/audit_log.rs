@@ -166,7 +166,7 @@ impl RequestAudit {
         self.log_details(operation, format!("Topic:{}", cut(topic)), details);
     }
 
-    /// Logs what a permitted request changes. The caller has applied [`cut`] to the names.
+    /// Logs the details of a permitted change. The caller has applied [`cut`] to the names.
     pub(crate) fn log_details(&self, operation: &str, resource: String, details: String) {
         let resource = Some(resource);
         self.log.log(AuditLine { resource, reason: Some(details), ..self.line(operation.to_owned(), ALLOWED) });

@@ -1,4 +1,4 @@
-//! What a change of the cluster metadata consists of, for the audit log. The permission check names only the cluster.
+//! Audit log entries for changes of the cluster metadata. The permission check names only the cluster.
 
 use tokio::time::Instant;
 

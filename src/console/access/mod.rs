@@ -1,4 +1,4 @@
-//! Who sends a request to the console, and what that user may see.
+//! Authentication and authorization of console requests.
 //!
 //! - **In**: the cookie of a login, or HTTP Basic. **Out**: a [`Viewer`] with the current ACLs, or a refusal.
 //! - **Promises**: needs no quorum. A login ends as soon as this broker has applied a change of the user's passwords.

@@ -61,7 +61,7 @@ pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
     origin.zip(headers.get(HOST)).is_none_or(|((_, origin), host)| host != origin)
 }
 
-/// A relative URL for the page to open after a login. It is built anew from letters and encoded parameters, so it cannot
+/// A relative URL for the page to open after a login. It is rebuilt from letters and encoded parameters, so it cannot
 /// name another host.
 pub fn local_target(requested: &str) -> String {
     let (path, query) = requested.split_once('?').unwrap_or((requested, ""));

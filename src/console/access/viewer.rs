@@ -1,4 +1,4 @@
-//! What the sender of a request may see. The permissions are those of Kafka's requests with the same facts.
+//! Authorization of a console user. A page needs the same ACLs as the equivalent Kafka request.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct Viewer {
 }
 
 impl Viewer {
-    /// The audit log has a denial under `api`.
+    /// A denial is written to the audit log under `api`.
     pub fn require(&self, api: ApiKey, operation: Operation, resource: Resource<'_>) -> Result<(), Failure> {
         let audit = RequestAudit { log: self.log.clone(), connection: self.connection.clone(), client_id: None, api };
         if self.permissions.clone().with_log(Arc::new(audit)).allows(operation, resource) {
@@ -38,7 +38,7 @@ impl Viewer {
         Err(Failure::new(StatusCode::FORBIDDEN, "You may not see this page.", detail))
     }
 
-    /// As [`Viewer::require`], for what a secured cluster never shows without a login: records, configs, users and ACLs.
+    /// As [`Viewer::require`], for pages that need a login on a secured cluster: records, configs, users and ACLs.
     pub fn require_private(&self, api: ApiKey, operation: Operation, resource: Resource<'_>) -> Result<(), Failure> {
         if let Some(reason) = self.login_reason {
             let detail = format!("{reason}. Set console_login and console_keystore on this broker.");

@@ -1,4 +1,4 @@
-//! What each route shows, and to whom.
+//! Authorization of each console route.
 
 use serde_json::json;
 
