@@ -50,6 +50,7 @@ pub(crate) use stored_transactions::{handle_store_transaction, store_transaction
 #[cfg(test)]
 pub(crate) use txn_markers::decode_txn_marker;
 pub use txn_markers::{TxnMarker, TxnMarkerClient};
+pub(crate) use wire::decode_commit_response;
 #[cfg(test)]
 pub(crate) use wire::encode_outcome;
 pub use wire::{decode_outcome, split_shard, with_shard};

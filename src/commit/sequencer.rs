@@ -16,7 +16,7 @@ use crate::replica::LocalShard;
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
 use crate::shard::entry::encode_append_entry;
-use crate::shard::{EntryOutcome, ObjectAppend, ShardEntry};
+use crate::shard::{EntryOutcome, MirrorEntry, ObjectAppend, ShardEntry};
 use crate::simulated;
 use crate::types::{BrokerEpoch, BrokerId, ShardId, Stream};
 
@@ -210,7 +210,10 @@ impl Sequencer {
                 }
             }
             SequencerRequest::Entry { payload, respond_to } => {
-                self.propose(payload, Duration::ZERO, respond_to).await;
+                let has_object = MirrorEntry::is_append(&payload);
+                let throttle_ms = if has_object { self.throttle_ms.load(Ordering::Relaxed) } else { 0 };
+                let is_proposed = self.propose(payload, Duration::from_millis(throttle_ms), respond_to).await;
+                self.committed_objects.fetch_add((has_object && is_proposed).into(), Ordering::Relaxed);
             }
         }
     }

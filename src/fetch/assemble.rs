@@ -40,7 +40,7 @@ impl PlacedBatch {
 }
 
 /// Splits the bytes of a block into batches. In a write-ahead object their offsets are consecutive from the pointer's
-/// base offset. Those of an extent have the assigned values in their headers.
+/// base offset. Those of an extent or of a mirror have the assigned values in their headers.
 pub(crate) fn split_batches(
     block: &Block,
     bytes: ChunkedBytes,
@@ -54,7 +54,7 @@ pub(crate) fn split_batches(
             Err(e) => return Some(Err(e)),
         };
         let BatchPointer { leader_epoch, append_time, .. } = pointer;
-        let placed = if pointer.level == 0 {
+        let placed = if !pointer.has_final_headers() {
             PlacedBatch { header, bytes, base_offset: next_offset, leader_epoch, append_time }
         } else {
             // The batch's checksum does not cover the offset.

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | attributes to the last record | its CRC | its CRC |
 //! | length, magic, CRC | the batches fill the block, and each has a valid CRC | the same |
-//! | base offset, leader epoch | not used: the pointer has them | [`prefixes_crc32c`]; at format level 1 only their bounds |
+//! | base offset, leader epoch | not used: the pointer has them. Of a mirror: their bounds | [`prefixes_crc32c`]; at format level 1 only their bounds |
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::fetch::{Block, PlacedBatch, check_block, prefixes_crc32c, split_batch
 use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::shard::BatchPointer;
 use crate::storage::ChunkedBytes;
-use crate::types::Offset;
+use crate::types::{ObjectId, Offset};
 
 /// Object compaction stores damaged bytes behind a batch header with this from its leader epoch on. The magic is
 /// invalid, so no release returns them to a consumer.
@@ -57,9 +57,9 @@ pub(super) fn salvage(block: &Block, bytes: &Bytes) -> Vec<Piece> {
         }
         damaged.clear();
         let append_time =
-            if pointer.level == 0 { pointer.append_time } else { PlacedBatch::stored_append_time(&header) };
+            if pointer.has_final_headers() { PlacedBatch::stored_append_time(&header) } else { pointer.append_time };
         // If all CRCs are valid, the damage may be in an epoch. A later one is safe: nothing committed is truncated.
-        let has_epoch = pointer.level > 0 && has_invalid_crc && header.leader_epoch < pointer.leader_epoch;
+        let has_epoch = pointer.has_final_headers() && has_invalid_crc && header.leader_epoch < pointer.leader_epoch;
         let leader_epoch = if has_epoch { header.leader_epoch } else { pointer.leader_epoch };
         let batch = PlacedBatch { header, bytes, base_offset, leader_epoch, append_time };
         next = batch.last_offset() + 1;
@@ -96,7 +96,9 @@ fn base_offsets(pointer: &BatchPointer, headers: &[Option<BatchHeader>]) -> Vec<
     match headers.iter().map(count).sum::<Option<i64>>() {
         // All CRCs are valid, so the damage may be in an offset. Counting finds the right ones only without gaps.
         Some(total) if total != pointer.last_offset - pointer.base_offset + 1 => return offsets,
-        None if pointer.level > 0 => return headers.iter().map(|header| header.map(|h| h.base_offset)).collect(),
+        None if pointer.has_final_headers() => {
+            return headers.iter().map(|header| header.map(|h| h.base_offset)).collect();
+        }
         _ => {}
     }
     let mut next = pointer.base_offset;
@@ -154,7 +156,9 @@ pub(super) fn into_blocks(source: &BatchPointer, pieces: Vec<Piece>) -> Vec<Load
         };
         let last_offset = if number == count { source.last_offset } else { pointer.last_offset };
         // At level 0 the values of the pointer are written into the header.
-        LoadedBlock { block: Block::of_batches(BatchPointer { last_offset, level: 0, ..pointer }), bytes: bytes.into() }
+        let object = if pointer.object.has_copies() { ObjectId::default() } else { pointer.object };
+        let block = Block::of_batches(BatchPointer { last_offset, level: 0, object, ..pointer });
+        LoadedBlock { block, bytes: bytes.into() }
     };
     (1..).zip(pieces).map(block).collect()
 }

@@ -14,7 +14,7 @@ use crate::restore::point::RestorePoint;
 use crate::restore::tail::{Tail, TailReader};
 use crate::restore::{PartitionGap, Restore, RestoreReport};
 use crate::runtime::now_ms;
-use crate::shard::{RestoredPartition, ShardRestore, ShardState, invariants};
+use crate::shard::{RestoredPartition, ShardRestore, ShardState, Writer, invariants};
 use crate::storage::StorageError;
 use crate::types::{LeaderEpoch, Offset, Partition, ShardId};
 
@@ -218,7 +218,8 @@ impl Rebuilder<'_> {
         let unknown = options.offset_gap.unwrap_or(OFFSET_GAP) as i64 * incarnations;
         let Rebuilt { root, report, ends, .. } = &mut self.result;
         let mut gaps = EmptyRanges::new();
-        for partition in state.partitions() {
+        // The other partitions have only offsets of their source, or none since the archived state.
+        for partition in state.partitions().filter(|partition| partition.writer() == Writer::Clients) {
             let (id, start) = (partition.id, partition.high_watermark);
             let Some(topic) = root.topic(id.topic).filter(|topic| !is_internal(&topic.name)) else { continue };
             let known = partition.unarchived_offsets(tail.batches.get(&id).map_or(&[], Vec::as_slice));

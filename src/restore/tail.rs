@@ -48,6 +48,8 @@ impl<'a> TailReader<'a> {
         let incarnation = restore.bucket.incarnation;
         let epochs = incarnation.first_epoch()..incarnation.next().restore_epoch();
         let ids = listing.keys().copied().filter(|id| id.kind == ObjectKind::WriteAhead && epochs.contains(&id.epoch));
+        // A mirror copies its tail again.
+        let ids = ids.filter(|id| !id.has_copies());
         let mut objects = Vec::new();
         for of_broker in ids.collect::<Vec<_>>().chunk_by(|a, b| a.broker == b.broker) {
             let first_time =

@@ -8,6 +8,7 @@ use crate::cleaning::CompleteCleaning;
 use crate::entry_kind;
 use crate::erasure::AdvanceErasure;
 use crate::group::{GroupEntry, GroupExpirationBatch, OffsetCommitBatch};
+use crate::mirror_entry::MirrorEntry;
 use crate::object_append::ObjectAppend;
 use crate::object_compaction::ReplacePointers;
 use crate::share::SharePartitionEntry;
@@ -70,6 +71,8 @@ pub enum ShardEntry {
         topic: TopicId,
         epoch_base: LeaderEpoch,
     },
+    #[doc(hidden)]
+    Mirror(MirrorEntry),
     /// Changes only the format level of the state.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -150,6 +153,7 @@ impl ShardEntry {
             ShardEntry::ReplacePointers(entry) => entry.put(&mut out),
             ShardEntry::CompleteCleaning(entry) => entry.put(&mut out),
             ShardEntry::AdvanceErasure(entry) => entry.put(&mut out),
+            ShardEntry::Mirror(entry) => entry.put(&mut out),
             ShardEntry::ExpireProducers { before, slots } => {
                 entry_kind::put(&mut out, entry_kind::EXPIRE_PRODUCERS);
                 varint::put_signed(&mut out, *before);
@@ -238,6 +242,9 @@ impl ShardEntry {
             }
             entry_kind::COMPLETE_CLEANING => ShardEntry::CompleteCleaning(CompleteCleaning::read(&mut r)?),
             entry_kind::ADVANCE_ERASURE => ShardEntry::AdvanceErasure(AdvanceErasure::read(&mut r)?),
+            entry_kind::APPEND_COPIES..=entry_kind::COPY_OFFSETS => {
+                ShardEntry::Mirror(MirrorEntry::read(kind, &mut r)?)
+            }
             entry_kind::REPLACE_POINTERS => ShardEntry::ReplacePointers(ReplacePointers::read(&mut r)?),
             entry_kind::EXPIRE_PRODUCERS => ShardEntry::ExpireProducers {
                 before: r.signed()?,

@@ -34,6 +34,9 @@ pub const REJECT_NEW_PRODUCERS: u8 = 50;
 pub const COMPLETE_CLEANING: u8 = 51;
 pub const ADVANCE_ERASURE: u8 = 52;
 pub const RAISE_EPOCH_BASE: u8 = 53;
+pub const APPEND_COPIES: u8 = 54;
+pub const SET_WRITER: u8 = 55;
+pub const COPY_OFFSETS: u8 = 56;
 #[cfg(feature = "test-format-level")]
 pub const TEST: u8 = 255;
 
@@ -79,7 +82,8 @@ pub fn min_level(kind: u8, version: u8) -> Option<FormatLevel> {
             | COMPLETE_CLEANING,
             1,
         ) => Some(FormatLevel::FIRST),
-        (ADVANCE_ERASURE | RAISE_EPOCH_BASE, 1) | (APPEND, APPEND_TO_OTHER_STREAM) => Some(FormatLevel::SECOND),
+        (ADVANCE_ERASURE | RAISE_EPOCH_BASE | APPEND_COPIES | SET_WRITER | COPY_OFFSETS, 1)
+        | (APPEND, APPEND_TO_OTHER_STREAM) => Some(FormatLevel::SECOND),
         #[cfg(feature = "test-format-level")]
         (TEST, 1) => Some(FormatLevel::TEST),
         _ => None,

@@ -50,7 +50,7 @@ pub fn sequences_have_one_offset(partition: &PartitionState) -> bool {
 /// The producers and the partition agree on which transactions are open.
 pub fn open_transactions_agree(partition: &PartitionState) -> bool {
     let open = partition.producers().filter_map(|(id, producer)| Some((producer.open_transaction?.first_offset, *id)));
-    let mut open: Vec<(Offset, i64)> = open.collect();
+    let mut open: Vec<(Offset, i64)> = open.chain(partition.open_copied_transactions()).collect();
     open.sort_unstable();
     partition.transactions.open().eq(open) && partition.transactions.aborted_are_ordered()
 }

@@ -22,6 +22,7 @@ mod erasure;
 pub mod group;
 pub mod invariants;
 mod log_start;
+mod mirror_entry;
 mod object_append;
 mod object_chain;
 mod object_compaction;
@@ -43,6 +44,8 @@ mod golden_test;
 #[cfg(test)]
 mod limits_test;
 #[cfg(test)]
+mod mirror_test;
+#[cfg(test)]
 mod object_compaction_test;
 #[cfg(test)]
 mod restore_test;
@@ -59,6 +62,10 @@ pub use entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, S
 #[doc(hidden)]
 pub use erasure::{AdvanceErasure, ErasurePosition, ErasureProgress};
 pub use milepost_types::Slot;
+#[doc(hidden)]
+pub use mirror_entry::{
+    COPIED_OFFSET_MAX, CopiedBatch, CopiedPart, CopiedRole, CopyOffsets, MirrorEntry, SetWriter, Writer,
+};
 pub use object_append::{BatchMetadata, BatchTransaction, ObjectAppend, PartitionBatches, ProducerSequence};
 pub use object_chain::OBJECTS_REMEMBERED_MAX;
 pub use object_compaction::{Extent, ReplacePointers};

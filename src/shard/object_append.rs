@@ -59,11 +59,7 @@ pub struct BatchTransaction {
 impl ObjectAppend {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(24 + self.parts.len() * 24);
-        let (broker, epoch, sequence, attempt) = self.object.to_packed();
-        varint::put(&mut out, broker.0 as u64);
-        varint::put(&mut out, epoch.0);
-        varint::put(&mut out, sequence);
-        varint::put(&mut out, attempt.into());
+        ObjectAppend::put_object(&mut out, self.object);
         varint::put(&mut out, self.object.position() - self.previous_sequence);
         let mut previous_slot = Slot(0);
         let mut previous_end = 0;
@@ -90,6 +86,14 @@ impl ObjectAppend {
         let append = ObjectAppend::read(&mut r)?;
         r.finish()?;
         Ok(append)
+    }
+
+    pub(super) fn put_object(out: &mut BytesMut, object: ObjectId) {
+        let (broker, epoch, sequence, attempt) = object.to_packed();
+        varint::put(out, broker.0 as u64);
+        varint::put(out, epoch.0);
+        varint::put(out, sequence);
+        varint::put(out, attempt.into());
     }
 
     pub(super) fn read_object(r: &mut VarintReader) -> Result<ObjectId, MalformedBytes> {

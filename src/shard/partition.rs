@@ -1,3 +1,5 @@
+#[path = "mirror_partition.rs"]
+mod mirror;
 #[path = "restore_partition.rs"]
 mod restore;
 
@@ -8,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cleaning::CleaningProgress;
 use crate::commit_result::{CommitResult, Rejection, ReleasedBatch};
+use crate::mirror_entry::Writer;
 use crate::object_append::{BatchMetadata, ProducerSequence};
 use crate::pointer::{BatchPointer, CONTROL_BATCH_BYTES, TxnEndMarker};
 use crate::pointer_log::PointerLog;
@@ -45,6 +48,9 @@ pub struct PartitionState {
     /// Revision of the latest change of `log_append_time`.
     #[serde(default)]
     pub(super) timestamp_type_revision: u64,
+    /// `None` while only clients have written. Not in snapshots of the first level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    writer: Option<Box<mirror::WriterState>>,
 }
 
 /// The position of a batch in its object, and the term and append time of its log entry.
@@ -82,6 +88,7 @@ impl PartitionState {
             cleaning: CleaningProgress::default(),
             last_append_time: 0,
             timestamp_type_revision: 0,
+            writer: None,
         }
     }
 
@@ -137,6 +144,10 @@ impl PartitionState {
         location: BatchLocation,
         released: &mut Vec<ReleasedBatch>,
     ) -> CommitResult {
+        if self.writer() != Writer::Clients {
+            // Retriable. The broker refuses the retry with the reason.
+            return CommitResult::Rejected(Rejection::UnknownPartition);
+        }
         let Some(sequence) = batch.sequence else {
             let (base_offset, append_time) = self.assign_offsets(batch, location, BatchRole::Other);
             return CommitResult::Appended { base_offset, append_time };
@@ -193,8 +204,12 @@ impl PartitionState {
         if !ends_transaction {
             return Ok(());
         }
-        let marker_offset = self.append_marker(marker, term);
         let open = self.producer_mut(producer_id).end_transaction(marker);
+        if open.is_none() && self.writer() != Writer::Clients {
+            // The next offset belongs to the source.
+            return Ok(());
+        }
+        let marker_offset = self.append_marker(marker, term);
         if let Some(open) = open {
             self.transactions.end(open.first_offset, marker_offset, marker.commit);
         }
@@ -347,6 +362,19 @@ impl PartitionState {
         offset
     }
 
+    /// Returns the latest epoch, which is `epoch` unless that is lower.
+    fn begin_leader_epoch(&mut self, epoch: LeaderEpoch, first_offset: Offset) -> LeaderEpoch {
+        if let Some((latest, _)) = self.leader_epochs.last().filter(|(latest, _)| *latest >= epoch) {
+            return *latest;
+        }
+        self.leader_epochs.push((epoch, first_offset));
+        if self.leader_epochs.len() > LEADER_EPOCHS_MAX {
+            // The first epoch now ends where the second one did.
+            self.leader_epochs.remove(1);
+        }
+        epoch
+    }
+
     /// Assigns the next offsets to `batch` and adds its pointer. Offsets are assigned nowhere else.
     ///
     /// Adjacent batches of one object and leader epoch share a pointer. But each transaction begins with a new pointer,
@@ -363,13 +391,7 @@ impl PartitionState {
         self.last_append_time = self.last_append_time.max(location.append_time);
         let append_time = self.log_append_time.then_some(self.last_append_time);
         let max_timestamp = append_time.unwrap_or(batch.max_timestamp);
-        if self.leader_epochs.last().is_none_or(|(epoch, _)| *epoch < leader_epoch) {
-            self.leader_epochs.push((leader_epoch, base_offset));
-            if self.leader_epochs.len() > LEADER_EPOCHS_MAX {
-                // The first epoch now ends where the second one did.
-                self.leader_epochs.remove(1);
-            }
-        }
+        self.begin_leader_epoch(leader_epoch, base_offset);
         let may_extend = matches!(role, BatchRole::Other);
         let control = match role {
             BatchRole::EndMarker(marker) => Some(marker),

@@ -54,6 +54,12 @@ impl BatchPointer {
         if self.control.is_some() { 0 } else { self.len }
     }
 
+    /// Whether the stored batches have their offsets, leader epochs and append times. Otherwise the pointer has them.
+    #[doc(hidden)]
+    pub fn has_final_headers(&self) -> bool {
+        self.level > 0 || self.object.has_copies()
+    }
+
     pub fn byte_range(&self) -> ByteRange {
         ByteRange::new(self.start, self.len)
     }

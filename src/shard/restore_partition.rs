@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milepost_types::{Offset, Producer, increment_sequence, sequence_distance};
 
 use super::{BatchLocation, BatchRole, PartitionState};
-use crate::{BatchPointer, OffsetGap, ProducerSequence, ProducerState, ShardRestore, TailBatch};
+use crate::{BatchPointer, OffsetGap, ProducerSequence, ProducerState, ShardRestore, TailBatch, Writer};
 
 /// Offsets for the markers of transactions that have no batch in the partition.
 const UNSEEN_MARKERS: i64 = 1024;
@@ -44,7 +44,9 @@ impl PartitionState {
             }
         }
         let start = self.high_watermark;
-        let tail = restore.tails.get(&self.id).map_or(&[][..], Vec::as_slice);
+        // The shard has rejected all later batches of clients.
+        let tail =
+            restore.tails.get(&self.id).filter(|_| self.writer() == Writer::Clients).map_or(&[][..], Vec::as_slice);
         for TailBatch { object, start, metadata, .. } in self.select(tail, is_exact) {
             let location = BatchLocation { object, batch_index: 0, start, term: TERM, append_time: restore.time };
             match metadata.sequence {

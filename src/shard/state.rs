@@ -1,3 +1,5 @@
+#[path = "mirror.rs"]
+mod mirror;
 #[path = "restore.rs"]
 pub(crate) mod restore;
 
@@ -13,6 +15,7 @@ use crate::entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry
 use crate::erasure::ErasureProgress;
 use crate::group::StoredGroups;
 use crate::invariants;
+use crate::mirror_entry::Writer;
 use crate::object_append::{BatchMetadata, ObjectAppend, PartitionBatches, ProducerSequence};
 use crate::object_chain::{ChainPosition, ObjectChain};
 use crate::partition::{BatchLocation, PartitionState};
@@ -85,6 +88,7 @@ impl ShardState {
                     partition.epoch_base = partition.epoch_base.max(epoch_base);
                 }
             }
+            ShardEntry::Mirror(entry) => self.apply_mirror_entry(entry, term, &mut effect),
             ShardEntry::FenceBrokers(fences) => self.fence_brokers(&fences),
             ShardEntry::ExpireProducers { before, slots } => self.expire_producers(before, &slots, &mut effect),
             ShardEntry::RejectNewProducers(reject) => self.rejects_new_producers = reject,
@@ -502,12 +506,21 @@ impl ShardState {
 
     fn advance_log_start(&mut self, log_start_offsets: &[(Slot, Offset)], effect: &mut ApplyEffect) {
         for (slot, log_start) in log_start_offsets {
-            if self.partition_mut(*slot).is_some_and(|partition| partition.advance_log_start(*log_start)) {
-                self.remove_trimmed_pointers(*slot);
-                self.share_partitions.advance_log_start(*slot, *log_start);
+            let is_writable = self.partitions.get(slot).is_some_and(|partition| partition.writer() == Writer::Clients);
+            if is_writable && self.move_log_start(*slot, *log_start) {
                 effect.changed_slots.push(*slot);
             }
         }
+    }
+
+    /// Returns whether the log start offset has changed.
+    fn move_log_start(&mut self, slot: Slot, log_start: Offset) -> bool {
+        let has_moved = self.partition_mut(slot).is_some_and(|partition| partition.advance_log_start(log_start));
+        if has_moved {
+            self.remove_trimmed_pointers(slot);
+            self.share_partitions.advance_log_start(slot, log_start);
+        }
+        has_moved
     }
 
     pub(super) fn rebuild_slots(&mut self) {

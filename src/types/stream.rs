@@ -44,6 +44,14 @@ impl ObjectId {
         }
     }
 
+    /// The first attempt of a write-ahead object of a mirror. It is in no stream.
+    pub const COPIES_ATTEMPT: u16 = 3 * ATTEMPTS;
+
+    /// Whether a mirror has written the object. Its batches have their final headers.
+    pub fn has_copies(&self) -> bool {
+        self.kind == ObjectKind::WriteAhead && self.attempt >= ObjectId::COPIES_ATTEMPT
+    }
+
     pub fn is_segment(&self) -> bool {
         self.stream() == Stream::Journal
     }

@@ -173,7 +173,7 @@ impl AuditChecker {
             return Err(format!("bytes {start}..{end} are outside of the object, which has {}", object.len()));
         }
         self.bytes += pointer.len;
-        if pointer.level > 0 {
+        if pointer.has_final_headers() {
             self.records += check_extent(pointer, &object.slice(start..end))?;
             return Ok(());
         }
@@ -251,7 +251,7 @@ impl AuditChecker {
     }
 }
 
-/// Checks all batches of an extent. Their offsets may have gaps. Returns the number of records.
+/// Checks all batches of an extent, or of a pointer of a mirror. Their offsets may have gaps. Returns the number of records.
 fn check_extent(extent: &BatchPointer, bytes: &Bytes) -> Result<u64, String> {
     let mut next_offset = extent.base_offset;
     let mut records = 0;

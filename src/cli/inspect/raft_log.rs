@@ -13,7 +13,7 @@ use crate::shard::group::{GroupChange, GroupEntry};
 use crate::shard::share::SharePartitionUpdate;
 use crate::shard::transaction::{TransactionChange, TransactionEntry};
 use crate::shard::{
-    BatchPointer, BrokerFence, CommitResult, Extent, ObjectAppend, ReplacePointers, ShardEntry, ShardState,
+    BatchPointer, BrokerFence, CommitResult, Extent, MirrorEntry, ObjectAppend, ReplacePointers, ShardEntry, ShardState,
 };
 use crate::storage::ObjectPaths;
 use crate::types::{ROOT_SHARD, Timestamp};
@@ -165,6 +165,7 @@ fn describe(entry: ShardEntry) -> (&'static str, Value) {
         ShardEntry::RaiseEpochBase { topic, epoch_base } => {
             ("raise_epoch_base", json!({ "topic": topic.to_string(), "epoch_base": epoch_base }))
         }
+        ShardEntry::Mirror(entry) => describe_mirror_entry(&entry),
         ShardEntry::DeleteTopic { topic } => ("delete", json!({ "topic": topic.to_string() })),
         ShardEntry::ReleaseHeldBatches(release) => (
             "release",
@@ -229,6 +230,26 @@ fn describe(entry: ShardEntry) -> (&'static str, Value) {
         ShardEntry::AdvanceClock { term, clock_ms } => ("group_clock", json!({ "term": term, "clock_ms": clock_ms })),
         #[cfg(feature = "test-format-level")]
         ShardEntry::Test => ("test", Value::Null),
+    }
+}
+
+fn describe_mirror_entry(entry: &MirrorEntry) -> (&'static str, Value) {
+    match entry {
+        MirrorEntry::Append { object, parts } => {
+            let parts = parts.iter().map(|part| {
+                let (from, last) = (part.expected_offset, part.batches.last().map(|batch| batch.last_offset));
+                json!({ "slot": part.slot, "from": from, "last_offset": last, "log_start": part.log_start_offset })
+            });
+            ("append_copies", json!({ "object": format!("{object:?}"), "parts": parts.collect::<Vec<_>>() }))
+        }
+        MirrorEntry::SetWriter(change) => {
+            let (topic, writer) = (change.topic.to_string(), format!("{:?}", change.writer));
+            ("set_writer", json!({ "topic": topic, "writer": writer, "revision": change.revision }))
+        }
+        MirrorEntry::CopyOffsets(copy) => {
+            let groups: Vec<&str> = copy.groups.iter().map(|group| group.group_id.as_str()).collect();
+            ("copy_offsets", json!({ "mirror": copy.mirror, "round": copy.round, "groups": groups }))
+        }
     }
 }
 

@@ -127,25 +127,30 @@ impl OffsetCommitBatch {
         varint::put(out, self.term);
         varint::put(out, self.clock_ms);
         varint::put(out, self.commits.len() as u64);
-        for commit in &self.commits {
-            varint::put(out, commit.slot.into());
-            varint::put_bytes(out, commit.group_id.as_bytes());
-            put_commit(out, commit.retention_ms, &commit.offsets);
-        }
+        self.commits.iter().for_each(|commit| commit.put(out));
     }
 
     /// Decodes the bytes after the kind and its version.
     pub(crate) fn read(r: &mut VarintReader) -> Result<OffsetCommitBatch, MalformedBytes> {
         let term = r.u64()?;
         let clock_ms = r.u64()?;
-        let commit = |r: &mut VarintReader| {
-            let slot = Slot(r.int()?);
-            let group_id = r.string()?;
-            let (retention_ms, offsets) = read_commit(r)?;
-            Ok(GroupOffsetCommit { slot, group_id, retention_ms, offsets })
-        };
-        let commits = (0..r.count(4)?).map(|_| commit(r)).collect::<Result<_, _>>()?;
+        let commits = (0..r.count(4)?).map(|_| GroupOffsetCommit::read(r)).collect::<Result<_, _>>()?;
         Ok(OffsetCommitBatch { term, clock_ms, commits })
+    }
+}
+
+impl GroupOffsetCommit {
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        varint::put(out, self.slot.into());
+        varint::put_bytes(out, self.group_id.as_bytes());
+        put_commit(out, self.retention_ms, &self.offsets);
+    }
+
+    pub(crate) fn read(r: &mut VarintReader) -> Result<GroupOffsetCommit, MalformedBytes> {
+        let slot = Slot(r.int()?);
+        let group_id = r.string()?;
+        let (retention_ms, offsets) = read_commit(r)?;
+        Ok(GroupOffsetCommit { slot, group_id, retention_ms, offsets })
     }
 }
 

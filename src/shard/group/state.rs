@@ -1,3 +1,6 @@
+#[path = "copied_offsets.rs"]
+mod copied_offsets;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -22,6 +25,9 @@ pub struct StoredGroups {
     clock_ms: u64,
     #[serde(with = "arc_map")]
     slots: BTreeMap<Slot, Arc<SlotGroups>>,
+    /// The latest round of each mirror. Not in snapshots of the first level.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    copy_rounds: BTreeMap<String, (u64, u64)>,
 }
 
 /// The groups of one partition of `__consumer_offsets`.
