@@ -16,6 +16,7 @@ pub use milepost_types as types;
 #[doc(hidden)]
 pub mod batch;
 pub mod config;
+mod kafka_client;
 #[doc(hidden)]
 pub mod metrics;
 #[doc(hidden)]
@@ -81,6 +82,7 @@ pub mod broker;
 pub mod cli;
 #[doc(hidden)]
 pub mod console;
+mod mirror;
 mod reports;
 #[doc(hidden)]
 pub mod restore;

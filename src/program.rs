@@ -28,7 +28,7 @@ const TARGET: &str = "milepost";
 pub fn run_program() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads");
     let matches = Cli::command().get_matches();
-    cli::connection::use_command_config(&matches);
+    crate::kafka_client::use_command_config(&matches);
     let result = match AddedCommand::of(&matches) {
         Some(command) => runtime.block_on(run_added(command)),
         None => runtime.block_on(run(Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit()).command, &matches)),

@@ -15,6 +15,7 @@ use crate::batch::BufList;
 use crate::metadata::{RootEntry, RootRejection, RootState};
 use crate::protocol::{decode, encode};
 use crate::security::{Operation, Resource};
+use crate::shard::Writer;
 use crate::types::TopicId;
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
@@ -93,6 +94,9 @@ async fn add_partitions(
 /// The topic, and the manual assignment of its new partitions, if the request has one.
 fn validate(view: &RootState, request: &CreatePartitionsTopic) -> Result<(TopicId, ReplicaAssignment), AdminError> {
     let topic = view.topic_by_name(&request.name).ok_or(RootRejection::UnknownTopic)?;
+    if view.writer(topic.id) != Writer::Clients {
+        return Err(AdminError::PolicyViolation("The topic is read-only, and gets its partitions from its source."));
+    }
     let present = topic.placement.len();
     let added = match usize::try_from(request.count) {
         Ok(count) if count > present && request.count <= PARTITIONS_MAX => count - present,

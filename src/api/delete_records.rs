@@ -15,6 +15,7 @@ use crate::metadata::{RootState, Topic, is_internal};
 use crate::protocol::{ErrorCode, decode, encode};
 use crate::rpc::LeaderError;
 use crate::security::{Operation, Resource};
+use crate::shard::Writer;
 use crate::types::{Offset, Partition, ShardId};
 
 /// The low watermark of a failed partition (Kafka: `DeleteRecordsResponse.INVALID_LOW_WATERMARK`).
@@ -89,7 +90,8 @@ pub async fn delete_records(context: &RequestContext, version: i16, body: Bytes)
     encode(version, &DeleteRecordsResponse::default().with_topics(topics.collect()))
 }
 
-/// Finds the topic. Like Kafka, rejects internal topics and topics with `cleanup.policy=compact`.
+/// Finds the topic. Like Kafka, rejects internal topics and topics with `cleanup.policy=compact`. Also rejects
+/// topics that clients cannot write.
 fn find_topic<'v>(view: &'v RootState, resolver: ConfigResolver<'_>, name: &str) -> Result<&'v Topic, ErrorCode> {
     let topic = view.topic_by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if is_internal(name) {
@@ -97,7 +99,7 @@ fn find_topic<'v>(view: &'v RootState, resolver: ConfigResolver<'_>, name: &str)
     }
     let policies = resolver.topic_value(&topic.configs, "cleanup.policy");
     let has_policy = |name: &str| split_list(policies).any(|policy| policy == name);
-    if has_policy("compact") && !has_policy("delete") {
+    if has_policy("compact") && !has_policy("delete") || view.writer(topic.id) != Writer::Clients {
         return Err(ErrorCode::PolicyViolation);
     }
     Ok(topic.as_ref())

@@ -147,6 +147,15 @@ pub(super) async fn delete(
     deadline: Instant,
 ) -> Result<(), AdminError> {
     mutations.record(topic.placement.len())?;
+    delete_without_quota(admin, topic, retention, deadline).await
+}
+
+pub(super) async fn delete_without_quota(
+    admin: &AdminService,
+    topic: Arc<Topic>,
+    retention: Duration,
+    deadline: Instant,
+) -> Result<(), AdminError> {
     let epoch = LeaderEpochs::max_of_topic(admin, &topic).await;
     let entry = if retention.is_zero() || admin.cluster.view().format_level() < FormatLevel::SECOND {
         RootEntry::DeleteTopic { topic: topic.id, epoch }

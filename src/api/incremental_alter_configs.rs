@@ -3,6 +3,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use crate::api::common::config_changes::{ResourceChanges, alter_resources, parse_changes};
+use crate::api::mirror::{self, MIRROR_TAG};
 use crate::api::{ApiResult, RequestContext};
 use crate::protocol::{decode, encode};
 
@@ -12,6 +13,13 @@ use crate::protocol::{decode, encode};
 /// The body does not follow the protocol.
 pub async fn incremental_alter_configs(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let request: IncrementalAlterConfigsRequest = decode(version, body)?;
+    if let Some(field) = request.unknown_tagged_fields.get(&MIRROR_TAG) {
+        let result = mirror::handle(context, field, true).await;
+        return encode(
+            version,
+            &IncrementalAlterConfigsResponse::default().with_unknown_tagged_field(MIRROR_TAG, result),
+        );
+    }
     let resources = request.resources.into_iter().map(|resource| {
         let configs = resource.configs.into_iter().map(|config| (config.name, config.config_operation, config.value));
         ResourceChanges {

@@ -14,6 +14,7 @@ use crate::metadata::Topic;
 use crate::protocol::{self, ErrorCode, TopicRef};
 use crate::replica::QueryResponse;
 use crate::security::Operation;
+use crate::shard::Writer;
 use crate::types::{LeaderEpoch, Timestamp};
 
 /// Kafka's isolation level `read_committed`.
@@ -71,9 +72,13 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
             .map(|((index, timestamp), result)| list_partition(service, version, *index, *timestamp, result));
         results.extend(join_all(listing).await);
     }
-    let mut results = results.into_iter();
+    let (mut results, view) = (results.into_iter(), service.cluster.view());
     let topics = topics.into_iter().map(|topic| {
-        let partitions = results.by_ref().take(topic.partitions.len()).collect();
+        let mut partitions: Vec<ListOffsetsPartitionResponse> = results.by_ref().take(topic.partitions.len()).collect();
+        // The next batches of a copy have lower epochs than the current one. librdkafka would then commit no offsets.
+        if view.topic_by_name(&topic.name).is_some_and(|topic| view.writer(topic.id) != Writer::Clients) {
+            partitions.iter_mut().for_each(|partition| partition.leader_epoch = -1);
+        }
         ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
     });
     protocol::encode(version, &ListOffsetsResponse::default().with_topics(topics.collect()))

@@ -75,6 +75,7 @@ mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
 mod metadata;
+mod mirror;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
@@ -99,6 +100,7 @@ mod write_txn_markers;
 
 use std::time::Duration;
 
+pub(crate) use common::acls::binding as acl_binding;
 pub use common::admin::{AdminConfig, AdminService};
 pub(crate) use common::audit_log::{AuditLog, RequestAudit};
 pub use common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
@@ -112,6 +114,7 @@ pub use common::telemetry::TelemetryCounters;
 pub use common::topic_description::TopicDescriber;
 pub use common::transactions::TransactionService;
 pub(crate) use deleted_topics::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
+pub(crate) use mirror::{MIRROR_TAG, MirrorAdmin};
 pub(crate) use repair::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
 pub(crate) use report::{FIRST_ATTEMPT_TAG, REPORT_TAG, ReportError, ReportSource};
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use crate::api::describe_cluster::describe_cluster;
+use crate::api::mirror::{self, MIRROR_TAG};
 use crate::api::{ApiResult, RequestContext};
 use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::security::{AuthorizerMode, Operation, Permissions, Resource};
@@ -40,6 +41,10 @@ impl ReportError {
 /// The body does not follow the protocol.
 pub(in crate::api) async fn report(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let fields = decode::<DescribeClusterRequest>(version, body.clone())?.unknown_tagged_fields;
+    if let Some(field) = fields.get(&MIRROR_TAG) {
+        let result = mirror::handle(context, field, false).await;
+        return encode(version, &DescribeClusterResponse::default().with_unknown_tagged_field(MIRROR_TAG, result));
+    }
     let is_left_to_command = fields.contains_key(&FIRST_ATTEMPT_TAG) && sees_more_on_internal_port(context);
     let field = fields.get(&REPORT_TAG).filter(|_| !is_left_to_command);
     let Some((field, reports)) = field.zip(context.services.admin.reports.as_ref()) else {

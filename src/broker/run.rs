@@ -34,6 +34,7 @@ use crate::fetch::{DirectReads, FetchService, prefetch};
 use crate::journal::{Journal, RunningSegments, Segments};
 use crate::lifecycle::{Repairer, advance_settled_watermarks};
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
+use crate::mirror::Mirrors;
 use crate::produce::{EarlyAcks, ProduceService};
 use crate::quota::Quotas;
 use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, ShardReplica, StateCopies};
@@ -186,7 +187,9 @@ impl BrokerServer {
         rpc.set_put_share(write_path.produce.ingest.put_share().clone());
         let uploads = write_path.upload_counters.clone();
         let repairer = start_compaction(&context, &shard_services, rpc, &cache, uploads, &mut background);
-        let services = api_services(&context, &shard_services, write_path.produce.clone(), &cache, repairer);
+        let (services, mirrors) = api_services(&context, &shard_services, write_path.produce.clone(), &cache, repairer);
+        rpc.set_mirrors(&mirrors);
+        background.push(tokio::spawn(mirrors.run(write_path.for_mirrors)));
         let (admin, fetch) = (services.admin.clone(), services.fetch.clone());
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
@@ -433,7 +436,7 @@ fn api_services(
     produce: Arc<ProduceService>,
     cache: &Arc<Cache>,
     repairer: Repairer,
-) -> ApiServices {
+) -> (ApiServices, Arc<Mirrors>) {
     let BrokerContext { config, cluster, shards, served_bytes, .. } = context;
     let replicas = Arc::new(ReplicaReader::new(cluster.clone(), shards.clone()));
     let zones = ZoneMapping::from(config);
@@ -448,12 +451,15 @@ fn api_services(
     );
     let quotas = Arc::new(Quotas::new(cluster.clone()));
     let admin_config = AdminConfig::from(config);
-    let mut admin = AdminService::new(cluster.clone(), shards.clone(), replicas, quotas, admin_config);
+    let mut admin = AdminService::new(cluster.clone(), shards.clone(), replicas.clone(), quotas, admin_config);
     fetch.direct_reads = context.direct_reads.clone();
     admin.direct_reads = context.direct_reads.clone();
     admin.repairer = Some(Arc::new(repairer));
     admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone())));
     admin.deleted_topic_retention = config.deleted_topic_retention;
+    let leaders = (shard_services.sequencers.clone(), shard_services.groups.clone());
+    let mirrors = Arc::new(Mirrors::new(config, cluster.clone(), (shards.clone(), replicas), admin.clone(), leaders));
+    admin.mirrors = Some(mirrors.clone());
     let admin = Arc::new(admin);
     let groups = GroupService::new(
         cluster.clone(),
@@ -473,5 +479,6 @@ fn api_services(
     );
     let share =
         SharePartitionManager::new(cluster.clone(), shards.clone(), cache.clone(), StaticBrokerConfigs::from(config));
-    ApiServices { produce, fetch: Arc::new(fetch), admin, groups, transactions, share: Arc::new(share), object_access }
+    let (fetch, share) = (Arc::new(fetch), Arc::new(share));
+    (ApiServices { produce, fetch, admin, groups, transactions, share, object_access }, mirrors)
 }

@@ -18,6 +18,7 @@ use crate::ingest::PutShare;
 use crate::journal::Journal;
 use crate::lifecycle::{JobRunner, handle_referenced_objects, handle_settled_watermark};
 use crate::metadata::{Cluster, Incarnation, RELEASE, RootStateMachine};
+use crate::mirror::Mirrors;
 use crate::produce::EarlyAcks;
 use crate::replica::{LocalShards, StateCopies, handle_follow_request, handle_read_index, handle_replica_query};
 use crate::rpc::{self, RpcResponse};
@@ -33,6 +34,7 @@ pub(super) struct RpcService {
     handlers: OnceLock<RpcHandlers>,
     cache: OnceLock<Arc<Cache>>,
     job_runner: OnceLock<Weak<JobRunner>>,
+    mirrors: OnceLock<Weak<Mirrors>>,
     put_share: OnceLock<PutShare>,
     history: OnceLock<Arc<HistoryRecorder>>,
 }
@@ -62,6 +64,7 @@ impl RpcService {
             handlers: OnceLock::new(),
             cache: OnceLock::new(),
             job_runner: OnceLock::new(),
+            mirrors: OnceLock::new(),
             put_share: OnceLock::new(),
             history: OnceLock::new(),
         }
@@ -90,6 +93,10 @@ impl RpcService {
     /// From now on, this broker runs compaction jobs for others.
     pub fn set_job_runner(&self, runner: &Arc<JobRunner>) {
         self.job_runner.get_or_init(|| Arc::downgrade(runner));
+    }
+
+    pub fn set_mirrors(&self, mirrors: &Arc<Mirrors>) {
+        self.mirrors.get_or_init(|| Arc::downgrade(mirrors));
     }
 
     /// From now on, other brokers of the zone may read from this broker's cache.
@@ -137,6 +144,9 @@ impl Service for RpcService {
                 Some(runner) => runner.handle_request(body).map(|response| response.encode()).boxed(),
                 None => ready(NOT_LEADER.encode()).boxed(),
             },
+            rpc::MIRROR_STATUS | rpc::MIRROR_OFFSETS => {
+                encoded(Mirrors::handle_request(self.mirrors.get().cloned(), kind, body))
+            }
             rpc::PROPOSE_ROOT_ENTRY => {
                 let cluster = handlers.cluster.clone();
                 async move { cluster.handle_root_entry(caller.identity, body).await.encode() }.boxed()

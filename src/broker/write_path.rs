@@ -36,6 +36,7 @@ pub(super) struct WritePath {
     pub uploader: JoinHandle<()>,
     pub upload_counters: Arc<UploadCounters>,
     pub put_hedges: HedgeMetrics,
+    pub for_mirrors: Uploader,
 }
 
 impl WritePath {
@@ -89,6 +90,7 @@ impl WritePath {
         let classes = StorageClass::ALL.into_iter().filter(|class| config.store.has_class(*class)).map(|class| {
             (class, if class == StorageClass::Zonal && has_streams { start(Stream::Zonal) } else { main.clone() })
         });
+        let for_mirrors = uploader();
         let produce = ProduceService {
             cluster: cluster.clone(),
             slots: Arc::new(SlotResolver::new(cluster.clone(), shards.clone())),
@@ -106,6 +108,6 @@ impl WritePath {
             txn_markers: TxnMarkerClient::new(cluster.clone(), shards.clone()),
         };
         let uploader = tokio::spawn(join_all(tasks).map(drop));
-        WritePath { produce: Arc::new(produce), lanes, uploader, upload_counters, put_hedges }
+        WritePath { produce: Arc::new(produce), lanes, uploader, upload_counters, put_hedges, for_mirrors }
     }
 }

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
 
 use crate::archive::ArchiveKeys;
-use crate::cli::connection::has_command_config_flag;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{print_report, table};
 use crate::config::{
     Cli, ClusterArgs, Config, ConfigCommand, ListenerConfig, ReferenceFormat, ServeArgs, man_page, markdown_reference,
 };
+use crate::kafka_client::has_command_config_flag;
 use crate::metadata::{DirectoryIdentity, IdentityError, read_initial_credentials};
 use crate::reports::ReportRequest;
 use crate::server::Jwks;

@@ -1,18 +1,15 @@
 //! The client of commands: [`milepost_client`] with their flags, and with errors for operators.
 
-use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use futures::future::BoxFuture;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
-use milepost_client::{BrokerError, Call, Client, ClientConfig, ClientError, Connector, Stream};
+use milepost_client::{BrokerError, Call, Client, ClientError};
 
-use crate::cli::connection::Connection;
 use crate::config::{ClientSecurityArgs, HostPort};
-use crate::runtime::net::TcpStream;
+use crate::kafka_client::Connection;
 use crate::tls::with_advice;
 use crate::types::{BrokerId, with_causes};
 
@@ -26,19 +23,6 @@ pub(crate) const SET: i8 = 0;
 pub(crate) const DELETE: i8 = 1;
 pub(crate) const NO_RESULT: &str = "the broker returned no result";
 
-/// Uses the simulated network in the simulation.
-struct RuntimeConnector;
-
-impl Connector for RuntimeConnector {
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
-        Box::pin(async move {
-            let socket = TcpStream::connect((host, port)).await?;
-            socket.set_nodelay(true)?;
-            Ok(Box::new(socket) as Box<dyn Stream>)
-        })
-    }
-}
-
 pub(crate) struct KafkaClient {
     pub bootstrap: Vec<HostPort>,
     pub client: Arc<Client>,
@@ -50,10 +34,11 @@ impl KafkaClient {
     /// # Errors
     /// The properties, a certificate or the password cannot be read.
     pub fn new(bootstrap: &[HostPort], security: &ClientSecurityArgs) -> anyhow::Result<KafkaClient> {
-        let Connection { bootstrap, client_id, tls, login } = Connection::load(bootstrap, security)?;
-        let mut config = ClientConfig::new(&client_id, RuntimeConnector);
-        (config.tls, config.login) = (tls, login);
-        Ok(KafkaClient { bootstrap, client: Arc::new(Client::new(config)) })
+        Ok(KafkaClient::with(Connection::load(bootstrap, security)?))
+    }
+
+    pub fn with(connection: Connection) -> KafkaClient {
+        KafkaClient { client: Arc::new(Client::new(connection.client_config())), bootstrap: connection.bootstrap }
     }
 
     /// The first bootstrap address that responds, with its Metadata for these topics. Creates no topic.

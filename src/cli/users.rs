@@ -13,11 +13,11 @@ use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScr
 use serde_json::json;
 
 use crate::cli::any_broker::AnyBroker;
-use crate::cli::connection::{read_password, without_line_ends};
 use crate::cli::kafka_client::{NO_RESULT, check_error, string};
 use crate::cli::table::{print_report, shortened, table};
 use crate::config::ChangeArgs;
 use crate::config::access_args::{PasswordArgs, UsersCommand};
+use crate::kafka_client::{read_password, without_line_ends};
 use crate::protocol::ErrorCode;
 use crate::security::{ScramClient, ScramMechanism};
 use crate::types::input;

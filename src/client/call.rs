@@ -55,6 +55,7 @@ calls! {
     OffsetCommitRequest 4..=8,
     OffsetDeleteRequest 0..=0,
     OffsetFetchRequest 4..=7,
+    OffsetForLeaderEpochRequest 3..=4,
     ProduceRequest 8..=11,
     UnregisterBrokerRequest 0..=0,
     UpdateFeaturesRequest 1..=1,

@@ -115,6 +115,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         restore_window: duration(settings.restore_window.or(settings.gc_interval), Duration::from_secs(3600)),
         archive_key_file: settings.archive_key_file,
         direct_reads: settings.direct_reads.unwrap_or(DirectReadMode::Off),
+        mirror_sources_dir: settings.mirror_sources_dir,
         auto_restore: settings.auto_restore.unwrap_or(false),
         deleted_topic_retention: duration(settings.deleted_topic_retention, Duration::from_secs(24 * 3600)),
         offsets_retention: duration(settings.offsets_retention, Duration::from_secs(7 * 24 * 3600)),

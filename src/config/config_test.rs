@@ -153,6 +153,7 @@ pub(super) const VALUES: &[SettingValue] = &[
     ("restore_window", "2days", "\"2days\""),
     ("archive_key_file", "/keys", "\"/keys\""),
     ("auto_restore", "true", "true"),
+    ("mirror_sources_dir", "/sources", "\"/sources\""),
     ("deleted_topic_retention", "2days", "\"2days\""),
     ("journal_dir", "/journal", "\"/journal\""),
     ("journal_bytes", "3MiB", "\"3MiB\""),

@@ -145,6 +145,7 @@ pub struct Config {
     pub restore_window: Duration,
     pub archive_key_file: Option<PathBuf>,
     pub auto_restore: bool,
+    pub mirror_sources_dir: Option<PathBuf>,
     pub deleted_topic_retention: Duration,
     pub direct_reads: DirectReadMode,
     pub journal_dir: PathBuf,

@@ -170,6 +170,8 @@ settings! {
     archive_key_file: PathBuf,
     /// Restore the cluster without an operator when too many data directories are lost [default: false]
     auto_restore: bool,
+    /// Directory with the sources of mirrors. NAME.properties has the properties of a Kafka client [default: none]
+    mirror_sources_dir: PathBuf,
     /// How long a deleted topic can be undeleted; 0s to remove it immediately [default: 1day]
     deleted_topic_retention: HumanDuration,
     /// Directory for the records of journal topics until the bucket has them, on a disk that keeps them in a power

@@ -23,7 +23,7 @@ impl LeadershipTimer {
 }
 
 /// Runs a task until the term ends. Then it is cancelled, because the next leader may already have finished the work.
-pub(super) async fn run_while_leading<T>(
+pub(crate) async fn run_while_leading<T>(
     mut leadership: watch::Receiver<Leadership>,
     term: u64,
     task: impl Future<Output = T>,

@@ -30,6 +30,7 @@ mod zones_test;
 
 pub use election::{ElectionResult, elect_preferred_leader, handle_elect_leader, has_leader};
 pub use former_replicas::remove_former_replicas;
+pub(crate) use leadership_timer::run_while_leading;
 pub use reconcile::{announce_ready, reconcile_shards, unreplaced_node, wait_for_replicas};
 pub(crate) use restored_shards::place_restored_shards;
 pub use shard_load::{PUT_SHARE_VALID, ServedBytes, assigned_put_share, measure_shard_loads};

@@ -360,6 +360,9 @@ impl ControllerTerm {
             let raise = |_| ShardEntry::RaiseEpochBase { topic: topic.id, epoch_base: topic.epoch_base };
             self.send_entries(topic, raise).await?;
         }
+        if let Some(copy) = self.cluster.view().mirror_topic(topic.id).filter(|copy| !copy.is_writable()) {
+            self.send_entries(topic, |_| copy.set_writer(topic, now_ms())).await?;
+        }
         // A restore finds records only for partitions that the archive has.
         let shards = Vec::from_iter(BTreeSet::from_iter(topic.placement.iter().copied()));
         timeout(STEP_TIMEOUT, self.cluster.wait_for_archive(&shards))

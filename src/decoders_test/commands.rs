@@ -4,8 +4,8 @@ use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 
 use super::unchanged;
 use crate::cli::json_record;
-use crate::cli::properties::Properties;
 use crate::config::PointInTime;
+use crate::kafka_client::Properties;
 use crate::reports::ReportRequest;
 
 const LIMIT: AllocationLimit = AllocationLimit { base: 256 << 10, factor: 128 };

@@ -74,6 +74,12 @@ pub(crate) fn all() -> impl Iterator<Item = &'static ConfigDef> {
     TOPIC_CONFIGS.iter().chain(ADDED_CONFIGS)
 }
 
+/// Whether a mirror copies this config. Those for replicas and storage concern only one cluster.
+pub(crate) fn is_mirrored(name: &str) -> bool {
+    let is_local = ["milepost.", "remote.", "local.", "min.insync.", "unclean."].iter().any(|of| name.starts_with(of));
+    ConfigDef::of_topic(name).is_some() && !is_local && !name.ends_with(".throttled.replicas")
+}
+
 impl ConfigDef {
     pub fn of_topic(name: &str) -> Option<&'static ConfigDef> {
         ConfigDef::find(&TOPIC_CONFIGS, name).or_else(|| ConfigDef::find(ADDED_CONFIGS, name))

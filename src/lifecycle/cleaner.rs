@@ -26,7 +26,7 @@ use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::metadata::{Cluster, Topic};
 use crate::replica::LocalShards;
 use crate::runtime::spawn_blocking;
-use crate::shard::{CleaningProgress, CompleteCleaning, PartitionState, ShardEntry, ShardState};
+use crate::shard::{CleaningProgress, CompleteCleaning, PartitionState, ShardEntry, ShardState, Writer};
 use crate::simulated;
 use crate::types::{Offset, ShardId, Slot, Timestamp, TopicId, with_causes};
 
@@ -102,7 +102,8 @@ impl LogCleaner {
     pub(crate) async fn run_with(mut self, map_bytes: usize, interval: Duration) {
         self.catch_up_cache = self.catch_up_cache.by_pages();
         let mut clock = StoreClock::default();
-        let mut configs = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), TopicCleaning::of);
+        let mut configs = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), TopicCleaning::of)
+            .without(&[Writer::Nobody]);
         let map_bytes = simulated::limit("cleaner_map_bytes", map_bytes, 96..=480);
         let mut history = History::default();
         loop {

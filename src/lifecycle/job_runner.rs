@@ -76,7 +76,9 @@ impl JobRunner {
         let Compactor { cluster, static_configs, jobs_max, .. } = &compactor;
         let jobs_max = limit("compaction_jobs", *jobs_max, 1..=3).max(1);
         JobRunner {
-            policies: TopicConfigs::new(cluster.clone(), static_configs.clone(), RetentionPolicy::of).into(),
+            policies: TopicConfigs::new(cluster.clone(), static_configs.clone(), RetentionPolicy::of)
+                .without(super::retention::WITHOUT_RETENTION)
+                .into(),
             cleaning_lags: TopicConfigs::new(cluster.clone(), static_configs.clone(), cleaning_lag_max).into(),
             merges: RwLock::default(),
             awaited_by_erasure: Mutex::default(),

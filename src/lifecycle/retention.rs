@@ -18,7 +18,7 @@ use crate::metadata::{Cluster, Topic};
 use crate::replica::{LocalShard, LocalShards};
 use crate::rpc::RpcResponse;
 use crate::runtime::spawn_blocking;
-use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot};
+use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
 use crate::simulated;
 use crate::storage::ObjectStore;
 use crate::types::{Offset, ShardId, Timestamp, TopicId};
@@ -29,6 +29,9 @@ pub const PARTITIONS_MAX: usize = 1024;
 /// Kafka: `log.retention.check.interval.ms`.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The log start offset of a copy follows its source. A demoted topic keeps its records for the way back.
+pub(super) const WITHOUT_RETENTION: &[Writer] = &[Writer::Mirror, Writer::Nobody];
 
 /// The limits for everything that a partition stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +111,7 @@ pub(crate) async fn apply_retention_with(
     mut lookups: Option<RetentionLookups>,
 ) {
     let mut clock = StoreClock::default();
-    let mut configs = TopicConfigs::new(cluster, static_configs, RetentionPolicy::of);
+    let mut configs = TopicConfigs::new(cluster, static_configs, RetentionPolicy::of).without(WITHOUT_RETENTION);
     let mut last_check = Instant::now();
     loop {
         sleep(CHECK_INTERVAL_MIN).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
 use crate::metadata::{Cluster, ConfigResourceId, RootState, Topic};
+use crate::shard::Writer;
 use crate::types::TopicId;
 
 type ByTopic<T> = Arc<HashMap<TopicId, T>>;
@@ -15,6 +16,8 @@ pub(super) struct TopicConfigs<T> {
     static_configs: StaticBrokerConfigs,
     /// Returns `None` for topics that the task ignores.
     resolve: fn(&Topic, ConfigResolver<'_>) -> Option<T>,
+    /// The task ignores topics with these writers.
+    ignored: &'static [Writer],
     view: Arc<RootState>,
     resolved: ByTopic<T>,
 }
@@ -25,7 +28,11 @@ impl<T: Clone> TopicConfigs<T> {
         static_configs: StaticBrokerConfigs,
         resolve: fn(&Topic, ConfigResolver<'_>) -> Option<T>,
     ) -> TopicConfigs<T> {
-        TopicConfigs { cluster, static_configs, resolve, view: Arc::default(), resolved: Arc::default() }
+        TopicConfigs { cluster, static_configs, resolve, ignored: &[], view: Arc::default(), resolved: Arc::default() }
+    }
+
+    pub fn without(self, ignored: &'static [Writer]) -> TopicConfigs<T> {
+        TopicConfigs { ignored, ..self }
     }
 
     pub fn get(&mut self) -> ByTopic<T> {
@@ -38,7 +45,10 @@ impl<T: Clone> TopicConfigs<T> {
             (self.view, self.resolved) = Default::default();
         }
         let resolver = self.static_configs.resolver(&view, broker);
-        for (old, new) in view.changed_topics(&self.view) {
+        let writer_changes =
+            view.changed_mirror_topics(&self.view).into_iter().map(|id| (view.topic(id), view.topic(id)));
+        for (old, new) in view.changed_topics(&self.view).chain(writer_changes) {
+            let new = new.filter(|topic| !self.ignored.contains(&view.writer(topic.id)));
             let resolved = Arc::make_mut(&mut self.resolved);
             match new.and_then(|topic| Some((topic.id, (self.resolve)(topic, resolver)?))) {
                 Some((id, config)) => drop(resolved.insert(id, config)),

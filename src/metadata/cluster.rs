@@ -22,6 +22,9 @@ const PRODUCER_ID_BLOCK: i64 = 1000;
 /// this id after 8 years with 1,000 new producers per second. It takes 6 bytes in an entry, and is exact in JavaScript.
 pub(super) const PRODUCER_ID_BASE: i64 = 1 << 38;
 
+/// At most a quarter of the ids of an incarnation.
+const SKIPPED_PRODUCER_IDS: Range<i64> = 1 << 36..1 << 38;
+
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MetadataError {
     #[error(transparent)]
@@ -239,7 +242,20 @@ impl Cluster {
     }
 
     fn take_producer_id(&self) -> Option<i64> {
-        self.inner.producer_ids.lock().expect("no holder panics").next().map(|number| PRODUCER_ID_BASE + number)
+        let number = self.inner.producer_ids.lock().expect("no holder panics").next()?;
+        let was_skipped = self.view().producer_id_count() - number >= SKIPPED_PRODUCER_IDS.start;
+        (!was_skipped).then_some(PRODUCER_ID_BASE + number)
+    }
+
+    /// Continues with producer ids that another Milepost cluster is unlikely to have issued. Its running producers keep
+    /// theirs if they reach this cluster, and batches of a local producer with the same id would be dropped as duplicates.
+    pub(crate) async fn skip_producer_ids(&self, timeout: Duration) -> Result<(), MetadataError> {
+        let first = self.incarnation().first_producer_number();
+        if self.view().producer_id_count() - first < SKIPPED_PRODUCER_IDS.start {
+            let count = rand::random_range(SKIPPED_PRODUCER_IDS);
+            self.propose(RootEntry::AllocateProducerIds { count }, timeout).await?;
+        }
+        Ok(())
     }
 }
 

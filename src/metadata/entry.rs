@@ -9,7 +9,7 @@ use milepost_raft::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::ArchiveHead;
-use crate::metadata::{Deletion, SliceRange};
+use crate::metadata::{Deletion, MirrorChange, SliceRange};
 use crate::security::{AclBinding, ClusterSecret, ScramChange};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, Timestamp, TopicId};
 
@@ -129,6 +129,8 @@ pub enum RootEntry {
     /// As `SetLivePartitions`, but ignored unless the shards got the current `epoch_base` of the topic.
     #[serde(rename = "created")]
     CompleteCreation { topic: TopicId, partitions: i32, epoch_base: LeaderEpoch },
+    #[serde(rename = "mirror")]
+    Mirror(MirrorChange),
     /// Is only counted.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -401,6 +403,7 @@ impl RootEntry {
             | RootEntry::UndeleteTopic { .. }
             | RootEntry::CompleteCreation { .. }
             | RootEntry::AdvanceArchive(_)
+            | RootEntry::Mirror(_)
             | RootEntry::AnnounceClassChange { .. }
             | RootEntry::PlaceRestoredShards { .. } => FormatLevel::SECOND,
             #[cfg(feature = "test-format-level")]

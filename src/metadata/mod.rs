@@ -50,6 +50,9 @@ pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
 pub(crate) use state::deleted::Deletion;
+pub(crate) use state::mirrors::{
+    EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion,
+};
 pub(crate) use state::recovery::{
     ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RoundId, STRICT_CONFIG, Secrets, SegmentId,
 };

@@ -172,6 +172,14 @@ impl ProduceService {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
         let partition = Partition { topic: topic.id, index };
+        if let Some(error) = config.refusal {
+            // The next sequence may arrive after the promotion, and would then be the producer's first.
+            batches
+                .iter()
+                .filter_map(producer_sequence)
+                .for_each(|sequence| self.failed_sequences.add(partition, sequence));
+            return Err(ProduceFailure::read_only(error));
+        }
         let shard = topic.placement[index as usize];
         let min_insync_replicas = config.min_insync_replicas;
         if validation.acks == -1 && min_insync_replicas > 1 && !self.has_live_voters(shard, min_insync_replicas) {

@@ -34,6 +34,11 @@ impl From<CommitError> for ProduceFailure {
 }
 
 impl ProduceFailure {
+    pub fn read_only(error: ErrorCode) -> ProduceFailure {
+        let message = "The topic is read-only until it is promoted. See `milepost mirror describe`.".to_owned();
+        ProduceFailure { error, record_errors: Some(Box::new(RecordErrors { message, records: Vec::new() })) }
+    }
+
     /// The error messages are Kafka's (`LogValidator`).
     pub fn from_batch_error(e: &BatchError, rules: &BatchRules, topic: &str, index: i32) -> ProduceFailure {
         let record_errors = match e {

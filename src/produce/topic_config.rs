@@ -3,7 +3,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use crate::batch::{BatchRules, Codec, Compression, records};
 use crate::dynamic_config::{ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, split_list, topic_class};
-use crate::metadata::{RootState, Topic};
+use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
+use crate::protocol::ErrorCode;
 use crate::types::{BrokerId, Timestamp, TopicId};
 
 /// First Produce version that allows zstd (KIP-110).
@@ -17,6 +18,8 @@ pub(super) struct TopicProduceConfig {
     before_max_ms: Timestamp,
     after_max_ms: Timestamp,
     pub class: TopicClass,
+    /// The error for all batches, if a mirror writes the topic or it is demoted.
+    pub refusal: Option<ErrorCode>,
     /// Requests with `acks=1` do not wait for the store.
     pub acknowledges_early: bool,
     /// The batches wait for an object with others.
@@ -83,6 +86,7 @@ impl TopicProduceConfig {
             },
             before_max_ms: number("message.timestamp.before.max.ms"),
             after_max_ms: number("message.timestamp.after.max.ms"),
+            refusal: view.mirror_topic(topic.id).and_then(|copy| refusal(copy)),
             class: TopicClass::of(&topic.configs, resolver),
             acknowledges_early: topic_class::acknowledges_early(&topic.configs, resolver),
             is_relaxed: text(LATENCY) == "relaxed",
@@ -93,6 +97,15 @@ impl TopicProduceConfig {
                 number(&format!("compression.{codec}.level")) as i32
             }),
         }
+    }
+}
+
+/// Retriable during a promotion, so that producers can be restarted one by one.
+fn refusal(copy: &MirrorTopic) -> Option<ErrorCode> {
+    match copy.state {
+        MirrorState::Promoted if copy.is_applied => None,
+        MirrorState::Promoted | MirrorState::Promoting(_) => Some(ErrorCode::NotEnoughReplicas),
+        MirrorState::Mirroring | MirrorState::Failed(_) | MirrorState::ReadOnly => Some(ErrorCode::PolicyViolation),
     }
 }
 

@@ -142,6 +142,10 @@ request_kinds! {
     STORE_TRANSACTION = 42, "store_transaction", Brokers, FormatLevel::SECOND;
     /// Returns when the early batches that a broker accepted before an index of the root shard have their results.
     DRAIN_EARLY = 43, "drain_early", Brokers, FormatLevel::SECOND;
+    /// Returns what a broker has found about mirrors, or whether it reaches a source. Any broker responds.
+    MIRROR_STATUS = 44, "mirror_status", Brokers, FormatLevel::SECOND;
+    /// Committed offsets of a mirror's source, for the group coordinator. Returns which groups have local ones.
+    MIRROR_OFFSETS = 45, "mirror_offsets", Brokers, FormatLevel::SECOND;
     /// Acquires, acknowledges and releases records for members of share groups.
     SHARE_GROUP = 46, "share_group", Brokers;
     /// Returns its body.

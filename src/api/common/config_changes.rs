@@ -14,6 +14,7 @@ use crate::metadata::{
 };
 use crate::protocol::StrBytes;
 use crate::security::Operation;
+use crate::shard::Writer;
 use crate::types::{BrokerId, TopicId};
 
 /// Attempts to apply a change while other clients change the same resource.
@@ -147,6 +148,7 @@ async fn alter(
         let base = if requested.replace_all { Configs::new() } else { before.clone() };
         let after = apply_changes(&resource, base, changes)?;
         let after = validate(admin, &view, &resource, after)?;
+        reject_copied_configs(&view, &resource, &before, &after)?;
         if validate_only || after == before {
             return Ok(());
         }
@@ -163,6 +165,25 @@ async fn alter(
         }
     }
     Err(RootRejection::ConfigsChanged.into())
+}
+
+fn reject_copied_configs(
+    view: &RootState,
+    resource: &ConfigResourceId,
+    before: &Configs,
+    after: &Configs,
+) -> Result<(), AdminError> {
+    let is_changed = |name: &String| dynamic_config::topic::is_mirrored(name) && before.get(name) != after.get(name);
+    match resource {
+        ConfigResourceId::Topic(id)
+            if view.writer(*id) == Writer::Mirror && before.keys().chain(after.keys()).any(is_changed) =>
+        {
+            Err(AdminError::PolicyViolation(
+                "A mirror copies this config. Change it at the source, or promote the topic.",
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rejects security configs of brokers. Existing ones from earlier versions can still be deleted. Other resources have

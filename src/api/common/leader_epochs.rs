@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::api::AdminService;
-use crate::metadata::Topic;
+use crate::metadata::{EPOCH_MARGIN, Topic};
 use crate::replica::{PartitionQuery, QueryKind, QueryResponse};
 use crate::types::{LeaderEpoch, NodeId, Partition, ShardId};
 
@@ -68,7 +68,9 @@ impl LeaderEpochs {
             let responses = timeout(QUERY_TIMEOUT, responses).await.unwrap_or_default();
             let term = |(topic, response): (&Topic, Result<QueryResponse, _>)| match response {
                 Ok(QueryResponse::Offset { epoch, .. }) => {
-                    epoch.0.checked_sub(topic.epoch_base.0).and_then(|term| term.try_into().ok())
+                    // The shard may have applied an adoption, which raises the base, before this broker.
+                    let is_term = |term: &i32| *term < EPOCH_MARGIN || view.mirror_topic(topic.id).is_none();
+                    epoch.0.checked_sub(topic.epoch_base.0).filter(is_term).and_then(|term| term.try_into().ok())
                 }
                 Ok(_) | Err(_) => None,
             };

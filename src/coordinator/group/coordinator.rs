@@ -127,6 +127,7 @@ impl Coordinator for GroupCoordinator {
 
     fn handle_request(&mut self, request: GroupCoordinatorRequest) {
         match request {
+            GroupCoordinatorRequest::Clock { respond_to } => drop(respond_to.send(Some(self.clock.now_ms()))),
             GroupCoordinatorRequest::List { respond_to } => {
                 let groups = self.shard.replica().read(|state| state.groups().clone());
                 let _ = respond_to.send(Ok(self.manager.list(&groups)));

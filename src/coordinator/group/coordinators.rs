@@ -33,6 +33,9 @@ pub enum GroupCoordinatorRequest {
     List {
         respond_to: oneshot::Sender<Result<Vec<GroupListing>, ErrorCode>>,
     },
+    Clock {
+        respond_to: oneshot::Sender<Option<u64>>,
+    },
 }
 
 impl CoordinatorService for GroupCoordinatorService {
@@ -51,6 +54,7 @@ impl CoordinatorService for GroupCoordinatorService {
         match request {
             GroupCoordinatorRequest::Group { respond_to, .. } => drop(respond_to.send(GroupResponse::failed(error))),
             GroupCoordinatorRequest::List { respond_to } => drop(respond_to.send(Err(error))),
+            GroupCoordinatorRequest::Clock { respond_to } => drop(respond_to.send(None)),
         }
     }
 }
@@ -100,6 +104,11 @@ impl GroupCoordinators {
     pub async fn list_shard(&self, shard: ShardId) -> Result<Vec<GroupListing>, ErrorCode> {
         let response = self.send(shard, |respond_to| GroupCoordinatorRequest::List { respond_to }).await;
         response.unwrap_or(Err(ErrorCode::NotCoordinator))
+    }
+
+    /// The time on the shard's clock, if this broker is its coordinator. That in the state may be days behind.
+    pub(crate) async fn clock_ms(&self, shard: ShardId) -> Option<u64> {
+        self.send(shard, |respond_to| GroupCoordinatorRequest::Clock { respond_to }).await?
     }
 
     pub fn metrics(&self) -> &GroupMetrics {

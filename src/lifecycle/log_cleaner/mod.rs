@@ -41,6 +41,7 @@ pub use pass::{FilterStats, KeyMapping, LogFilter, MappingStatus, PassOptions, S
 pub use plan::{CleaningPlan, CleaningPolicy, HORIZON_DELAY_MS, LogRange, PartitionLog, plan};
 pub(crate) use repair::AbortRepair;
 pub use transactions::AbortedTransaction;
+pub(crate) use transactions::{MarkerType, marker_type};
 
 use crate::batch::BatchError;
 

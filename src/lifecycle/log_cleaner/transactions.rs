@@ -113,7 +113,7 @@ impl TransactionTracker {
     }
 }
 
-pub(super) enum MarkerType {
+pub(crate) enum MarkerType {
     Abort,
     Commit,
     /// A control batch without a record: Kafka has removed it.
@@ -122,7 +122,7 @@ pub(super) enum MarkerType {
     Other,
 }
 
-pub(super) fn marker_type(marker: &StoredBatch) -> Result<MarkerType, BatchError> {
+pub(crate) fn marker_type(marker: &StoredBatch) -> Result<MarkerType, BatchError> {
     // The key consists of a version and a type, 2 B each.
     const RECORD_BYTES_MAX: usize = 64 * 1024;
     let records = marker.records(RECORD_BYTES_MAX)?;

@@ -17,6 +17,7 @@ use crate::types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, 
 mod configs;
 pub(super) mod deleted;
 mod features;
+pub(super) mod mirrors;
 mod moves;
 pub(super) mod recovery;
 mod registration;
@@ -80,6 +81,9 @@ pub struct RootState {
     /// Not in snapshots of the first level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovery: Option<recovery::Recovery>,
+    /// The same. Only set together with the previous field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mirrors: Option<mirrors::Mirrors>,
     /// The number of applied [`RootEntry::Test`]. Not in snapshots of lower levels.
     #[cfg(feature = "test-format-level")]
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -236,12 +240,14 @@ impl RootState {
             RootEntry::AdvanceArchive(head) => self.advance_archive(head),
             RootEntry::AnnounceClassChange { topic, time } => self.announce_class_change(topic, time),
             RootEntry::PlaceRestoredShards { shards } => self.place_restored_shards(shards),
+            RootEntry::Mirror(change) => self.change_mirror(change),
             RootEntry::SetServing { zone, shards } => self.set_serving(&zone, shards),
             RootEntry::SetLoads { shards } => self.set_loads(shards),
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => {
                 // Fields are stored by position.
                 self.recovery.get_or_insert_default();
+                self.mirrors.get_or_insert_default();
                 self.test_entries += 1;
                 RootResponse::Done
             }
@@ -449,6 +455,11 @@ impl RootState {
             }
         }
         RootResponse::Done
+    }
+
+    /// The number of producer ids that were issued or skipped.
+    pub(crate) fn producer_id_count(&self) -> i64 {
+        self.producer_id_next
     }
 
     fn allocate_producer_ids(&mut self, count: i64) -> RootResponse {

@@ -282,6 +282,7 @@ impl RootState {
     pub(super) fn remove_topic(&mut self, id: TopicId) -> RootResponse {
         let Some(topic) = self.topics.remove(&id) else { return RootResponse::Done };
         self.set_deletion(id, None);
+        self.remove_mirror_topic(id);
         self.pending_topics.remove(&id);
         self.config_bytes -= bytes_of(&topic.configs);
         for shard in &topic.placement {

@@ -11,7 +11,7 @@ use milepost_client::Login;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::cli::properties::Properties;
+use super::properties::Properties;
 use crate::config::command_values::{broker_address, sasl_mechanism};
 use crate::config::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort};
 use crate::security::SaslMechanism;
@@ -22,6 +22,7 @@ use crate::types::input;
 const LOCAL_BROKER: &str = "127.0.0.1:9092";
 const BOOTSTRAP_VARIABLE: &str = "MILEPOST_BOOTSTRAP";
 const CA_VARIABLE: &str = "MILEPOST_CLIENT_TLS_CA";
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const PASSWORD_VARIABLE: &str = "MILEPOST_SASL_PASSWORD";
 
 /// Not set in a program that uses commands as a library, perhaps with several clusters.
@@ -49,12 +50,12 @@ fn config_flag() -> Option<PathBuf> {
     INVOCATION.get()?.config_flag.clone()
 }
 
-pub(super) fn has_command_config_flag() -> bool {
+pub(crate) fn has_command_config_flag() -> bool {
     config_flag().is_some()
 }
 
 #[derive(Clone)]
-pub(super) struct Connection {
+pub(crate) struct Connection {
     /// At least one.
     pub bootstrap: Vec<HostPort>,
     pub client_id: String,
@@ -67,6 +68,28 @@ impl Connection {
         let Some(Invocation { connection, .. }) = INVOCATION.get() else { return Connection::read(bootstrap, flags) };
         let loaded = connection.get().cloned().map_or_else(|| Connection::read(bootstrap, flags), Ok)?;
         Ok(connection.get_or_init(|| loaded).clone())
+    }
+
+    /// The source of a mirror. Flags and variables are for the local cluster, and do not apply.
+    pub fn of_source(path: &Path) -> anyhow::Result<Connection> {
+        let load = || {
+            let (file, flags) = (Properties::parse(&input::read_text(path)?)?, ClientSecurityArgs::default());
+            let list = input::items(file.get("bootstrap.servers").unwrap_or_default(), ',').map(broker_address);
+            let bootstrap: Vec<_> = list.collect::<Result<_, _>>().map_err(|e| anyhow!("bootstrap.servers: {e}"))?;
+            ensure!(!bootstrap.is_empty(), "the property bootstrap.servers is missing");
+            let (has_sasl, has_tls) = security_protocol(&file)?;
+            let has_secret = ["sasl.jaas.config", "sasl.password", TOKEN_URL].iter().any(|key| file.get(key).is_some());
+            ensure!(has_secret || !has_sasl, "SASL needs sasl.jaas.config, sasl.password, or a file in {TOKEN_URL}");
+            let is_scram = sasl_mechanism_of(&file).is_ok_and(|mechanism| mechanism.to_string().starts_with("SCRAM"));
+            ensure!(!has_sasl || has_tls || is_scram, "only SCRAM works without TLS: set security.protocol=SASL_SSL");
+            Ok(Connection {
+                bootstrap,
+                client_id: file.get("client.id").unwrap_or("milepost-mirror").to_owned(),
+                tls: has_tls.then(|| tls(&flags, &file)).transpose()?,
+                login: has_sasl.then(|| login(&flags, &file, None)).transpose()?,
+            })
+        };
+        load().with_context(|| path.display().to_string())
     }
 
     fn read(bootstrap: &[HostPort], flags: &ClientSecurityArgs) -> anyhow::Result<Connection> {
@@ -82,16 +105,7 @@ impl Connection {
     }
 
     fn new(bootstrap: &[HostPort], flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Connection> {
-        let (has_sasl, has_tls) = match file.get("security.protocol").map(str::to_ascii_uppercase).as_deref() {
-            None if file.keys().any(|key| key.starts_with("sasl.") || key.starts_with("ssl.")) => {
-                bail!("the properties for SASL or TLS need security.protocol, such as security.protocol=SASL_SSL")
-            }
-            None | Some("PLAINTEXT") => (false, false),
-            Some("SSL") => (false, true),
-            Some("SASL_PLAINTEXT") => (true, false),
-            Some("SASL_SSL") => (true, true),
-            Some(_) => bail!("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"),
-        };
+        let (has_sasl, has_tls) = security_protocol(file)?;
         let has_tls = has_tls || flags.client_tls_ca.is_some() || flags.client_tls_certificate.is_some();
         let has_sasl = has_sasl || flags.sasl_mechanism.is_some() || flags.sasl_username.is_some();
         if !has_tls {
@@ -101,9 +115,23 @@ impl Connection {
             bootstrap: addresses(bootstrap, file)?,
             client_id: file.get("client.id").unwrap_or("milepost-cli").to_owned(),
             tls: has_tls.then(|| tls(flags, file)).transpose()?,
-            login: has_sasl.then(|| login(flags, file)).transpose()?,
+            login: has_sasl.then(|| login(flags, file, std::env::var(PASSWORD_VARIABLE).ok())).transpose()?,
         })
     }
+}
+
+/// Whether it has SASL, and TLS.
+fn security_protocol(file: &Properties) -> anyhow::Result<(bool, bool)> {
+    Ok(match file.get("security.protocol").map(str::to_ascii_uppercase).as_deref() {
+        None if file.keys().any(|key| key.starts_with("sasl.") || key.starts_with("ssl.")) => {
+            bail!("the properties for SASL or TLS need security.protocol, such as security.protocol=SASL_SSL")
+        }
+        None | Some("PLAINTEXT") => (false, false),
+        Some("SSL") => (false, true),
+        Some("SASL_PLAINTEXT") => (true, false),
+        Some("SASL_SSL") => (true, true),
+        Some(_) => bail!("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"),
+    })
 }
 
 /// An empty variable is often a failed substitution. It must neither turn TLS off nor select another cluster.
@@ -172,18 +200,22 @@ fn inline_pem<T: PemObject>(file: &Properties, key: &str) -> anyhow::Result<Vec<
     items.ok().filter(|items| !items.is_empty()).with_context(|| format!("{key} must be PEM without encryption"))
 }
 
-fn login(flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Login> {
-    let property = || sasl_mechanism(file.get("sasl.mechanism").or(file.get("sasl.mechanisms")).unwrap_or_default());
+fn sasl_mechanism_of(file: &Properties) -> Result<SaslMechanism, &'static str> {
+    sasl_mechanism(file.get("sasl.mechanism").or(file.get("sasl.mechanisms")).unwrap_or_default())
+}
+
+fn login(flags: &ClientSecurityArgs, file: &Properties, variable: Option<String>) -> anyhow::Result<Login> {
+    let property = || sasl_mechanism_of(file);
     let mechanism = flags.sasl_mechanism.map_or_else(property, Ok).map_err(|e| anyhow!("sasl.mechanism {e}"))?;
     let has_token = mechanism == SaslMechanism::OAuthBearer;
     let jaas = file.get("sasl.jaas.config").map(Properties::parse_jaas).transpose()?.unwrap_or_default();
     let user = flags.sasl_username.as_deref().or(jaas.get("username")).or(file.get("sasl.username"));
     let user = input::trim(user.unwrap_or_default());
     ensure!(!user.is_empty() || has_token, "{mechanism} needs --sasl-username, or a username in sasl.jaas.config");
-    let variable = std::env::var(PASSWORD_VARIABLE).map(|text| without_line_ends(&text)).unwrap_or_default();
+    let variable = variable.map(|text| without_line_ends(&text)).unwrap_or_default();
     let password = [Some(variable.as_str()), jaas.get("password"), file.get("sasl.password")];
     let password = password.into_iter().flatten().find(|text| !text.is_empty()).map(str::to_owned);
-    let token_url = file.get("sasl.oauthbearer.token.endpoint.url").filter(|_| has_token);
+    let token_url = file.get(TOKEN_URL).filter(|_| has_token);
     let token_file = token_url.and_then(|url| url::Url::parse(url).ok().filter(|url| url.scheme() == "file"));
     let path = match (&flags.sasl_password_file, password, token_file.and_then(|url| url.to_file_path().ok())) {
         (Some(path), ..) => path.clone(),
@@ -199,13 +231,13 @@ fn login(flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Login>
     Ok(Login::new(mechanism, user, move || if path.is_file() { read_password(&path) } else { Ok(first.clone()) }))
 }
 
-pub(super) fn read_password(path: &Path) -> io::Result<String> {
+pub(crate) fn read_password(path: &Path) -> io::Result<String> {
     let text = input::read_text(path).map_err(|e| io::Error::other(format!("cannot read {}: {e}", path.display())))?;
     Ok(without_line_ends(&text))
 }
 
 /// Also removes blank lines at the end. Spaces in the same line may be part of a password.
-pub(super) fn without_line_ends(text: &str) -> String {
+pub(crate) fn without_line_ends(text: &str) -> String {
     let (visible, blank) = text.split_at(text.trim_end().len());
     visible.to_owned() + blank.split(['\r', '\n']).next().unwrap_or_default()
 }

@@ -1,0 +1,43 @@
+//! The settings of a Kafka client, for commands and mirrors: addresses, TLS and SASL.
+//!
+//! - **In**: flags, variables, and files with the properties of Kafka's clients.
+//! - **Out**: a [`Connection`], and from it the configuration of a [`milepost_client::Client`].
+//! - **Promises**: errors contain no passwords. The file of a mirror's source is read without any variable.
+//! - **Never**: sends a request.
+
+mod connection;
+mod properties;
+
+use std::io;
+
+use futures::future::BoxFuture;
+use milepost_client::{ClientConfig, Connector, Stream};
+
+pub(crate) use connection::{
+    Connection, has_command_config_flag, read_password, use_command_config, without_line_ends,
+};
+#[cfg(test)]
+pub(crate) use properties::Properties;
+
+use crate::runtime::net::TcpStream;
+
+/// Uses the simulated network in the simulation.
+struct RuntimeConnector;
+
+impl Connector for RuntimeConnector {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let socket = TcpStream::connect((host, port)).await?;
+            socket.set_nodelay(true)?;
+            Ok(Box::new(socket) as Box<dyn Stream>)
+        })
+    }
+}
+
+impl Connection {
+    pub fn client_config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new(&self.client_id, RuntimeConnector);
+        (config.tls, config.login) = (self.tls.clone(), self.login.clone());
+        config
+    }
+}

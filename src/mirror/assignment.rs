@@ -1,0 +1,157 @@
+//! Gives this broker's partitions of a mirror to fetchers, one for each leader at the source.
+//!
+//! A partition belongs to the broker that serves it in the zone of its source leader, so records cross no zone. Two brokers
+//! may copy it for a moment. The shard then rejects the batches of the slower one.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::Mirrors;
+use super::fetcher::Fetcher;
+use super::progress::stale_after_ms;
+use super::source::{Source, SourceMetadata, text};
+use super::uploader::Uploads;
+use crate::commit::SlotResolver;
+use crate::config::HostPort;
+use crate::dynamic_config::TopicClass;
+use crate::metadata::{MirrorTopic, RootState, Topic, slice_of};
+use crate::types::{LeaderEpoch, Partition, ShardId, StorageClass, Timestamp, TopicId};
+
+const TICK: Duration = Duration::from_millis(500);
+const METADATA_AGE_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug, PartialEq)]
+pub(super) struct CopiedTopic {
+    pub name: String,
+    pub source_id: TopicId,
+    pub revision: u64,
+    pub epoch_base: LeaderEpoch,
+    pub class: StorageClass,
+    /// From this time on, the copy of a compacted topic is stale.
+    pub stale_at: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct AssignedPartition {
+    pub topic: Arc<CopiedTopic>,
+    pub shard: ShardId,
+    /// At the source.
+    pub leader_epoch: LeaderEpoch,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Assignment {
+    pub leader: HostPort,
+    pub partitions: BTreeMap<Partition, AssignedPartition>,
+    /// For all fetchers of the mirror on this broker.
+    pub bytes_per_second: Option<f64>,
+}
+
+/// Shared by the fetchers of a mirror.
+pub(super) struct FetchContext {
+    pub mirrors: Arc<Mirrors>,
+    pub source: Arc<Source>,
+    pub uploads: Uploads,
+    pub slots: SlotResolver,
+    pub needs_metadata: AtomicBool,
+    /// When the rate allows the next fetch.
+    pub next_fetch: Mutex<Instant>,
+}
+
+impl Mirrors {
+    pub(super) async fn assign_partitions(self: &Arc<Self>, source: &Arc<Source>, uploads: Uploads) {
+        let context = Arc::new(FetchContext {
+            mirrors: self.clone(),
+            source: source.clone(),
+            uploads,
+            slots: SlotResolver::new(self.cluster.clone(), self.shards.clone()),
+            needs_metadata: AtomicBool::new(true),
+            next_fetch: Mutex::new(Instant::now()),
+        });
+        let mut tasks = JoinSet::new();
+        let mut fetchers: BTreeMap<i32, watch::Sender<Assignment>> = BTreeMap::new();
+        let (mut metadata, mut requested_at, mut partition_count) = (None, Instant::now(), 0);
+        loop {
+            let view = self.cluster.view();
+            let topics = copied_topics(&view, &source.name);
+            let count = topics.iter().map(|(topic, _)| topic.live_partitions).sum();
+            let is_outdated = std::mem::replace(&mut partition_count, count) != count
+                || context.needs_metadata.swap(false, Relaxed)
+                || requested_at.elapsed() > METADATA_AGE_MAX;
+            if is_outdated && !topics.is_empty() {
+                let names: Vec<&str> = topics.iter().map(|(topic, _)| topic.name.as_str()).collect();
+                let result = source.metadata(Some(&names)).await;
+                self.findings.set_problem(&source.name, None, "metadata", result.as_ref().err().map(text));
+                (metadata, requested_at) = (result.ok().or(metadata), Instant::now());
+            }
+            let mut assignments =
+                metadata.as_ref().map_or_else(BTreeMap::new, |of| self.assign(&view, &source.name, of));
+            drop(view);
+            // A fetcher ends when its sender is dropped.
+            fetchers.retain(|leader, sender| {
+                let Some(new) = assignments.remove(leader).filter(|_| !sender.is_closed()) else { return false };
+                sender.send_if_modified(|current| std::mem::replace(current, new) != *current);
+                true
+            });
+            for (leader, assignment) in assignments {
+                let (sender, receiver) = watch::channel(assignment);
+                fetchers.insert(leader, sender);
+                tasks.spawn(Fetcher::new(context.clone(), receiver).run());
+            }
+            while tasks.try_join_next().is_some() {}
+            sleep(TICK).await;
+        }
+    }
+
+    /// By the id of the source leader.
+    fn assign(&self, view: &RootState, mirror: &str, metadata: &SourceMetadata) -> BTreeMap<i32, Assignment> {
+        let serving = metadata.brokers.iter().map(|(id, broker)| (*id, view.serving_brokers(broker.rack.as_deref())));
+        let serving: BTreeMap<i32, _> = serving.collect();
+        let mut assignments = BTreeMap::new();
+        let (mut own, mut all) = (0, 0);
+        for (local, copy) in copied_topics(view, mirror) {
+            let Some(source) = metadata.topic(&local.name).ok().filter(|of| of.id == copy.source_id) else { continue };
+            let topic = Arc::new(CopiedTopic {
+                name: local.name.clone(),
+                source_id: copy.source_id,
+                revision: copy.revision,
+                epoch_base: local.epoch_base,
+                class: TopicClass::of(&local.configs, self.resolver(view)).bucket(),
+                stale_at: stale_after_ms(local, self.resolver(view)).map(|ms| copy.caught_up_at.saturating_add(ms)),
+            });
+            for ((index, &shard), &(leader, leader_epoch)) in (0..).zip(local.live_placement()).zip(&source.partitions)
+            {
+                let partition = Partition { topic: local.id, index };
+                let broker = serving.get(&leader).zip(view.shard(shard));
+                all += 1;
+                if broker.and_then(|(of, shard)| of(shard, slice_of(&partition))) != Some(self.cluster.broker_id()) {
+                    continue;
+                }
+                own += 1;
+                let assignment = assignments.entry(leader).or_insert_with(|| Assignment {
+                    leader: metadata.brokers[&leader].address.clone(),
+                    partitions: BTreeMap::new(),
+                    bytes_per_second: None,
+                });
+                assignment
+                    .partitions
+                    .insert(partition, AssignedPartition { topic: topic.clone(), shard, leader_epoch });
+            }
+        }
+        let rate = view.mirror(mirror).and_then(|mirror| mirror.settings.bytes_per_second);
+        let share = rate.map(|rate| rate as f64 * f64::from(own) / f64::from(all));
+        assignments.values_mut().for_each(|assignment| assignment.bytes_per_second = share);
+        assignments
+    }
+}
+
+fn copied_topics<'a>(view: &'a RootState, mirror: &str) -> Vec<(&'a Arc<Topic>, &'a Arc<MirrorTopic>)> {
+    let is_running = view.mirror(mirror).is_some_and(|mirror| !mirror.settings.is_paused);
+    view.mirror_topics().filter(|(_, copy)| is_running && copy.mirror == mirror && copy.is_copying()).collect()
+}

@@ -1,0 +1,187 @@
+//! The requests of `milepost mirror` and their responses, as JSON. Names stay, and a new field needs a default.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Offset, Timestamp};
+
+/// `topics` and `groups` are [patterns](super::NamePattern). The requests for topics return the names that they have selected.
+/// They return before the topics have their new state.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MirrorRequest {
+    /// Returns a [`MirrorsReport`].
+    Describe {
+        mirror: Option<String>,
+    },
+    /// Of a mirror to its source. Returns an [`Origin`] by name, for those that are copies.
+    Origins {
+        topics: Vec<String>,
+    },
+    /// Returns a [`Preview`].
+    Create {
+        mirror: String,
+        options: MirrorOptions,
+        dry_run: bool,
+    },
+    Alter {
+        mirror: String,
+        options: MirrorOptions,
+    },
+    /// Its topics stay as they are.
+    Delete {
+        mirror: String,
+    },
+    /// `force` also undoes a demotion.
+    Promote {
+        mirror: Option<String>,
+        topics: String,
+        force: bool,
+        quiet_ms: u64,
+        ignored_groups: Vec<String>,
+    },
+    CancelPromotion {
+        mirror: Option<String>,
+        topics: String,
+    },
+    Demote {
+        mirror: Option<String>,
+        topics: String,
+    },
+    /// Deletes read-only topics, so that the mirror copies them again.
+    Recopy {
+        mirror: String,
+        topics: String,
+    },
+}
+
+/// `None` leaves a setting as it is.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MirrorOptions {
+    pub topics: Option<String>,
+    /// Empty for no groups.
+    pub groups: Option<String>,
+    pub acls: Option<bool>,
+    /// 0 for no limit.
+    pub bytes_per_second: Option<u64>,
+    pub is_paused: Option<bool>,
+}
+
+/// What a new mirror will copy.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Preview {
+    pub source_cluster_id: String,
+    pub brokers: usize,
+    pub brokers_reaching_source: usize,
+    pub topics: Vec<String>,
+    pub partitions: usize,
+    /// Offsets between the log starts and the ends.
+    pub records: i64,
+    pub groups: usize,
+    pub acls: usize,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Origin {
+    /// Of the topic that was copied.
+    pub source_topic_id: String,
+    /// Empty unless the copy is promoted.
+    pub end_offsets: Vec<Offset>,
+    pub promoted_at: Timestamp,
+    pub is_copying: bool,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MirrorsReport {
+    pub mirrors: Vec<MirrorReport>,
+    /// Brokers that did not respond.
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MirrorReport {
+    /// Empty for the demoted topics that no mirror has written.
+    pub name: String,
+    /// `None` if there are only topics with this name of a mirror.
+    pub options: Option<MirrorOptions>,
+    pub source_cluster_id: Option<String>,
+    /// Since the controller has read the source's topics, or since it began to try.
+    pub poll_age_seconds: Option<u64>,
+    /// The same for the group offsets that were copied last. `None` without groups.
+    pub group_offsets_age_seconds: Option<u64>,
+    /// Those that concern no single copied topic: the source is unreachable, a name is in use.
+    pub problems: Vec<String>,
+    pub topics: Vec<TopicReport>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TopicReport {
+    pub name: String,
+    pub state: TopicState,
+    /// The first is the reason, if the topic has failed.
+    pub problems: Vec<String>,
+    /// `None` until the controller has compared the topic with its source, and after the promotion.
+    pub progress: Option<TopicProgress>,
+    /// Since the latest time whose records are all copied.
+    pub lag_seconds: Option<u64>,
+    pub groups: BTreeMap<String, GroupState>,
+    /// The source deleted them before they were copied. Brokers forget this number when they restart.
+    pub skipped_records: u64,
+    /// The conditions that a promotion waits for.
+    pub waiting_for: Vec<String>,
+    /// By partition, where the copy ends. Empty before the promotion.
+    pub end_offsets: Vec<Offset>,
+    pub promoted_at: Option<Timestamp>,
+    pub late_writes: Vec<LateWrite>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TopicState {
+    /// Has a backlog.
+    #[default]
+    Copying,
+    Mirroring,
+    Paused,
+    Failed,
+    Promoting,
+    /// The shards have not applied a promotion, a demotion or an adoption yet.
+    Switching,
+    Promoted,
+    ReadOnly,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TopicProgress {
+    /// Offsets between the source's log starts and its ends.
+    pub records: i64,
+    pub lag_records: i64,
+    /// `None` without a backlog, or while it does not shrink.
+    pub seconds_left: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum GroupState {
+    Equal,
+    Behind,
+    /// A client has committed an offset in this cluster, which the mirror does not replace.
+    Local,
+}
+
+/// Offsets at the source after the end of a promoted copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LateWrite {
+    pub partition: i32,
+    pub first_offset: Offset,
+    pub end_offset: Offset,
+}

@@ -1,0 +1,215 @@
+//! Mirrors copy topics from a source, Apache Kafka or Milepost, until they are promoted.
+//!
+//! - **In**: the responses of the source; [`MirrorRequest`]s of operators.
+//! - **Out**: objects and shard entries with the batches; root entries for topics, configs and ACLs; committed offsets;
+//!   a [`MirrorsReport`].
+//! - **Promises**: batches keep their bytes, and so their offsets. A topic that cannot continue correctly fails, alone, and
+//!   stays readable. A copied group offset is not ahead of the copied records. The next controller continues a promotion.
+//! - **Never**: changes the source; truncates a copy; takes an address or a secret from a request, or writes one to Raft.
+//! - **Limits**: fetched records take a quarter of the memory for requests, in addition to it. [`MIRRORS_MAX`] mirrors.
+//!
+//! ```text
+//! every broker   assignment ─▶ fetcher, one per source leader ─▶ records (pure) ─▶ uploader ─▶ PUT ─▶ shard entry
+//! controller     poll ─▶ topics, configs, acls, progress, groups, promotion ─▶ root entries ─▶ writers ─▶ shard entry
+//! ```
+
+mod acls;
+mod assignment;
+mod configs;
+mod divergence;
+mod fetcher;
+mod findings;
+mod groups;
+mod local_offsets;
+mod messages;
+mod poll;
+mod preview;
+mod progress;
+mod promotion;
+pub(crate) mod records;
+#[cfg(test)]
+mod records_test;
+mod report;
+mod requests;
+mod source;
+mod stored_offsets;
+mod topics;
+mod uploader;
+mod writers;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+
+pub(crate) use messages::*;
+pub(crate) use uploader::ObjectWriter;
+
+use crate::api::AdminService;
+use crate::commit::{Sequencers, with_shard};
+use crate::config::Config;
+use crate::controller::run_while_leading;
+use crate::coordinator::group::consumer::TopicPattern;
+use crate::coordinator::group::{GroupConfig, GroupCoordinators};
+use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
+use crate::metadata::{Cluster, MirrorChange, MirrorTopic, RootEntry, RootState};
+use crate::replica::{LeaderCandidates, LocalShards, ReplicaReader};
+use crate::rpc::{self, RpcResponse};
+use crate::types::{LeaderEpoch, ShardId, TopicId};
+use findings::Findings;
+use source::Source;
+
+const MIRRORS_MAX: usize = 16;
+/// For a request to another broker of this cluster.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const RESTART_PAUSE: Duration = Duration::from_millis(200);
+
+/// The mirrors of a broker.
+pub(crate) struct Mirrors {
+    cluster: Cluster,
+    shards: Arc<LocalShards>,
+    replicas: Arc<ReplicaReader>,
+    admin: AdminService,
+    sequencers: Arc<Sequencers>,
+    coordinators: Arc<GroupCoordinators>,
+    static_configs: StaticBrokerConfigs,
+    sources_dir: Option<PathBuf>,
+    stored_groups_max: usize,
+    /// Bytes between the request of a fetch and the commit of its records.
+    memory: Arc<Semaphore>,
+    memory_bytes: usize,
+    object_bytes: usize,
+    findings: Findings,
+    /// Of committed batches.
+    pub copied_bytes: AtomicU64,
+}
+
+impl Mirrors {
+    pub fn new(
+        config: &Config,
+        cluster: Cluster,
+        (shards, replicas): (Arc<LocalShards>, Arc<ReplicaReader>),
+        admin: AdminService,
+        (sequencers, coordinators): (Arc<Sequencers>, Arc<GroupCoordinators>),
+    ) -> Mirrors {
+        let memory_bytes = config.memory_bytes_max / 4;
+        Mirrors {
+            cluster,
+            shards,
+            replicas,
+            admin,
+            sequencers,
+            coordinators,
+            static_configs: StaticBrokerConfigs::from(config),
+            sources_dir: config.mirror_sources_dir.clone(),
+            stored_groups_max: GroupConfig::from(config).stored_groups_max,
+            memory: Arc::new(Semaphore::new(memory_bytes)),
+            memory_bytes,
+            object_bytes: config.object_bytes.min(memory_bytes / 2),
+            findings: Findings::default(),
+            copied_bytes: AtomicU64::new(0),
+        }
+    }
+
+    pub async fn run(self: Arc<Self>, writer: ObjectWriter) {
+        let (uploads, fetched) = mpsc::unbounded_channel();
+        let apply_writers = self.as_controller(|_| self.apply_writers());
+        tokio::join!(self.upload(Arc::new(writer), fetched), apply_writers, self.follow_mirrors(uploads));
+    }
+
+    /// Handles a request of another broker, if this one has started.
+    pub async fn handle_request(mirrors: Option<Weak<Mirrors>>, kind: u8, body: Bytes) -> RpcResponse {
+        match mirrors.as_ref().and_then(Weak::upgrade) {
+            Some(mirrors) if kind == rpc::MIRROR_STATUS => mirrors.handle_status(body).await,
+            Some(mirrors) => mirrors.handle_offsets(body).await,
+            None => RpcResponse::NotLeader { leader: None },
+        }
+    }
+
+    /// Runs a task for each mirror, and starts it again if it ends.
+    async fn follow_mirrors(self: &Arc<Self>, uploads: uploader::Uploads) {
+        let (mut tasks, mut applied) = (JoinSet::new(), self.cluster.root().applied());
+        let mut running: BTreeMap<(String, String), AbortHandle> = BTreeMap::new();
+        loop {
+            let view = self.cluster.view();
+            let keys = view.mirrors().map(|(name, mirror)| (name.clone(), mirror.settings.source_cluster_id.clone()));
+            let keys: Vec<(String, String)> = keys.collect();
+            for ((name, _), task) in running.extract_if(.., |key, task| task.is_finished() || !keys.contains(key)) {
+                task.abort();
+                self.findings.remove(&name);
+            }
+            for key in keys {
+                running.entry(key).or_insert_with_key(|(name, cluster_id)| {
+                    let source = Source::new(self.sources_dir.as_deref(), name, Some(cluster_id));
+                    tasks.spawn(self.clone().run_mirror(Arc::new(source), uploads.clone()))
+                });
+            }
+            tokio::select! {
+                biased;
+                Some(_) = tasks.join_next() => sleep(RESTART_PAUSE).await,
+                changed = applied.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    async fn run_mirror(self: Arc<Self>, source: Arc<Source>, uploads: uploader::Uploads) {
+        let poll = self.as_controller(|term| poll::Poller::new(&self, &source, term).run());
+        tokio::join!(poll, self.assign_partitions(&source, uploads));
+    }
+
+    /// Runs a task in each term in which this broker is the controller.
+    async fn as_controller<F: Future<Output = ()>>(&self, task: impl Fn(u64) -> F) {
+        let mut leadership = self.cluster.root().leadership();
+        while let Ok(term) = leadership.wait_for(|leadership| leadership.is_ready).await.map(|now| now.term) {
+            run_while_leading(leadership.clone(), term, task(term)).await;
+            sleep(RESTART_PAUSE).await;
+        }
+    }
+
+    async fn change(&self, change: MirrorChange) -> anyhow::Result<()> {
+        self.cluster.propose(RootEntry::Mirror(change), CALL_TIMEOUT).await?;
+        Ok(())
+    }
+
+    async fn update(&self, topics: Vec<(TopicId, MirrorTopic)>) -> anyhow::Result<()> {
+        self.change(MirrorChange::Update { topics, epoch_base: LeaderEpoch(0) }).await
+    }
+
+    async fn call_leader(&self, shard: ShardId, kind: u8, body: &[u8]) -> anyhow::Result<Bytes> {
+        let leader = LeaderCandidates::new(self.cluster.clone(), self.shards.clone(), shard);
+        leader.call(kind, with_shard(shard, body), CALL_TIMEOUT).await.map_err(|e| anyhow!("local shard {shard}: {e}"))
+    }
+
+    fn resolver<'a>(&'a self, view: &'a RootState) -> ConfigResolver<'a> {
+        self.static_configs.resolver(view, self.cluster.broker_id())
+    }
+}
+
+/// Selects topics or groups by their whole names.
+pub(crate) struct NamePattern(Vec<TopicPattern>);
+
+impl NamePattern {
+    /// Regular expressions, separated by `|` or by commas outside of brackets.
+    pub fn parse(text: &str) -> anyhow::Result<NamePattern> {
+        let mut depth = 0;
+        let is_separator = |c: char| {
+            depth += i32::from("([{".contains(c)) - i32::from(")]}".contains(c));
+            c == ',' && depth == 0
+        };
+        let items = text.split(is_separator).map(crate::types::input::trim).filter(|item| !item.is_empty());
+        let invalid = |reason| anyhow!("{text:?} is no regular expression, such as 'orders.*': {reason}");
+        let patterns: Vec<_> = items.map(TopicPattern::parse).collect::<Result<_, _>>().map_err(invalid)?;
+        if patterns.is_empty() { Err(invalid("it is empty".to_owned())) } else { Ok(NamePattern(patterns)) }
+    }
+
+    pub fn matches(&self, name: &str) -> bool {
+        self.0.iter().any(|pattern| pattern.matches(name) == Some(true))
+    }
+}

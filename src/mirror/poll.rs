@@ -1,0 +1,137 @@
+//! The controller's task for one mirror. Each poll starts from the source and from applied state, so a new controller
+//! needs nothing from the previous one. A step that fails is reported, and does not stop the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::Mirrors;
+use super::findings::PollFindings;
+use super::groups::Rounds;
+use super::progress::Progress;
+use super::source::{Source, text};
+use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
+use crate::runtime::now_ms;
+use crate::types::TopicId;
+
+/// The pause after a poll is ten times its duration, within these limits.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+/// During a promotion, and after a change of the mirror.
+const SHORT_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct Poller<'a> {
+    pub mirrors: &'a Mirrors,
+    pub source: &'a Source,
+    pub findings: PollFindings,
+    pub progress: BTreeMap<TopicId, Progress>,
+    pub rounds: Rounds,
+    /// The last topic whose configs were compared, and the problems with the configs of all.
+    pub configs_position: TopicId,
+    pub config_problems: BTreeMap<TopicId, Vec<String>>,
+}
+
+/// A local topic of the mirror.
+pub(super) type Copy = (Arc<Topic>, Arc<MirrorTopic>);
+
+impl<'a> Poller<'a> {
+    pub fn new(mirrors: &'a Mirrors, source: &'a Source, term: u64) -> Poller<'a> {
+        Poller {
+            mirrors,
+            source,
+            findings: PollFindings { term, polled_at: now_ms(), groups_read_at: now_ms(), ..PollFindings::default() },
+            progress: BTreeMap::new(),
+            rounds: Rounds::default(),
+            configs_position: TopicId::ZERO,
+            config_problems: BTreeMap::new(),
+        }
+    }
+
+    pub async fn run(mut self) {
+        let mut logged = BTreeSet::new();
+        self.publish();
+        loop {
+            let (started, before) = (Instant::now(), self.mirrors.cluster.view());
+            if let Err(e) = self.poll().await {
+                // The previous figures stay, and age.
+                self.findings.problems = vec![text(&e)];
+            }
+            let problems = self.findings.all_problems().map(|(topic, problem)| (topic, problem.clone()));
+            let problems: BTreeSet<_> = problems.collect();
+            for (topic, problem) in problems.difference(&logged) {
+                warn!(mirror = self.source.name, ?topic, problem, "mirror has a problem");
+            }
+            logged = problems;
+            self.publish();
+            let due = Instant::now() + (10 * started.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX);
+            sleep(SHORT_PAUSE).await;
+            while Instant::now() < due && !self.is_urgent(&before) {
+                sleep(SHORT_PAUSE).await;
+            }
+        }
+    }
+
+    fn publish(&self) {
+        self.mirrors.findings.set_poll(&self.source.name, Some(self.findings.clone()));
+    }
+
+    fn is_urgent(&self, before: &RootState) -> bool {
+        let (view, name) = (self.mirrors.cluster.view(), &self.source.name);
+        view.mirror(name).map(|mirror| &mirror.settings) != before.mirror(name).map(|mirror| &mirror.settings)
+            || !view.changed_mirror_topics(before).is_empty()
+            || view
+                .mirror_topics()
+                .any(|(_, copy)| copy.mirror == *name && matches!(copy.state, MirrorState::Promoting(_)))
+    }
+
+    async fn poll(&mut self) -> anyhow::Result<()> {
+        let mirror = self.mirrors.cluster.view().mirror(&self.source.name).context("the mirror is deleted")?.clone();
+        let metadata = self.source.metadata(None).await?;
+        let PollFindings { term, groups_read_at, .. } = self.findings;
+        self.findings = PollFindings { term, groups_read_at, polled_at: now_ms(), ..PollFindings::default() };
+        let mut groups = None;
+        if !mirror.settings.is_paused {
+            let topics = self.copy_topics(&mirror, &metadata).await;
+            self.note(topics);
+            let configs = self.copy_next_configs(&metadata).await;
+            self.note(configs);
+            if mirror.settings.copies_acls {
+                let acls = self.copy_acls(&mirror, &metadata).await;
+                self.note(acls);
+            }
+            // Before the end offsets, which then include all that the groups had read and written.
+            groups = self.read_round(&mirror.settings, &metadata, false).await;
+        }
+        self.measure_progress(&metadata).await;
+        let late_writes = self.find_late_writes(&metadata).await;
+        self.note(late_writes);
+        if let Some(groups) = &groups {
+            self.findings.problems.extend(groups.errors.iter().chain(&groups.notices).cloned());
+            let copied = self.copy_group_offsets(groups).await;
+            self.note(copied);
+        }
+        self.promote(&mirror.settings, groups.as_ref()).await;
+        Ok(())
+    }
+
+    pub fn note(&mut self, result: anyhow::Result<()>) {
+        self.findings.problems.extend(result.err().as_ref().map(text));
+    }
+
+    /// In the order of their ids.
+    pub fn copies(&self, is_selected: impl Fn(&MirrorTopic) -> bool) -> Vec<Copy> {
+        let view = self.mirrors.cluster.view();
+        let copies = view.mirror_topics().filter(|(_, copy)| copy.mirror == self.source.name && is_selected(copy));
+        copies.map(|(topic, copy)| (topic.clone(), copy.clone())).collect()
+    }
+}
+
+impl Drop for Poller<'_> {
+    fn drop(&mut self) {
+        self.mirrors.findings.set_poll(&self.source.name, None);
+    }
+}

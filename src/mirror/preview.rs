@@ -1,0 +1,109 @@
+//! Checks the source of a new mirror, and finds what it would copy.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use tokio::time::timeout;
+
+use super::report::StatusRequest;
+use super::source::{Source, SourceMetadata, text};
+use super::topics::{Selection, matching, select};
+use super::{Mirrors, NamePattern, Preview};
+use crate::dynamic_config::split_list;
+use crate::fetch::timestamp_search::{EARLIEST, LATEST};
+use crate::metadata::{Configs, MirrorSettings};
+
+/// Together below the time that a command waits for a response.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(12);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(8);
+
+impl Mirrors {
+    /// # Errors
+    /// This broker cannot use the source, or the brokers have different sources with this name.
+    pub(super) async fn preview(&self, name: &str, settings: &MirrorSettings) -> anyhow::Result<Preview> {
+        let (source, probe) =
+            (Source::new(self.sources_dir.as_deref(), name, None), StatusRequest::Probe(name.to_owned()));
+        let (metadata, probes) = tokio::join!(
+            timeout(PROBE_TIMEOUT, source.metadata(None)),
+            self.call_brokers::<Result<String, String>>(&probe, PROBE_TIMEOUT)
+        );
+        let metadata = metadata.ok().context("the source is unreachable: it does not respond")??;
+        ensure!(metadata.cluster_id != self.cluster.cluster_id(), "the source has the id of this cluster");
+        let mut preview =
+            Preview { source_cluster_id: metadata.cluster_id.clone(), brokers: probes.len(), ..Preview::default() };
+        for (broker, probe) in probes {
+            match probe.unwrap_or_else(|e| Err(text(&e))) {
+                Ok(id) => {
+                    ensure!(id == metadata.cluster_id, "the source of broker {broker} is another cluster, {id:?}");
+                    preview.brokers_reaching_source += 1;
+                }
+                Err(reason) => preview.warnings.push(format!("broker {broker} cannot copy its partitions: {reason}")),
+            }
+        }
+        match timeout(SURVEY_TIMEOUT, self.survey(&source, &metadata, settings, &mut preview)).await {
+            Ok(result) => preview.warnings.extend(result.err().as_ref().map(text)),
+            Err(_) => preview.warnings.push("the source responds slowly, so these figures are incomplete".to_owned()),
+        }
+        Ok(preview)
+    }
+
+    async fn survey(
+        &self,
+        source: &Source,
+        metadata: &SourceMetadata,
+        settings: &MirrorSettings,
+        preview: &mut Preview,
+    ) -> anyhow::Result<()> {
+        let view = self.cluster.view();
+        let mut names = matching(metadata, &NamePattern::parse(&settings.topics)?);
+        if names.is_empty() {
+            preview.warnings.push("no topic matches that the mirror's user may describe".to_owned());
+        }
+        names.retain(|name| match select(&view, &source.name, name) {
+            Selection::Conflict(problem) => {
+                preview.warnings.push(problem);
+                false
+            }
+            _ => true,
+        });
+        preview.topics = names.iter().map(|name| (*name).to_owned()).collect();
+        let offsets = |timestamp| source.topic_offsets(metadata, &names, timestamp);
+        let (starts, ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));
+        for ((name, starts), ends) in starts.iter().zip(ends.values()) {
+            match starts.as_ref().and_then(|starts| Ok(starts.iter().zip(ends.as_ref()?))) {
+                Ok(ranges) => {
+                    preview.partitions += ranges.len();
+                    preview.records =
+                        ranges.fold(preview.records, |sum, (start, end)| sum.saturating_add(*end - *start));
+                }
+                Err(reason) => preview.warnings.push(format!("topic {name}: {reason}")),
+            }
+        }
+        for (name, configs) in names.iter().zip(source.describe_configs(metadata, &names).await?) {
+            let warning =
+                configs.map_or_else(|e| Some(format!("is not copied: {}", text(&e))), |configs| deadline(&configs));
+            preview.warnings.extend(warning.map(|warning| format!("topic {name} {warning}")));
+        }
+        if let Some(pattern) = &settings.groups {
+            let (groups, errors) = source.list_groups(metadata, &NamePattern::parse(pattern)?).await;
+            preview.groups = groups.len();
+            preview.warnings.extend(errors);
+        }
+        if settings.copies_acls {
+            let (acls, problems) = source.describe_acls(metadata).await?;
+            preview.acls = acls.len();
+            preview.warnings.extend(problems);
+        }
+        Ok(())
+    }
+}
+
+/// See [`stale_after_ms`](super::progress::stale_after_ms).
+fn deadline(configs: &Configs) -> Option<String> {
+    split_list(configs.get("cleanup.policy")?).find(|policy| *policy == "compact")?;
+    let time =
+        humantime::format_duration(Duration::from_millis(configs.get("delete.retention.ms")?.parse::<u64>().ok()? / 2));
+    Some(format!(
+        "is compacted, and must be copied within {time}; or raise its delete.retention.ms at the source first"
+    ))
+}

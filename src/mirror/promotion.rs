@@ -1,0 +1,158 @@
+//! Decides on planned promotions. `writers.rs` carries them out.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail, ensure};
+use tracing::info;
+
+use super::divergence::CopyEnd;
+use super::groups::Round;
+use super::poll::{Copy, Poller};
+use super::progress::Sample;
+use super::source::{SourceMetadata, SourcePartition, text};
+use crate::fetch::timestamp_search::LATEST;
+use crate::metadata::{MirrorSettings, MirrorState, Promotion, Topic};
+
+impl Poller<'_> {
+    /// Call after [`Poller::measure_progress`].
+    pub async fn promote(&mut self, settings: &MirrorSettings, round: Option<&Round>) {
+        let mut promotions: BTreeMap<Promotion, Vec<Copy>> = BTreeMap::new();
+        for (topic, copy) in self.copies(|_| true) {
+            if let MirrorState::Promoting(promotion) = &copy.state {
+                promotions.entry(promotion.clone()).or_default().push((topic, copy.clone()));
+            }
+        }
+        for (promotion, copies) in promotions {
+            let mut is_ready = true;
+            for (topic, _) in &copies {
+                let mut obstacles = Vec::from_iter(self.check_topic(topic, &promotion).err().as_ref().map(text));
+                obstacles.extend(round.into_iter().flat_map(|round| group_obstacles(round, topic, &promotion)));
+                obstacles.extend(settings.is_paused.then(|| "the mirror is paused".to_owned()));
+                is_ready &= obstacles.is_empty();
+                self.findings.of(topic.id).waiting_for = obstacles;
+            }
+            if is_ready && let Err(e) = self.decide(settings, &promotion, &copies).await {
+                copies.iter().for_each(|(topic, _)| self.findings.of(topic.id).waiting_for = vec![text(&e)]);
+            }
+        }
+    }
+
+    fn check_topic(&self, topic: &Topic, promotion: &Promotion) -> anyhow::Result<&Sample> {
+        let name = &topic.name;
+        let progress = self.progress.get(&topic.id).and_then(|of| Some((of.sample.as_ref()?, of.unchanged.1)));
+        let Some((sample, unchanged_since)) = progress else { bail!("the offsets of {name} are unknown") };
+        let has_all = topic.is_live() && [topic.placement.len(), sample.local.len()] == [sample.source_ends.len(); 2];
+        ensure!(has_all, "{name} has not the partitions of its source yet");
+        for (index, (local, end)) in sample.local.iter().zip(&sample.source_ends).enumerate() {
+            ensure!(local.end >= *end, "records of {name}-{index} are not copied yet");
+            ensure!(local.end == *end, "the source's log ends before the copy of {name}-{index}");
+            ensure!(local.last_stable == *end, "a transaction is open in {name}-{index}");
+        }
+        let quiet = Duration::from_millis(promotion.quiet_ms);
+        ensure!(unchanged_since.elapsed() >= quiet, "{name} must get no records at the source for {quiet:?}");
+        Ok(sample)
+    }
+
+    /// Copies configs and group offsets a last time, checks that the source has not changed meanwhile, and stores the decision.
+    async fn decide(
+        &mut self,
+        settings: &MirrorSettings,
+        promotion: &Promotion,
+        copies: &[Copy],
+    ) -> anyhow::Result<()> {
+        let metadata = self.source.metadata(None).await?;
+        let errors = self.copy_configs(copies, &metadata).await?;
+        ensure!(errors.is_empty(), errors.join("; "));
+        let last_round = self.read_last_round(settings, &metadata, promotion, copies).await?;
+        if let Some(round) = last_round {
+            // It is older, and the shards would reject it.
+            self.rounds.waiting = None;
+            self.commit_round(round.clone(), true).await?;
+            let again = self.read_last_round(settings, &metadata, promotion, copies).await?;
+            ensure!(
+                again.is_some_and(|again| again.groups == round.groups),
+                "groups still commit offsets at the source"
+            );
+        }
+        let metadata = self.source.metadata(None).await?;
+        let names: Vec<&str> = copies.iter().map(|(topic, _)| topic.name.as_str()).collect();
+        let ends = self.source.topic_offsets(&metadata, &names, LATEST).await;
+        for (topic, _) in copies {
+            let ends = ends[&topic.name].as_ref().map_err(|e| anyhow!("{}: {e}", topic.name))?;
+            ensure!(
+                *ends == self.check_topic(topic, promotion)?.source_ends,
+                "{} still gets records at the source",
+                topic.name
+            );
+        }
+        self.check_divergence(&metadata, promotion, copies).await?;
+        // Fails if the promotion was cancelled, or a topic has failed.
+        self.mirrors
+            .update(copies.iter().map(|(topic, copy)| (topic.id, copy.with_state(MirrorState::Promoted))).collect())
+            .await?;
+        info!(mirror = self.source.name, topics = names.len(), "topics promoted");
+        Ok(())
+    }
+
+    /// With the offsets of these topics only.
+    async fn read_last_round(
+        &mut self,
+        settings: &MirrorSettings,
+        metadata: &SourceMetadata,
+        promotion: &Promotion,
+        copies: &[Copy],
+    ) -> anyhow::Result<Option<Round>> {
+        let Some(mut round) = self.read_round(settings, metadata, true).await else { return Ok(None) };
+        if let Some(obstacle) = copies.iter().flat_map(|(topic, _)| group_obstacles(&round, topic, promotion)).next() {
+            bail!(obstacle);
+        }
+        for offsets in round.groups.values_mut() {
+            offsets.retain(|partition, _| copies.binary_search_by_key(&partition.topic, |(topic, _)| topic.id).is_ok());
+        }
+        round.groups.retain(|_, offsets| !offsets.is_empty());
+        Ok(Some(round))
+    }
+
+    /// The source may have replaced its tail by as many other records.
+    async fn check_divergence(
+        &self,
+        metadata: &SourceMetadata,
+        promotion: &Promotion,
+        copies: &[Copy],
+    ) -> anyhow::Result<()> {
+        let mut by_leader: BTreeMap<i32, (Vec<CopyEnd>, Vec<&Copy>)> = BTreeMap::new();
+        for of_topic @ (topic, copy) in copies {
+            let source = metadata.topic(&topic.name).map_err(|e| anyhow!("{}: {e}", topic.name))?;
+            ensure!(source.id == copy.source_id, "the source has another topic {}", topic.name);
+            let local = &self.check_topic(topic, promotion)?.local;
+            for ((index, local), &(leader, leader_epoch)) in (0..).zip(local).zip(&source.partitions) {
+                let Some(epoch) = local.last_epoch.filter(|_| local.log_start < local.end) else { continue };
+                let partition = SourcePartition { topic: &topic.name, index, leader_epoch };
+                let (ends, copies) = by_leader.entry(leader).or_default();
+                ends.push(CopyEnd { partition, source_id: source.id, offset: local.end, epoch });
+                copies.push(of_topic);
+            }
+        }
+        for (leader, (ends, copies)) in by_leader {
+            let results = self.source.find_divergence(metadata.leader(leader)?, &ends).await?;
+            for ((end, (topic, copy)), result) in ends.iter().zip(copies).zip(results) {
+                if let Some(reason) = result? {
+                    let reason = format!("partition {}: {reason}", end.partition.index);
+                    self.mirrors.fail_topic(topic.id, copy.revision, &reason).await?;
+                    bail!("{} has failed", topic.name);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn group_obstacles(round: &Round, topic: &Topic, promotion: &Promotion) -> Vec<String> {
+    let with_members = round.with_members.iter().filter(|group| {
+        !promotion.ignored_groups.contains(group)
+            && round.groups[*group].keys().any(|partition| partition.topic == topic.id)
+    });
+    let with_members = with_members.map(|group| format!("group {group:?} has members at the source"));
+    with_members.chain(round.errors.first().cloned()).collect()
+}

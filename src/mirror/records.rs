@@ -1,0 +1,140 @@
+//! Checks the records that the source has returned for a partition, and describes them for the shard. Pure.
+//!
+//! They may have gaps, batches with holes or without records, and a last batch that is cut off.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::batch::{BatchError, BatchPrefix, BufList, HEADER_BYTES, StoredBatch, offset_gap, patch};
+use crate::lifecycle::log_cleaner::{MarkerType, marker_type};
+use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedRole};
+use crate::types::{LeaderEpoch, Offset, Timestamp};
+
+/// The copy that the records must continue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Continuation {
+    pub offset: Offset,
+    pub epoch_base: LeaderEpoch,
+    /// The source may have removed tombstones and markers that the copy lacks.
+    pub is_stale: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CheckedRecords {
+    /// Not shared with the response, because the cache keeps them.
+    pub bytes: Bytes,
+    pub batches: Vec<CopiedBatch>,
+    /// Of the batches before they were merged.
+    pub prefixes: Vec<BatchPrefix>,
+    pub record_count: u32,
+    pub min_timestamp: Timestamp,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    /// The only one after which another fetch may succeed.
+    #[error("the source returns a damaged batch: {0}")]
+    Damaged(BatchError),
+    #[error("the source has records of format {0}, but only format 2 (since Kafka 0.11) can be copied")]
+    OldFormat(i8),
+    #[error("the source's log has diverged: it has a batch from offset {0} on, which reaches beyond the copy")]
+    Overlap(Offset),
+    #[error("the source has reached leader epoch {0}, which this cluster uses itself")]
+    EpochReached(LeaderEpoch),
+    #[error("the source has a batch with an offset above {COPIED_OFFSET_MAX}")]
+    OffsetTooHigh,
+    #[error(
+        "the copy was behind for more than half of delete.retention.ms, and the source has cleaned offset {0}: \
+         tombstones or transaction markers may be missing"
+    )]
+    Stale(Offset),
+}
+
+/// Returns the batches before the first one that is refused.
+///
+/// # Errors
+/// The first one is refused.
+pub(crate) fn check(mut rest: Bytes, mut copy: Continuation) -> Result<CheckedRecords, Refusal> {
+    let mut records = CheckedRecords { min_timestamp: Timestamp::MAX, ..CheckedRecords::default() };
+    let (mut bytes, mut open) = (Vec::with_capacity(rest.len()), BTreeSet::new());
+    loop {
+        let (batch, role) = match next_batch(&mut rest, copy) {
+            Ok(Some(next)) => next,
+            Err(refusal) if bytes.is_empty() => return Err(refusal),
+            Ok(None) | Err(_) => break,
+        };
+        // The shard only needs the first batch of a transaction.
+        let role = match role {
+            CopiedRole::Transactional(producer) if !open.insert(producer.id) => CopiedRole::Plain,
+            role => role,
+        };
+        if let CopiedRole::Marker { producer_id, .. } = role {
+            open.remove(&producer_id);
+        }
+        bytes.extend_from_slice(batch.bytes());
+        records.add(&batch, role);
+        copy.offset = batch.last_offset() + 1;
+    }
+    bytes.shrink_to_fit();
+    Ok(CheckedRecords { bytes: bytes.into(), ..records })
+}
+
+fn next_batch(rest: &mut Bytes, copy: Continuation) -> Result<Option<(StoredBatch, CopiedRole)>, Refusal> {
+    let mut batch = loop {
+        let is_cut_off = rest.len() < HEADER_BYTES;
+        match StoredBatch::split_from(rest) {
+            Ok(batch) if batch.last_offset() < copy.offset => {}
+            Ok(batch) => break batch,
+            Err(BatchError::InvalidMagic(magic @ (0 | 1))) => return Err(Refusal::OldFormat(magic)),
+            Err(e) if is_cut_off || e == BatchError::Truncated => return Ok(None),
+            Err(e) => return Err(Refusal::Damaged(e)),
+        }
+    };
+    let header = *batch.header();
+    if batch.last_offset() >= COPIED_OFFSET_MAX {
+        return Err(Refusal::OffsetTooHigh);
+    } else if header.leader_epoch >= copy.epoch_base {
+        return Err(Refusal::EpochReached(header.leader_epoch));
+    } else if copy.is_stale && (header.base_offset > copy.offset || header.count <= header.last_offset_delta) {
+        return Err(Refusal::Stale(copy.offset));
+    } else if header.base_offset < copy.offset && header.count != 0 {
+        return Err(Refusal::Overlap(header.base_offset));
+    } else if header.base_offset < copy.offset {
+        batch = empty_batch(batch.last_offset(), header.leader_epoch).map_err(Refusal::Damaged)?;
+    }
+    let (attributes, producer) = (batch.header().attributes, header.producer);
+    let role = match attributes.is_control().then(|| marker_type(&batch)).transpose().map_err(Refusal::Damaged)? {
+        Some(MarkerType::Commit) => CopiedRole::Marker { producer_id: producer.id, commit: true },
+        Some(MarkerType::Abort) => CopiedRole::Marker { producer_id: producer.id, commit: false },
+        None if attributes.is_transactional() => CopiedRole::Transactional(producer),
+        Some(MarkerType::Removed | MarkerType::Other) | None => CopiedRole::Plain,
+    };
+    Ok(Some((batch, role)))
+}
+
+fn empty_batch(offset: Offset, leader_epoch: LeaderEpoch) -> Result<StoredBatch, BatchError> {
+    let mut bytes = BufList::new();
+    patch::append_patched(&offset_gap(1)[0], offset, leader_epoch, None, &mut bytes)?;
+    StoredBatch::split_from(&mut bytes.into_chunks().into_iter().flatten().collect())
+}
+
+impl CheckedRecords {
+    fn add(&mut self, batch: &StoredBatch, role: CopiedRole) {
+        let header = batch.header();
+        let (len, last_offset, max_timestamp) = (header.total_len as u32, batch.last_offset(), header.max_timestamp);
+        match self.batches.last_mut() {
+            Some(last) if role == CopiedRole::Plain && last.leader_epoch == header.leader_epoch => {
+                (last.len, last.last_offset) = (last.len + len, last_offset);
+                last.max_timestamp = last.max_timestamp.max(max_timestamp);
+            }
+            _ => {
+                let (base_offset, leader_epoch) = (header.base_offset, header.leader_epoch);
+                self.batches.push(CopiedBatch { len, base_offset, last_offset, leader_epoch, max_timestamp, role });
+            }
+        }
+        self.prefixes.push(BatchPrefix::of(batch.bytes()));
+        self.record_count = self.record_count.saturating_add(header.count.max(0) as u32);
+        self.min_timestamp = self.min_timestamp.min(header.base_timestamp.min(max_timestamp));
+    }
+}

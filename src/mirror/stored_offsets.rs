@@ -1,0 +1,148 @@
+//! [`MIRROR_OFFSETS`](crate::rpc::MIRROR_OFFSETS): the controller sends copied offsets to the coordinators of their groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context;
+use bytes::Bytes;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{CALL_TIMEOUT, Mirrors};
+use crate::commit::{decode_outcome, split_shard};
+use crate::coordinator::coordinator_partition;
+use crate::rpc::{self, RpcResponse};
+use crate::shard::group::{CommittedOffset, GroupOffsetCommit};
+use crate::shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
+use crate::simulated;
+use crate::types::{LeaderEpoch, Offset, Partition, ShardId, TopicId};
+
+/// Unchanged offsets are written again after this time, so that they do not expire.
+const REWRITE_INTERVAL_MS: u64 = 3_600_000;
+/// In one request. Each may have 4 KiB of metadata.
+const OFFSETS_MAX: usize = 2048;
+
+/// By group: offsets with their metadata.
+pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<Partition, (Offset, String)>>;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct OffsetsRequest {
+    mirror: String,
+    round: (u64, u64),
+    /// Writes an entry even without changes.
+    is_last: bool,
+    /// With their partitions of `__consumer_offsets`.
+    groups: Vec<(String, Partition, Vec<(Partition, Offset, String)>)>,
+}
+
+/// Groups with the topics in which a client has committed.
+type LocalCommits = BTreeSet<(String, TopicId)>;
+
+impl Mirrors {
+    /// With `is_last`, also waits for the log archive.
+    pub(super) async fn store_offsets(
+        &self,
+        mirror: &str,
+        round: (u64, u64),
+        groups: &GroupOffsets,
+        is_last: bool,
+    ) -> anyhow::Result<LocalCommits> {
+        if groups.is_empty() {
+            return Ok(LocalCommits::new());
+        }
+        let topic = self.admin.ensure_consumer_offsets_topic(Instant::now() + CALL_TIMEOUT).await?;
+        let offsets_max = simulated::limit("copied_offsets", OFFSETS_MAX, 1..=3);
+        let mut by_shard: BTreeMap<ShardId, Vec<(usize, OffsetsRequest)>> = BTreeMap::new();
+        for (group, offsets) in groups {
+            let (shard, partition) = coordinator_partition(&topic, group).context("a group has no coordinator")?;
+            let requests = by_shard.entry(shard).or_default();
+            let offsets: Vec<_> = offsets.iter().map(|(id, (offset, text))| (*id, *offset, text.clone())).collect();
+            for offsets in offsets.chunks(offsets_max) {
+                if requests.last().is_none_or(|(count, _)| count + offsets.len() > offsets_max) {
+                    requests
+                        .push((0, OffsetsRequest { mirror: mirror.to_owned(), round, is_last, groups: Vec::new() }));
+                }
+                let (count, request) = requests.last_mut().expect("pushed above");
+                *count += offsets.len();
+                request.groups.push((group.clone(), partition, offsets.to_vec()));
+            }
+        }
+        let calls = by_shard.iter().map(|(shard, requests)| async move {
+            let mut local = LocalCommits::new();
+            for (_, request) in requests {
+                let response = self.call_leader(*shard, rpc::MIRROR_OFFSETS, &rmp_serde::to_vec(request)?).await?;
+                local.append(&mut rmp_serde::from_slice(&response)?);
+            }
+            anyhow::Ok(local)
+        });
+        let local = join_all(calls).await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+        if is_last {
+            let shards: Vec<ShardId> = by_shard.into_keys().collect();
+            self.wait_for_archive(&shards).await?;
+        }
+        Ok(local.into_iter().flatten().collect())
+    }
+
+    /// Handles the request on the coordinator.
+    pub(super) async fn handle_offsets(&self, body: Bytes) -> RpcResponse {
+        let request =
+            split_shard(body).ok().and_then(|(shard, body)| Some((shard, rmp_serde::from_slice(&body).ok()?)));
+        let Some((id, request)): Option<(_, OffsetsRequest)> = request else {
+            return RpcResponse::Rejected("the request is malformed".into());
+        };
+        let Some((shard, clock_ms)) = self.shards.get(id).zip(self.coordinators.clock_ms(id).await) else {
+            return RpcResponse::NotLeader { leader: None };
+        };
+        let state = shard.replica().read(ShardState::clone);
+        let (groups, local) = changes(&state, &request, clock_ms);
+        let new_groups =
+            groups.iter().filter(|group| state.groups().get(group.slot, &group.group_id).is_none()).count();
+        if new_groups > 0 && state.groups().len() + new_groups > self.stored_groups_max {
+            return RpcResponse::Rejected(format!("a shard stores at most {} groups", self.stored_groups_max));
+        }
+        if request.is_last || !groups.is_empty() {
+            let copy = CopyOffsets { mirror: request.mirror, round: request.round, clock_ms, groups };
+            match self
+                .sequencers
+                .propose_when_possible(id, ShardEntry::Mirror(MirrorEntry::CopyOffsets(copy)).encode())
+                .await
+            {
+                RpcResponse::Done(outcome) if decode_outcome(&outcome) == Ok(EntryOutcome::Fenced) => {
+                    return RpcResponse::Rejected("it has offsets of a later round".into());
+                }
+                RpcResponse::Done(_) => {}
+                failure => return failure,
+            }
+        }
+        RpcResponse::Done(rmp_serde::to_vec(&local).expect("writing to memory does not fail").into())
+    }
+}
+
+/// The offsets to write. The shard decides again which are local.
+fn changes(state: &ShardState, request: &OffsetsRequest, clock_ms: u64) -> (Vec<GroupOffsetCommit>, LocalCommits) {
+    let (mut commits, mut local) = (Vec::new(), LocalCommits::new());
+    for (group_id, partition, offsets) in &request.groups {
+        let Some(slot) = state.slot_of(partition) else { continue };
+        let group = state.groups().get(slot, group_id);
+        let mut commit =
+            GroupOffsetCommit { slot, group_id: group_id.clone(), retention_ms: None, offsets: Vec::new() };
+        for (partition, offset, metadata) in offsets.iter().cloned() {
+            let stored = group.and_then(|group| group.offsets.get(&partition));
+            let is_current = |stored: &CommittedOffset| {
+                (stored.offset, &stored.metadata) == (offset, &metadata)
+                    && stored.committed_at_ms + REWRITE_INTERVAL_MS > clock_ms
+            };
+            if stored.is_some_and(|stored| !stored.is_copied()) || group.is_some_and(|group| group.share().is_some()) {
+                local.insert((group_id.clone(), partition.topic));
+            } else if request.is_last || !stored.is_some_and(is_current) {
+                // With an epoch, clients may wait for it or stop committing.
+                let leader_epoch = LeaderEpoch(-1);
+                commit
+                    .offsets
+                    .push((partition, CommittedOffset { offset, leader_epoch, metadata, ..Default::default() }));
+            }
+        }
+        commits.extend(Some(commit).filter(|commit| !commit.offsets.is_empty()));
+    }
+    (commits, local)
+}

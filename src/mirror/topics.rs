@@ -1,0 +1,185 @@
+//! Creates the topics of the source that match, adds their partitions, and adopts demoted topics.
+
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use tracing::{error, info};
+
+use super::configs::local_configs;
+use super::poll::Poller;
+use super::source::{SourceMetadata, SourceTopic, text};
+use super::{CALL_TIMEOUT, Mirrors, NamePattern, Origin};
+use crate::metadata::{
+    Configs, EPOCH_MARGIN, Mirror, MirrorChange, MirrorState, MirrorTopic, RootEntry, RootState, Topic, is_internal,
+};
+use crate::runtime::now_ms;
+use crate::simulated;
+use crate::types::{LeaderEpoch, TopicId};
+
+/// In one poll. The next one follows immediately.
+const NEW_TOPICS_MAX: usize = 500;
+
+/// What a mirror does with a topic of its source.
+pub(super) enum Selection<'a> {
+    New,
+    /// It is copied or promoted already.
+    Known,
+    Demoted(&'a Arc<Topic>),
+    Conflict(String),
+}
+
+/// The names that match, without internal topics.
+pub(super) fn matching<'a>(metadata: &'a SourceMetadata, pattern: &NamePattern) -> Vec<&'a str> {
+    let topics = metadata.topics.iter().filter(|(name, topic)| {
+        pattern.matches(name) && !is_internal(name) && !topic.as_ref().is_ok_and(|topic| topic.is_internal)
+    });
+    topics.map(|(name, _)| name.as_str()).collect()
+}
+
+pub(super) fn select<'a>(view: &'a RootState, mirror: &str, name: &str) -> Selection<'a> {
+    let Some(local) = view.topic_colliding_with(name) else {
+        let was_promoted = view.mirror(mirror).is_some_and(|mirror| mirror.promoted_topics.contains(name));
+        return if was_promoted { Selection::Known } else { Selection::New };
+    };
+    match view.mirror_topic(local.id).filter(|_| local.name == name) {
+        Some(copy) if copy.state == MirrorState::ReadOnly => Selection::Demoted(local),
+        Some(copy) if copy.mirror == mirror => Selection::Known,
+        _ => Selection::Conflict(conflict(name, &local.name)),
+    }
+}
+
+fn conflict(name: &str, local: &str) -> String {
+    format!("name conflict: topic {name} is not copied, because this cluster has another topic {local}")
+}
+
+/// Above the leader epochs that the source will reach.
+fn epoch_base(topic: &SourceTopic) -> anyhow::Result<LeaderEpoch> {
+    ensure!(topic.partitions.iter().all(|(_, epoch)| epoch.0 >= 0), "the source returns no leader epoch");
+    let highest = topic.partitions.iter().map(|(_, epoch)| epoch.0).max().unwrap_or(0);
+    // Raft terms and further mirrors need the other half.
+    ensure!(highest < i32::MAX / 2, "the source's leader epoch {highest} is too high");
+    Ok(LeaderEpoch(highest + EPOCH_MARGIN))
+}
+
+impl Poller<'_> {
+    pub async fn copy_topics(&mut self, mirror: &Mirror, metadata: &SourceMetadata) -> anyhow::Result<()> {
+        for (topic, copy) in self.copies(MirrorTopic::is_copying) {
+            let result = self.follow_topic(&topic, &copy, metadata).await;
+            self.findings.of(topic.id).problems.extend(result.err().as_ref().map(text));
+        }
+        let view = self.mirrors.cluster.view();
+        let (mut new, mut demoted) = (Vec::new(), Vec::new());
+        for name in matching(metadata, &NamePattern::parse(&mirror.settings.topics)?) {
+            match (select(&view, &self.source.name, name), metadata.topic(name)) {
+                (Selection::Known, _) => {}
+                (Selection::Conflict(problem), _) => self.findings.problems.push(problem),
+                (_, Err(reason)) => self.findings.problems.push(format!("topic {name} is not copied: {reason}")),
+                (Selection::New, Ok(source)) => new.push((name, source)),
+                (Selection::Demoted(local), Ok(source)) => demoted.push((local, source)),
+            }
+        }
+        let names: Vec<&str> = new.iter().map(|(name, _)| *name).collect();
+        let (mut created, created_max) = (0, simulated::limit("new_copies", NEW_TOPICS_MAX, 1..=2));
+        for (names, new) in names.chunks(created_max).zip(new.chunks(created_max)) {
+            for (&(name, source), configs) in new.iter().zip(self.source.describe_configs(metadata, names).await?) {
+                let result = async { self.create_topic(name, source, &configs?).await }.await;
+                created += usize::from(result.is_ok());
+                self.note(result.with_context(|| format!("topic {name} is not copied")));
+            }
+            if created >= created_max {
+                break;
+            }
+        }
+        let origins =
+            self.source.origins(metadata, demoted.iter().map(|(topic, _)| topic.name.clone()).collect()).await?;
+        for (local, source) in demoted {
+            let result = self.adopt(local, source, origins.get(&local.name)).await;
+            self.note(result);
+        }
+        Ok(())
+    }
+
+    async fn follow_topic(&self, topic: &Topic, copy: &MirrorTopic, metadata: &SourceMetadata) -> anyhow::Result<()> {
+        // The step that reads the offsets reports a missing topic.
+        let Ok(source) = metadata.topic(&topic.name) else { return Ok(()) };
+        if source.id != copy.source_id {
+            let reason = "the source has deleted the topic, and created another one with its name";
+            return self.mirrors.fail_topic(topic.id, copy.revision, reason).await;
+        }
+        if source.partitions.len() > topic.placement.len() {
+            let partitions = source.partitions.len() as i32;
+            let entry = RootEntry::AddPartitions { topic: topic.id, partitions, assignments: Vec::new() };
+            self.mirrors.cluster.propose(entry, CALL_TIMEOUT).await.context("partitions were not added")?;
+        }
+        Ok(())
+    }
+
+    async fn create_topic(&self, name: &str, source: &SourceTopic, configs: &Configs) -> anyhow::Result<()> {
+        let Poller { mirrors, source: of_mirror, .. } = self;
+        let (configs, _) = local_configs(&Configs::new(), configs, mirrors.resolver(&mirrors.cluster.view()));
+        let topic = mirrors.admin.prepare_copy(name, source.partitions.len() as i32, configs).await?;
+        let copy = MirrorTopic {
+            mirror: of_mirror.name.clone(),
+            source_id: source.id,
+            version: 1,
+            revision: 1,
+            // The controller sets the writer before the partitions are live.
+            is_applied: true,
+            caught_up_at: now_ms(),
+            ..MirrorTopic::default()
+        };
+        mirrors.change(MirrorChange::CreateTopic { topic, copy, epoch_base: epoch_base(source)? }).await?;
+        info!(mirror = of_mirror.name, topic = name, "copy of a topic created");
+        Ok(())
+    }
+
+    /// Continues a demoted topic, if the source's topic is a promoted copy of all of it.
+    async fn adopt(&self, local: &Topic, source: &SourceTopic, origin: Option<&Origin>) -> anyhow::Result<()> {
+        let (name, view) = (&local.name, self.mirrors.cluster.view());
+        let Some(copy) =
+            view.mirror_topic(local.id).filter(|copy| copy.state == MirrorState::ReadOnly && copy.is_applied)
+        else {
+            return Ok(());
+        };
+        let Some(origin) = origin.filter(|origin| origin.source_topic_id == local.id.to_string()) else {
+            // Its own topics are demoted for the way back.
+            ensure!(copy.mirror == self.source.name, conflict(name, name));
+            return Ok(());
+        };
+        if origin.end_offsets.is_empty() {
+            return Ok(());
+        }
+        match self.mirrors.stable_ends(local).await? {
+            None => bail!("topic {name} is not copied while it has an open transaction"),
+            Some(ends) if ends != origin.end_offsets => bail!(
+                "topic {name} is not copied, because it has records that the source lacks: save them, then run \
+                 `milepost mirror recopy`"
+            ),
+            Some(_) => {}
+        }
+        let adopted = MirrorTopic {
+            mirror: self.source.name.clone(),
+            source_id: source.id,
+            end_offsets: Vec::new(),
+            // The source has cleaned its log since the promotion.
+            caught_up_at: origin.promoted_at,
+            ..copy.with_state(MirrorState::Mirroring)
+        };
+        let epoch_base = epoch_base(source)?.max(LeaderEpoch(local.epoch_base.0.saturating_add(EPOCH_MARGIN)));
+        self.mirrors.change(MirrorChange::Update { topics: vec![(local.id, adopted)], epoch_base }).await?;
+        info!(mirror = self.source.name, topic = name, "demoted topic adopted");
+        Ok(())
+    }
+}
+
+impl Mirrors {
+    /// Has no effect if the topic has another writer by now.
+    pub(super) async fn fail_topic(&self, id: TopicId, revision: u64, reason: &str) -> anyhow::Result<()> {
+        let view = self.cluster.view();
+        let copy = view.mirror_topic(id).filter(|copy| copy.is_copying() && copy.revision == revision);
+        let Some((topic, copy)) = view.active_topic(id).zip(copy) else { return Ok(()) };
+        self.update(vec![(id, copy.with_state(MirrorState::Failed(reason.to_owned())))]).await?;
+        error!(mirror = copy.mirror, topic = topic.name, reason, "copy of a topic failed");
+        Ok(())
+    }
+}
