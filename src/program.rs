@@ -76,6 +76,7 @@ async fn run_added(command: AddedCommand) -> anyhow::Result<()> {
         AddedCommand::Acls(command) => cli::acls::run(command).await,
         AddedCommand::Quotas(command) => cli::quotas::run(command).await,
         AddedCommand::Transactions(command) => cli::transactions::run(command).await,
+        AddedCommand::Mirror(command) => cli::mirror::run(command).await,
         AddedCommand::Topics(command) => cli::trim::run(command).await,
         AddedCommand::Groups(command) => cli::delete_group::run(command).await,
         AddedCommand::Brokers(command) => cli::remove_broker::run(command).await,

@@ -18,6 +18,7 @@ pub mod health;
 pub mod inspect;
 pub(crate) mod json_record;
 pub(crate) mod kafka_client;
+pub(crate) mod mirror;
 mod partitions;
 pub(crate) mod quotas;
 pub(crate) mod read;

@@ -5,6 +5,7 @@ use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parse
 use super::Cli;
 use super::access_args::{AclsCommand, QuotasCommand, UsersCommand};
 use super::maintenance_args::{BrokerRemoval, DynamicConfigCommand, GroupDeletion, TopicTrim, TransactionsCommand};
+use super::mirror_args::MirrorCommand;
 use super::record_args::{ReadArgs, WriteArgs};
 use crate::types::input;
 
@@ -29,6 +30,9 @@ pub(crate) enum AddedCommand {
     /// Show open transactions, and abort them
     #[command(subcommand)]
     Transactions(TransactionsCommand),
+    /// Copy topics from another cluster with equal offsets, and switch over to them
+    #[command(subcommand)]
+    Mirror(MirrorCommand),
     #[command(skip)]
     Topics(TopicTrim),
     #[command(skip)]

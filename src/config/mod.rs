@@ -25,6 +25,7 @@ mod log_filter;
 mod machine;
 pub(crate) mod maintenance_args;
 mod memory;
+pub(crate) mod mirror_args;
 mod parse;
 mod prices;
 pub(crate) mod record_args;

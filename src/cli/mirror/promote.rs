@@ -1,0 +1,167 @@
+//! `milepost mirror promote` and `demote`: request a state, and wait until the topics have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::describe::state_name;
+use super::lines;
+use super::requests::{change, read_mirrors};
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::table::print_report;
+use crate::config::mirror_args::{PromoteArgs, SelectedTopics};
+use crate::mirror::{MirrorRequest, MirrorsReport, TopicReport, TopicState};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// After a retry, another broker reports, which may not have applied the request yet.
+const STALE_TIME_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Goal {
+    Promoted,
+    /// Reports leave out a topic without a mirror as soon as its demotion is undone.
+    PromotedOrUnlisted,
+    ReadOnly,
+}
+
+#[derive(Debug, PartialEq)]
+enum Outcome {
+    Reached,
+    Waiting(BTreeSet<String>),
+    Failed(String),
+}
+
+pub(super) async fn promote(promote: PromoteArgs) -> anyhow::Result<()> {
+    let PromoteArgs { selected: SelectedTopics { name: mirror, topics, args }, force, ignored_groups, .. } = promote;
+    let broker = AnyBroker::connect(&args).await?;
+    if promote.cancel {
+        let names: Vec<String> = change(&broker, &MirrorRequest::CancelPromotion { mirror, topics }).await?;
+        return print_topics(&names, args.json, "is not being promoted");
+    }
+    let goal = if force && mirror.is_none() { Goal::PromotedOrUnlisted } else { Goal::Promoted };
+    let quiet_ms = u64::try_from(promote.quiet.0.as_millis()).unwrap_or(u64::MAX);
+    let request = MirrorRequest::Promote { mirror, topics, force, quiet_ms, ignored_groups };
+    let names: Vec<String> = change(&broker, &request).await?;
+    let limit = promote.timeout.map_or(Duration::MAX, |limit| limit.0);
+    let late = "the timeout has ended, but the promotion continues: see `milepost mirror describe`, or use --cancel";
+    let copies = timeout(limit, wait(&broker, &names, goal, args.json)).await.ok().context(late)??;
+    let blocking = (!copies.is_empty()).then(|| blocking_command(&copies));
+    print_report(&json!({ "topics": names, "blocking_command": blocking }), args.json, |_| {
+        let advice = blocking.map(|command| {
+            format!(
+                "\nRecords that still arrive at the source are not copied. To block its producers:\n  {}\
+                 If the source relies on allow.everyone.if.no.acl.found, this blocks readers too, also the mirror:\n\
+                 allow Read and Describe for them first.\n",
+                lines([command])
+            )
+        });
+        lines(names.iter().map(|name| format!("{name} is writable"))) + &advice.unwrap_or_default()
+    })
+}
+
+fn blocking_command(topics: &[TopicReport]) -> String {
+    let topics: String = topics.iter().map(|topic| format!(" --topic {}", topic.name)).collect();
+    format!("kafka-acls --bootstrap-server SOURCE --add --deny-principal 'User:*' --operation Write{topics}")
+}
+
+pub(super) async fn demote(SelectedTopics { name: mirror, topics, args }: SelectedTopics) -> anyhow::Result<()> {
+    let broker = AnyBroker::connect(&args).await?;
+    let names: Vec<String> = change(&broker, &MirrorRequest::Demote { mirror, topics }).await?;
+    wait(&broker, &names, Goal::ReadOnly, args.json).await?;
+    print_topics(&names, args.json, "is read-only")
+}
+
+fn print_topics(names: &[String], json: bool, state: &str) -> anyhow::Result<()> {
+    print_report(&json!({ "topics": names }), json, |_| lines(names.iter().map(|name| format!("{name} {state}"))))
+}
+
+/// Prints each reason for waiting when it appears. Returns the reports of the topics.
+async fn wait(broker: &AnyBroker, names: &[String], goal: Goal, json: bool) -> anyhow::Result<Vec<TopicReport>> {
+    let (mut printed, mut failed_at) = (BTreeSet::new(), None);
+    loop {
+        let report = read_mirrors(broker, None).await.context("the change continues, but its state is unknown")?;
+        match outcome(&report, names, goal) {
+            Outcome::Reached => {
+                let topics = report.mirrors.into_iter().flat_map(|mirror| mirror.topics);
+                let names = BTreeSet::from_iter(names);
+                return Ok(topics.filter(|topic| names.contains(&topic.name)).collect());
+            }
+            Outcome::Waiting(reasons) => {
+                let text = lines(reasons.difference(&printed).map(|reason| format!("waiting: {reason}")));
+                if json {
+                    eprint!("{text}");
+                } else {
+                    print_report(&(), false, |()| text)?;
+                }
+                (printed, failed_at) = (reasons, None);
+            }
+            Outcome::Failed(reason) if failed_at.get_or_insert_with(Instant::now).elapsed() > STALE_TIME_MAX => {
+                bail!(reason)
+            }
+            Outcome::Failed(_) => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn outcome(report: &MirrorsReport, names: &[String], goal: Goal) -> Outcome {
+    let topics = report.mirrors.iter().flat_map(|of| of.topics.iter().map(move |topic| (&topic.name, (of, topic))));
+    let (topics, mut waiting) = (topics.collect::<BTreeMap<_, _>>(), None);
+    for name in names {
+        let Some((mirror, topic)) = topics.get(name) else {
+            if goal == Goal::PromotedOrUnlisted {
+                continue;
+            }
+            return Outcome::Failed(format!("{name} was deleted or changed by another command"));
+        };
+        match (topic.state, goal) {
+            (TopicState::ReadOnly, Goal::ReadOnly) => {}
+            (TopicState::Promoted, Goal::Promoted | Goal::PromotedOrUnlisted) => {}
+            (TopicState::Switching, _) | (TopicState::Promoting, Goal::Promoted | Goal::PromotedOrUnlisted) => {
+                let reasons: &mut BTreeSet<String> = waiting.get_or_insert_default();
+                reasons.extend(topic.waiting_for.iter().cloned());
+                reasons.extend(topic.problems.iter().map(|problem| format!("{name}: {problem}")));
+                // For example, the source is unreachable.
+                if topic.state == TopicState::Promoting {
+                    reasons.extend(mirror.problems.iter().map(|problem| format!("mirror {}: {problem}", mirror.name)));
+                }
+            }
+            (TopicState::Failed, _) => {
+                let others = if names.len() > 1 { "; the promotion of the other topics continues" } else { "" };
+                return Outcome::Failed(format!("{name} has failed: {}{others}", topic.problems.join("; ")));
+            }
+            (state, _) => {
+                let change = if goal == Goal::ReadOnly { "demotion" } else { "promotion" };
+                return Outcome::Failed(format!("the {change} of {name} was cancelled: it is {}", state_name(state)));
+            }
+        }
+    }
+    waiting.map_or(Outcome::Reached, Outcome::Waiting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::MirrorReport;
+
+    fn outcome_of(states: &[TopicState], goal: Goal) -> Outcome {
+        let names = ["a".to_owned(), "b".to_owned()];
+        let topic = |(name, &state): (&String, _)| TopicReport { name: name.clone(), state, ..TopicReport::default() };
+        let mirror = MirrorReport { topics: names.iter().zip(states).map(topic).collect(), ..MirrorReport::default() };
+        outcome(&MirrorsReport { mirrors: vec![mirror], problems: Vec::new() }, &names, goal)
+    }
+
+    #[test]
+    fn a_promotion_ends_when_all_topics_are_promoted_or_one_cannot_be() {
+        use TopicState::{Failed, Mirroring, Promoted, Promoting, Switching};
+        assert_eq!(outcome_of(&[Promoted, Promoted], Goal::Promoted), Outcome::Reached);
+        assert_eq!(outcome_of(&[Promoted], Goal::PromotedOrUnlisted), Outcome::Reached);
+        assert_eq!(outcome_of(&[Switching, Promoted], Goal::Promoted), Outcome::Waiting(BTreeSet::new()));
+        for states in [&[Promoting, Failed][..], &[Mirroring, Promoted], &[Promoted]] {
+            assert!(matches!(outcome_of(states, Goal::Promoted), Outcome::Failed(_)), "{states:?}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Arguments of `milepost mirror`.
+
+use clap::{ArgGroup, Args, Subcommand};
+
+use super::command_values::name;
+use super::{ByteSize, ChangeArgs, HumanDuration};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MirrorCommand {
+    /// Start to copy topics from another cluster, with their offsets
+    Create(CreateMirrorArgs),
+    /// Show all mirrors, with their settings
+    List(ChangeArgs),
+    /// Show the state and the progress of each topic
+    Describe {
+        /// A mirror [default: all]
+        #[arg(value_parser = name)]
+        name: Option<String>,
+        /// Show only these topics: regular expressions for whole names, separated by commas
+        #[arg(long, value_name = "PATTERN")]
+        topics: Option<String>,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+    /// Change what a mirror copies, or its rate
+    Alter(AlterMirrorArgs),
+    /// Stop copying until `resume`
+    Pause(NamedMirror),
+    /// Continue after `pause`
+    Resume(NamedMirror),
+    /// Delete a mirror. Its topics stay as they are
+    Delete(NamedMirror),
+    /// Make copies writable, when the source no longer gets records for them
+    Promote(PromoteArgs),
+    /// Make topics read-only
+    Demote(SelectedTopics),
+    /// Delete read-only topics, so that the mirror copies them again
+    Recopy(MirrorTopics),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NamedMirror {
+    #[arg(value_parser = name)]
+    pub name: String,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MirrorTopics {
+    /// The mirror
+    #[arg(value_parser = name)]
+    pub name: String,
+    /// Regular expressions for whole names, separated by commas
+    #[arg(long, value_name = "PATTERN")]
+    pub topics: String,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SelectedTopics {
+    /// Select only topics of this mirror
+    #[arg(value_parser = name)]
+    pub name: Option<String>,
+    /// Regular expressions for whole names, separated by commas
+    #[arg(long, value_name = "PATTERN")]
+    pub topics: String,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateMirrorArgs {
+    /// Each broker connects to the source with the file NAME.properties in its mirror_sources_dir
+    #[arg(value_parser = name)]
+    pub name: String,
+    /// The topics to copy, also future ones: regular expressions for whole names, separated by commas
+    #[arg(long, value_name = "PATTERN")]
+    pub topics: String,
+    /// Copy the committed offsets of these groups [default: none]
+    #[arg(long, value_name = "PATTERN")]
+    pub groups: Option<String>,
+    /// Copy the ACLs of topics, groups and transactional ids
+    #[arg(long)]
+    pub acls: bool,
+    /// Bytes per second of the whole cluster, such as 200MiB [default: no limit]
+    #[arg(long, value_name = "SIZE")]
+    pub rate: Option<ByteSize>,
+    /// Only check the source, and show what would be copied
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+pub(crate) struct AlterMirrorArgs {
+    #[arg(value_parser = name)]
+    pub name: String,
+    /// The topics to copy: regular expressions for whole names, separated by commas
+    #[arg(long, group = "change", value_name = "PATTERN")]
+    pub topics: Option<String>,
+    /// Copy the committed offsets of these groups, or of none with ''
+    #[arg(long, group = "change", value_name = "PATTERN")]
+    pub groups: Option<String>,
+    /// Whether to copy ACLs
+    #[arg(long, group = "change")]
+    pub acls: Option<bool>,
+    /// Bytes per second of the whole cluster, such as 200MiB; 0 for no limit
+    #[arg(long, group = "change", value_name = "SIZE")]
+    pub rate: Option<ByteSize>,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    pub selected: SelectedTopics,
+    /// Do not wait for the source: records that are not copied yet stay there. Also undoes `demote`
+    #[arg(long)]
+    pub force: bool,
+    /// How long the source must have got no records
+    #[arg(long, default_value = "10s", value_name = "DURATION")]
+    pub quiet: HumanDuration,
+    /// Do not wait until this group has no members at the source. May be repeated
+    #[arg(long = "ignore-group", value_name = "GROUP")]
+    pub ignored_groups: Vec<String>,
+    /// Cancel a promotion that is still waiting
+    #[arg(long, conflicts_with = "force")]
+    pub cancel: bool,
+    /// Exit with 1 after this time. The promotion continues [default: no limit]
+    #[arg(long, value_name = "DURATION")]
+    pub timeout: Option<HumanDuration>,
+}
