@@ -110,7 +110,7 @@ impl BenchmarkRun<'_> {
     async fn check_accounting(&self, start_bytes: f64) -> Result<Vec<String>> {
         self.wait(SETTLE, "checking cost accounting").await;
         let (system, class) = (self.system.as_ref(), self.workload.class);
-        let mut problems = accounting::compare(system, self.network, start_bytes, &[TOPIC], class)?;
+        let mut problems = accounting::compare(system, self.network, start_bytes, &[TOPIC], class).await?;
         if !self.workload.with_later_phases {
             return Ok(problems);
         }
@@ -124,7 +124,7 @@ impl BenchmarkRun<'_> {
         self.wait(SETTLE * 2, "a second topic, with clients in the wrong zone").await;
         drop(clients);
         self.wait(SETTLE, "checking cost accounting").await;
-        problems.extend(accounting::compare(system, self.network, start_bytes, &[TOPIC, SECOND_TOPIC], class)?);
+        problems.extend(accounting::compare(system, self.network, start_bytes, &[TOPIC, SECOND_TOPIC], class).await?);
         Ok(problems)
     }
 
