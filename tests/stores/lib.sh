@@ -73,6 +73,18 @@ create_server_certificate() {
         fail "creating certificates"
 }
 
+# Sets RELAY_PORT.
+relay() { # NAME ARGUMENT…
+    RELAY_PORT=$(free_port)
+    serve "$1" "$RELAY_PORT" python3 "$STORES/relay.py" "$RELAY_PORT" "${@:2}"
+}
+
+add_tls() {
+    create_server_certificate
+    relay store "$PORT" "$SERVER_PEM"
+    CLUSTER_STORE=${CLUSTER_STORE/$ENDPOINT/https://127.0.0.1:$RELAY_PORT}
+}
+
 # Replaces the `BucketSettings` of our server.
 configure() { curl -fsS -o /dev/null -X PUT "$ENDPOINT/_milepost/settings" -d "$1" || fail "settings $1"; } # JSON
 

@@ -7,18 +7,6 @@ set -u
 # shellcheck source=lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-# Sets RELAY_PORT.
-relay() { # NAME ARGUMENT…
-    RELAY_PORT=$(free_port)
-    serve "$1" "$RELAY_PORT" python3 "$STORES/relay.py" "$RELAY_PORT" "${@:2}"
-}
-
-add_tls() {
-    create_server_certificate
-    relay store "$PORT" "$SERVER_PEM"
-    CLUSTER_STORE=${CLUSTER_STORE/$ENDPOINT/https://127.0.0.1:$RELAY_PORT}
-}
-
 ca_bundle() {
     use_server s3
     add_tls

@@ -74,6 +74,66 @@ padded_variables() {
     AWS_ACCESS_KEY_ID='' AWS_PROFILE='' AWS_SHARED_CREDENTIALS_FILE=$TEST_DIR/keys accepted "$store"
 }
 
+# Writes FILE as editors save it, to FILE.saved-*.
+save_variants() { # FILE
+    { printf '\xef\xbb\xbf' && cat "$1"; } >"$1.saved-bom"
+    sed 's/$/\r/' "$1" >"$1.saved-crlf"
+    sed 's/.*/  & \n/' "$1" >"$1.saved-padded"
+    printf %s "$(cat "$1")" >"$1.saved-unterminated"
+    iconv -f UTF-8 -t UTF-16LE "$1.saved-bom" >"$1.saved-utf16le"
+    iconv -f UTF-8 -t UTF-16BE "$1.saved-bom" >"$1.saved-utf16be"
+}
+
+expect_ca_files_in() { # VARIABLE
+    local file edit damaged=$TEST_DIR/damaged.pem
+    use_server s3
+    add_tls
+    save_variants "$CA"
+    for file in "$CA".saved-*; do
+        export "$1=$file"
+        accepted "$CLUSTER_STORE"
+        expect_no_line "$1"
+    done
+    export "$1=$damaged"
+    # Invalid Base64, and valid Base64 of a truncated certificate.
+    for edit in '2s/^./!/' 3d; do
+        sed "$edit" "$CA" | cat - "$CA" >"$damaged"
+        accepted "$CLUSTER_STORE"
+        expect_line "warning.*$1 is used only in part.*damaged.pem"
+    done
+    openssl x509 -in "$CA" -outform DER -out "$damaged"
+    ! probe "$CLUSTER_STORE" || fail "the CA in DER is accepted"
+    expect_line "warning.*$1 is ignored.*openssl x509 -inform DER"
+}
+
+aws_ca_bundle() { expect_ca_files_in AWS_CA_BUNDLE; }
+
+ssl_cert_file() { expect_ca_files_in SSL_CERT_FILE; }
+
+# The token for a key file is signed locally. Our server rejects it, so the test checks the request.
+expect_token_of_key() {
+    local token
+    relay store "$PORT"
+    refused AuthenticationRequired "${CLUSTER_STORE/:$PORT/:$RELAY_PORT}"
+    token=$(sed -n 's/^authorization: Bearer \([^\r]*\).*/\1/p' "$TEST_DIR/logs/store.log" | head -1)
+    [ "$(printf %s "${token%.*}" | openssl dgst -sha256 -sign "$TEST_DIR/key.pem" | basenc --base64url -w0 | tr -d =)" = "${token##*.}" ] ||
+        fail "the token is not signed with the key"
+}
+
+key_file_gs() {
+    local file key=$TEST_DIR/key.json
+    use_server gcs
+    unset GOOGLE_BEARER_TOKEN
+    openssl genpkey -quiet -algorithm RSA -out "$TEST_DIR/key.pem"
+    printf '{\n"type": "service_account",\n"private_key_id": "%s",\n"private_key": "%s",\n"client_email": "a@b.test"\n}\n' \
+        "$SECRET" "$(sed -z 's/\n/\\n/g' "$TEST_DIR/key.pem")" >"$key"
+    save_variants "$key"
+    for file in "$key" "$key".saved-*; do GOOGLE_APPLICATION_CREDENTIALS=$file expect_token_of_key; done
+    for file in "$key".saved-{bom,crlf}; do GOOGLE_SERVICE_ACCOUNT_KEY=$(cat "$file") expect_token_of_key; done
+    sed -i '1i // comment' "$key"
+    GOOGLE_APPLICATION_CREDENTIALS=$key refused 'line 1 column 1' "$CLUSTER_STORE"
+}
+
 identity_gs() {
     use_server gcs
     use_workload_identity
@@ -119,5 +179,6 @@ several_problems() {
     [ "$(json "len(j['store_problems'])" <"$OUTPUT")" -eq 4 ] || fail "not four problems: $(cat "$OUTPUT")"
 }
 
-[ $# -gt 0 ] || set -- wrong_{s3,gs,az} credential_process padded_variables identity_{gs,az} encryption several_problems
+[ $# -gt 0 ] || set -- wrong_{s3,gs,az} credential_process padded_variables aws_ca_bundle ssl_cert_file key_file_gs \
+    identity_{gs,az} encryption several_problems
 run_cases eval "$@"
