@@ -42,7 +42,10 @@ impl AnyBroker {
     }
 
     pub async fn connect_to(bootstrap: &[HostPort], security: &ClientSecurityArgs) -> anyhow::Result<AnyBroker> {
-        let client = KafkaClient::new(bootstrap, security)?;
+        AnyBroker::with(KafkaClient::new(bootstrap, security)?).await
+    }
+
+    pub async fn with(client: KafkaClient) -> anyhow::Result<AnyBroker> {
         let (first, metadata) = client.metadata(&[]).await?;
         let listed = listed_brokers(&metadata);
         let mut addresses = vec![first];

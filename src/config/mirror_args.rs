@@ -1,8 +1,10 @@
 //! Arguments of `milepost mirror`.
 
+use std::path::PathBuf;
+
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::command_values::name;
+use super::command_values::{name, path};
 use super::{ByteSize, ChangeArgs, HumanDuration};
 
 #[derive(Debug, Subcommand)]
@@ -36,6 +38,10 @@ pub(crate) enum MirrorCommand {
     Demote(SelectedTopics),
     /// Delete read-only topics, so that the mirror copies them again
     Recopy(MirrorTopics),
+    /// Read copies and their sources, and compare them
+    Verify(TopicsAtSource),
+    /// Demote topics, and give the source their new records and the offsets of their groups
+    CopyBack(TopicsAtSource),
 }
 
 #[derive(Debug, Args)]
@@ -56,6 +62,15 @@ pub(crate) struct MirrorTopics {
     pub topics: String,
     #[command(flatten)]
     pub args: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TopicsAtSource {
+    #[command(flatten)]
+    pub selected: MirrorTopics,
+    /// File with the properties of a Kafka client for the source: bootstrap.servers, security.protocol, sasl.* and ssl.*
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub source_file: PathBuf,
 }
 
 #[derive(Debug, Args)]

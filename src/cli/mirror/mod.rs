@@ -1,8 +1,13 @@
-//! `milepost mirror`. The brokers do the copying, and get [`MirrorRequest`]s.
+//! `milepost mirror`. The brokers do the copying, and get [`MirrorRequest`]s. Only `verify` and `copy-back` connect to the
+//! source themselves.
 
+mod copy_back;
 mod describe;
+mod logs;
 mod promote;
 mod requests;
+mod scan;
+mod verify;
 
 use anyhow::anyhow;
 use serde_json::json;
@@ -34,6 +39,8 @@ pub(crate) async fn run(command: MirrorCommand) -> anyhow::Result<()> {
         MirrorCommand::Promote(args) => promote::promote(args).await,
         MirrorCommand::Demote(args) => promote::demote(args).await,
         MirrorCommand::Recopy(args) => recopy(args).await,
+        MirrorCommand::Verify(args) => verify::verify(args).await,
+        MirrorCommand::CopyBack(args) => copy_back::copy_back(args).await,
     };
     result.map_err(|e| anyhow!(plain(&with_causes(e.as_ref()))))
 }

@@ -18,6 +18,8 @@ use crate::mirror::{MirrorRequest, MirrorsReport, TopicReport, TopicState};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// After a retry, another broker reports, which may not have applied the request yet.
 const STALE_TIME_MAX: Duration = Duration::from_secs(3);
+/// Brokers limit the bytes of a request.
+const NAMES_PER_REQUEST_MAX: usize = 20;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Goal {
@@ -74,6 +76,24 @@ pub(super) async fn demote(SelectedTopics { name: mirror, topics, args }: Select
     print_topics(&names, args.json, "is read-only")
 }
 
+pub(super) async fn demote_named(broker: &AnyBroker, mirror: &str, names: &[String], json: bool) -> anyhow::Result<()> {
+    for names in names.chunks(NAMES_PER_REQUEST_MAX) {
+        let topics = names.iter().map(|name| regex::escape(name)).collect::<Vec<_>>().join(",");
+        change::<Vec<String>>(broker, &MirrorRequest::Demote { mirror: Some(mirror.to_owned()), topics }).await?;
+    }
+    wait(broker, names, Goal::ReadOnly, json).await.map(drop)
+}
+
+/// With `json`, stdout has only the result.
+pub(super) fn print_waiting<'a>(reasons: impl IntoIterator<Item = &'a String>, json: bool) -> anyhow::Result<()> {
+    let text = lines(reasons.into_iter().map(|reason| format!("waiting: {reason}")));
+    if json {
+        eprint!("{text}");
+        return Ok(());
+    }
+    print_report(&(), false, |()| text)
+}
+
 fn print_topics(names: &[String], json: bool, state: &str) -> anyhow::Result<()> {
     print_report(&json!({ "topics": names }), json, |_| lines(names.iter().map(|name| format!("{name} {state}"))))
 }
@@ -90,12 +110,7 @@ async fn wait(broker: &AnyBroker, names: &[String], goal: Goal, json: bool) -> a
                 return Ok(topics.filter(|topic| names.contains(&topic.name)).collect());
             }
             Outcome::Waiting(reasons) => {
-                let text = lines(reasons.difference(&printed).map(|reason| format!("waiting: {reason}")));
-                if json {
-                    eprint!("{text}");
-                } else {
-                    print_report(&(), false, |()| text)?;
-                }
+                print_waiting(reasons.difference(&printed), json)?;
                 (printed, failed_at) = (reasons, None);
             }
             Outcome::Failed(reason) if failed_at.get_or_insert_with(Instant::now).elapsed() > STALE_TIME_MAX => {

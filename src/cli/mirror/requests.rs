@@ -19,7 +19,11 @@ pub(super) async fn change<T: DeserializeOwned>(broker: &AnyBroker, request: &Mi
 }
 
 pub(super) async fn read_mirrors(broker: &AnyBroker, mirror: Option<&str>) -> anyhow::Result<MirrorsReport> {
-    let field = serde_json::to_vec(&MirrorRequest::Describe { mirror: mirror.map(str::to_owned) })?.into();
+    read(broker, &MirrorRequest::Describe { mirror: mirror.map(str::to_owned) }).await
+}
+
+pub(super) async fn read<T: DeserializeOwned>(broker: &AnyBroker, request: &MirrorRequest) -> anyhow::Result<T> {
+    let field = serde_json::to_vec(request)?.into();
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(MIRROR_TAG, field);
     let response = broker.retry(|| broker.send(&request)).await?;
     check_error(response.error_code, response.error_message.as_deref())?;

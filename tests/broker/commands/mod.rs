@@ -2,6 +2,7 @@
 
 mod connecting;
 mod direct_reads;
+mod mirror;
 mod records;
 mod secured;
 

@@ -1,0 +1,125 @@
+//! Reads the committed offsets of local groups, and commits them at the source.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context;
+use kafka_protocol::ResponseError::{
+    GroupAuthorizationFailed, IllegalGeneration, RebalanceInProgress, StaleMemberEpoch, TopicAuthorizationFailed,
+    UnknownMemberId,
+};
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
+use milepost_client::BrokerError;
+
+use super::was_promoted;
+use crate::cli::any_broker::{AnyBroker, Coordinator};
+use crate::cli::kafka_client::{check_error, listed_brokers, metadata_request, string};
+use crate::cli::mirror::logs::TopicPair;
+use crate::mirror::GroupState;
+use crate::types::Offset;
+
+/// By topic and partition.
+type GroupOffsets = BTreeMap<String, BTreeMap<i32, Committed>>;
+
+pub(super) struct Group {
+    pub id: String,
+    /// In this cluster.
+    pub has_members: bool,
+    pub offsets: GroupOffsets,
+}
+
+pub(super) struct Committed {
+    pub offset: Offset,
+    metadata: String,
+}
+
+/// The groups with offsets in these topics. Before a promotion, only those count that a client has committed here.
+pub(super) async fn read(local: &AnyBroker, pairs: &[TopicPair<'_>]) -> anyhow::Result<Vec<Group>> {
+    let pairs: BTreeMap<&str, _> = pairs.iter().map(|pair| (pair.report.name.as_str(), pair)).collect();
+    let is_selected = |topic: &str, group: &str| {
+        let is_local = |pair: &TopicPair| pair.report.groups.get(group) == Some(&GroupState::Local);
+        pairs.get(topic).is_some_and(|pair| was_promoted(pair) || is_local(pair))
+    };
+    let mut groups = Vec::new();
+    for (id, has_members) in local.retry(|| list(local)).await.context("cannot list the groups")? {
+        let reading = local.retry(|| read_offsets(local, &id, |topic| is_selected(topic, &id)));
+        let offsets = reading.await.with_context(|| format!("cannot read group {id:?}"))?;
+        groups.extend((!offsets.is_empty()).then_some(Group { id, has_members, offsets }));
+    }
+    Ok(groups)
+}
+
+/// Returns whether each group has members. Share groups have no committed offsets.
+async fn list(local: &AnyBroker) -> anyhow::Result<BTreeMap<String, bool>> {
+    let mut groups = BTreeMap::new();
+    for (_, address) in listed_brokers(&local.send(&metadata_request(&[])).await?) {
+        let response = local.client.send(&address, &ListGroupsRequest::default()).await?;
+        check_error(response.error_code, None)?;
+        let listed = response.groups.iter().filter(|group| group.group_type.as_str() != "share");
+        groups.extend(listed.map(|group| (group.group_id.to_string(), group.group_state.as_str() != "Empty")));
+    }
+    Ok(groups)
+}
+
+async fn read_offsets(local: &AnyBroker, id: &str, is_selected: impl Fn(&str) -> bool) -> anyhow::Result<GroupOffsets> {
+    let coordinator = local.coordinator(Coordinator::Group, id).await?;
+    let request = OffsetFetchRequest::default().with_group_id(string(id).into()).with_topics(None);
+    let response = local.client.send(&coordinator, &request.with_require_stable(true)).await?;
+    check_error(response.error_code, None)?;
+    let mut offsets = GroupOffsets::new();
+    for topic in response.topics.iter().filter(|topic| is_selected(topic.name.as_str())) {
+        for found in &topic.partitions {
+            check_error(found.error_code, None)?;
+            if found.committed_offset >= 0 {
+                let metadata = found.metadata.as_deref().unwrap_or_default().to_owned();
+                let committed = Committed { offset: Offset(found.committed_offset), metadata };
+                offsets.entry(topic.name.to_string()).or_default().insert(found.partition_index, committed);
+            }
+        }
+    }
+    Ok(offsets)
+}
+
+/// Commits to a partition that does not exist. Brokers check the permissions before they reject that.
+pub(super) async fn check_permissions(source: &AnyBroker, group: &Group) -> anyhow::Result<()> {
+    let missing = || [(i32::MAX, Committed { offset: Offset(0), metadata: String::new() })].into();
+    let offsets: GroupOffsets = group.offsets.keys().map(|topic| (topic.clone(), missing())).collect();
+    let is_denied = |e: &BrokerError| matches!(e.code, GroupAuthorizationFailed | TopicAuthorizationFailed);
+    match source.retry(|| send_commit(source, &group.id, &offsets)).await {
+        Err(e) if e.downcast_ref().is_some_and(is_denied) => {
+            Err(e.context(format!("the user of --source-file needs Read on group {:?} and on its topics", group.id)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns `false` if the group has members at the source.
+pub(super) async fn commit(source: &AnyBroker, group: &Group) -> anyhow::Result<bool> {
+    let has_members = |e: &BrokerError| {
+        matches!(e.code, UnknownMemberId | IllegalGeneration | RebalanceInProgress | StaleMemberEpoch)
+    };
+    match source.retry(|| send_commit(source, &group.id, &group.offsets)).await {
+        Err(e) if e.downcast_ref().is_some_and(has_members) => Ok(false),
+        result => result.map(|()| true).with_context(|| format!("cannot set group {:?} at the source", group.id)),
+    }
+}
+
+/// The offsets have no leader epoch, because the source has its own.
+async fn send_commit(source: &AnyBroker, id: &str, offsets: &GroupOffsets) -> anyhow::Result<()> {
+    let topics = offsets.iter().map(|(topic, offsets)| {
+        let partitions = offsets.iter().map(|(index, committed)| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(*index)
+                .with_committed_offset(committed.offset.0)
+                .with_committed_metadata(Some(string(&committed.metadata)))
+        });
+        OffsetCommitRequestTopic::default().with_name(string(topic).into()).with_partitions(partitions.collect())
+    });
+    let request = OffsetCommitRequest::default()
+        .with_group_id(string(id).into())
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(topics.collect());
+    let response = source.client.send(&source.coordinator(Coordinator::Group, id).await?, &request).await?;
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    results.try_for_each(|result| check_error(result.error_code, None))
+}
