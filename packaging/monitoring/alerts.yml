@@ -272,3 +272,73 @@ groups:
         annotations:
           summary: The certificate of listener {{ $labels.listener }} at {{ $labels.instance }} expires soon.
           runbook: docs/runbooks.md#milepostcertificateexpiressoon
+
+  # A paused mirror raises only the first two.
+  - name: milepost-mirrors
+    rules:
+      - alert: MilepostMirrorLateWrites
+        expr: max by (namespace, job, mirror) (milepost_mirror_late_records) > 0
+        labels: {severity: page}
+        annotations:
+          summary: The source of mirror {{ $labels.mirror }} has records after the end of promoted topics.
+          runbook: docs/runbooks.md#milepostmirrorlatewrites
+
+      - alert: MilepostMirrorTopicFailed
+        expr: max by (namespace, job, mirror) (milepost_mirror_topics{state="failed"}) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} has failed to copy {{ $value }} of its topics.
+          runbook: docs/runbooks.md#milepostmirrortopicfailed
+
+      - alert: MilepostMirrorSourceUnreachable
+        expr: |
+          max by (namespace, job, mirror) (milepost_mirror_poll_age_seconds) > 5 * 60 unless
+          on (namespace, job, mirror) milepost_mirror_paused == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} has not reached its source for {{ $value | humanizeDuration }}.
+          runbook: docs/runbooks.md#milepostmirrorsourceunreachable
+
+      # A backlog may be of any age while it shrinks, as in the first copy.
+      - alert: MilepostMirrorLags
+        expr: |
+          max by (namespace, job, mirror) (
+            milepost_mirror_lag_seconds > 5 * 60 unless delta(milepost_mirror_lag_records{backlog="yes"}[10m]) < 0
+          ) unless on (namespace, job, mirror) milepost_mirror_paused == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind, and does not catch up.
+          runbook: docs/runbooks.md#milepostmirrorlags
+
+      - alert: MilepostMirrorGroupOffsetsOld
+        expr: |
+          max by (namespace, job, mirror) (milepost_mirror_group_offsets_age_seconds) > 5 * 60 unless
+          on (namespace, job, mirror) milepost_mirror_paused == 1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The group offsets of mirror {{ $labels.mirror }} are {{ $value | humanizeDuration }} old.
+          runbook: docs/runbooks.md#milepostmirrorgroupoffsetsold
+
+      # An election at the source causes problems for a moment.
+      - alert: MilepostMirrorHasProblems
+        expr: |
+          max by (namespace, job, mirror) (milepost_mirror_problems) > 0
+          unless on (namespace, job, mirror) milepost_mirror_paused == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} has had problems for 15 minutes.
+          runbook: docs/runbooks.md#milepostmirrorhasproblems
+
+      # The gauge decreases when a topic is deleted or a broker restarts.
+      - alert: MilepostMirrorSkippedRecords
+        expr: |
+          sum by (namespace, job, mirror) (
+            milepost_mirror_skipped_records - min_over_time(milepost_mirror_skipped_records[1h])
+          ) > 0 unless on (namespace, job, mirror) milepost_mirror_paused == 1
+        labels: {severity: ticket}
+        annotations:
+          summary: The source of mirror {{ $labels.mirror }} deleted {{ $value }} records before they were copied.
+          runbook: docs/runbooks.md#milepostmirrorskippedrecords

@@ -507,3 +507,130 @@ tests:
               summary: Records that a acknowledged early may be lost.
               runbook: docs/runbooks.md#milepostearlyrecordslost
       - {eval_time: 70m, alertname: MilepostEarlyRecordsLost, exp_alerts: []}
+
+  - name: failed topics and late writes are reported also while the mirror is paused
+    interval: 1m
+    input_series:
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="old"}', values: 1x10}
+      - {series: 'milepost_mirror_topics{job="m",instance="a",mirror="old",state="failed"}', values: 0 0 2x3 0x5}
+      - {series: 'milepost_mirror_topics{job="m",instance="a",mirror="old",state="paused"}', values: 5x10}
+      - {series: 'milepost_mirror_late_records{job="m",instance="a",mirror="old"}', values: 0 0 7x3 stale}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MilepostMirrorTopicFailed, exp_alerts: []}
+      - {eval_time: 1m, alertname: MilepostMirrorLateWrites, exp_alerts: []}
+      - eval_time: 3m
+        alertname: MilepostMirrorTopicFailed
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, mirror: old}
+            exp_annotations:
+              summary: Mirror old has failed to copy 2 of its topics.
+              runbook: docs/runbooks.md#milepostmirrortopicfailed
+      - eval_time: 3m
+        alertname: MilepostMirrorLateWrites
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, mirror: old}
+            exp_annotations:
+              summary: The source of mirror old has records after the end of promoted topics.
+              runbook: docs/runbooks.md#milepostmirrorlatewrites
+      - {eval_time: 8m, alertname: MilepostMirrorTopicFailed, exp_alerts: []}
+      - {eval_time: 8m, alertname: MilepostMirrorLateWrites, exp_alerts: []}
+
+  - name: an unreachable source and old group offsets are reported unless the mirror is paused
+    interval: 1m
+    input_series:
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="old"}', values: 0x80}
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="paused"}', values: 1x80}
+      - {series: 'milepost_mirror_poll_age_seconds{job="m",instance="a",mirror="old"}', values: 0+60x20 2x5}
+      - {series: 'milepost_mirror_poll_age_seconds{job="m",instance="a",mirror="paused"}', values: 0+60x20 2x5}
+      - {series: 'milepost_mirror_group_offsets_age_seconds{job="m",instance="a",mirror="old"}', values: 0+60x20 2x5}
+      - {series: 'milepost_mirror_group_offsets_age_seconds{job="m",instance="a",mirror="paused"}', values: 0+60x20 2x5}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: MilepostMirrorSourceUnreachable, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MilepostMirrorSourceUnreachable
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, mirror: old}
+            exp_annotations:
+              summary: Mirror old has not reached its source for 6m 0s.
+              runbook: docs/runbooks.md#milepostmirrorsourceunreachable
+      - {eval_time: 15m, alertname: MilepostMirrorGroupOffsetsOld, exp_alerts: []}
+      - eval_time: 17m
+        alertname: MilepostMirrorGroupOffsetsOld
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, mirror: old}
+            exp_annotations:
+              summary: The group offsets of mirror old are 17m 0s old.
+              runbook: docs/runbooks.md#milepostmirrorgroupoffsetsold
+      - {eval_time: 22m, alertname: MilepostMirrorSourceUnreachable, exp_alerts: []}
+      - {eval_time: 22m, alertname: MilepostMirrorGroupOffsetsOld, exp_alerts: []}
+
+  - name: a backlog that shrinks is not reported, but one that stays or grows is, and so is the lag of other topics
+    interval: 1m
+    input_series:
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="paused"}', values: 1x80}
+      - {series: 'milepost_mirror_lag_seconds{job="m",instance="a",mirror="first",backlog="yes"}', values: 0+60x40}
+      - {series: 'milepost_mirror_lag_records{job="m",instance="a",mirror="first",backlog="yes"}', values: 9000-100x40}
+      - {series: 'milepost_mirror_lag_seconds{job="m",instance="a",mirror="stuck",backlog="yes"}', values: 0+60x40}
+      - {series: 'milepost_mirror_lag_records{job="m",instance="a",mirror="stuck",backlog="yes"}', values: 9000x40}
+      - {series: 'milepost_mirror_lag_seconds{job="m",instance="a",mirror="slow",backlog="yes"}', values: 0+60x40}
+      - {series: 'milepost_mirror_lag_records{job="m",instance="a",mirror="slow",backlog="yes"}', values: 9000+100x40}
+      - {series: 'milepost_mirror_lag_seconds{job="m",instance="a",mirror="paused",backlog="yes"}', values: 0+60x40}
+      - {series: 'milepost_mirror_lag_records{job="m",instance="a",mirror="paused",backlog="yes"}', values: 9000x40}
+      - {series: 'milepost_mirror_lag_seconds{job="m",instance="a",mirror="old",backlog="no"}', values: 0+60x40}
+      - {series: 'milepost_mirror_lag_records{job="m",instance="a",mirror="old",backlog="yes"}', values: 9000-100x40}
+      - {series: 'milepost_mirror_lag_seconds{job="m",instance="a",mirror="first",backlog="no"}', values: 3x40}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: MilepostMirrorLags, exp_alerts: []}
+      - eval_time: 30m
+        alertname: MilepostMirrorLags
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, mirror: stuck}
+            exp_annotations:
+              summary: Mirror stuck is 30m 0s behind, and does not catch up.
+              runbook: docs/runbooks.md#milepostmirrorlags
+          - exp_labels: {severity: ticket, job: m, mirror: slow}
+            exp_annotations:
+              summary: Mirror slow is 30m 0s behind, and does not catch up.
+              runbook: docs/runbooks.md#milepostmirrorlags
+          - exp_labels: {severity: ticket, job: m, mirror: old}
+            exp_annotations:
+              summary: Mirror old is 30m 0s behind, and does not catch up.
+              runbook: docs/runbooks.md#milepostmirrorlags
+
+  - name: lasting problems of a mirror are reported, even if they move to another broker
+    interval: 1m
+    input_series:
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="old"}', values: 0x80}
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="paused"}', values: 1x80}
+      - {series: 'milepost_mirror_problems{job="m",instance="a",mirror="old"}', values: 1 1 0 0 1x8 0x15}
+      - {series: 'milepost_mirror_problems{job="m",instance="b",mirror="old"}', values: 0x11 2x10 0x5}
+      - {series: 'milepost_mirror_problems{job="m",instance="a",mirror="paused"}', values: 1x30}
+    alert_rule_test:
+      - {eval_time: 17m, alertname: MilepostMirrorHasProblems, exp_alerts: []}
+      - eval_time: 20m
+        alertname: MilepostMirrorHasProblems
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, mirror: old}
+            exp_annotations:
+              summary: Mirror old has had problems for 15 minutes.
+              runbook: docs/runbooks.md#milepostmirrorhasproblems
+      - {eval_time: 25m, alertname: MilepostMirrorHasProblems, exp_alerts: []}
+
+  - name: skipped records are reported for an hour, the deletion of a topic is not
+    interval: 1m
+    input_series:
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="old"}', values: 0x80}
+      - {series: 'milepost_mirror_paused{job="m",instance="a",mirror="paused"}', values: 1x80}
+      - {series: 'milepost_mirror_skipped_records{job="m",instance="a",mirror="old"}', values: 0 0 0 7x75}
+      - {series: 'milepost_mirror_skipped_records{job="m",instance="b",mirror="old"}', values: 9 5x77}
+      - {series: 'milepost_mirror_skipped_records{job="m",instance="a",mirror="paused"}', values: 0 0 0 7x75}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MilepostMirrorSkippedRecords, exp_alerts: []}
+      - eval_time: 4m
+        alertname: MilepostMirrorSkippedRecords
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, mirror: old}
+            exp_annotations:
+              summary: The source of mirror old deleted 7 records before they were copied.
+              runbook: docs/runbooks.md#milepostmirrorskippedrecords
+      - {eval_time: 70m, alertname: MilepostMirrorSkippedRecords, exp_alerts: []}

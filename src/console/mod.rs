@@ -19,6 +19,7 @@ mod html;
 mod http_server;
 mod limited_listener;
 mod metrics;
+mod mirror_totals;
 mod pages;
 mod readiness;
 pub(crate) mod records;
@@ -34,6 +35,7 @@ use tracing::warn;
 
 use crate::archive::Archive;
 use crate::fetch::FetchService;
+use crate::mirror::Mirrors;
 
 pub use history::HistoryRecorder;
 pub use http_server::HttpServer;
@@ -49,15 +51,16 @@ pub(crate) const LISTENER: &str = "console";
 
 /// The routes of a running broker, for [`HttpServer::attach`].
 pub fn routes(sources: MetricSources, history: Arc<HistoryRecorder>) -> Router {
-    all_routes(sources, history, None, None)
+    all_routes(sources, history, None, None, None)
 }
 
-/// As [`routes`], with the metrics of the log archive and with records.
+/// As [`routes`], with the metrics of the log archive, with records and with mirrors.
 pub(crate) fn all_routes(
     sources: MetricSources,
     history: Arc<HistoryRecorder>,
     archive: Option<Arc<Archive>>,
     fetch: Option<Arc<FetchService>>,
+    mirrors: Option<Arc<Mirrors>>,
 ) -> Router {
     let gate = access::Gate::new(&sources);
     let config = &sources.config;
@@ -65,10 +68,10 @@ pub(crate) fn all_routes(
     if is_exposed && config.console && !config.console_login && !gate.is_secured() {
         warn!("without console_login or console = false, everybody who reaches metrics_listen can read all records");
     }
-    let pages =
-        sources.config.console.then(|| pages::router(collector::Collector::start(&sources, history, fetch), &gate));
+    let collector = config.console.then(|| collector::Collector::start(&sources, history, fetch, mirrors.clone()));
+    let pages = collector.map(|collector| pages::router(collector, &gate));
     let metrics_login = sources.config.metrics_login;
-    let mut metrics = cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources, archive));
+    let mut metrics = cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources, archive, mirrors));
     if metrics_login {
         metrics = metrics
             .route_layer(from_fn_with_state(gate.clone(), access::guard_metrics))

@@ -78,6 +78,13 @@ paths:
       responses:
         "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Recovery" } } } }
         default: *failure
+  /mirrors:
+    get:
+      summary: Mirrors and their topics, beginning with those that need attention. The search is for names of both
+      parameters: [*page, *search]
+      responses:
+        "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Mirrors" } } } }
+        default: *failure
   /records:
     get:
       summary: Up to 50 committed records, partition by partition. Keys and values are cut after 256 bytes
@@ -177,7 +184,7 @@ components:
       type: object
       properties:
         answer: *answer
-        problems:
+        problems: &problems
           type: array
           description: The most severe one first
           items:
@@ -497,6 +504,56 @@ components:
         lag_seconds: { type: [number, "null"], description: How long a round with all shards is overdue }
         absent_shards: { type: array, items: *integer, description: Shards that the last successful round did not reach }
         omits_secrets: { type: boolean, description: "There are users or hidden broker configs, but no archive_key_file" }
+    MirrorProgress:
+      type: object
+      description: Of the topics that are being copied. A value is null while it is not known
+      properties:
+        records: { type: [integer, "null"], description: Offsets between the log starts and the ends at the source }
+        lag_records: *optional_integer
+        lag_seconds: { type: [integer, "null"], description: Since the latest time whose records are all copied }
+        seconds_left: { type: [integer, "null"], description: Null unless a backlog shrinks }
+    Mirrors:
+      type: object
+      properties:
+        answer: *answer
+        problems: *problems
+        mirrors:
+          type: array
+          items:
+            type: object
+            properties:
+              mirror: *string
+              state: { enum: [running, paused, unreachable, unknown, deleted], description: Unknown if no controller responds }
+              source_cluster_id: *optional_string
+              bytes_per_second_max: *optional_integer
+              topics: { type: object, additionalProperties: *integer, description: The number in each state }
+              progress: &progress { $ref: "#/components/schemas/MirrorProgress" }
+              poll_age_seconds: *optional_integer
+              group_offsets_age_seconds: *optional_integer
+              problems: { type: array, items: *string, description: Those that concern no single copy }
+              notes: { type: array, items: *string, description: What the mirror leaves out on purpose }
+        topics:
+          type: array
+          items:
+            type: object
+            properties:
+              topic: *string
+              mirror: { type: string, description: Empty for a demoted topic that no mirror has written }
+              state: { enum: [copying, mirroring, paused, failed, promoting, switching, promoted, read_only] }
+              progress: *progress
+              groups: { type: object, properties: { equal: *integer, behind: *integer, local: *integer } }
+              groups_behind: &first_strings { type: array, maxItems: 20, items: *string }
+              problems: *first_strings
+              waiting_for: *first_strings
+              skipped_records: *integer
+              promoted_at_ms: *optional_integer
+              late_records: *integer
+              late_writes:
+                type: array
+                maxItems: 20
+                description: Offsets at the source after the end of the promoted copy. end_offset is exclusive
+                items: { type: object, properties: { partition: *integer, first_offset: *integer, end_offset: *integer } }
+        paging: *paging
     RecordField:
       type: [object, "null"]
       properties:

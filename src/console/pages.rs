@@ -20,8 +20,8 @@ use crate::console::access::{self, Gate, Viewer};
 use crate::console::collector::Collector;
 use crate::console::html::layout::{ICON, Page, SCRIPT, STYLE};
 use crate::console::screens::{
-    Answer, Failure, Params, Screen, acls, brokers, configs, group, groups, latency, overview, record, records,
-    recovery, topic, topics, users, zones,
+    Answer, Failure, Params, Screen, acls, brokers, configs, group, groups, latency, mirrors, overview, record,
+    records, recovery, topic, topics, users, zones,
 };
 
 /// Half of the connections of the port remain for probes and metrics.
@@ -56,6 +56,7 @@ pub(super) fn router(collector: Arc<Collector>, gate: &Arc<Gate>) -> Router {
         .merge(screen::<group::GroupDetail>("/group"))
         .merge(screen::<brokers::Brokers>("/brokers"))
         .merge(screen::<recovery::Recovery>("/recovery"))
+        .merge(screen::<mirrors::MirrorList>("/mirrors"))
         .merge(screen::<records::Records>("/records"))
         .merge(screen::<record::RecordDetail>("/record"))
         .merge(screen::<configs::Configs>("/configs"))

@@ -10,11 +10,12 @@
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/health.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/mirror_faults.sh"
 
 # The last three need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
     reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
-    lost_bucket missing_objects taken_keys)
+    failing_mirror lost_bucket missing_objects taken_keys)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -272,6 +273,7 @@ start_regional_cluster() {
         CLUSTER_ARGS[n]="--ssl-keystore-location $TEST_DIR/keystore.pem --gc-interval 6s --direct-reads signed"
         # One PUT request per second costs $13 a month.
         CLUSTER_ARGS[n]+=" --puts-per-second 6 --puts-burst 20 --cost-plan-dollars-per-month 170"
+        CLUSTER_ARGS[n]+=" --mirror-sources-dir $TEST_DIR"
     done
     start_monitored_cluster "$TEST_DIR/regional"
 }

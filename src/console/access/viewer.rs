@@ -9,6 +9,7 @@ use crate::api::{AuditLog, RequestAudit};
 use crate::console::collector::urgency;
 use crate::console::html::units::quoted;
 use crate::console::screens::Failure;
+use crate::mirror::MirrorsReport;
 use crate::protocol::ApiKey;
 use crate::security::Operation::Describe;
 use crate::security::{Operation, Permissions, Resource};
@@ -76,6 +77,14 @@ impl Viewer {
             report.to_mut().retain_visible(&self.permissions);
         }
         VisibleGroup { report, is_whole }
+    }
+
+    pub(crate) fn mirrors<'a>(&self, report: &'a MirrorsReport) -> Cow<'a, MirrorsReport> {
+        let mut report = Cow::Borrowed(report);
+        if !self.permissions.is_unrestricted() {
+            report.to_mut().retain_visible(&self.permissions);
+        }
+        report
     }
 
     /// Ordered by the urgency of their visible lag.

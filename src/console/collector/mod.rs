@@ -26,6 +26,7 @@ use crate::console::screens::recovery::Recovery;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::FetchService;
 use crate::metadata::{Cluster, Topic};
+use crate::mirror::{Mirrors, MirrorsReport};
 use crate::rpc;
 use crate::runtime::now_ms;
 use crate::security::Authorizer;
@@ -48,9 +49,11 @@ pub struct Collector {
     /// Pages with work for each topic take turns, so that they use at most one core.
     pub large_tasks: Arc<Semaphore>,
     lag_history: Arc<Mutex<LagHistory>>,
+    mirrors: Option<Arc<Mirrors>>,
     state: ReportCache<(), ClusterState>,
     histories: ReportCache<HistoryRequest, Histories>,
     recovery: ReportCache<(), Recovery>,
+    mirror_report: ReportCache<(), MirrorsReport>,
     settings: ReportCache<(), SettingsReport>,
     topic_list: ReportCache<(), TopicList>,
     topics: ReportCache<TopicId, TopicReport>,
@@ -72,6 +75,7 @@ impl Collector {
         sources: &MetricSources,
         recorder: Arc<HistoryRecorder>,
         fetch: Option<Arc<FetchService>>,
+        mirrors: Option<Arc<Mirrors>>,
     ) -> Arc<Collector> {
         let seconds = Duration::from_secs;
         let collector = Arc::new(Collector {
@@ -83,9 +87,11 @@ impl Collector {
             static_configs: StaticBrokerConfigs::from(&sources.config),
             large_tasks: Arc::new(Semaphore::new(1)),
             lag_history: Arc::default(),
+            mirrors,
             state: ReportCache::new(seconds(1)),
             histories: ReportCache::new(seconds(5)),
             recovery: ReportCache::new(seconds(5)),
+            mirror_report: ReportCache::new(seconds(5)),
             settings: ReportCache::new(seconds(20)),
             topic_list: ReportCache::new(seconds(10)),
             topics: ReportCache::new(seconds(5)),
@@ -105,6 +111,7 @@ impl Collector {
         self.state.expire();
         self.histories.expire();
         self.recovery.expire();
+        self.mirror_report.expire();
         self.settings.expire();
         self.topic_list.expire();
         self.topics.expire();
@@ -112,7 +119,7 @@ impl Collector {
         self.groups.expire();
     }
 
-    /// All other reports are only requested from the brokers that have responded for this one.
+    /// Except for that of mirrors, other reports are only requested from the brokers that have responded for this one.
     pub async fn state(&self) -> Result<Arc<ClusterState>, Failure> {
         let cluster = self.cluster.clone();
         let collect = async move {
@@ -153,6 +160,11 @@ impl Collector {
     pub async fn recovery(&self, state: &Arc<ClusterState>) -> Option<Arc<Recovery>> {
         let state = state.clone();
         self.recovery.get((), async move { Recovery::read(&state.snapshot).await }).await
+    }
+
+    pub(super) async fn mirrors(&self) -> Option<Arc<MirrorsReport>> {
+        let Some(mirrors) = self.mirrors.clone() else { return Some(Arc::default()) };
+        self.mirror_report.get((), async move { mirrors.report().await }).await
     }
 
     pub async fn settings(&self, state: &Arc<ClusterState>) -> Option<Arc<SettingsReport>> {

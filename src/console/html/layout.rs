@@ -19,7 +19,7 @@ static ASSETS_VERSION: LazyLock<u32> =
     LazyLock::new(|| crc_fast::crc32_iscsi([STYLE, SCRIPT, ICON].concat().as_bytes()));
 
 /// Links are relative, so that a proxy can serve the console under any path.
-const SECTIONS: [(&str, &str); 10] = [
+const SECTIONS: [(&str, &str); 11] = [
     ("Overview", "./"),
     ("Zones", "zones"),
     ("Topics", "topics"),
@@ -27,6 +27,7 @@ const SECTIONS: [(&str, &str); 10] = [
     ("Groups", "groups"),
     ("Brokers", "brokers"),
     ("Recovery", "recovery"),
+    ("Mirrors", "mirrors"),
     ("Configs", "configs"),
     ("Users", "users"),
     ("ACLs", "acls"),

@@ -105,12 +105,21 @@ pub fn quoted(name: &str) -> String {
     format!("“{}”", shortened(name))
 }
 
-/// Ids of groups and clients may have 32,767 bytes. Control characters could hide or reverse the text around them.
+/// Ids of groups and clients may have 32,767 bytes.
 pub fn shortened(name: &str) -> String {
-    const CHARS_MAX: usize = 80;
+    printable(name, 80)
+}
+
+/// A message that may contain text of another cluster.
+pub fn sentence(text: &str) -> String {
+    printable(text, 500)
+}
+
+/// Control characters could hide or reverse the text around them.
+fn printable(name: &str, chars_max: usize) -> String {
     let is_hidden = |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let mut text: String = name.chars().take(CHARS_MAX).map(|c| if is_hidden(c) { '\u{fffd}' } else { c }).collect();
-    if name.chars().nth(CHARS_MAX).is_some() {
+    let mut text: String = name.chars().take(chars_max).map(|c| if is_hidden(c) { '\u{fffd}' } else { c }).collect();
+    if name.chars().nth(chars_max).is_some() {
         text.push('…');
     }
     if text.trim().is_empty() { "(empty)".to_owned() } else { text }

@@ -4,6 +4,7 @@ mod aliases;
 mod archive;
 mod direct_reads;
 mod journal;
+mod mirrors;
 mod process;
 mod requests;
 mod resources;
@@ -44,6 +45,7 @@ use crate::coordinator::group::GroupCoordinators;
 use crate::cost::CostLedger;
 use crate::lifecycle::LifecycleMetrics;
 use crate::metadata::Cluster;
+use crate::mirror::Mirrors;
 use crate::produce::ProduceService;
 use crate::replica::LocalShards;
 use crate::rpc;
@@ -75,9 +77,9 @@ pub struct MetricSources {
 }
 
 /// The route `/metrics`.
-pub(super) fn router(sources: MetricSources, archive: Option<Arc<Archive>>) -> Router {
+pub(super) fn router(sources: MetricSources, archive: Option<Arc<Archive>>, mirrors: Option<Arc<Mirrors>>) -> Router {
     let groups = sources.groups.clone();
-    let registry = Arc::new(registry(sources, archive));
+    let registry = Arc::new(registry(sources, archive, mirrors));
     // Callers are not authenticated, so they share the counting of groups, and take turns for one blocking thread.
     let counted = SharedResult::default();
     let turn = Arc::new(Semaphore::new(1));
@@ -95,7 +97,7 @@ pub(super) fn router(sources: MetricSources, archive: Option<Arc<Archive>>) -> R
     Router::new().route("/metrics", get(metrics))
 }
 
-fn registry(sources: MetricSources, archive: Option<Arc<Archive>>) -> Registry {
+fn registry(sources: MetricSources, archive: Option<Arc<Archive>>, mirrors: Option<Arc<Mirrors>>) -> Registry {
     let mut all = process_registry(sources.readiness.clone());
     let registry = all.sub_registry_with_prefix("milepost");
     sources.groups.metrics().register(registry);
@@ -105,6 +107,9 @@ fn registry(sources: MetricSources, archive: Option<Arc<Archive>>) -> Registry {
     registry.register_collector(Box::new(stored_records::StoredRecordMetrics::new(&sources)));
     if let Some(archive) = archive {
         registry.register_collector(Box::new(archive::ArchiveMetrics { archive, cluster: sources.cluster.clone() }));
+    }
+    if let Some(mirrors) = mirrors {
+        registry.register_collector(Box::new(mirrors::MirrorMetrics(mirrors)));
     }
     registry.register_collector(Box::new(sources));
     all

@@ -29,7 +29,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Leaves out the notices about clients, which need the lag of all groups.
+    /// Leaves out the notices about clients, which need the lag of all groups, and the problems of mirrors.
     pub async fn collect(snapshot: &ClusterSnapshot) -> Health {
         let report = cluster_report(snapshot);
         let shards = ShardHealth::of_all(&report);

@@ -10,6 +10,7 @@ pub(super) mod health;
 mod journal;
 pub(super) mod latency;
 mod limited_producers;
+pub(super) mod mirrors;
 mod open_transactions;
 pub(super) mod overview;
 mod problems;

@@ -51,10 +51,11 @@ impl Screen for Overview {
 
     async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<Overview, Failure> {
         let state = collector.state().await?;
-        let (histories, groups, recovery) = tokio::join!(
+        let (histories, groups, recovery, mirrors) = tokio::join!(
             collector.histories(&state, params.history()),
             collector.group_list(&state),
-            collector.recovery(&state)
+            collector.recovery(&state),
+            collector.mirrors()
         );
         let _turn = collector.large_tasks.acquire().await;
         let report = &state.report;
@@ -69,6 +70,9 @@ impl Screen for Overview {
             problems.check_recovery(recovery);
         }
         problems.check_journals(&histories);
+        if let Some(mirrors) = &mirrors {
+            problems.check_mirrors(&viewer.mirrors(mirrors), Some("mirrors"));
+        }
         problems.check_producers(&histories, viewer);
         problems.check_cost(&histories);
         problems.check_clients(&histories, &groups.as_deref().map(|list| viewer.groups(list)).unwrap_or_default());
@@ -122,10 +126,7 @@ impl Screen for Overview {
         };
         let (latest, older) = self.events.split_at(self.events.len().min(EVENTS_SHOWN));
         html! {
-            div.card hidden[self.problems.is_empty()] {
-                div.heading { h2 { "What to do" } }
-                ul.problems { @for problem in &self.problems { (problem_item(problem)) } }
-            }
+            (problem_list(&self.problems))
             (window_picker(params, &self.coverage.remark()))
             dl.stats {
                 (stat("Brokers up", &format!("{} of {}", self.brokers_up, self.brokers), &format!("in {}",
@@ -173,6 +174,15 @@ fn answer_for_brokers(problems: &[Problem], shards: &[ShardHealth]) -> Answer {
         1 => Answer::new(Severity::Ok, "Healthy. Every shard tolerates the failure of one broker.", ""),
         spare => {
             Answer::new(Severity::Ok, format!("Healthy. Every shard tolerates the failure of {spare} brokers."), "")
+        }
+    }
+}
+
+pub(super) fn problem_list(problems: &[Problem]) -> Markup {
+    html! {
+        div.card hidden[problems.is_empty()] {
+            div.heading { h2 { "What to do" } }
+            ul.problems { @for problem in problems { (problem_item(problem)) } }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The console over HTTP and HTTPS. tests/console has the tests in a browser.
 
 mod login;
+mod mirrors;
 mod permissions;
 mod records;
 

@@ -13,7 +13,7 @@ async fn routes(client: &Http) -> Vec<String> {
     let pages =
         names.iter().filter(|name| !name.contains('.')).map(|name| format!("/{}", name.replace("overview", "")));
     let routes: Vec<_> = names.iter().map(|name| format!("/api/v1/{name}")).chain(pages).collect();
-    assert_eq!(routes.len(), 30);
+    assert_eq!(routes.len(), 32);
     routes
 }
 
