@@ -189,7 +189,7 @@ impl BrokerServer {
         let repairer = start_compaction(&context, &shard_services, rpc, &cache, uploads, &mut background);
         let (services, mirrors) = api_services(&context, &shard_services, write_path.produce.clone(), &cache, repairer);
         rpc.set_mirrors(&mirrors);
-        background.push(tokio::spawn(mirrors.run(write_path.for_mirrors)));
+        background.push(tokio::spawn(mirrors.clone().run(write_path.for_mirrors)));
         let (admin, fetch) = (services.admin.clone(), services.fetch.clone());
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
@@ -213,7 +213,7 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(sources, fetch, recovery, rpc, http.as_ref()));
+        background.push(start_console(sources, fetch, mirrors, recovery, rpc, http.as_ref()));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
@@ -417,6 +417,7 @@ fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, serv
 fn start_console(
     sources: MetricSources,
     fetch: Arc<FetchService>,
+    mirrors: Arc<Mirrors>,
     recovery: &Recovery,
     rpc: &RpcService,
     http: Option<&HttpServer>,
@@ -424,7 +425,8 @@ fn start_console(
     let history = Arc::new(console::HistoryRecorder::new(&sources));
     rpc.set_history(history.clone());
     if let Some(http) = http {
-        http.attach(console::all_routes(sources, history.clone(), Some(recovery.archive.clone()), Some(fetch)));
+        let archive = Some(recovery.archive.clone());
+        http.attach(console::all_routes(sources, history.clone(), archive, Some(fetch), Some(mirrors)));
     }
     tokio::spawn(history.run())
 }
@@ -458,7 +460,13 @@ fn api_services(
     admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone())));
     admin.deleted_topic_retention = config.deleted_topic_retention;
     let leaders = (shard_services.sequencers.clone(), shard_services.groups.clone());
-    let mirrors = Arc::new(Mirrors::new(config, cluster.clone(), (shards.clone(), replicas), admin.clone(), leaders));
+    let mirrors = Arc::new(Mirrors::new(
+        config,
+        cluster.clone(),
+        (shards.clone(), replicas, cache.clone()),
+        admin.clone(),
+        leaders,
+    ));
     admin.mirrors = Some(mirrors.clone());
     let admin = Arc::new(admin);
     let groups = GroupService::new(

@@ -8,6 +8,7 @@ mod console;
 mod extents;
 mod internal_bytes;
 mod journal;
+mod mirror;
 mod reader;
 
 use milepost_test_support::fuzz::CountingAllocator;

@@ -41,7 +41,8 @@ struct LevelField {
 }
 
 const BEFORE_LEVELS: &str = "this data directory was written by a build without format levels, such as commit 586fbfd, \
-    and this release cannot open it. It is intact: keep it and its bucket, and see \"Data of 586fbfd\" in docs/upgrades.md";
+    and this release cannot open it. It is intact: keep it and its bucket, run it with that build, and copy its topics to \
+    a new cluster with `milepost mirror create`. \"Data of 586fbfd\" in docs/upgrades.md has the steps";
 
 /// Builds without format levels wrote all other fields.
 fn is_before_levels(json: &[u8]) -> bool {

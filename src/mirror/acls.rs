@@ -9,7 +9,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use super::poll::Poller;
 use super::source::{Source, SourceMetadata, check};
 use crate::api::acl_binding;
-use crate::metadata::{Mirror, MirrorChange};
+use crate::metadata::{Mirror, MirrorChange, MirrorState};
 use crate::security::{AclBinding, Operation, PermissionType, ResourceType};
 
 /// Kafka's code in filters.
@@ -18,7 +18,7 @@ const ANY: i8 = 1;
 const CHANGES_MAX: usize = 10_000;
 
 impl Source {
-    /// Also returns the problems with those that are left out.
+    /// Also returns why others are left out.
     pub async fn describe_acls(
         &self,
         metadata: &SourceMetadata,
@@ -71,7 +71,7 @@ fn blocks_source(acl: &AclBinding) -> bool {
 impl Poller<'_> {
     pub async fn copy_acls(&mut self, mirror: &Mirror, metadata: &SourceMetadata) -> anyhow::Result<()> {
         let (source, problems) = self.source.describe_acls(metadata).await?;
-        self.findings.problems.extend(problems);
+        self.findings.notes.extend(problems);
         let view = self.mirrors.cluster.view();
         let local: BTreeSet<&AclBinding> = view.acls().iter().collect();
         let mut created: Vec<AclBinding> = source.iter().filter(|acl| !local.contains(acl)).cloned().collect();
@@ -79,6 +79,17 @@ impl Poller<'_> {
         created.sort_by_key(|acl| acl.permission != PermissionType::Deny);
         let mut deleted: Vec<AclBinding> = mirror.acls.difference(&source).cloned().collect();
         deleted.sort_by_key(|acl| acl.permission == PermissionType::Deny);
+        // Operators take rights away at the source to keep clients from it. These clients need them here.
+        let is_promoting = self.copies(|copy| matches!(copy.state, MirrorState::Promoting(_)));
+        if !mirror.promoted_topics.is_empty() || !is_promoting.is_empty() {
+            let denials = created.extract_if(.., |acl| acl.permission == PermissionType::Deny).count();
+            let count = denials + std::mem::take(&mut deleted).len();
+            let note =
+                format!("topics are promoted, so {count} ACLs that the source has deleted or denies are not copied");
+            self.findings.notes.extend((count > 0).then_some(note));
+            // An allowance may depend on a denial.
+            created.retain(|_| denials == 0);
+        }
         created.truncate(CHANGES_MAX);
         deleted.truncate(CHANGES_MAX);
         if created.is_empty() && deleted.is_empty() {

@@ -21,7 +21,7 @@ use crate::commit::SlotResolver;
 use crate::config::HostPort;
 use crate::dynamic_config::TopicClass;
 use crate::metadata::{MirrorTopic, RootState, Topic, slice_of};
-use crate::types::{LeaderEpoch, Partition, ShardId, StorageClass, Timestamp, TopicId};
+use crate::types::{BrokerId, LeaderEpoch, Partition, ShardId, StorageClass, Timestamp, TopicId};
 
 const TICK: Duration = Duration::from_millis(500);
 const METADATA_AGE_MAX: Duration = Duration::from_secs(10);
@@ -113,6 +113,7 @@ impl Mirrors {
     fn assign(&self, view: &RootState, mirror: &str, metadata: &SourceMetadata) -> BTreeMap<i32, Assignment> {
         let serving = metadata.brokers.iter().map(|(id, broker)| (*id, view.serving_brokers(broker.rack.as_deref())));
         let serving: BTreeMap<i32, _> = serving.collect();
+        let alive: Vec<BrokerId> = view.brokers().filter(|broker| broker.alive).map(|broker| broker.id).collect();
         let mut assignments = BTreeMap::new();
         let (mut own, mut all) = (0, 0);
         for (local, copy) in copied_topics(view, mirror) {
@@ -128,9 +129,12 @@ impl Mirrors {
             for ((index, &shard), &(leader, leader_epoch)) in (0..).zip(local.live_placement()).zip(&source.partitions)
             {
                 let partition = Partition { topic: local.id, index };
-                let broker = serving.get(&leader).zip(view.shard(shard));
+                let Some((serving, of_shard)) = serving.get(&leader).zip(view.shard(shard)) else { continue };
+                // A broker that is down keeps its slices for clients without a zone.
+                let slice = slice_of(&partition);
+                let broker = serving(of_shard, slice).or_else(|| alive.get(slice.checked_rem(alive.len())?).copied());
                 all += 1;
-                if broker.and_then(|(of, shard)| of(shard, slice_of(&partition))) != Some(self.cluster.broker_id()) {
+                if broker != Some(self.cluster.broker_id()) {
                     continue;
                 }
                 own += 1;

@@ -3,30 +3,41 @@
 
 use std::collections::HashMap;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::{FetchRequest, OffsetForLeaderEpochRequest};
 
+use super::Mirrors;
 use super::source::{Source, SourcePartition, check, topic_name};
 use crate::batch::BatchHeader;
 use crate::config::HostPort;
+use crate::fetch::{
+    PartitionLocation, PartitionLookup, load_batches, locate_blocks, look_up_partitions, split_batches,
+};
+use crate::replica::{QueryKind, QueryResponse};
 use crate::types::{LeaderEpoch, Offset, TopicId};
+
+/// A restore raises leader epochs by twice as much.
+const RESTORE_EPOCHS: i32 = 1 << 15;
 
 /// The end of a copy, and the leader epoch of its last batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CopyEnd<'a> {
     pub partition: SourcePartition<'a>,
     pub source_id: TopicId,
+    pub local: PartitionLocation,
+    pub is_compacted: bool,
     pub offset: Offset,
     pub epoch: LeaderEpoch,
 }
 
-impl Source {
+impl Mirrors {
     /// For each partition, how it has diverged, if it has.
-    pub async fn find_divergence(
+    pub(super) async fn find_divergence(
         &self,
+        source: &Source,
         leader: &HostPort,
         ends: &[CopyEnd<'_>],
     ) -> anyhow::Result<Vec<anyhow::Result<Option<String>>>> {
@@ -42,7 +53,7 @@ impl Source {
             topic.with_partitions(partitions.collect())
         });
         let request = OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
-        let response = self.send(leader, &request).await?;
+        let response = source.send(leader, &request).await?;
         let found = response
             .topics
             .iter()
@@ -59,8 +70,15 @@ impl Source {
                     found.end_offset >= 0,
                     "the source's leader does not know the copy's last leader epoch, {epoch}"
                 );
-                let has_diverged = found.end_offset < offset.0
-                    || found.leader_epoch != epoch.0 && self.has_other_batch(leader, end).await?;
+                // A restored Milepost cluster has a gap in the old epoch where its tail was.
+                let is_doubtful = found.leader_epoch != epoch.0 || partition.leader_epoch.0 - epoch.0 >= RESTORE_EPOCHS;
+                if found.end_offset >= offset.0 && is_doubtful && self.has_other_batch(source, leader, end).await? {
+                    return Ok(Some(format!(
+                        "the source's log has diverged: it lacks the copy's batch at offset {}",
+                        offset - 1
+                    )));
+                }
+                let has_diverged = found.end_offset < offset.0;
                 Ok(has_diverged.then(|| {
                     format!(
                         "the source's log has diverged: the copy ends at offset {offset} in leader epoch {epoch}, but \
@@ -74,8 +92,8 @@ impl Source {
         Ok(results)
     }
 
-    /// The source lists no such epoch. Kafka has then lost it, but Milepost also merges old ones.
-    async fn has_other_batch(&self, leader: &HostPort, end: &CopyEnd<'_>) -> anyhow::Result<bool> {
+    /// Compares the last batch. An epoch that the source does not list proves nothing, because Milepost merges old ones.
+    async fn has_other_batch(&self, source: &Source, leader: &HostPort, end: &CopyEnd<'_>) -> anyhow::Result<bool> {
         let partition = FetchPartition::default()
             .with_partition(end.partition.index)
             .with_current_leader_epoch(end.partition.leader_epoch.0)
@@ -83,7 +101,7 @@ impl Source {
             .with_partition_max_bytes(1);
         let topic = FetchTopic::default().with_topic_id(end.source_id.into()).with_partitions(vec![partition]);
         let request = FetchRequest::default().with_max_wait_ms(5000).with_min_bytes(1).with_topics(vec![topic]);
-        let response = self.send(leader, &request).await?;
+        let response = source.send(leader, &request).await?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let data = data.context("the source returns no records")?;
         if data.error_code == ResponseError::OffsetOutOfRange.code() {
@@ -91,7 +109,29 @@ impl Source {
         }
         check(data.error_code, "Read")?;
         let header = BatchHeader::peek(data.records.as_deref().unwrap_or_default())?;
+        let is_there = header.base_offset < end.offset;
         // After a gap, a later epoch proves nothing.
-        Ok(header.leader_epoch < end.epoch || header.base_offset < end.offset && header.leader_epoch != end.epoch)
+        if header.leader_epoch < end.epoch || is_there && header.leader_epoch != end.epoch {
+            return Ok(true);
+        }
+        Ok(!(end.is_compacted || is_there && header.count > 0)
+            && self.has_records_at(end.local, end.offset - 1).await?)
+    }
+
+    /// Whether the local batch with this offset has records.
+    async fn has_records_at(&self, location: PartitionLocation, offset: Offset) -> anyhow::Result<bool> {
+        let kind = Some(QueryKind::Fetch { offset, bytes_max: 1 });
+        let lookup =
+            PartitionLookup { location: Ok(location), client_epoch: LeaderEpoch(-1), read_committed: false, kind };
+        let Some(Ok(QueryResponse::Fetched(fetched))) = look_up_partitions(&self.replicas, &[lookup]).await.pop()
+        else {
+            bail!("the end of the copy cannot be read yet");
+        };
+        let unreadable = |e| anyhow!("the end of the copy cannot be read: {e:?}");
+        let index = locate_blocks(&self.cache, &fetched.pointers, offset, 1).await.map_err(unreadable)?;
+        let block = index.blocks.first().context("the end of the copy is not committed yet")?;
+        let bytes = load_batches(&self.cache, block).await.map_err(unreadable)?;
+        let mut batches = split_batches(block, bytes).flatten();
+        Ok(batches.any(|batch| (batch.base_offset..=batch.last_offset()).contains(&offset) && batch.header.count > 0))
     }
 }

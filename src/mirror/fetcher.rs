@@ -21,6 +21,7 @@ use super::records::{self, CheckedRecords, Continuation, Refusal};
 use super::source::{SourcePartition, check, text};
 use super::uploader::{Feedback, Fetched, Part};
 use crate::config::HostPort;
+use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::runtime::now_ms;
 use crate::shard::{COPIED_OFFSET_MAX, CopiedPart};
@@ -269,16 +270,19 @@ impl Fetcher {
         let (ids, mut confirmed): (Vec<_>, Vec<_>) =
             ids.into_iter().partition(|id| self.position(*id).offsets.last_epoch.is_some());
         let ends = ids.iter().filter_map(|&id| {
-            let (offsets, source_id) = (self.position(id).offsets, self.cursors[&id].assigned.topic.source_id);
+            let (offsets, AssignedPartition { topic, shard, .. }) =
+                (self.position(id).offsets, &self.cursors[&id].assigned);
             Some(CopyEnd {
                 partition: self.source_partition(id),
-                source_id,
+                source_id: topic.source_id,
+                local: PartitionLocation { partition: id, shard: *shard },
+                is_compacted: topic.stale_at.is_some(),
                 offset: offsets.end,
                 epoch: offsets.last_epoch?,
             })
         });
         let ends: Vec<CopyEnd> = ends.collect();
-        let results = self.context.source.find_divergence(&self.leader, &ends).await;
+        let results = self.context.mirrors.find_divergence(&self.context.source, &self.leader, &ends).await;
         for (position, id) in ids.into_iter().enumerate() {
             match results.as_ref().and_then(|results| results[position].as_ref()) {
                 Ok(None) => confirmed.push(id),

@@ -44,6 +44,7 @@ pub(super) struct PollFindings {
     pub polled_at: Timestamp,
     pub groups_read_at: Timestamp,
     pub problems: Vec<String>,
+    pub notes: Vec<String>,
     pub topics: BTreeMap<TopicId, TopicFindings>,
 }
 

@@ -4,19 +4,20 @@
 //! have reached those. So a group is ahead of neither its input nor the output that it has written.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
+use kafka_protocol::messages::{FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest};
 
-use super::poll::Poller;
+use super::poll::{Copy, Poller};
 use super::progress::BEHIND_MS;
 use super::source::{Source, SourceMetadata, check, text};
 use super::stored_offsets::GroupOffsets;
 use super::{GroupState, NamePattern};
 use crate::config::HostPort;
-use crate::metadata::{CONSUMER_OFFSETS, MirrorSettings, MirrorTopic};
+use crate::metadata::{CONSUMER_OFFSETS, MirrorSettings};
 use crate::protocol::StrBytes;
 use crate::runtime::now_ms;
 use crate::types::{Offset, Partition, Timestamp, TopicId};
@@ -38,15 +39,16 @@ pub(super) struct Round {
     read_at: Timestamp,
     pub groups: GroupOffsets,
     pub with_members: BTreeSet<String>,
-    /// Why groups may be missing.
-    pub errors: Vec<String>,
+    /// Why a group, or any group, may be missing.
+    pub errors: Vec<(Option<String>, String)>,
     /// Groups that are never copied.
     pub notices: Vec<String>,
 }
 
 #[derive(Default)]
 pub(super) struct Rounds {
-    count: u64,
+    /// The groups that had offsets. One that is no longer listed may be between two coordinators.
+    known: BTreeSet<String>,
     /// With the end offsets that it waits for. `None` for a topic whose offsets were not read.
     pub waiting: Option<(Round, BTreeMap<TopicId, Option<Vec<Offset>>>)>,
     committed: GroupOffsets,
@@ -88,6 +90,22 @@ impl Source {
         (groups, errors)
     }
 
+    /// Fails unless the group's coordinator has no offsets of it.
+    async fn confirm_deletion(
+        &self,
+        metadata: &SourceMetadata,
+        id: &str,
+        ids: &BTreeMap<String, TopicId>,
+    ) -> anyhow::Result<()> {
+        let request = FindCoordinatorRequest::default().with_key(StrBytes::from_string(id.to_owned()));
+        let found = self.send(&metadata.address, &request).await?;
+        check(found.error_code, "Describe")?;
+        let coordinator = HostPort { host: found.host.to_string(), port: found.port as u16 };
+        let group = SourceGroup { id: id.to_owned(), coordinator, has_members: false, is_share_group: false };
+        ensure!(self.committed_offsets(&group, ids, false).await?.is_empty(), "its coordinator has changed");
+        Ok(())
+    }
+
     /// In the topics that have one of these local ids.
     async fn committed_offsets(
         &self,
@@ -121,20 +139,34 @@ impl Poller<'_> {
         &mut self,
         settings: &MirrorSettings,
         metadata: &SourceMetadata,
+        copies: &[Copy],
         require_stable: bool,
     ) -> Option<Round> {
         let pattern = NamePattern::parse(settings.groups.as_ref()?).ok()?;
-        let mut copies = self.copies(MirrorTopic::is_copying);
-        copies.retain(|(topic, copy)| metadata.topic(&topic.name).is_ok_and(|source| source.id == copy.source_id));
-        let ids: BTreeMap<String, TopicId> = copies.iter().map(|(topic, _)| (topic.name.clone(), topic.id)).collect();
-        self.rounds.count += 1;
-        let mut round = Round { number: self.rounds.count, read_at: now_ms(), ..Round::default() };
+        let is_same =
+            |(topic, copy): &&Copy| metadata.topic(&topic.name).is_ok_and(|source| source.id == copy.source_id);
+        let ids: BTreeMap<_, _> =
+            copies.iter().filter(is_same).map(|(topic, _)| (topic.name.clone(), topic.id)).collect();
+        let number = self.mirrors.round_count.fetch_add(1, Relaxed);
+        let mut round = Round { number, read_at: now_ms(), ..Round::default() };
         if ids.is_empty() {
             return Some(round);
         }
         let (source, ids) = (self.source, &ids);
         let (groups, errors) = source.list_groups(metadata, &pattern).await;
-        round.errors = errors;
+        round.errors.extend(errors.into_iter().map(|error| (None, error)));
+        let failed =
+            |id: &str, e| (Some(id.to_owned()), format!("the offsets of group {id:?} are not copied: {}", text(&e)));
+        let listed: BTreeSet<String> = groups.iter().map(|group| group.id.clone()).collect();
+        // After an error, too many may be missing.
+        let unlisted = self.rounds.known.difference(&listed).filter(|_| round.errors.is_empty());
+        for id in unlisted.cloned().collect::<Vec<_>>() {
+            let result = if pattern.matches(&id) { source.confirm_deletion(metadata, &id, ids).await } else { Ok(()) };
+            match result {
+                Ok(()) => drop(self.rounds.known.remove(&id)),
+                Err(e) => round.errors.push(failed(&id, e)),
+            }
+        }
         let (share_groups, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_share_group);
         round.notices.extend(share_groups.iter().map(|group| format!("share group {:?} is not copied", group.id)));
         let requests = groups.into_iter().map(|group| async move {
@@ -147,11 +179,10 @@ impl Poller<'_> {
                 Ok(offsets) if offsets.is_empty() => {}
                 Ok(offsets) => {
                     round.with_members.extend(group.has_members.then(|| group.id.clone()));
+                    self.rounds.known.insert(group.id.clone());
                     round.groups.insert(group.id, offsets);
                 }
-                Err(e) => {
-                    round.errors.push(format!("the offsets of group {:?} are not copied: {}", group.id, text(&e)))
-                }
+                Err(e) => round.errors.push(failed(&group.id, e)),
             }
         }
         Some(round)
@@ -209,9 +240,9 @@ impl Poller<'_> {
         let view = self.mirrors.cluster.view();
         for offsets in round.groups.values_mut() {
             offsets.retain(|partition, (offset, _)| {
-                let sample = self.progress.get(&partition.topic).and_then(|progress| progress.sample.as_ref());
-                let local = sample.and_then(|sample| sample.local.get(partition.index as usize));
-                local.inspect(|local| *offset = local.end.min(*offset)).is_some()
+                let progress = self.progress.get(&partition.topic);
+                let local = progress.and_then(|progress| progress.local_ends.get(partition.index as usize));
+                local.inspect(|end| *offset = (**end).min(*offset)).is_some()
                     && view.mirror_topic(partition.topic).is_some_and(|copy| copy.is_copying())
             });
         }

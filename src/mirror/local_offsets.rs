@@ -41,8 +41,9 @@ impl Mirrors {
                 _ => Err(anyhow!("local shard {shard} does not respond")),
             };
             let (epoch, end) = found(2)?;
-            let last_epoch = Some(epoch).filter(|epoch| (0..epoch_base.0 - 1).contains(&epoch.0));
-            Ok(LocalOffsets { log_start: found(0)?.1, last_stable: found(1)?.1, end, last_epoch })
+            let log_start = found(0)?.1;
+            let last_epoch = Some(epoch).filter(|epoch| (0..epoch_base.0 - 1).contains(&epoch.0) && log_start < end);
+            Ok(LocalOffsets { log_start, last_stable: found(1)?.1, end, last_epoch })
         });
         offsets.collect()
     }

@@ -118,6 +118,8 @@ pub(crate) struct MirrorReport {
     pub group_offsets_age_seconds: Option<u64>,
     /// Those that concern no single copied topic: the source is unreachable, a name is in use.
     pub problems: Vec<String>,
+    /// What the mirror leaves out on purpose.
+    pub notes: Vec<String>,
     pub topics: Vec<TopicReport>,
 }
 

@@ -53,6 +53,7 @@ pub(crate) use messages::*;
 pub(crate) use uploader::ObjectWriter;
 
 use crate::api::AdminService;
+use crate::cache::Cache;
 use crate::commit::{Sequencers, with_shard};
 use crate::config::Config;
 use crate::controller::run_while_leading;
@@ -86,7 +87,10 @@ pub(crate) struct Mirrors {
     memory: Arc<Semaphore>,
     memory_bytes: usize,
     object_bytes: usize,
+    cache: Arc<Cache>,
     findings: Findings,
+    /// Rounds of group offsets. A mirror may be deleted and created again in one term.
+    round_count: AtomicU64,
     /// Of committed batches.
     pub copied_bytes: AtomicU64,
 }
@@ -95,7 +99,7 @@ impl Mirrors {
     pub fn new(
         config: &Config,
         cluster: Cluster,
-        (shards, replicas): (Arc<LocalShards>, Arc<ReplicaReader>),
+        (shards, replicas, cache): (Arc<LocalShards>, Arc<ReplicaReader>, Arc<Cache>),
         admin: AdminService,
         (sequencers, coordinators): (Arc<Sequencers>, Arc<GroupCoordinators>),
     ) -> Mirrors {
@@ -113,7 +117,9 @@ impl Mirrors {
             memory: Arc::new(Semaphore::new(memory_bytes)),
             memory_bytes,
             object_bytes: config.object_bytes.min(memory_bytes / 2),
+            cache,
             findings: Findings::default(),
+            round_count: AtomicU64::new(0),
             copied_bytes: AtomicU64::new(0),
         }
     }

@@ -104,13 +104,14 @@ impl<'a> Poller<'a> {
                 self.note(acls);
             }
             // Before the end offsets, which then include all that the groups had read and written.
-            groups = self.read_round(&mirror.settings, &metadata, false).await;
+            groups = self.read_round(&mirror.settings, &metadata, &self.copies(MirrorTopic::is_copying), false).await;
         }
         self.measure_progress(&metadata).await;
         let late_writes = self.find_late_writes(&metadata).await;
         self.note(late_writes);
         if let Some(groups) = &groups {
-            self.findings.problems.extend(groups.errors.iter().chain(&groups.notices).cloned());
+            self.findings.problems.extend(groups.errors.iter().map(|(_, error)| error.clone()));
+            self.findings.notes.extend_from_slice(&groups.notices);
             let copied = self.copy_group_offsets(groups).await;
             self.note(copied);
         }

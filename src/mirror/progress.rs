@@ -40,6 +40,8 @@ pub(super) struct Sample {
 pub(super) struct Progress {
     /// `None` if the latest poll has failed.
     pub sample: Option<Sample>,
+    /// The latest high watermarks that are known, also without the source.
+    pub local_ends: Vec<Offset>,
     /// The source's end offsets, and since when it has had them.
     pub unchanged: (Vec<Offset>, Instant),
     /// Earlier end offsets that the copy has not reached, and their time.
@@ -61,7 +63,15 @@ impl Progress {
     fn new() -> Progress {
         let now = Instant::now();
         let (unchanged, lags) = ((Vec::new(), now), [(0, now); 2]);
-        Progress { sample: None, unchanged, awaited: None, caught_up_at: now_ms(), has_caught_up: false, lags }
+        Progress {
+            sample: None,
+            local_ends: Vec::new(),
+            unchanged,
+            awaited: None,
+            caught_up_at: now_ms(),
+            has_caught_up: false,
+            lags,
+        }
     }
 
     pub fn is_behind(&self) -> bool {
@@ -117,6 +127,9 @@ impl Poller<'_> {
         for ((topic, copy), local) in copies.iter().zip(local) {
             let mut progress = previous.remove(&topic.id).unwrap_or_else(Progress::new);
             progress.sample = None;
+            if let Ok(local) = &local {
+                progress.local_ends = local.iter().map(|offsets| offsets.end).collect();
+            }
             let findings = self.findings.of(topic.id);
             let read = || {
                 if metadata.topic(&topic.name)?.id != copy.source_id {
@@ -130,7 +143,9 @@ impl Poller<'_> {
                 Ok((sample, starts)) => findings.progress = Some(progress.add(sample, &starts, time)),
                 Err(problem) => findings.problems.push(problem),
             }
-            (findings.caught_up_at, findings.has_backlog) = (Some(progress.caught_up_at), progress.has_backlog());
+            // A new controller knows only the saved time. It may be too early, but does not hide a lag.
+            let caught_up_at = if progress.has_caught_up { progress.caught_up_at } else { copy.caught_up_at };
+            (findings.caught_up_at, findings.has_backlog) = (Some(caught_up_at), progress.has_backlog());
             let interval = stale_after_ms(topic, self.mirrors.resolver(&view)).map(|ms| SAVE_INTERVAL_MS.min(ms / 4));
             // A topic may become compacted, and must not be stale then.
             if progress.has_caught_up

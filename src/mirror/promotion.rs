@@ -9,10 +9,12 @@ use tracing::info;
 use super::divergence::CopyEnd;
 use super::groups::Round;
 use super::poll::{Copy, Poller};
-use super::progress::Sample;
+use super::progress::{Sample, stale_after_ms};
 use super::source::{SourceMetadata, SourcePartition, text};
+use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::LATEST;
 use crate::metadata::{MirrorSettings, MirrorState, Promotion, Topic};
+use crate::types::Partition;
 
 impl Poller<'_> {
     /// Call after [`Poller::measure_progress`].
@@ -70,10 +72,11 @@ impl Poller<'_> {
             self.rounds.waiting = None;
             self.commit_round(round.clone(), true).await?;
             let again = self.read_last_round(settings, &metadata, promotion, copies).await?;
-            ensure!(
-                again.is_some_and(|again| again.groups == round.groups),
-                "groups still commit offsets at the source"
-            );
+            let [first, again] = [round, again.unwrap_or_default()].map(|mut round| {
+                round.groups.retain(|group, _| !promotion.ignored_groups.contains(group));
+                round.groups
+            });
+            ensure!(first == again, "groups still commit offsets at the source");
         }
         let metadata = self.source.metadata(None).await?;
         let names: Vec<&str> = copies.iter().map(|(topic, _)| topic.name.as_str()).collect();
@@ -103,14 +106,10 @@ impl Poller<'_> {
         promotion: &Promotion,
         copies: &[Copy],
     ) -> anyhow::Result<Option<Round>> {
-        let Some(mut round) = self.read_round(settings, metadata, true).await else { return Ok(None) };
+        let Some(round) = self.read_round(settings, metadata, copies, true).await else { return Ok(None) };
         if let Some(obstacle) = copies.iter().flat_map(|(topic, _)| group_obstacles(&round, topic, promotion)).next() {
             bail!(obstacle);
         }
-        for offsets in round.groups.values_mut() {
-            offsets.retain(|partition, _| copies.binary_search_by_key(&partition.topic, |(topic, _)| topic.id).is_ok());
-        }
-        round.groups.retain(|_, offsets| !offsets.is_empty());
         Ok(Some(round))
     }
 
@@ -126,16 +125,19 @@ impl Poller<'_> {
             let source = metadata.topic(&topic.name).map_err(|e| anyhow!("{}: {e}", topic.name))?;
             ensure!(source.id == copy.source_id, "the source has another topic {}", topic.name);
             let local = &self.check_topic(topic, promotion)?.local;
+            let is_compacted = stale_after_ms(topic, self.mirrors.resolver(&self.mirrors.cluster.view())).is_some();
             for ((index, local), &(leader, leader_epoch)) in (0..).zip(local).zip(&source.partitions) {
-                let Some(epoch) = local.last_epoch.filter(|_| local.log_start < local.end) else { continue };
+                let Some(epoch) = local.last_epoch else { continue };
                 let partition = SourcePartition { topic: &topic.name, index, leader_epoch };
                 let (ends, copies) = by_leader.entry(leader).or_default();
-                ends.push(CopyEnd { partition, source_id: source.id, offset: local.end, epoch });
+                let (id, shard) = (Partition { topic: topic.id, index }, topic.placement[index as usize]);
+                let (offset, local) = (local.end, PartitionLocation { partition: id, shard });
+                ends.push(CopyEnd { partition, source_id: source.id, local, is_compacted, offset, epoch });
                 copies.push(of_topic);
             }
         }
         for (leader, (ends, copies)) in by_leader {
-            let results = self.source.find_divergence(metadata.leader(leader)?, &ends).await?;
+            let results = self.mirrors.find_divergence(self.source, metadata.leader(leader)?, &ends).await?;
             for ((end, (topic, copy)), result) in ends.iter().zip(copies).zip(results) {
                 if let Some(reason) = result? {
                     let reason = format!("partition {}: {reason}", end.partition.index);
@@ -154,5 +156,7 @@ fn group_obstacles(round: &Round, topic: &Topic, promotion: &Promotion) -> Vec<S
             && round.groups[*group].keys().any(|partition| partition.topic == topic.id)
     });
     let with_members = with_members.map(|group| format!("group {group:?} has members at the source"));
-    with_members.chain(round.errors.first().cloned()).collect()
+    let errors =
+        round.errors.iter().filter(|(group, _)| group.as_ref().is_none_or(|id| !promotion.ignored_groups.contains(id)));
+    with_members.chain(errors.take(1).map(|(_, error)| error.clone())).collect()
 }

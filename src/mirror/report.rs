@@ -151,6 +151,7 @@ fn mirror_report(
             .filter(|_| settings.is_some_and(|settings| settings.groups.is_some()))
             .map(|poll| seconds_since(poll.groups_read_at)),
         problems: take_problems(None),
+        notes: poll.into_iter().flat_map(|poll| &poll.notes).take(PROBLEMS_MAX).cloned().collect(),
     }
 }
 
@@ -186,7 +187,7 @@ fn topic_report(topic: &Topic, copy: &MirrorTopic, found: TopicFindings, is_paus
 }
 
 impl MirrorsReport {
-    /// Removes the topics and groups that the caller may not describe, and the problems that may name them.
+    /// Removes the topics and groups that the caller may not describe, and the texts that may name them.
     pub fn retain_visible(&mut self, permissions: &Permissions) {
         let is_operator = permissions.includes(Operation::Alter, Resource::Cluster);
         let may_describe = |resource: Resource| is_operator || permissions.includes(Operation::Describe, resource);
@@ -197,6 +198,10 @@ impl MirrorsReport {
         };
         for mirror in &mut self.mirrors {
             hide(&mut mirror.problems);
+            hide(&mut mirror.notes);
+            for options in mirror.options.iter_mut().filter(|_| !is_operator) {
+                options.topics.iter_mut().chain(&mut options.groups).for_each(|text| "(hidden)".clone_into(text));
+            }
             mirror.topics.retain(|topic| may_describe(Resource::Topic(&topic.name)));
             for topic in &mut mirror.topics {
                 topic.groups.retain(|group, _| may_describe(Resource::Group(group)));

@@ -210,6 +210,7 @@ impl Mirrors {
                     "the permission Delete is required"
                 );
                 ensure!(copy.state.writer() != Writer::Clients, "it is writable: demote it first");
+                ensure!(!matches!(copy.state, MirrorState::Promoting(_)), "it is being promoted: cancel that first");
                 ensure!(
                     copy.mirror == mirror || copy.state == MirrorState::ReadOnly,
                     "mirror {} copies it",
@@ -221,6 +222,12 @@ impl Mirrors {
             check().with_context(|| format!("nothing was deleted, because of {name}"))?;
         }
         for topic in &topics {
+            let version = |view: &RootState| view.mirror_topic(topic.id).map(|copy| copy.version);
+            ensure!(
+                version(&view) == version(&self.cluster.view()),
+                "{} was changed at the same time: try again",
+                topic.name
+            );
             self.admin.delete_copy((*topic).clone()).await?;
         }
         Ok(names.into_iter().map(str::to_owned).collect())

@@ -178,7 +178,13 @@ impl Mirrors {
         let view = self.cluster.view();
         let copy = view.mirror_topic(id).filter(|copy| copy.is_copying() && copy.revision == revision);
         let Some((topic, copy)) = view.active_topic(id).zip(copy) else { return Ok(()) };
-        self.update(vec![(id, copy.with_state(MirrorState::Failed(reason.to_owned())))]).await?;
+        let mut changes = vec![(id, copy.with_state(MirrorState::Failed(reason.to_owned())))];
+        // Topics are promoted together or not at all.
+        if matches!(copy.state, MirrorState::Promoting(_)) {
+            let others = view.mirror_topics().filter(|(other, of)| other.id != id && of.state == copy.state);
+            changes.extend(others.map(|(other, of)| (other.id, of.with_state(MirrorState::Mirroring))));
+        }
+        self.update(changes).await?;
         error!(mirror = copy.mirror, topic = topic.name, reason, "copy of a topic failed");
         Ok(())
     }

@@ -218,14 +218,21 @@ impl Rebuilder<'_> {
         let unknown = options.offset_gap.unwrap_or(OFFSET_GAP) as i64 * incarnations;
         let Rebuilt { root, report, ends, .. } = &mut self.result;
         let mut gaps = EmptyRanges::new();
-        // The other partitions have only offsets of their source, or none since the archived state.
-        for partition in state.partitions().filter(|partition| partition.writer() == Writer::Clients) {
+        for partition in state.partitions() {
             let (id, start) = (partition.id, partition.high_watermark);
             let Some(topic) = root.topic(id.topic).filter(|topic| !is_internal(&topic.name)) else { continue };
             let known = partition.unarchived_offsets(tail.batches.get(&id).map_or(&[], Vec::as_slice));
             let newer = self.plan.newer.and_then(|newer| newer.ends.get(&id)).filter(|end| **end >= start);
             let unknown = if is_exact && !uncertain.contains(&id) { 0 } else { unknown };
-            let end = newer.copied().unwrap_or(start + known + unknown);
+            // Until its writer changes, a read-only partition gets only the offsets of its source, which come again.
+            let revision = |root: &RootState| root.mirror_topic(topic.id).map(|copy| copy.revision);
+            let is_copy = root.mirror_topic(topic.id).is_some_and(|copy| copy.is_copying());
+            let stays_read_only = (partition.writer() != Writer::Clients || is_copy)
+                && self
+                    .plan
+                    .newer
+                    .is_none_or(|newer| revision(&newer.root).is_none_or(|newer| Some(newer) == revision(root)));
+            let end = if stays_read_only { start } else { newer.copied().unwrap_or(start + known + unknown) };
             // The partitions of a deleted topic may have been removed, and created again by this restore.
             if !topic.deleting || start > Offset(0) {
                 ends.insert(id, end);

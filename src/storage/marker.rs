@@ -207,8 +207,9 @@ async fn read_bucket(bucket: &BucketRef<'_>, deadline: Instant) -> Result<Cluste
     if format != FORMAT {
         let mut reason = format!("the store has format {format}, this version supports {FORMAT}");
         if format < FORMAT {
-            reason += ". It was written by a build without format levels, such as commit 586fbfd: keep it, and see \
-                       \"Data of 586fbfd\" in docs/upgrades.md";
+            reason += ". It was written by a build without format levels, such as commit 586fbfd: keep it, run it with \
+                       that build, and copy its topics to a new cluster with `milepost mirror create`. \
+                       \"Data of 586fbfd\" in docs/upgrades.md has the steps";
         }
         return Err(bucket.annotate_error(StorageError::refused("marker", reason)));
     }

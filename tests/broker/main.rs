@@ -34,6 +34,7 @@ mod lifecycle;
 mod lifecycle_races;
 mod log_cleaning;
 mod metrics;
+mod mirror;
 mod probes;
 mod produce_and_fetch;
 mod producer_expiry;

@@ -293,6 +293,19 @@ impl RootState {
         response
     }
 
+    /// For a restore to an earlier time. The offsets that clients have written since then become a gap, which the source
+    /// does not have.
+    pub(super) fn fail_copies_promoted_in(&mut self, newer: &RootState) {
+        for (id, copy) in self.mirrors.clone().unwrap_or_default().topics {
+            if copy.state.writer() == Writer::Mirror
+                && newer.mirror_topic(id).is_some_and(|of| of.revision != copy.revision)
+            {
+                let failed = MirrorState::Failed("it was restored to a time before its promotion".to_owned());
+                self.mirrors_mut().topics.insert(id, Arc::new(copy.with_state(failed)));
+            }
+        }
+    }
+
     pub(super) fn remove_mirror_topic(&mut self, id: TopicId) {
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.topics.remove(&id);

@@ -374,6 +374,8 @@ impl StoredGroups {
 
     /// Makes all members join again after a restore.
     pub(crate) fn remove_members(&mut self) {
+        // Raft terms restart too.
+        self.copy_rounds.clear();
         let groups = self.slots.values_mut().flat_map(|groups| Arc::make_mut(groups).by_id.values_mut());
         for group in groups.filter(|group| group.has_members()).map(Arc::make_mut) {
             // Otherwise old offsets, which only the members have kept, could expire before these return.

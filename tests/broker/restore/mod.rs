@@ -5,7 +5,7 @@
 mod archive;
 mod command;
 mod elections;
-mod harness;
+pub mod harness;
 mod records;
 mod secrets;
 mod transactions;
