@@ -1,154 +1,129 @@
-"""The clients of migration.sh. Usage: migration.py fill|mirror|move KAFKA MILEPOST
+"""The cases of migration.sh. Usage: migration.py PAGE
 
-The topic `orders` has a deleted beginning and an aborted transaction, so its offsets differ between the clusters.
-The group `billing` has read all of it when it moves. The group `reports` has stopped in the middle.
+The topic `orders` has a deleted beginning and an aborted transaction. The group `billing` always moves with a lag.
 """
 
+import json
+import os
+import re
+import subprocess
 import sys
-import time
+from pathlib import Path
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from clusters import (
+    PROGRAM,
+    SECONDS_MAX,
+    SOURCES,
+    check,
+    compare,
+    describe,
+    kafka,
+    milepost,
+    mirror,
+    numbered,
+    run,
+    same,
+    send,
+    transact,
+    wait_for,
+)
 
-STEP, KAFKA, MILEPOST = sys.argv[1:]
-TOPICS = {
-    "orders": (3, {"retention.ms": "2592000000"}),
-    "customers": (2, {"cleanup.policy": "compact"}),
-}
-PARTITIONS = range(TOPICS["orders"][0])
-DELETED, REPORTS_OFFSET = 100, 5000
-SECONDS_MAX = 300
-
-
-def check(condition, message):
-    if not condition:
-        sys.exit(f"FAILED: {message}")
-
-
-def wait_until(what, condition):
-    started = time.monotonic()
-    while not condition():
-        check(time.monotonic() - started < SECONDS_MAX, f"timed out: {what}")
-        time.sleep(1)
-    print(f"{what} after {time.monotonic() - started:.0f} s", flush=True)
-
-
-def write(producer, topic, numbers):
-    for n in numbers:
-        producer.produce(topic, key=f"key-{n}", value=None if n % 1000 == 999 else f"{n:0100}",
-                         partition=n % TOPICS[topic][0], headers={"n": str(n)}, timestamp=int(time.time() * 1000) - n)
-    check(producer.flush(60) == 0, "records were not acknowledged")
+PAGE = Path(sys.argv[1]).read_text().replace("kafka-1:9092", kafka.bootstrap).replace("milepost-1:9092", milepost.bootstrap)
+PARTITIONS = 3
+untyped = re.findall(r"^```sh\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+exports = "".join(re.findall(r"^export .*\n", PAGE, re.MULTILINE))
+received = []
 
 
-def new_producer(cluster, **configs):
-    return Producer({"bootstrap.servers": cluster, "enable.idempotence": True, "compression.type": "lz4", **configs})
+def type_block(words):
+    """Runs the block of the page that has these words, in the directory of the sources. Returns its output."""
+    [block] = [block for block in untyped if words in block]
+    untyped.remove(block)
+    environment = {**os.environ, "PATH": f"{Path(PROGRAM).parent}:{os.environ['PATH']}"}
+    done = subprocess.run(["bash", "-ec", exports + block], cwd=SOURCES, env=environment, capture_output=True, text=True,
+                          timeout=SECONDS_MAX, check=False)
+    print(block + done.stdout + done.stderr)
+    same(done.returncode, 0, "the exit code")
+    return done.stdout
 
 
-def new_consumer(cluster, group):
-    return Consumer({"bootstrap.servers": cluster, "group.id": group, "enable.auto.commit": False,
-                     "auto.offset.reset": "earliest", "enable.partition.eof": True, "isolation.level": "read_committed"})
-
-
-def wait_for_coordinator(consumer, topic):
-    """A new Kafka cluster creates its offsets topic on first use, which can take longer than librdkafka retries."""
-    deadline = time.monotonic() + 120
-    while True:
-        try:
-            return consumer.committed([TopicPartition(topic, 0)], 60)
-        except KafkaException as error:
-            if error.args[0].code() != KafkaError.NOT_COORDINATOR or time.monotonic() > deadline:
-                raise
-
-
-def read(cluster, topic, group="unused", commit=False):
-    """The records of each partition, from the offset of the group on, without their offsets."""
-    consumer = new_consumer(cluster, group)
-    records = {partition: [] for partition in range(TOPICS[topic][0])}
-    wait_for_coordinator(consumer, topic)
-    consumer.assign([TopicPartition(topic, partition) for partition in records])
-    remaining = set(records)
-    while remaining:
-        message = consumer.poll(60)
-        check(message is not None, f"no response for {topic}")
-        if not message.error():
-            records[message.partition()].append((message.key(), message.value(), message.headers(), message.timestamp()))
-        elif message.error().code() == KafkaError._PARTITION_EOF:
-            remaining.discard(message.partition())
-        else:
-            raise KafkaException(message.error())
-    if commit:
-        consumer.commit(asynchronous=False)
+def bill(cluster, records):
+    consumer = cluster.consumer("billing", isolation_level="read_committed")
+    consumer.subscribe(["orders"])
+    for _ in range(records):
+        message = consumer.poll(SECONDS_MAX)
+        check(message is not None and not message.error(), f"billing receives {message and message.error()}")
+        received.append((message.partition(), message.offset(), message.key()))
+    consumer.commit(asynchronous=False)
     consumer.close()
-    return records
 
 
-def count(records):
-    return sum(map(len, records.values()))
+def order(cluster, numbers):
+    send(cluster.producer(compression_type="lz4"), "orders", numbered(numbers, PARTITIONS))
 
 
-def offsets(cluster, group):
-    """For each partition of `orders`: the committed offset, negative if there is none, and the end offset."""
-    consumer = new_consumer(cluster, group)
-    committed = consumer.committed([TopicPartition("orders", partition) for partition in PARTITIONS], 60)
-    result = [(partition.offset, consumer.get_watermark_offsets(partition, 60)[1]) for partition in committed]
-    consumer.close()
-    return result
+def applications_run_in_kafka():
+    kafka.wait_ready()
+    kafka.create("orders", PARTITIONS)
+    kafka.create("customers")
+    order(kafka, range(3000))
+    shop = kafka.producer(transactional_id="shop")
+    transact(shop, "orders", numbered(range(3000, 3300), PARTITIONS), commit=False)
+    transact(shop, "orders", numbered(range(3300, 3600), PARTITIONS))
+    kafka.delete_records("orders", [100] * PARTITIONS)
+    kafka.commit("billing", "orders", [100] * PARTITIONS)
+    bill(kafka, 1000)
 
 
-def fill():
-    admin = AdminClient({"bootstrap.servers": KAFKA})
-    topics = [NewTopic(name, partitions, config=configs) for name, (partitions, configs) in TOPICS.items()]
-    for created in admin.create_topics(topics).values():
-        created.result()
-    producer = new_producer(KAFKA)
-    write(producer, "customers", range(1000))
-    write(producer, "orders", range(9000))
-    transactional = new_producer(KAFKA, **{"transactional.id": "shop"})
-    transactional.init_transactions(120)
-    for numbers, end in [(range(9000, 9300), transactional.abort_transaction),
-                         (range(9300, 9600), transactional.commit_transaction)]:
-        transactional.begin_transaction()
-        write(transactional, "orders", numbers)
-        end()
-    write(producer, "orders", range(9600, 30000))
-    for deleted in admin.delete_records([TopicPartition("orders", partition, DELETED) for partition in PARTITIONS]).values():
-        deleted.result()
-    read(KAFKA, "orders", "billing", commit=True)
-    reports = new_consumer(KAFKA, "reports")
-    reports.commit(offsets=[TopicPartition("orders", partition, REPORTS_OFFSET) for partition in PARTITIONS], asynchronous=False)
-    reports.close()
+def the_topic_is_copied():
+    [properties] = re.findall(r"^```properties\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    (SOURCES / "old.properties").write_text(properties)
+    type_block("mirror create")
+    order(kafka, range(3600, 3900))
+    wait_for("orders", lambda topic: topic["state"] == "mirroring")
+    same(list(describe()["topics"]), ["orders"], "the copied topics")
+    type_block("mirror verify")
+    compare("orders")
 
 
-def mirror():
-    admin = AdminClient({"bootstrap.servers": MILEPOST})
-    wait_until("the topics exist", lambda: TOPICS.keys() <= admin.list_topics(timeout=60).topics.keys())
-    producer = new_producer(KAFKA)
-    for first in range(30000, 33000, 300):
-        write(producer, "orders", range(first, first + 300))
-        time.sleep(0.5)
-    # The producer has stopped. `billing` reads the rest and stops too.
-    read(KAFKA, "orders", "billing", commit=True)
-    for topic, (partitions, configs) in TOPICS.items():
-        expected = read(KAFKA, topic)
-        wait_until(f"{topic}: {count(expected)} records copied", lambda: count(read(MILEPOST, topic)) >= count(expected))
-        check(read(MILEPOST, topic) == expected, f"{topic}: order, keys, values, headers or timestamps differ")
-        check(len(admin.list_topics(topic, 60).topics[topic].partitions) == partitions, f"{topic}: partitions differ")
-        [described] = admin.describe_configs([ConfigResource("topic", topic)]).values()
-        check({name: described.result()[name].value for name in configs} == configs, f"{topic}: configs differ")
-    wait_until("billing has no lag", lambda: all(committed == end for committed, end in offsets(MILEPOST, "billing")))
-    wait_until("reports has offsets", lambda: all(committed >= 0 for committed, _ in offsets(MILEPOST, "reports")))
+def the_consumers_move():
+    wait_for("orders", lambda topic: topic["groups"] == {"billing": "equal"})
+    bill(milepost, 1000)
+    wait_for("orders", lambda topic: topic["groups"] == {"billing": "local"})
 
 
-def move():
-    print("end offsets of orders:", *([end for _, end in offsets(cluster, "billing")] for cluster in (KAFKA, MILEPOST)))
-    unread, delivered = read(KAFKA, "orders", "reports"), read(MILEPOST, "orders", "reports")
-    for partition in PARTITIONS:
-        check(delivered[partition][-len(unread[partition]):] == unread[partition], "reports would miss records")
-    print(f"reports: lag {count(unread)}, 0 records missed, {count(delivered) - count(unread)} read again")
-    write(new_producer(MILEPOST), "orders", range(33000, 33300))
-    keys = sorted(record[0] for records in read(MILEPOST, "orders", "billing").values() for record in records)
-    check(keys == [f"key-{n}".encode() for n in range(33000, 33300)], "billing does not read exactly the new records")
-    print("billing: lag 0, 0 records missed, 0 read again")
+def the_producers_move():
+    order(kafka, range(3900, 4200))
+    check("orders is writable" in type_block("mirror promote"), "the topic is not writable")
+    order(milepost, range(4200, 5100))
+    bill(milepost, 2000)
 
 
-{"fill": fill, "mirror": mirror, "move": move}[STEP]()
+def the_applications_return():
+    type_block("mirror copy-back")
+    records = kafka.read("orders")
+    same(records, milepost.read("orders"), "the records")
+    bill(kafka, 500)
+    same(sorted(received), [record[:3] for record in records], "the records of billing")
+    return f"{len(records)} records"
+
+
+def the_topic_stays_without_the_mirror():
+    type_block("mirror delete")
+    same([report for report in json.loads(mirror("describe", "--json"))["mirrors"] if report["options"]], [], "the mirrors")
+    same(milepost.read("orders"), kafka.read("orders"), "the records")
+
+
+def all_commands_have_run():
+    same(untyped, [], "the other blocks of the page")
+
+
+run(
+    applications_run_in_kafka,
+    the_topic_is_copied,
+    the_consumers_move,
+    the_producers_move,
+    the_applications_return,
+    the_topic_stays_without_the_mirror,
+    all_commands_have_run,
+)

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# A mirror copies the logs that Apache Kafka really has: all codecs, LogAppendTime, committed, aborted and open transactions,
+# cleaned logs, a start inside a batch or above 2³², an emptied log, several leader epochs.
+#
+# - Fetches return the same bytes in both clusters. Consumers with read_committed and lookups by time agree. This also holds
+#   after a restart and object compaction. `milepost mirror verify` and the audit pass.
+# - New topics, partitions, configs and DeleteRecords follow. Clients cannot change a copy.
+# - A recreated topic, a lost tail, and a tombstone that was removed before it was copied each fail only their topic. It stays
+#   readable and unchanged, and `recopy` repairs it.
+#
+# Settings: KAFKA_VERSION, PROFILE=dev. Needs a JDK with Maven.
+set -u
+# shellcheck source=lib.sh
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+restart_with_compaction() {
+    local n
+    export MILEPOST_COMPACTION_DELAY_MAX=1s MILEPOST_GC_INTERVAL=5s
+    for n in 1 2 3; do cluster_kill_broker "$n"; done
+    for n in 1 2 3; do cluster_launch_broker "$n"; done
+    cluster_wait_ready
+}
+
+start_clusters
+run_cases "$MIRROR_DIR/records.py"
