@@ -80,8 +80,8 @@ impl Poller<'_> {
         let mut deleted: Vec<AclBinding> = mirror.acls.difference(&source).cloned().collect();
         deleted.sort_by_key(|acl| acl.permission == PermissionType::Deny);
         // Operators take rights away at the source to keep clients from it. These clients need them here.
-        let is_promoting = self.copies(|copy| matches!(copy.state, MirrorState::Promoting(_)));
-        if !mirror.promoted_topics.is_empty() || !is_promoting.is_empty() {
+        let moved = self.copies(|copy| matches!(copy.state, MirrorState::Promoting(_)) || !copy.end_offsets.is_empty());
+        if !mirror.promoted_topics.is_empty() || !moved.is_empty() {
             let denials = created.extract_if(.., |acl| acl.permission == PermissionType::Deny).count();
             let count = denials + std::mem::take(&mut deleted).len();
             let note =

@@ -114,8 +114,9 @@ impl Mirrors {
         if header.leader_epoch < end.epoch || is_there && header.leader_epoch != end.epoch {
             return Ok(true);
         }
-        Ok(!(end.is_compacted || is_there && header.count > 0)
-            && self.has_records_at(end.local, end.offset - 1).await?)
+        let is_missing =
+            if end.is_compacted { is_there && header.is_offset_gap() } else { !is_there || header.count == 0 };
+        Ok(is_missing && self.has_records_at(end.local, end.offset - 1).await?)
     }
 
     /// Whether the local batch with this offset has records.

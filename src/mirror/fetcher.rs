@@ -24,7 +24,7 @@ use crate::config::HostPort;
 use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::runtime::now_ms;
-use crate::shard::{COPIED_OFFSET_MAX, CopiedPart};
+use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedPart};
 use crate::types::{Offset, Partition, Slot, TopicId};
 
 const FETCH_BYTES_MAX: usize = 4 << 20;
@@ -204,10 +204,9 @@ impl Fetcher {
             }
             let log_start = Offset(data.log_start_offset).clamp(Offset(0), COPIED_OFFSET_MAX);
             let last_epoch = self.position(id).offsets.last_epoch;
+            let has_new_epoch = |first: &CopiedBatch| last_epoch.is_some_and(|last| first.leader_epoch != last);
             match check(data.error_code, "Read").and_then(|()| self.check_records(id, &data)) {
-                Ok(records)
-                    if records.batches.first().zip(last_epoch).is_some_and(|(of, last)| of.leader_epoch != last) =>
-                {
+                Ok(records) if records.begins_empty || records.batches.first().is_some_and(has_new_epoch) => {
                     unconfirmed.insert(id, Some((records, log_start, data.high_watermark)));
                 }
                 Ok(records) => parts.extend(self.accept(id, records, log_start, data.high_watermark)),

@@ -45,12 +45,14 @@ pub(super) struct Round {
     pub notices: Vec<String>,
 }
 
+/// The end offsets that a round waits for. `None` for a topic whose offsets were not read.
+type AwaitedEnds = BTreeMap<TopicId, Option<Vec<Offset>>>;
+
 #[derive(Default)]
 pub(super) struct Rounds {
     /// The groups that had offsets. One that is no longer listed may be between two coordinators.
     known: BTreeSet<String>,
-    /// With the end offsets that it waits for. `None` for a topic whose offsets were not read.
-    pub waiting: Option<(Round, BTreeMap<TopicId, Option<Vec<Offset>>>)>,
+    pub waiting: Option<(Round, AwaitedEnds)>,
     committed: GroupOffsets,
     /// Groups with topics in which a client has committed.
     local: BTreeSet<(String, TopicId)>,

@@ -161,7 +161,9 @@ fn topic_report(topic: &Topic, copy: &MirrorTopic, found: TopicFindings, is_paus
     report.state = match &copy.state {
         _ if !copy.is_applied => TopicState::Switching,
         MirrorState::Mirroring if is_paused => TopicState::Paused,
-        MirrorState::Mirroring if found.has_backlog || found.caught_up_at.is_none() => TopicState::Copying,
+        MirrorState::Mirroring if found.has_backlog || found.caught_up_at.is_none() || !topic.is_live() => {
+            TopicState::Copying
+        }
         MirrorState::Mirroring => TopicState::Mirroring,
         MirrorState::Failed(reason) => {
             report.problems.push(reason.clone());

@@ -23,12 +23,14 @@ use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, with_causes};
 /// Above the largest batch that Kafka accepts by default in a request (`socket.request.max.bytes`).
 const RESPONSE_BYTES_MAX: u32 = 128 << 20;
 
+type ClientWithBootstrap = (Client, Vec<HostPort>);
+
 pub(super) struct Source {
     pub name: String,
     file: Option<PathBuf>,
     cluster_id: Option<String>,
     /// Dropped when the file may be outdated: after a failed login, or when no address responds.
-    client: Mutex<Option<Arc<(Client, Vec<HostPort>)>>>,
+    client: Mutex<Option<Arc<ClientWithBootstrap>>>,
     /// Selects the bootstrap address.
     failures: AtomicUsize,
 }
@@ -97,7 +99,7 @@ impl Source {
         }
     }
 
-    fn client(&self) -> anyhow::Result<Arc<(Client, Vec<HostPort>)>> {
+    fn client(&self) -> anyhow::Result<Arc<ClientWithBootstrap>> {
         let mut client = self.client.lock().expect("no holder panics");
         if let Some(client) = &*client {
             return Ok(client.clone());

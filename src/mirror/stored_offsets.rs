@@ -32,8 +32,10 @@ struct OffsetsRequest {
     /// Writes an entry even without changes.
     is_last: bool,
     /// With their partitions of `__consumer_offsets`.
-    groups: Vec<(String, Partition, Vec<(Partition, Offset, String)>)>,
+    groups: Vec<(String, Partition, Vec<OffsetWithMetadata>)>,
 }
+
+type OffsetWithMetadata = (Partition, Offset, String);
 
 /// Groups with the topics in which a client has committed.
 type LocalCommits = BTreeSet<(String, TopicId)>;

@@ -225,13 +225,13 @@ impl Rebuilder<'_> {
             let newer = self.plan.newer.and_then(|newer| newer.ends.get(&id)).filter(|end| **end >= start);
             let unknown = if is_exact && !uncertain.contains(&id) { 0 } else { unknown };
             // Until its writer changes, a read-only partition gets only the offsets of its source, which come again.
-            let revision = |root: &RootState| root.mirror_topic(topic.id).map(|copy| copy.revision);
-            let is_copy = root.mirror_topic(topic.id).is_some_and(|copy| copy.is_copying());
-            let stays_read_only = (partition.writer() != Writer::Clients || is_copy)
-                && self
-                    .plan
-                    .newer
-                    .is_none_or(|newer| revision(&newer.root).is_none_or(|newer| Some(newer) == revision(root)));
+            let copy = root.mirror_topic(topic.id);
+            let was_written = self.plan.newer.zip(copy).is_some_and(|(newer, copy)| {
+                copy.state.writer() == Writer::Clients
+                    || newer.root.mirror_topic(topic.id).is_some_and(|of| of.revision != copy.revision)
+            });
+            let is_read_only = partition.writer() != Writer::Clients || copy.is_some_and(|copy| copy.is_copying());
+            let stays_read_only = is_read_only && !was_written;
             let end = if stays_read_only { start } else { newer.copied().unwrap_or(start + known + unknown) };
             // The partitions of a deleted topic may have been removed, and created again by this restore.
             if !topic.deleting || start > Offset(0) {

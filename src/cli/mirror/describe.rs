@@ -74,6 +74,7 @@ fn format_mirror(mirror: &MirrorReport) -> String {
     });
     table(&["TOPIC", "STATE", "COPIED", "LAG", "LEFT", "GROUPS"], &rows.collect::<Vec<_>>())
         + &format_problems(&mirror.problems)
+        + &lines(mirror.notes.iter().map(|note| format!("note: {note}")))
         + &lines(mirror.topics.iter().flat_map(remarks))
 }
 

@@ -145,7 +145,7 @@ fn outcome(report: &MirrorsReport, names: &[String], goal: Goal) -> Outcome {
                 }
             }
             (TopicState::Failed, _) => {
-                let others = if names.len() > 1 { "; the promotion of the other topics continues" } else { "" };
+                let others = if names.len() > 1 { "; the promotion of the other topics is cancelled" } else { "" };
                 return Outcome::Failed(format!("{name} has failed: {}{others}", topic.problems.join("; ")));
             }
             (state, _) => {

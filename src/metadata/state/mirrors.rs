@@ -295,14 +295,18 @@ impl RootState {
 
     /// For a restore to an earlier time. The offsets that clients have written since then become a gap, which the source
     /// does not have.
-    pub(super) fn fail_copies_promoted_in(&mut self, newer: &RootState) {
+    pub(super) fn keep_promotions_of(&mut self, newer: &RootState) {
         for (id, copy) in self.mirrors.clone().unwrap_or_default().topics {
-            if copy.state.writer() == Writer::Mirror
-                && newer.mirror_topic(id).is_some_and(|of| of.revision != copy.revision)
-            {
-                let failed = MirrorState::Failed("it was restored to a time before its promotion".to_owned());
-                self.mirrors_mut().topics.insert(id, Arc::new(copy.with_state(failed)));
-            }
+            let Some(newer) = newer.mirror_topic(id) else { continue };
+            let next = if copy.state.writer() == Writer::Mirror && newer.revision != copy.revision {
+                copy.with_state(MirrorState::Failed("it was restored to a time before its promotion".to_owned()))
+            } else if copy.state == MirrorState::Promoted && copy.end_offsets.is_empty() {
+                let (end_offsets, promoted_at) = (newer.end_offsets.clone(), newer.promoted_at);
+                MirrorTopic { end_offsets, promoted_at, ..(*copy).clone() }
+            } else {
+                continue;
+            };
+            self.mirrors_mut().topics.insert(id, Arc::new(next));
         }
     }
 

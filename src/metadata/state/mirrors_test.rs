@@ -26,7 +26,9 @@ fn create_mirror() -> MirrorChange {
 fn with_copies() -> RootState {
     let mut view = sample::cluster(&["x", "y", "z"]);
     assert_eq!(view.apply(RootEntry::Mirror(create_copy(1, "a"))), CHANGED);
-    [create_mirror(), create_copy(1, "a"), create_copy(2, "b")].map(|change| view.apply(RootEntry::Mirror(change)));
+    for change in [create_mirror(), create_copy(1, "a"), create_copy(2, "b")] {
+        view.apply(RootEntry::Mirror(change));
+    }
     view.apply(RootEntry::SetLivePartitions { topic: topic_id(1), partitions: 1 });
     view
 }

@@ -483,9 +483,9 @@ fn uses_append_time_by_default(all_brokers: Option<&Configs>) -> bool {
 }
 
 #[cfg(test)]
+mod mirrors_test;
+#[cfg(test)]
 #[path = "state_test.rs"]
 mod tests;
-#[cfg(test)]
-mod mirrors_test;
 #[cfg(test)]
 mod unused_test;

@@ -221,7 +221,7 @@ impl RootState {
 
     /// For a restore to an earlier time: revoked access stays revoked, and leader epochs do not go back.
     pub(crate) fn keep_from_newer(&mut self, newer: &RootState) {
-        self.fail_copies_promoted_in(newer);
+        self.keep_promotions_of(newer);
         self.acls = newer.acls.clone();
         self.scram_credentials = newer.scram_credentials.clone();
         self.epoch_floor = self.epoch_floor.max(newer.epoch_floor);

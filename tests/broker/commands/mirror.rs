@@ -159,6 +159,8 @@ async fn verify_finds_a_changed_batch_and_a_changed_value() {
     target.shell.fails(verify_other, "t-0: difference at offset 6: the key").await;
     target.shell.ok("topics trim t --to-latest --execute").await;
     target.shell.fails(VERIFY, "t-0 is not verified").await;
+    source.shell.ok("topics trim t --to-offset 7 --execute").await;
+    target.shell.fails(VERIFY, "t-0 is not verified: the copy has none of the source's offsets 7 to 7").await;
     target.name_source("other", &target);
     target.shell.fails(verify_other, "not the source of mirror old").await;
     shut_down([target, source, other]).await;

@@ -115,7 +115,7 @@ async fn problems_that_may_pass_are_named_and_the_copy_continues_after_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_deletes_only_the_acls_that_it_has_created() {
+async fn a_mirror_deletes_only_the_acls_that_it_has_created_and_none_after_a_promotion() {
     let (read, write) = (Operation::Read.code(), Operation::Write.code());
     let (allow, deny) = (PermissionType::Allow.code(), PermissionType::Deny.code());
     let source = ScriptedSource::start().await;
@@ -135,5 +135,15 @@ async fn a_mirror_deletes_only_the_acls_that_it_has_created() {
     wait_until("two ACLs", async || users() == ["both", "copied"]).await;
     source.state().acls.clear();
     wait_until("one ACL", async || users() == ["both"]).await;
+
+    source.state().acls = vec![("a", "User:moved", read, allow)];
+    source.state().create(TOPIC, 1, &[]);
+    wait_until("a new ACL", async || users() == ["both", "moved"]).await;
+    target.client.wait_for_topic(TOPIC, |topic| topic["state"] == "mirroring").await;
+    target.client.promote(TOPIC, true).await;
+    target.client.demote(TOPIC).await;
+    source.state().acls.clear();
+    target.client.wait_for_report(|mirrors| mentions(&mirrors[0]["notes"], "so 1 ACLs").then_some(json!(0))).await;
+    assert_eq!(users(), ["both", "moved"]);
     target.stop().await;
 }

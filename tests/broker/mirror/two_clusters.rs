@@ -105,6 +105,27 @@ async fn a_restore_of_the_source_that_moves_copied_records_fails_the_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_of_the_source_whose_gap_covers_the_end_of_the_copy_fails_the_topic() {
+    let (mut a, mut b) = start_regions().await;
+    a.archive().await;
+    let before = milepost::runtime::now_ms();
+    a.write("c").await;
+    b.client.wait_for_end(3).await;
+    b.client.pause_mirror(true).await;
+    // A fetch may be in progress.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    a.write("d").await;
+    a.archive().await;
+    let bucket = a.crash().await;
+    bucket.run(RestoreOptions { to: Some(before), ..accept_loss() }).await.unwrap();
+    let a = bucket.start().await;
+    write_source_file(b.bucket.dir.path(), "old", a.server.address());
+    b.client.pause_mirror(false).await;
+    b.client.wait_for_failure(TOPIC, "lacks the copy's batch").await;
+    tokio::join!(a.stop(), b.stop());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_to_a_time_before_the_promotion_reuses_no_offset() {
     let (a, mut b) = start_regions().await;
     b.archive().await;

@@ -15,6 +15,7 @@ use super::logs::{Clusters, TopicPair};
 use super::{counted, lines};
 use crate::cli::table::print_report;
 use crate::config::mirror_args::TopicsAtSource;
+use crate::mirror::TopicState;
 use crate::types::Offset;
 
 const CONCURRENT_PARTITIONS: usize = 4;
@@ -108,8 +109,11 @@ async fn verify_partition(pair: &TopicPair<'_>, index: i32, by_key: bool) -> any
     let Compared { count, start } =
         compared.map_err(|e| if e.is::<Difference>() { e.context(subject.clone()) } else { e })?;
     common.start = start;
-    if count == 0 && common.is_empty() && !stable.is_empty() {
-        let Range { start, end } = stable;
+    // After a forced promotion, the source may have only later offsets. Those of a demoted topic may have been copied back.
+    let has_only_later = copied_end <= stable.start && report.state != TopicState::ReadOnly;
+    let expected = if has_only_later { stable.start..source_end } else { stable.clone() };
+    if count == 0 && common.is_empty() && !expected.is_empty() {
+        let Range { start, end } = expected;
         bail!("{subject} is not verified: the copy has none of the source's offsets {start} to {}", end - 1);
     }
     let (offsets_compared, all) = (length(common), length(stable.start..source_end));
