@@ -14,7 +14,7 @@ start_source() {
     SOURCE_PID=$!
     eventually at_source topics list
     for topic in old-{trimmed,promoted,recreated}; do
-        at_source topics create "$topic" --partitions 1 && seq 5 | at_source write "$topic" || fail "writing to the source"
+        { at_source topics create "$topic" --partitions 1 && seq 5 | at_source write "$topic"; } || fail "writing to the source"
     done
     at_source groups reset old-readers --topic old-trimmed --to-earliest --execute || fail "committing at the source"
 }
@@ -28,13 +28,13 @@ failing_mirror() {
     at_target mirror pause old || fail "pausing the mirror"
     # By then the fetchers have ended.
     monitor wait-for 'milepost_mirror_group_offsets_age_seconds > 8' || fail "the mirror does not pause"
-    seq 5 | at_source write old-trimmed && at_source topics trim old-trimmed --to-latest --execute &&
-        at_target mirror resume old || fail "deleting records that are not copied"
+    { seq 5 | at_source write old-trimmed && at_source topics trim old-trimmed --to-latest --execute &&
+        at_target mirror resume old; } || fail "deleting records that are not copied"
     fires MilepostMirrorSkippedRecords
 
-    at_target mirror promote old --topics old-promoted --force && echo late | at_source write old-promoted &&
+    { at_target mirror promote old --topics old-promoted --force && echo late | at_source write old-promoted &&
         at_source topics delete old-recreated && at_source topics create old-recreated &&
-        at_target topics create old-taken && at_source topics create old-taken || fail "changing the topics"
+        at_target topics create old-taken && at_source topics create old-taken; } || fail "changing the topics"
     fires MilepostMirrorLateWrites MilepostMirrorTopicFailed MilepostMirrorHasProblems
 
     stop_processes "$SOURCE_PID"
