@@ -14,6 +14,7 @@ from clusters import (
     run,
     same,
     send,
+    shell,
     transact,
     verify,
     wait_copied,
@@ -64,7 +65,8 @@ def topics_are_copied_verified_and_promoted():
     mirror("create", "old", "--topics", ".*", "--groups", ".*")
     for topic in TOPICS:
         wait_for(topic, lambda report: report["state"] == "mirroring")
-    old.move_leaders("orders")
+    # Later records have another leader epoch.
+    shell("kafka_kill", old.metadata("orders")[1][0].leader)
     send(old.producer(), "orders", numbered(range(5000, 5300), 3))
     wait_copied(*TOPICS)
     verified = verify(".*")
