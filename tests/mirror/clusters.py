@@ -221,7 +221,9 @@ class Cluster:
 
     def delete_records(self, topic, offsets):
         partitions = [TopicPartition(topic, index, offset) for index, offset in enumerate(offsets)]
-        results(self.admin.delete_records(partitions, request_timeout=90, operation_timeout=60))
+        # An older client may keep the leaders from before a restart.
+        admin = AdminClient({"bootstrap.servers": self.bootstrap, **QUIET})
+        results(admin.delete_records(partitions, request_timeout=90, operation_timeout=60))
 
 
 class Kafka(Cluster):
