@@ -33,7 +33,8 @@ if [ "$(cat "$LINTERS/installed" 2>/dev/null)" != "${PACKAGES[*]}" ]; then
     echo "${PACKAGES[*]}" >"$LINTERS/installed"
 fi
 new_files '*.sh' | xargs -r "$LINTERS/bin/shellcheck" --external-sources --source-path=SCRIPTDIR
-new_files '*.py' | xargs -r "$LINTERS/bin/ruff" check --no-cache
+# By default, ruff takes the directories in src for Python packages of this project.
+new_files '*.py' | xargs -r "$LINTERS/bin/ruff" check --no-cache --config 'src = []'
 new_files '*.py' ':!tests' | xargs -r "$LINTERS/bin/mypy" --strict --cache-dir /dev/null
 
 # Reports and the names of commands may grow. All other files have formats that every later release must read.
