@@ -62,6 +62,7 @@ nav:
       - docs/cli.md
       - docs/metrics.md
       - docs/compatibility.md
+      - docs/tested-faults.md
       - docs/performance.md
       - CHANGELOG.md
   - Develop:
