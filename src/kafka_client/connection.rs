@@ -15,7 +15,7 @@ use super::properties::Properties;
 use crate::config::command_values::{broker_address, sasl_mechanism};
 use crate::config::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort};
 use crate::security::SaslMechanism;
-use crate::tls::{client_config, read_certificates, read_private_key, with_advice};
+use crate::tls::{client_config, read_certificates, read_private_key, system_cas, with_advice};
 use crate::types::input;
 
 /// The default of the setting `listen`.
@@ -174,7 +174,7 @@ fn tls(flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Arc<rust
     let cas = match flags.client_tls_ca.as_deref().or(path("ssl.truststore.location")).or(path("ssl.ca.location")) {
         Some(path) => read_certificates(path)?,
         None if file.get("ssl.truststore.certificates").is_some() => inline_pem(file, "ssl.truststore.certificates")?,
-        None => rustls_native_certs::load_native_certs().certs,
+        None => system_cas(|problem| eprintln!("warning: {problem}")),
     };
     let (certificate, key) = match &flags.client_tls_certificate {
         Some(certificate) => (Some(certificate.as_path()), flags.client_tls_key.as_deref()),

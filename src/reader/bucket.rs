@@ -12,6 +12,8 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use tokio::time::timeout;
 
 use crate::lookup::Location;
@@ -59,6 +61,17 @@ impl Bucket for SignedUrls {
 fn http_client() -> HttpClient {
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if let Some(file) = std::env::var("SSL_CERT_FILE").ok().filter(|file| !file.trim().is_empty()) {
+        let (added, skipped) = add_certificates(&mut roots, &std::fs::read(file.trim()).unwrap_or_default());
+        if added == 0 || skipped > 0 {
+            tracing::warn!(
+                file,
+                added,
+                skipped,
+                "SSL_CERT_FILE is unreadable, is not PEM, or has a damaged certificate"
+            );
+        }
+    }
     let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
@@ -66,4 +79,36 @@ fn http_client() -> HttpClient {
         .with_no_client_auth();
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
     Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector)
+}
+
+/// Also reads PEM with a BOM, in UTF-16, or with indented lines, which `rustls_native_certs` skips without an error.
+/// Returns the numbers of added and of skipped certificates.
+fn add_certificates(roots: &mut rustls::RootCertStore, file: &[u8]) -> (usize, usize) {
+    // PEM is ASCII. These encodings add only zeros and bytes above it.
+    let text: String = file.iter().filter(|byte| (1..128).contains(*byte)).map(|byte| char::from(*byte)).collect();
+    let lines: Vec<&str> = text.split(['\r', '\n']).map(str::trim).collect();
+    let text = lines.join("\n").replace("----------", "-----\n-----");
+    roots.add_parsable_certificates(
+        CertificateDer::pem_slice_iter(text.as_bytes()).map(|ca| ca.unwrap_or(Vec::new().into())),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_are_read_as_people_save_them() {
+        let pem = include_str!("test_ca.pem");
+        let count = |file: &[u8]| add_certificates(&mut rustls::RootCertStore::empty(), file);
+        let with_bom = format!("\u{feff}{pem}");
+        for text in [pem, &with_bom, &pem.replace('\n', "\r\n"), &pem.replace('\n', " \n\n  ")] {
+            assert_eq!(count(text.as_bytes()), (1, 0), "{text}");
+        }
+        for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+            assert_eq!(count(&with_bom.encode_utf16().flat_map(unit).collect::<Vec<_>>()), (1, 0));
+        }
+        assert_eq!(count(with_bom.trim_end().repeat(2).as_bytes()), (2, 0));
+        assert_eq!(count([&pem.replacen("\nM", "\n!", 1), pem].concat().as_bytes()), (1, 1));
+    }
 }

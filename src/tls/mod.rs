@@ -17,6 +17,7 @@ mod identity;
 mod internal;
 mod pem;
 mod subject;
+mod system_cas;
 mod verifier;
 mod web_form;
 
@@ -26,3 +27,4 @@ pub(crate) use connector::client_config;
 pub use expiry::CertificateExpiry;
 pub use internal::{InternalTlsError, certificate_uri, internal_tls, monitored_internal_tls};
 pub use pem::{PemError, is_readable_by_others, read_certificates, read_private_key};
+pub(crate) use system_cas::{intact_cas, system_cas};

@@ -140,6 +140,20 @@ def check_clients() -> None:
         producer.close()
 
 
+def check_system_cas() -> None:
+    """Without a CA in its flags, a command reads SSL_CERT_FILE."""
+    Path("ssl.properties").write_text("security.protocol=SSL\nssl.keystore.location=plain.pem")
+    command = [MILEPOST, "topics", "list", f"--bootstrap=localhost:{TLS_PORT}", "--command-config=ssl.properties"]
+    text = Path("trusted.pem").read_text()
+    files = {text.encode(encoding): "" for encoding in ["utf-8", "utf-8-sig", "utf-16"]}
+    files[(text.replace("\nM", "\n!", 1) + text).encode()] = "warning: SSL_CERT_FILE is used only in part"
+    for content, warning in files.items():
+        Path("system.pem").write_bytes(content)
+        environment = {**os.environ, "SSL_CERT_FILE": "system.pem"}
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        assert result.returncode == 0 and warning in result.stderr and bool(warning) == bool(result.stderr), result
+
+
 os.umask(0o077)
 create_files()
 check_conversions()
@@ -148,4 +162,5 @@ for own in ["plain", "keytool", "no-public"]:
         tls = f"--client-tls-ca trusted.pem --client-tls-certificate {own}.pem"
         subprocess.run([MILEPOST, "topics", "create", own, f"--bootstrap=localhost:{TLS_PORT}", *tls.split()], check=True)
         if own == "plain":
+            check_system_cas()
             check_clients()

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -23,8 +23,8 @@ use tokio::time::timeout;
 use tower_service::Service;
 
 use crate::storage::http::Observed;
-use crate::tls::read_certificates;
-use crate::types::{input, with_causes};
+use crate::tls::{intact_cas, system_cas};
+use crate::types::with_causes;
 
 /// Includes the name lookup, the proxy and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -59,31 +59,13 @@ impl ConnectOptions {
 
     pub(super) fn load_cas(&self, observed: &Observed) -> RootCertStore {
         let mut cas = RootCertStore::empty();
-        cas.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        // The library has read `SSL_CERT_FILE` too, but it skips UTF-16 and a certificate after a BOM.
-        let system_file = input::variable("SSL_CERT_FILE").map(PathBuf::from);
-        for (variable, file) in [("SSL_CERT_FILE", &system_file), ("AWS_CA_BUNDLE", &self.ca_file)] {
-            if let Some(problem) = file.as_ref().and_then(|file| add_cas(&mut cas, file).err()) {
-                observed.warn(format!("{variable} {problem}"));
-            }
+        cas.add_parsable_certificates(system_cas(|problem| observed.warn(problem)));
+        if let Some(file) = &self.ca_file {
+            cas.add_parsable_certificates(intact_cas(file, |problem| {
+                observed.warn(format!("AWS_CA_BUNDLE {problem}"))
+            }));
         }
         cas
-    }
-}
-
-/// Adds the intact certificates of a file. The error says why others were skipped.
-fn add_cas(cas: &mut RootCertStore, file: &Path) -> Result<(), String> {
-    let (certificates, error) = match read_certificates(file) {
-        Ok(certificates) => (certificates, None),
-        // The library continues after a damaged section.
-        Err(error) => (rustls_native_certs::load_certs_from_paths(Some(file), None).certs, Some(error)),
-    };
-    let (added, skipped) = cas.add_parsable_certificates(certificates);
-    let effect = if added == 0 { "is ignored" } else { "is used only in part" };
-    match error {
-        Some(error) => Err(format!("{effect}: {error}")),
-        None if skipped > 0 => Err(format!("{effect}: {} has a damaged certificate", file.display())),
-        None => Ok(()),
     }
 }
 
