@@ -120,8 +120,8 @@ pub(crate) struct AlterMirrorArgs {
     /// Copy the committed offsets of these groups, or of none with ''
     #[arg(long, group = "change", value_name = "PATTERN")]
     pub groups: Option<String>,
-    /// Whether to copy ACLs
-    #[arg(long, group = "change")]
+    /// Copy the ACLs, or with `false` no longer
+    #[arg(long, group = "change", num_args = 0..=1, default_missing_value = "true")]
     pub acls: Option<bool>,
     /// Bytes per second of the whole cluster, such as 200MiB; 0 for no limit
     #[arg(long, group = "change", value_name = "SIZE")]

@@ -19,7 +19,7 @@ pub struct RestoreArgs {
     /// Restore although the cluster still has a controller
     #[arg(long)]
     pub(crate) force: bool,
-    /// Restore although the bucket is a copy or is damaged, or the key is wrong
+    /// Restore although the bucket is a copy or is damaged, the key is wrong, or the cluster has journal topics
     #[arg(long)]
     pub(crate) accept_loss: bool,
     /// Take the bucket for a copy, and skip this many offsets in each partition [default for a copy: 1073741824]

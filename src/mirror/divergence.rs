@@ -20,7 +20,7 @@ use crate::replica::{QueryKind, QueryResponse};
 use crate::types::{LeaderEpoch, Offset, TopicId};
 
 /// A restore raises leader epochs by twice as much.
-const RESTORE_EPOCHS: i32 = 1 << 15;
+pub(super) const RESTORE_EPOCHS: i32 = 1 << 15;
 
 /// The end of a copy, and the leader epoch of its last batch.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +29,8 @@ pub(super) struct CopyEnd<'a> {
     pub source_id: TopicId,
     pub local: PartitionLocation,
     pub is_compacted: bool,
+    /// The next batch shows a restore of the source, which its metadata may not show yet.
+    pub follows_restore: bool,
     pub offset: Offset,
     pub epoch: LeaderEpoch,
 }
@@ -71,7 +73,9 @@ impl Mirrors {
                     "the source's leader does not know the copy's last leader epoch, {epoch}"
                 );
                 // A restored Milepost cluster has a gap in the old epoch where its tail was.
-                let is_doubtful = found.leader_epoch != epoch.0 || partition.leader_epoch.0 - epoch.0 >= RESTORE_EPOCHS;
+                let is_doubtful = end.follows_restore
+                    || found.leader_epoch != epoch.0
+                    || partition.leader_epoch.0 - epoch.0 >= RESTORE_EPOCHS;
                 if found.end_offset >= offset.0 && is_doubtful && self.has_other_batch(source, leader, end).await? {
                     return Ok(Some(format!(
                         "the source's log has diverged: it lacks the copy's batch at offset {}",
@@ -114,13 +118,16 @@ impl Mirrors {
         if header.leader_epoch < end.epoch || is_there && header.leader_epoch != end.epoch {
             return Ok(true);
         }
-        let is_missing =
-            if end.is_compacted { is_there && header.is_offset_gap() } else { !is_there || header.count == 0 };
-        Ok(is_missing && self.has_records_at(end.local, end.offset - 1).await?)
+        if is_there && header.count > 0 {
+            // This cluster was restored before it adopted the topic.
+            return Ok(self.local_batch(end.local, end.offset - 1).await?.is_some_and(|batch| batch.is_offset_gap()));
+        }
+        let is_missing = !end.is_compacted || is_there && header.is_offset_gap();
+        Ok(is_missing && self.local_batch(end.local, end.offset - 1).await?.is_some_and(|batch| batch.count > 0))
     }
 
-    /// Whether the local batch with this offset has records.
-    async fn has_records_at(&self, location: PartitionLocation, offset: Offset) -> anyhow::Result<bool> {
+    /// The header of the local batch with this offset.
+    async fn local_batch(&self, location: PartitionLocation, offset: Offset) -> anyhow::Result<Option<BatchHeader>> {
         let kind = Some(QueryKind::Fetch { offset, bytes_max: 1 });
         let lookup =
             PartitionLookup { location: Ok(location), client_epoch: LeaderEpoch(-1), read_committed: false, kind };
@@ -133,6 +140,6 @@ impl Mirrors {
         let block = index.blocks.first().context("the end of the copy is not committed yet")?;
         let bytes = load_batches(&self.cache, block).await.map_err(unreadable)?;
         let mut batches = split_batches(block, bytes).flatten();
-        Ok(batches.any(|batch| (batch.base_offset..=batch.last_offset()).contains(&offset) && batch.header.count > 0))
+        Ok(batches.find(|batch| (batch.base_offset..=batch.last_offset()).contains(&offset)).map(|batch| batch.header))
     }
 }

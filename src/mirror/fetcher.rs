@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::assignment::{AssignedPartition, Assignment, FetchContext};
-use super::divergence::CopyEnd;
+use super::divergence::{CopyEnd, RESTORE_EPOCHS};
 use super::local_offsets::LocalOffsets;
 use super::records::{self, CheckedRecords, Continuation, Refusal};
 use super::source::{SourcePartition, check, text};
@@ -25,7 +25,7 @@ use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::runtime::now_ms;
 use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedPart};
-use crate::types::{Offset, Partition, Slot, TopicId};
+use crate::types::{LeaderEpoch, Offset, Partition, Slot, TopicId};
 
 const FETCH_BYTES_MAX: usize = 4 << 20;
 /// The source waits this long for a quarter of a full response.
@@ -60,6 +60,8 @@ struct Position {
     offsets: LocalOffsets,
     /// Above the end of the copy if the source's log starts there.
     fetch_offset: Offset,
+    /// The leader epoch of the source in which it had the end of the copy.
+    confirmed_in: Option<LeaderEpoch>,
     slot: Slot,
     feedback: Arc<Feedback>,
 }
@@ -121,7 +123,13 @@ impl Fetcher {
             let slots = &self.context.slots;
             let position = async {
                 let (offsets, slot) = (offsets?, slots.resolve(shard, id).await?);
-                anyhow::Ok(Position { offsets, fetch_offset: offsets.end, slot, feedback: Arc::default() })
+                anyhow::Ok(Position {
+                    offsets,
+                    fetch_offset: offsets.end,
+                    confirmed_in: None,
+                    slot,
+                    feedback: Arc::default(),
+                })
             };
             match position.await {
                 Ok(position) => self.cursor_mut(id).position = Some(position),
@@ -205,8 +213,14 @@ impl Fetcher {
             let log_start = Offset(data.log_start_offset).clamp(Offset(0), COPIED_OFFSET_MAX);
             let last_epoch = self.position(id).offsets.last_epoch;
             let has_new_epoch = |first: &CopiedBatch| last_epoch.is_some_and(|last| first.leader_epoch != last);
+            // A new leader may lack the end of the copy, also if it returns no records.
+            let is_new_leader = self.position(id).confirmed_in != Some(self.cursors[&id].assigned.leader_epoch);
             match check(data.error_code, "Read").and_then(|()| self.check_records(id, &data)) {
-                Ok(records) if records.begins_empty || records.batches.first().is_some_and(has_new_epoch) => {
+                Ok(records)
+                    if is_new_leader
+                        || records.begins_with_gap
+                        || records.batches.first().is_some_and(has_new_epoch) =>
+                {
                     unconfirmed.insert(id, Some((records, log_start, data.high_watermark)));
                 }
                 Ok(records) => parts.extend(self.accept(id, records, log_start, data.high_watermark)),
@@ -217,7 +231,14 @@ impl Fetcher {
             }
         }
         unconfirmed.extend(self.skip_deleted(out_of_range, &mut parts).await.into_iter().map(|id| (id, None)));
-        for id in self.confirm(unconfirmed.keys().copied().collect()).await {
+        let follows_restore = |id: Partition, records: &CheckedRecords| {
+            let epochs = records.batches.first().zip(self.position(id).offsets.last_epoch);
+            records.begins_with_gap
+                || epochs.is_some_and(|(next, last)| next.leader_epoch.0.saturating_sub(last.0) >= RESTORE_EPOCHS)
+        };
+        let ids = unconfirmed.iter().map(|(&id, of)| (id, of.as_ref().is_some_and(|of| follows_restore(id, &of.0))));
+        for id in self.confirm(ids.collect()).await {
+            self.position_mut(id).confirmed_in = Some(self.cursors[&id].assigned.leader_epoch);
             match unconfirmed.remove(&id).flatten() {
                 Some((records, log_start, end)) => parts.extend(self.accept(id, records, log_start, end)),
                 // The high watermark of a new leader may be lower for a moment.
@@ -264,10 +285,11 @@ impl Fetcher {
         ahead
     }
 
-    /// Returns the partitions that have not diverged. Fails the topics of those that have.
-    async fn confirm(&mut self, ids: Vec<Partition>) -> Vec<Partition> {
+    /// Takes partitions with their [`CopyEnd::follows_restore`]. Returns those that have not diverged, and fails the topics of
+    /// the others.
+    async fn confirm(&mut self, partitions: BTreeMap<Partition, bool>) -> Vec<Partition> {
         let (ids, mut confirmed): (Vec<_>, Vec<_>) =
-            ids.into_iter().partition(|id| self.position(*id).offsets.last_epoch.is_some());
+            partitions.keys().copied().partition(|id| self.position(*id).offsets.last_epoch.is_some());
         let ends = ids.iter().filter_map(|&id| {
             let (offsets, AssignedPartition { topic, shard, .. }) =
                 (self.position(id).offsets, &self.cursors[&id].assigned);
@@ -276,6 +298,7 @@ impl Fetcher {
                 source_id: topic.source_id,
                 local: PartitionLocation { partition: id, shard: *shard },
                 is_compacted: topic.stale_at.is_some(),
+                follows_restore: partitions[&id],
                 offset: offsets.end,
                 epoch: offsets.last_epoch?,
             })
@@ -312,7 +335,7 @@ impl Fetcher {
     /// Moves the position behind the records.
     fn take_part(&mut self, id: Partition, mut records: CheckedRecords, log_start_offset: Offset) -> Part {
         let AssignedPartition { topic, shard, .. } = self.cursors[&id].assigned.clone();
-        let Position { offsets, fetch_offset, slot, feedback } = self.position_mut(id);
+        let Position { offsets, fetch_offset, slot, feedback, .. } = self.position_mut(id);
         let (batches, expected_offset) = (std::mem::take(&mut records.batches), offsets.end);
         let first = batches.first().map_or(log_start_offset, |batch| batch.base_offset.min(log_start_offset));
         offsets.end = batches.last().map_or(first.max(expected_offset), |batch| batch.last_offset + 1);

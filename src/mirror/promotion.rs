@@ -132,7 +132,15 @@ impl Poller<'_> {
                 let (ends, copies) = by_leader.entry(leader).or_default();
                 let (id, shard) = (Partition { topic: topic.id, index }, topic.placement[index as usize]);
                 let (offset, local) = (local.end, PartitionLocation { partition: id, shard });
-                ends.push(CopyEnd { partition, source_id: source.id, local, is_compacted, offset, epoch });
+                ends.push(CopyEnd {
+                    partition,
+                    source_id: source.id,
+                    local,
+                    is_compacted,
+                    follows_restore: false,
+                    offset,
+                    epoch,
+                });
                 copies.push(of_topic);
             }
         }

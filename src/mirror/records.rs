@@ -28,8 +28,8 @@ pub(crate) struct CheckedRecords {
     /// Of the batches before they were merged.
     pub prefixes: Vec<BatchPrefix>,
     pub record_count: u32,
-    /// The first batch has no records. So has the gap that a restore of the source leaves.
-    pub begins_empty: bool,
+    /// The first batch is the gap that a restore of the source has left.
+    pub begins_with_gap: bool,
     pub min_timestamp: Timestamp,
 }
 
@@ -135,7 +135,7 @@ impl CheckedRecords {
                 self.batches.push(CopiedBatch { len, base_offset, last_offset, leader_epoch, max_timestamp, role });
             }
         }
-        self.begins_empty |= self.prefixes.is_empty() && header.count == 0;
+        self.begins_with_gap |= self.prefixes.is_empty() && header.is_offset_gap();
         self.prefixes.push(BatchPrefix::of(batch.bytes()));
         self.record_count = self.record_count.saturating_add(header.count.max(0) as u32);
         self.min_timestamp = self.min_timestamp.min(header.base_timestamp.min(max_timestamp));

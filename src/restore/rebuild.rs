@@ -78,6 +78,8 @@ impl Restore<'_> {
             result.lacks_key |= newer.lacks_key;
             report.warnings.clone_from(&newer.report.warnings);
             omits_secrets = false;
+        } else if !plan.is_exact {
+            root.fail_promotions();
         }
         if result.lacks_key {
             report.add_loss("no key in archive_key_file decrypts the users and the hidden broker configs".into());
@@ -224,14 +226,10 @@ impl Rebuilder<'_> {
             let known = partition.unarchived_offsets(tail.batches.get(&id).map_or(&[], Vec::as_slice));
             let newer = self.plan.newer.and_then(|newer| newer.ends.get(&id)).filter(|end| **end >= start);
             let unknown = if is_exact && !uncertain.contains(&id) { 0 } else { unknown };
-            // Until its writer changes, a read-only partition gets only the offsets of its source, which come again.
-            let copy = root.mirror_topic(topic.id);
-            let was_written = self.plan.newer.zip(copy).is_some_and(|(newer, copy)| {
-                copy.state.writer() == Writer::Clients
-                    || newer.root.mirror_topic(topic.id).is_some_and(|of| of.revision != copy.revision)
-            });
-            let is_read_only = partition.writer() != Writer::Clients || copy.is_some_and(|copy| copy.is_copying());
-            let stays_read_only = is_read_only && !was_written;
+            // A running copy gets the offsets of its source again. Other read-only partitions may have been promoted later.
+            let is_latest = self.plan.is_exact && self.plan.newer.is_none();
+            let stays_read_only = root.mirror_topic(topic.id).is_some_and(|copy| copy.state.follows_source())
+                || is_latest && partition.writer() != Writer::Clients;
             let end = if stays_read_only { start } else { newer.copied().unwrap_or(start + known + unknown) };
             // The partitions of a deleted topic may have been removed, and created again by this restore.
             if !topic.deleting || start > Offset(0) {

@@ -68,9 +68,7 @@ impl LeaderEpochs {
             let responses = timeout(QUERY_TIMEOUT, responses).await.unwrap_or_default();
             let term = |(topic, response): (&Topic, Result<QueryResponse, _>)| match response {
                 Ok(QueryResponse::Offset { epoch, .. }) => {
-                    // The shard may have applied an adoption, which raises the base, before this broker.
-                    let is_term = |term: &i32| *term < EPOCH_MARGIN || view.mirror_topic(topic.id).is_none();
-                    epoch.0.checked_sub(topic.epoch_base.0).filter(is_term).and_then(|term| term.try_into().ok())
+                    term_of(epoch, topic.epoch_base, view.mirror_topic(topic.id).is_some())
                 }
                 Ok(_) | Err(_) => None,
             };
@@ -99,6 +97,11 @@ impl LeaderEpochs {
     }
 }
 
+/// The adoption of a topic by a mirror raises its base. The shard and this broker may apply that in any order.
+fn term_of(epoch: LeaderEpoch, base: LeaderEpoch, may_be_adopted: bool) -> Option<u64> {
+    epoch.0.checked_sub(base.0).filter(|term| *term < EPOCH_MARGIN || !may_be_adopted)?.try_into().ok()
+}
+
 fn latest_offset(partition: Partition) -> PartitionQuery {
     PartitionQuery { partition, client_epoch: LeaderEpoch(-1), read_committed: false, kind: QueryKind::LatestOffset }
 }
@@ -116,4 +119,18 @@ fn first_partitions(topic: &Topic, range: Range<usize>) -> impl Iterator<Item = 
         index += run.len() as i32;
         (run[0], partition)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_epoch_with_another_base_gives_no_term() {
+        let (old, adopted) = (LeaderEpoch(7), LeaderEpoch(7 + EPOCH_MARGIN));
+        assert_eq!(term_of(adopted.in_term(3), adopted, true), Some(3));
+        assert_eq!(term_of(adopted.in_term(3), old, true), None);
+        assert_eq!(term_of(old.in_term(3), adopted, true), None);
+        assert_eq!(term_of(old.in_term(1 << 21), old, false), Some(1 << 21));
+    }
 }

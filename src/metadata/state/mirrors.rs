@@ -121,6 +121,10 @@ impl MirrorState {
             MirrorState::ReadOnly => Writer::Nobody,
         }
     }
+
+    pub fn follows_source(&self) -> bool {
+        matches!(self, MirrorState::Mirroring | MirrorState::Promoting(_))
+    }
 }
 
 impl MirrorTopic {
@@ -144,7 +148,7 @@ impl MirrorTopic {
     }
 
     pub(crate) fn is_copying(&self) -> bool {
-        matches!(self.state, MirrorState::Mirroring | MirrorState::Promoting(_)) && self.is_applied
+        self.state.follows_source() && self.is_applied
     }
 
     /// The entry that gives the partitions of `topic` this writer.
@@ -293,20 +297,30 @@ impl RootState {
         response
     }
 
-    /// For a restore to an earlier time. The offsets that clients have written since then become a gap, which the source
-    /// does not have.
+    /// For a restore to an earlier time. A copy continues only if it has been nothing but a running copy since then. The later
+    /// offsets of others become a gap, which the source does not have.
     pub(super) fn keep_promotions_of(&mut self, newer: &RootState) {
         for (id, copy) in self.mirrors.clone().unwrap_or_default().topics {
-            let Some(newer) = newer.mirror_topic(id) else { continue };
-            let next = if copy.state.writer() == Writer::Mirror && newer.revision != copy.revision {
-                copy.with_state(MirrorState::Failed("it was restored to a time before its promotion".to_owned()))
-            } else if copy.state == MirrorState::Promoted && copy.end_offsets.is_empty() {
-                let (end_offsets, promoted_at) = (newer.end_offsets.clone(), newer.promoted_at);
-                MirrorTopic { end_offsets, promoted_at, ..(*copy).clone() }
-            } else {
-                continue;
-            };
+            let (newer, mut next) = (newer.mirror_topic(id), (*copy).clone());
+            let continues = newer.is_some_and(|newer| newer.revision == copy.revision && newer.state.follows_source());
+            if copy.state.follows_source() && !continues {
+                let reason = "it was restored to a time before its promotion, its failure or its deletion";
+                next = copy.with_state(MirrorState::Failed(reason.to_owned()));
+            }
+            if let Some(newer) = newer.filter(|_| next.end_offsets.is_empty() && next.state != MirrorState::ReadOnly) {
+                (next.end_offsets, next.promoted_at) = (newer.end_offsets.clone(), newer.promoted_at);
+            }
             self.mirrors_mut().topics.insert(id, Arc::new(next));
+        }
+    }
+
+    /// For a restore point that may not be the last one. Clients may have written after the end of a promotion.
+    pub(crate) fn fail_promotions(&mut self) {
+        for (id, copy) in self.mirrors.clone().unwrap_or_default().topics {
+            if matches!(copy.state, MirrorState::Promoting(_)) {
+                let reason = "it was restored to a time during its promotion, and later records may be missing";
+                self.mirrors_mut().topics.insert(id, Arc::new(copy.with_state(MirrorState::Failed(reason.to_owned()))));
+            }
         }
     }
 

@@ -206,6 +206,18 @@ async fn copy_back_translates_offsets_resumes_and_refuses_late_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_accepts_a_source_that_has_only_records_that_were_copied_back() {
+    let source = Cluster::source().await;
+    let target = Cluster::mirror_of(&source, "").await;
+    target.shell.ok("mirror alter old --acls").await;
+    target.shell.ok("mirror promote old --topics t --quiet 0s").await;
+    target.shell.feed("write t", "a\n").await;
+    target.shell.ok(COPY_BACK).await;
+    assert_eq!(target.shell.ok(VERIFY).await, "t: 0 batches are equal\n");
+    shut_down([target, source]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_back_sets_only_local_groups_before_a_promotion_and_checks_before_it_demotes() {
     let source = Cluster::source().await;
     source.shell.feed("write t", "a\nb\nc\n").await;

@@ -10,10 +10,11 @@ use crate::support::{TOPIC, batches, wait_for_metadata, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_fault_of_a_log_fails_its_topic_alone() {
-    const FAULTS: [(&str, &str); 8] = [
+    const FAULTS: [(&str, &str); 9] = [
         ("grown", "epoch 0 of the source ends at 2"),
         ("shorter", "epoch 0 of the source ends at 2"),
         ("lost_epoch", "lacks the copy's batch at offset 3"),
+        ("restored", "lacks the copy's batch at offset 3"),
         ("overlap", "reaches beyond the copy"),
         ("recreated", "created another one"),
         ("stale", "delete.retention.ms"),
@@ -40,6 +41,12 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
         ["grown", "grown", "lost_epoch", "lost_epoch"].into_iter().for_each(|name| state.log(name).append(plain(2)));
         state.log("lost_epoch").epoch = 2;
         state.log("overlap").append(plain(5));
+        // As Milepost after a restore, while the mirror has its old metadata.
+        let restored = state.log("restored");
+        restored.truncate(2);
+        (restored.end, restored.epoch) = (4, 1 << 16);
+        restored.append(plain(1));
+        restored.epoch = 0;
         state.create("recreated", 1, &[]).append(plain(9));
         state.log("stale").end += 1;
         state.log("stale").append(plain(1));

@@ -3,6 +3,8 @@
 mod failures;
 mod harness;
 mod promotion;
+mod races;
 mod records;
+mod restores;
 mod scripted_source;
 mod two_clusters;

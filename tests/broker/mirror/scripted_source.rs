@@ -43,6 +43,8 @@ pub struct Topic {
 pub struct Log {
     pub start: i64,
     pub end: i64,
+    /// The offsets before `end` that are above the high watermark.
+    pub uncommitted: i64,
     pub epoch: i32,
     pub batches: Vec<Bytes>,
     pub has_old_format: bool,
@@ -143,7 +145,7 @@ impl State {
                     return data.with_error_code(topic.fetch_error);
                 } else if of.current_leader_epoch < log.epoch {
                     return data.with_error_code(ErrorCode::FencedLeaderEpoch.code());
-                } else if !(log.start..=log.end).contains(&of.fetch_offset) {
+                } else if !(log.start..=log.end - log.uncommitted).contains(&of.fetch_offset) {
                     return data.with_error_code(ErrorCode::OffsetOutOfRange.code());
                 }
                 let bytes_max = (request.max_bytes as usize).saturating_sub(total).min(of.partition_max_bytes as usize);
@@ -165,7 +167,7 @@ impl State {
             let partitions = topic.partitions.iter().map(|of| {
                 let log = &logs[of.partition_index as usize];
                 let found = ListOffsetsPartitionResponse::default().with_partition_index(of.partition_index);
-                found.with_offset(if of.timestamp == -2 { log.start } else { log.end })
+                found.with_offset(if of.timestamp == -2 { log.start } else { log.end - log.uncommitted })
             });
             Some(ListOffsetsTopicResponse::default().with_partitions(partitions.collect()).with_name(topic.name))
         });

@@ -1,16 +1,15 @@
 //! A second region.
 
 use milepost::protocol::ErrorCode;
-use milepost::restore::RestoreOptions;
 use serde_json::json;
 
 use super::harness::*;
-use crate::restore::harness::{Broker, accept_loss, topic};
+use crate::restore::harness::{Broker, topic};
 use crate::support::transactional_client::TransactionalClient;
 use crate::support::{TOPIC, TestTopic, wait_until};
 
 /// The first has [`TOPIC`] with two records, and the second a mirror of it. Each has the other as its source `old`.
-async fn start_regions() -> (Broker, Broker) {
+pub async fn start_regions() -> (Broker, Broker) {
     let (mut a, mut b) = (start_target(&[]).await, start_target(&[]).await);
     write_source_file(a.bucket.dir.path(), "old", b.server.address());
     write_source_file(b.bucket.dir.path(), "old", a.server.address());
@@ -86,59 +85,5 @@ async fn a_demoted_topic_lets_its_open_transaction_end_and_can_become_writable_a
     a.client.start_promotion(TOPIC, true).await;
     wait_until("a write", async || topic().produce_records(&mut a.client, 1).await.error_code == 0).await;
     b.client.wait_for_end(6).await;
-    tokio::join!(a.stop(), b.stop());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_of_the_source_that_moves_copied_records_fails_the_topic() {
-    let (mut a, mut b) = start_regions().await;
-    a.archive().await;
-    let _segments = a.bucket.hold_segments();
-    a.write("c").await;
-    b.client.wait_for_end(3).await;
-    let mut a = a.crash().await.restore().await;
-    assert_eq!(a.read(0).await, "a0 b1 c3");
-    write_source_file(b.bucket.dir.path(), "old", a.server.address());
-    b.client.wait_for_failure(TOPIC, "lacks the copy's batch at offset 2").await;
-    assert_eq!(b.read(0).await, "a0 b1 c2");
-    tokio::join!(a.stop(), b.stop());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_of_the_source_whose_gap_covers_the_end_of_the_copy_fails_the_topic() {
-    let (mut a, mut b) = start_regions().await;
-    a.archive().await;
-    let before = milepost::runtime::now_ms();
-    a.write("c").await;
-    b.client.wait_for_end(3).await;
-    b.client.pause_mirror(true).await;
-    // A fetch may be in progress.
-    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
-    a.write("d").await;
-    a.archive().await;
-    let bucket = a.crash().await;
-    bucket.run(RestoreOptions { to: Some(before), ..accept_loss() }).await.unwrap();
-    let a = bucket.start().await;
-    write_source_file(b.bucket.dir.path(), "old", a.server.address());
-    b.client.pause_mirror(false).await;
-    b.client.wait_for_failure(TOPIC, "lacks the copy's batch").await;
-    tokio::join!(a.stop(), b.stop());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_to_a_time_before_the_promotion_reuses_no_offset() {
-    let (a, mut b) = start_regions().await;
-    b.archive().await;
-    let before = milepost::runtime::now_ms();
-    b.client.promote(TOPIC, false).await;
-    b.write("cd").await;
-    b.archive().await;
-    let bucket = b.crash().await;
-    bucket.run(RestoreOptions { to: Some(before), ..accept_loss() }).await.unwrap();
-    let mut b = bucket.start().await;
-    b.client.wait_for_failure(TOPIC, "before its promotion").await;
-    b.client.promote(TOPIC, true).await;
-    b.write("e").await;
-    assert_eq!(b.read(0).await, "a0 b1 e4");
     tokio::join!(a.stop(), b.stop());
 }

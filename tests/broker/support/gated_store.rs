@@ -66,6 +66,11 @@ impl GatedStore {
         }
     }
 
+    /// Stores the object of a PUT that another store holds.
+    pub async fn copy_put(&self, put: &HeldRequest) {
+        self.objects.put_if_absent(&put.key, put.bytes.clone().expect("a PUT").into()).await.unwrap();
+    }
+
     async fn pass(&self, operation: StoreOperation, key: &ObjectKey, bytes: Option<Bytes>) -> Result<(), StorageError> {
         let gates = self.gates.lock().unwrap().clone();
         for (held, part, gate) in gates {
