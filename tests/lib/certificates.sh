@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Certificates for three brokers and their clients. To be sourced by bash, after test_cluster.sh. Needs openssl.
+# Certificates for the brokers and their clients. To be sourced by bash, after test_cluster.sh. Needs openssl.
 #
 #   create_authorities                  after `cluster_build`: a CA for clients and one for connections between brokers
 #   certificate NAME [OPTION…]          creates NAME.pem in CERTIFICATES, with a private key and its certificate
@@ -25,7 +25,7 @@ create_authorities() {
 
 create_broker_certificates() {
     local n
-    for n in 1 2 3; do
+    for n in $(seq "${CLUSTER_BROKERS:-3}"); do
         signed_certificate "kafka-$n" -addext subjectAltName=IP:127.0.0.1 || return
         "$CLUSTER_BIN/milepost" certificate broker "$INTERNAL" --id "$n" || return
     done
@@ -33,7 +33,7 @@ create_broker_certificates() {
 
 use_broker_certificates() {
     local n
-    for n in 1 2 3; do
+    for n in $(seq "${CLUSTER_BROKERS:-3}"); do
         CLUSTER_ARGS[n]="--ssl-keystore-location $CERTIFICATES/kafka-$n.pem"
         CLUSTER_ARGS[n]+=" --internal-tls-certificate $INTERNAL/broker-$n.pem"
         CLUSTER_ARGS[n]+=" --internal-tls-key $INTERNAL/broker-$n-key.pem"

@@ -15,24 +15,9 @@ build_old() {
         (cd "$source" && CARGO_TARGET_DIR=$source/target cargo build --quiet --locked --bin milepost)
 }
 
-free_address() { echo "127.0.0.1:$(python3 "$CLUSTER_ROOT/examples/free_ports.py" $((KAFKA_PORTS_FROM + $1)))"; }
-
-start_old() {
-    local n listen=() internal=()
-    for n in 1 2 3; do listen[n]=$(free_address $((10 * n))) internal[n]=$(free_address $((100 + 10 * n))); done
-    KAFKA_BOOTSTRAP=$(IFS=, && echo "${listen[*]}")
-    for n in 1 2 3; do
-        "$OLD_BINARY" serve --broker-id "$n" --zone "az$n" --listen "${listen[n]}" --internal-listen "${internal[n]}" \
-            --seeds "$(IFS=, && echo "${internal[*]}")" --data-dir "$TEST_DIR/old/$n" --store "file://$TEST_DIR/old/objects" \
-            >"$TEST_DIR/old-$n.log" 2>&1 &
-        KAFKA_PIDS[n]=$!
-    done
-}
-
 [ -n "${OLD_BINARY:-}" ] || build_old || fail "building the old binary"
 install_python || fail "installing the client"
-start_old
-mkdir -p "$SOURCES" && echo "bootstrap.servers=$KAFKA_BOOTSTRAP" >"$SOURCES/old.properties"
+use_milepost_source "$OLD_BINARY" && launch_milepost_source
 export MILEPOST_MIRROR_SOURCES_DIR=$SOURCES
 cluster_start "$TEST_DIR/milepost" 3 || fail "starting the new cluster"
 run_cases "$MIRROR_DIR/before_levels.py"

@@ -327,6 +327,13 @@ def controller():
     return eventually(leader)
 
 
+def kill_controller(broker):
+    shell("cluster_kill_broker", broker)
+    eventually(lambda: check(controller() != broker, "no other broker becomes the controller"))
+    shell("cluster_launch_broker", broker)
+    shell("cluster_wait_ready")
+
+
 def wait_copied(*topics):
     for topic in topics:
         eventually(lambda topic=topic: same(milepost.bounds(topic), kafka.bounds(topic), f"starts, stable and ends of {topic}"))

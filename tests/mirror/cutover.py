@@ -1,13 +1,11 @@
 """The cases of cutover.sh."""
 
-import os
 import random
 import struct
-import sys
 import time
 from itertools import count
-from pathlib import Path
 
+from clients import CLIENTS, JAVA
 from clusters import (
     SECONDS_MAX,
     SOURCES,
@@ -20,6 +18,7 @@ from clusters import (
     eventually,
     join,
     kafka,
+    kill_controller,
     milepost,
     mirror,
     numbered,
@@ -27,7 +26,6 @@ from clusters import (
     run,
     same,
     send,
-    shell,
     spawn,
     transact,
     verify,
@@ -35,12 +33,6 @@ from clusters import (
 )
 from confluent_kafka import TopicPartition
 
-JAVA = ["java", "-Xmx256m", "-Dlog4j2.level=WARN"]
-CLIENTS = {
-    "java": ([*JAVA, "Members"], ["classic", "consumer"]),
-    "librdkafka": ([sys.executable, "-B", Path(__file__).with_name("members.py")], ["classic", "consumer"]),
-    "franz": ([os.environ["FRANZ"]], ["classic"]),
-}
 PARTITIONS, BULK_RECORDS = 3, 60_000
 APPLICATION_TOPICS = ["count-data", "count-keys", "count-buckets"]
 COPY_BACK = ["copy-back", "old", "--source-file", SOURCES / "old.properties", "--topics"]
@@ -213,13 +205,6 @@ def the_mirror_does_not_replace_a_local_commit():
 
 def wait_blocked(topic, reason):
     wait_for(topic, lambda topic: topic["state"] == "promoting" and any(reason in text for text in topic["waiting_for"]))
-
-
-def kill_controller(broker):
-    shell("cluster_kill_broker", broker)
-    eventually(lambda: check(controller() != broker, "no other broker becomes the controller"))
-    shell("cluster_launch_broker", broker)
-    shell("cluster_wait_ready")
 
 
 def the_promotion_waits_and_survives_kills_of_the_controller():

@@ -16,11 +16,6 @@ set -u
 # shellcheck source=lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-install_java streams || fail "installing Kafka Streams"
-export FRANZ=$STOCK_BUILD/mirror-franz CLASSPATH
-CLASSPATH=$TEST_DIR/classes:$(cat "$STOCK_BUILD/kafka-streams.classpath")
-javac -d "$TEST_DIR/classes" "$MIRROR_DIR/Members.java" "$MIRROR_DIR"/../conformance/streams/*.java || fail "compiling"
-(cd "$MIRROR_DIR/franz" && go build -o "$FRANZ" .) || fail "building the client in Go"
-
+build_clients
 start_clusters
 run_cases "$MIRROR_DIR/cutover.py"

@@ -6,7 +6,7 @@
 #   kafka_launch N      restarts broker N of Kafka
 #   kafka_kill N        kills it with SIGKILL
 #
-# Settings: KAFKA_VERSION (that of tests/clients/java/pom.xml), SECONDS_MAX=240 (for each wait), KEEP_GOING=1 (after a failed
+# Settings: KAFKA_VERSION (that of tests/clients/java/pom.xml), KAFKA_HEAP=384m, SECONDS_MAX=240 (for each wait), KEEP_GOING=1 (after a failed
 # case), and those of examples/cluster.sh for Milepost.
 # KAFKA_PROPERTIES has more lines for Kafka's brokers, and KAFKA_LISTENERS[N] more listeners, each with a comma before it.
 MIRROR_DIR=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -16,6 +16,7 @@ MIRROR_DIR=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$MIRROR_DIR/../clients/install.sh"
 
 CLUSTER_READY_SECONDS_MAX=300 SOURCES=$TEST_DIR/sources KAFKA_DIR=$TEST_DIR/kafka KAFKA_PIDS=() KAFKA_LISTENERS=()
+SOURCE_ARGS=()
 KAFKA_PORTS_FROM=$((${CLUSTER_PORTS_FROM:-9000} + 400))
 SERVER_CLASSPATH=$STOCK_BUILD/kafka-server${KAFKA_VERSION:+-$KAFKA_VERSION}.classpath
 # These processes are short and do little.
@@ -49,7 +50,7 @@ ${KAFKA_PROPERTIES:-}"
 )
 
 kafka_launch() { # N
-    java -Xmx384m -Dlog4j2.level=INFO -cp "$(cat "$SERVER_CLASSPATH")" kafka.Kafka "$KAFKA_DIR/broker-$1.properties" \
+    java "-Xmx${KAFKA_HEAP:-384m}" -Dlog4j2.level=INFO -cp "$(cat "$SERVER_CLASSPATH")" kafka.Kafka "$KAFKA_DIR/broker-$1.properties" \
         >>"$KAFKA_DIR/logs/broker-$1.log" 2>&1 &
     KAFKA_PIDS[$1]=$!
 }
@@ -71,12 +72,49 @@ start_clusters() {
     echo "source: $(grep -o 'kafka_2.13-[0-9.]*[0-9]' "$SERVER_CLASSPATH" | head -1)"
 }
 
+# The programs of clients.py, and the Streams application.
+build_clients() {
+    install_java streams || fail "installing Kafka Streams"
+    export FRANZ=$STOCK_BUILD/mirror-franz CLASSPATH
+    CLASSPATH=$TEST_DIR/classes:$(cat "$STOCK_BUILD/kafka-streams.classpath")
+    javac -d "$TEST_DIR/classes" "$MIRROR_DIR"/*.java "$MIRROR_DIR"/../conformance/streams/*.java || fail "compiling"
+    (cd "$MIRROR_DIR/franz" && go build -o "$FRANZ" .) || fail "building the client in Go"
+}
+
+source_address() { echo "127.0.0.1:$(python3 "$CLUSTER_ROOT/examples/free_ports.py" $((KAFKA_PORTS_FROM + $1)))"; } # OFFSET
+
+# Three brokers of Milepost take the place of Kafka, with a directory as their store.
+use_milepost_source() { # PROGRAM
+    local n listen=() internal=()
+    for n in 1 2 3; do listen[n]=$(source_address $((10 * n))) internal[n]=$(source_address $((100 + 10 * n))); done
+    KAFKA_BOOTSTRAP=$(IFS=, && echo "${listen[*]}")
+    for n in 1 2 3; do
+        SOURCE_ARGS[n]="--broker-id $n --zone az$n --listen ${listen[n]} --internal-listen ${internal[n]}"
+        SOURCE_ARGS[n]+=" --seeds $(IFS=, && echo "${internal[*]}")"
+    done
+    SOURCE_PROGRAM=$1
+    mkdir -p "$SOURCES" && echo "bootstrap.servers=$KAFKA_BOOTSTRAP" >"$SOURCES/old.properties"
+}
+
+launch_milepost_source() {
+    local n
+    for n in 1 2 3; do
+        # shellcheck disable=SC2086 # several arguments
+        "$SOURCE_PROGRAM" serve ${SOURCE_ARGS[n]} --data-dir "$TEST_DIR/old/$n" --store "file://$TEST_DIR/old/objects" \
+            >>"$TEST_DIR/old-$n.log" 2>&1 &
+        KAFKA_PIDS[n]=$!
+    done
+}
+
+# Kills all brokers of the source at the same time.
+kill_source() { kill -9 "${KAFKA_PIDS[@]}" && { wait "${KAFKA_PIDS[@]}" 2>/dev/null; KAFKA_PIDS=(); }; }
+
 # The script writes a command to its descriptor 3, and reads the exit code from 4.
 run_cases() { # SCRIPT [ARGUMENT…]
     local request
     mkfifo "$TEST_DIR/requests" "$TEST_DIR/responses" || return
     KAFKA=$KAFKA_BOOTSTRAP MILEPOST=$CLUSTER_BOOTSTRAP PROGRAM=$CLUSTER_BIN/milepost TEST_DIR=$TEST_DIR PYTHONPATH=$MIRROR_DIR \
-        "$STOCK_BUILD/python/bin/python" -B -u "$@" 3>"$TEST_DIR/requests" 4<"$TEST_DIR/responses" &
+        HISTORY=$RDKAFKA_HISTORY "$STOCK_BUILD/python/bin/python" -B -u "$@" 3>"$TEST_DIR/requests" 4<"$TEST_DIR/responses" &
     TEST_CHILD=$!
     while read -r -u 3 -a request; do
         "${request[@]}" 3<&- 4>&-

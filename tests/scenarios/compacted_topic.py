@@ -1,7 +1,7 @@
 """Writes and deletes keys of a compacted topic until SIGTERM. Then the topic must have the last value of every key, and
 log cleaning must have removed most others.
 
-usage: compacted_topic.py BOOTSTRAP
+usage: compacted_topic.py BOOTSTRAP [PROPERTY=VALUE…]
 """
 
 import random
@@ -39,8 +39,8 @@ def write(config):
     return latest, count
 
 
-def main(bootstrap):
-    config = {"bootstrap.servers": bootstrap, "log_level": 0}
+def main(bootstrap, *properties):
+    config = {"bootstrap.servers": bootstrap, "log_level": 0} | dict(text.split("=", 1) for text in properties)
     admin = AdminClient(config)
     cleaning = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": "5000"}
     admin.create_topics([NewTopic(TOPIC, PARTITIONS, config=cleaning)])[TOPIC].result()

@@ -14,6 +14,10 @@ import (
 )
 
 func main() {
+	if os.Args[1] == "write" {
+		write(os.Args[2], os.Args[3], os.Args[4])
+		return
+	}
 	bootstrap, topic, group := os.Args[1], os.Args[2], os.Args[4]
 	left, err := strconv.Atoi(os.Args[3])
 	if err != nil {

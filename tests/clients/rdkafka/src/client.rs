@@ -21,6 +21,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub type Admin = AdminClient<DefaultClientContext>;
 
+/// The variable `CLIENT_PROPERTIES` adds properties of librdkafka, as `NAME=VALUE,…`.
 pub fn config(bootstrap: &str, client_id: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
@@ -28,6 +29,10 @@ pub fn config(bootstrap: &str, client_id: &str) -> ClientConfig {
         .set("client.id", client_id)
         // A metadata request must not create the topic.
         .set("allow.auto.create.topics", "false");
+    for property in std::env::var("CLIENT_PROPERTIES").unwrap_or_default().split_terminator(',') {
+        let (name, value) = property.split_once('=').expect("CLIENT_PROPERTIES is NAME=VALUE,…");
+        config.set(name, value);
+    }
     config.set_log_level(RDKafkaLogLevel::Error);
     config
 }

@@ -105,7 +105,7 @@ impl Copier {
         let process = workload.recorder.open(Role::Copier, zone, Isolation::Committed);
         let id = workload.transactional_id("copier", number);
         let Some(producer) = Producer::open(workload, process, zone, &id)? else { return Ok(None) };
-        let mut config = client::consumer_config(&workload.bootstrap, &workload.client_id(zone));
+        let mut config = client::consumer_config(workload.bootstrap(), &workload.client_id(zone));
         config
             .set("group.id", workload.transactional_id("copiers", 0))
             .set("isolation.level", level(Isolation::Committed))

@@ -11,6 +11,8 @@
 //! --topic-config NAME=VALUE,… applies to all topics, --message-timeout-seconds (default 60) to idempotent producers.
 //! It starts with six topics, and adds one every --topic-seconds (default 20) up to --topics-max (default no limit).
 //! --list-pause-ms is the pause between the end-offset lookups of two partitions (default 20).
+//! With --bootstrap HOSTS/HOSTS/… the clients move from cluster to cluster. SIGUSR1 stops them, and `stopped` is printed.
+//! The next SIGUSR1 starts them with the next addresses.
 
 mod check;
 mod clean;

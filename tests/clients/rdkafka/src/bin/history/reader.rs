@@ -156,7 +156,7 @@ impl Reader {
 }
 
 fn consumer(workload: &Workload, zone: &str, isolation: Isolation) -> Result<BaseConsumer> {
-    let mut config = client::consumer_config(&workload.bootstrap, &workload.client_id(zone));
+    let mut config = client::consumer_config(workload.bootstrap(), &workload.client_id(zone));
     config.set("fetch.wait.max.ms", "200").set("enable.partition.eof", "true").set("isolation.level", level(isolation));
     Ok(config.create()?)
 }

@@ -127,7 +127,7 @@ pub struct Sender {
 
 impl Sender {
     pub fn open(workload: &Arc<Workload>, process: Process, zone: &str, settings: &[(&str, &str)]) -> Result<Sender> {
-        let mut config = client::producer_config(&workload.bootstrap, &workload.client_id(zone));
+        let mut config = client::producer_config(workload.bootstrap(), &workload.client_id(zone));
         config.set("acks", "all");
         for (name, value) in settings {
             config.set(*name, *value);

@@ -1,7 +1,7 @@
 //! State shared by all workers: the current topics, the acknowledged offsets, the history file.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka::metadata::Metadata;
 use rdkafka_cases::args::Args;
 use rdkafka_cases::client;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::event::{Isolation, Key};
 use crate::random::Random;
@@ -30,9 +31,11 @@ const SHARED_ONE_IN: u64 = 8;
 const BATCH_RECORDS_MAX: u64 = 100;
 
 pub struct Workload {
-    pub bootstrap: String,
+    /// The cluster in use, and those that the clients move to.
+    bootstraps: Vec<String>,
+    moves: AtomicUsize,
     pub recorder: Recorder,
-    /// Set once; the workers then stop.
+    /// The workers stop when it is set.
     pub stop: AtomicBool,
     pub value_bytes: usize,
     /// The shortest lifetime of a client; it then ends at a random point of its work.
@@ -66,7 +69,8 @@ impl Workload {
         let partitions = args.optional("partitions", 4)?;
         let seconds: u64 = args.optional("seconds", 0)?;
         let workload = Workload {
-            bootstrap: args.required("bootstrap")?,
+            bootstraps: args.required("bootstrap")?.split('/').map(str::to_owned).collect(),
+            moves: AtomicUsize::new(0),
             recorder: Recorder::create(&args.required("history")?, partitions)?,
             stop: AtomicBool::new(false),
             value_bytes: args.optional("value-bytes", 200)?,
@@ -90,42 +94,20 @@ impl Workload {
 
     /// Runs the workers until `stopped` resolves, then scans all topics in every zone.
     pub async fn run(self: &Arc<Workload>, stopped: impl Future<Output = ()>) -> Result<()> {
-        let admin = client::admin(&self.bootstrap, "history")?;
+        let mut next_step = signal(SignalKind::user_defined1())?;
+        let mut admin = client::admin(self.bootstrap(), "history")?;
         for _ in 0..TOPICS_KEPT + TOPICS_WRITTEN {
             self.add_topic(&admin).await?;
         }
-        let mut workers = Vec::new();
-        for (number, zone) in (0..).zip(self.zones.clone()) {
-            workers.push(self.spawn(&zone, move |w, zone| writer::run(w, zone, w.seed.wrapping_add(number))));
-            workers.push(self.spawn(&zone, move |w, zone| reader::run(w, zone, w.seed.wrapping_add(100 + number))));
-            workers.push(self.spawn(&zone, lister::run));
+        for _ in 1..self.bootstraps.len() {
+            self.work(&admin, async { _ = next_step.recv().await }).await?;
+            println!("stopped");
+            next_step.recv().await;
+            self.moves.fetch_add(1, Ordering::Relaxed);
+            self.stop.store(false, Ordering::Relaxed);
+            admin = client::admin(self.bootstrap(), "history")?;
         }
-        for (number, zone) in (0..self.transactions).zip(self.zones.clone().iter().cycle()) {
-            let seed = self.seed.wrapping_add(200 + number);
-            workers.push(self.spawn(zone, move |w, zone| worker::run(w, zone, number, seed)));
-        }
-        for (number, zone) in (0..).zip(self.zones.iter().filter(|_| self.transactions > 0)) {
-            let seed = self.seed.wrapping_add(300 + number);
-            workers.push(self.spawn(zone, move |w, zone| copier::run(w, zone, number, seed)));
-        }
-        let mut stopped = std::pin::pin!(stopped);
-        loop {
-            let pause = tokio::time::sleep(Duration::from_secs(self.topic_seconds));
-            tokio::select! {
-                () = &mut stopped => break,
-                () = pause => {
-                    // During faults creating a topic may fail; the next iteration tries again.
-                    if self.topics.load(Ordering::Relaxed) < self.topics_max
-                        && let Err(error) = self.add_topic(&admin).await
-                    {
-                        eprintln!("history: creating a topic failed: {error:#}");
-                    }
-                    anyhow::ensure!(!workers.iter().any(|worker| worker.is_finished()), "a worker ended early");
-                }
-            }
-        }
-        self.stop.store(true, Ordering::Relaxed);
-        join(workers)?;
+        self.work(&admin, stopped).await?;
         let zones = self.zones.clone();
         join(zones.iter().map(|zone| self.spawn(zone, scan::settle)).collect())?;
         if self.transactions > 0 {
@@ -136,6 +118,50 @@ impl Workload {
             join(zones.iter().map(|zone| self.spawn(zone, move |w, zone| scan::run(w, zone, isolation))).collect())?;
         }
         Ok(())
+    }
+
+    /// Runs the workers until `stopped` resolves.
+    async fn work(self: &Arc<Workload>, admin: &client::Admin, stopped: impl Future<Output = ()>) -> Result<()> {
+        let mut workers = Vec::new();
+        for (number, zone) in (0..).zip(self.zones.clone()) {
+            workers.push(self.spawn(&zone, move |w, zone| writer::run(w, zone, w.seed().wrapping_add(number))));
+            workers.push(self.spawn(&zone, move |w, zone| reader::run(w, zone, w.seed().wrapping_add(100 + number))));
+            workers.push(self.spawn(&zone, lister::run));
+        }
+        for (number, zone) in (0..self.transactions).zip(self.zones.clone().iter().cycle()) {
+            let seed = self.seed().wrapping_add(200 + number);
+            workers.push(self.spawn(zone, move |w, zone| worker::run(w, zone, number, seed)));
+        }
+        for (number, zone) in (0..).zip(self.zones.iter().filter(|_| self.transactions > 0)) {
+            let seed = self.seed().wrapping_add(300 + number);
+            workers.push(self.spawn(zone, move |w, zone| copier::run(w, zone, number, seed)));
+        }
+        let mut stopped = std::pin::pin!(stopped);
+        loop {
+            let pause = tokio::time::sleep(Duration::from_secs(self.topic_seconds));
+            tokio::select! {
+                () = &mut stopped => break,
+                () = pause => {
+                    // During faults creating a topic may fail; the next iteration tries again.
+                    if self.topics.load(Ordering::Relaxed) < self.topics_max
+                        && let Err(error) = self.add_topic(admin).await
+                    {
+                        eprintln!("history: creating a topic failed: {error:#}");
+                    }
+                    anyhow::ensure!(!workers.iter().any(|worker| worker.is_finished()), "a worker ended early");
+                }
+            }
+        }
+        self.stop.store(true, Ordering::Relaxed);
+        join(workers)
+    }
+
+    pub fn bootstrap(&self) -> &str {
+        &self.bootstraps[self.moves.load(Ordering::Relaxed)]
+    }
+
+    fn seed(&self) -> u64 {
+        self.seed.wrapping_add(1000 * self.moves.load(Ordering::Relaxed) as u64)
     }
 
     fn spawn(
