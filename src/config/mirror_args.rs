@@ -120,7 +120,7 @@ pub(crate) struct AlterMirrorArgs {
     /// Copy the committed offsets of these groups, or of none with ''
     #[arg(long, group = "change", value_name = "PATTERN")]
     pub groups: Option<String>,
-    /// Copy the ACLs, or with `false` no longer
+    /// Copy the ACLs; `--acls false` stops that
     #[arg(long, group = "change", num_args = 0..=1, default_missing_value = "true")]
     pub acls: Option<bool>,
     /// Bytes per second of the whole cluster, such as 200MiB; 0 for no limit

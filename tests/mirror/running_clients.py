@@ -122,7 +122,6 @@ def the_addresses_change_after_a_promotion():
     ignored = [argument for client in members for argument in ("--ignore-group", client.name)]
     mirror("promote", "old", "--topics", ".*", "--quiet", "2s", *ignored)
     mirror("delete", "old")
-    # If they had the ids of the running producers, they would have used their next sequence numbers.
     for number in range(LOCAL_PRODUCERS):
         send(milepost.producer(batch_num_messages=1), "events", [{"value": f"local-{number}-{n}"} for n in range(5)])
     send(milepost.producer(), "orders", numbered(range(100, 200), PARTITIONS))

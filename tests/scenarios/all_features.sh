@@ -78,8 +78,8 @@ create_user() {
 }
 
 check_permissions() {
-    prints 'exit code 1' milepost write private --command-config "$TEST_DIR/app.properties" <<<"record" ||
-        fail "a user without an ACL has written"
+    prints '[Aa]uthoriz|AUTHORIZ|permission' milepost write private --command-config "$TEST_DIR/app.properties" <<<"record" ||
+        fail "a write without an ACL is not refused for that reason"
 }
 
 start_client() { # NAME COMMAND…
@@ -97,7 +97,6 @@ start_history() { # CLASS
         --zones "${ZONES[$1]}" --history "$TEST_DIR/$1.jsonl" --topic-config "milepost.storage.class=$1" --seed "$RANDOM" \
         --records-per-second "${RATE:-10}" --transactions 1 --partitions 2 --topic-seconds 600 --life-seconds-min 120 \
         --message-timeout-seconds 600 --list-pause-ms 500
-    # The time of the start is in the names of its topics.
     eventually grep -q copy_of "$TEST_DIR/$1.jsonl"
 }
 
@@ -166,27 +165,28 @@ lose_zone() {
 }
 
 # The checksum of the committed records in the topics of these histories, with their offsets.
-checksum() { # CLASS…
-    local class run topic
+checksum() ( # CLASS…
+    set -o pipefail
     for class in "$@"; do
         run=$(head -n 1 "$TEST_DIR/$class.jsonl" | grep -o '"run":[0-9]*')
         for topic in $(milepost topics list | grep -o "history-${run#*:}-[0-9]*"); do
             milepost read "$topic" --format json --no-direct 2>>"$TEST_DIR/logs/read.log" || fail "reading $topic"
         done
     done | sort | cksum
-}
+)
 
 restore_cluster() {
-    local before
+    local before after
     finish_history journal
     finish_history auto
-    before=$(checksum journal auto)
+    before=$(checksum journal auto) || exit
     [ "${before#* }" -gt 0 ] || fail "the journal topics have no records"
     cluster_lose_disks 1 2 3 4 5 6
     restore --execute --accept-loss
     start_brokers 1 2 3 4 5 6
     wait_healthy
-    [ "$(checksum journal auto)" = "$before" ] || fail "the restore has changed the journal topics"
+    after=$(checksum journal auto) || exit
+    [ "$after" = "$before" ] || fail "the restore has changed the journal topics"
     rm "$TEST_DIR"/{journal,auto}.jsonl
     start_history journal
     start_history auto

@@ -297,8 +297,8 @@ impl RootState {
         response
     }
 
-    /// For a restore to an earlier time. A copy continues only if it has been nothing but a running copy since then. The later
-    /// offsets of others become a gap, which the source does not have.
+    /// For a restore to an earlier time. A copy that was promoted, has failed or was purged since then fails. Its later
+    /// offsets become a gap, which the source does not have.
     pub(super) fn keep_promotions_of(&mut self, newer: &RootState) {
         for (id, copy) in self.mirrors.clone().unwrap_or_default().topics {
             let (newer, mut next) = (newer.mirror_topic(id), (*copy).clone());

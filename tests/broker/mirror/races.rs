@@ -1,4 +1,4 @@
-//! Requests that are in progress when the writer of a topic changes, and a source whose watermark falls.
+//! Races of requests with a promotion or demotion, and a decreasing high watermark at the source.
 
 use milepost::storage::fault::StoreOperation::Put;
 use serde_json::json;

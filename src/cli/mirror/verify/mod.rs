@@ -74,10 +74,8 @@ async fn verify_topic(pair: &TopicPair<'_>) -> anyhow::Result<TopicResult> {
     let results = pair.for_partitions(pair.source.partitions, CONCURRENT_PARTITIONS, verify_one).await?;
     let sum = |field: fn(&PartitionResult) -> u64| results.iter().map(field).fold(0, u64::saturating_add);
     let (equal, offsets_not_compared) = (sum(|result| result.equal), sum(|result| result.offsets_not_compared));
-    // The source may have only records that were copied back.
-    let is_demoted = pair.report.state == TopicState::ReadOnly;
     ensure!(
-        is_demoted || equal > 0 || sum(|result| result.offsets_compared) > 0 || offsets_not_compared == 0,
+        equal > 0 || sum(|result| result.offsets_compared) > 0 || offsets_not_compared == 0,
         "{topic} is not verified: the copy has none of the source's records"
     );
     let unit = if by_key { "keys" } else { "batches" };
