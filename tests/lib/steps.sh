@@ -22,7 +22,7 @@ step() {
     # A compiler without disk space fails in odd ways.
     printf '\n=== %s (after %d s, %s free)\n' "$1" "$SECONDS" "$(df -h --output=avail . | tail -n 1 | tr -d ' ')"
     # `timeout` forwards signals to all processes of the step. Bash handles signals during `wait`, but not during a command.
-    TEST_DIR=$TEST_DIR/${1// /-} timeout -k 60 "${STEP_TIMEOUT:-1h}" env "${@:2}" &
+    TEST_DIR=$TEST_DIR/${1// /-} timeout -k 60 "${STEP_TIMEOUT:-1h}" env "${@:2}" > >(tee -i "$TEST_DIR/$1.out") 2>&1 &
     wait $!
     case $? in
     0) record_step passed ;;
@@ -79,10 +79,19 @@ stop_steps() {
     wait
 }
 
+# A reader of a long output may get only its end.
+repeat_failures() {
+    awk '$1 == "FAILED" || $1 == "TIMEOUT" { print $8 }' "$STEP_RESULTS" | while read -r name; do
+        printf '\n=== %s did not pass\n' "$name"
+        { grep -a -m 8 FAIL "$TEST_DIR/$name.out" || tail -n 8 "$TEST_DIR/$name.out"; } | cut -c 1-400
+    done
+}
+
 finish_steps() {
     local code=$?
     stop_steps
     if [ "$code" -eq 0 ] && grep -qv '^passed' "$STEP_RESULTS"; then code=1; fi
+    repeat_failures
     printf '\nresult     start duration      CPU  step\n'
     sort -s -n -k 2,2 "$STEP_RESULTS"
     if [ "$code" -eq 0 ] && [ -z "${KEEP:-}" ]; then rm -rf "$TEST_DIR"; else echo "logs and data are in $TEST_DIR"; fi

@@ -29,6 +29,8 @@ expect 1 'background:FAILED' 'start_background fails; tail --pid $! -f /dev/null
 expect 1 'first:FAILED hanging:stopped' 'start_background hangs; wait_until_hanging; step first false'
 expect 1 'first:FAILED second:passed' 'CONTINUE_AFTER_FAILURE=1; step first false; step second true'
 expect 1 'background:FAILED unreachable:passed' 'CONTINUE_AFTER_FAILURE=1; start_background fails; wait_for_background fails'
+expect 1 'first:FAILED' 'step first sh -c "echo FAILED: the reason; seq 100; false"'
+[ "$(grep -c 'FAILED: the reason' "$WORK/output")" = 2 ] || { echo "FAILED: the reason is not repeated" && exit 1; }
 expect 130 'hanging:stopped' '{ wait_until_hanging; kill $$; } & hangs'
 ../run.sh no_such_step 2>/dev/null && echo "FAILED: a selection without a step has passed" && exit 1
 echo "steps: passed"

@@ -13,7 +13,8 @@ cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 zones=
 for n in 1 2 3; do zones+=${zones:+,}az$n=${CLUSTER_KAFKA[n]}; done
 
-BROKERS=3 ZONES=$zones "$CLUSTER_ROOT/tests/clients/run.sh" "$CLUSTER_BOOTSTRAP" "$@" ||
+# Brokers without CPU time hold elections, and the cases expect none.
+BROKERS=3 ZONES=$zones nice "$CLUSTER_ROOT/tests/clients/run.sh" "$CLUSTER_BOOTSTRAP" "$@" ||
     fail "a client suite"
 
 "$RDKAFKA_HISTORY" self-test >/dev/null || fail "a rule of the history checker does not detect its violation"

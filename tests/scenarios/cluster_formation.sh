@@ -5,7 +5,7 @@
 #
 # Each round starts all brokers at once in random order, three of them named as seeds. Then once: one broker after
 # another; the broker that creates the cluster is killed at once, and started again after 10 s; its disk is lost before
-# another broker has joined, and the marker is deleted as the log of the others advises.
+# another broker has joined, and the marker is deleted.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 
@@ -29,13 +29,14 @@ expect_cluster() {
     rm -rf "$CLUSTER_DIR"
 }
 
-# The log of a broker has the pattern.
+# Prints a broker whose log has the pattern.
 wait_for_log() {
-    local waited=0
-    until grep -lE "$1" "$CLUSTER_DIR"/logs/broker-*.log 2>/dev/null; do
+    local waited=0 logs
+    until logs=$(grep -lE "$1" "$CLUSTER_DIR"/logs/broker-*.log 2>/dev/null); do
         [ $((waited += 1)) -le 600 ] || fail "no broker logs '$1'"
         sleep 0.05
-    done | head -n 1 | sed 's/.*broker-\([0-9]*\).log/\1/'
+    done
+    sed -n '1s/.*broker-\([0-9]*\).log/\1/p' <<<"$logs"
 }
 
 for round in $(seq "$ROUNDS"); do
@@ -53,7 +54,7 @@ expect_cluster "one after another"
 
 prepare creator-killed
 for n in $(seq "$BROKERS" | shuf); do cluster_launch_broker "$n"; done
-creator=$(wait_for_log 'created a new cluster')
+creator=$(wait_for_log 'created a new cluster') || exit
 cluster_kill_broker "$creator"
 sleep 10
 STARTED=$(date +%s%N)
@@ -62,11 +63,11 @@ expect_cluster "the creator was killed and started again after 10 s"
 
 prepare creator-lost
 cluster_launch_broker "$BROKERS"
-creator=$(wait_for_log 'created a new cluster')
+creator=$(wait_for_log 'created a new cluster') || exit
 cluster_kill_broker "$creator"
 rm -rf "$CLUSTER_DIR/broker-$creator"
 for n in $(seq "$BROKERS"); do cluster_launch_broker "$n"; done
-wait_for_log 'delete the marker' >/dev/null
+wait_for_log 'no broker of the cluster responds' >/dev/null
 STARTED=$(date +%s%N)
 curl --fail --silent --show-error --request DELETE --aws-sigv4 aws:amz:us-east-1:s3 \
     --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \

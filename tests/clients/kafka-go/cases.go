@@ -43,8 +43,10 @@ func connect(bootstrap string) *cluster {
 	return &cluster{seeds, client, fmt.Sprint(time.Now().UnixMilli())}
 }
 
+// transport has a MetadataTTL for a busy machine: kafka-go also uses it as the timeout of Metadata requests, and fails if the
+// first one takes longer.
 func transport(clientID string) *kafka.Transport {
-	return &kafka.Transport{ClientID: clientID, MetadataTTL: 200 * time.Millisecond}
+	return &kafka.Transport{ClientID: clientID, MetadataTTL: 5 * time.Second}
 }
 
 func (c *cluster) create(ctx context.Context, name string, partitions int) error {
