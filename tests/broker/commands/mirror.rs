@@ -206,14 +206,28 @@ async fn copy_back_translates_offsets_resumes_and_refuses_late_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn verify_refuses_a_demoted_topic_without_any_record_of_its_source() {
+async fn verify_accepts_a_source_that_has_only_records_that_were_copied_back() {
     let source = Cluster::source().await;
     let target = Cluster::mirror_of(&source, "").await;
     target.shell.ok("mirror alter old --acls").await;
     target.shell.ok("mirror promote old --topics t --quiet 0s").await;
-    source.shell.feed("write t", "late\n").await;
+    target.shell.feed("write t", "a\n").await;
+    target.shell.ok(COPY_BACK).await;
+    assert_eq!(target.shell.ok(VERIFY).await, "t: 0 batches are equal\n");
+    shut_down([target, source]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_refuses_a_demoted_partition_without_any_record_of_its_source() {
+    let source = Cluster::source().await;
+    source.shell.ok("topics alter t --partitions 2").await;
+    source.shell.feed("write t --partition 0", "copied\n").await;
+    let target = Cluster::mirror_of(&source, "").await;
+    target.shell.ok("mirror alter old --acls").await;
+    target.shell.ok("mirror promote old --topics t --quiet 0s").await;
+    source.shell.feed("write t --partition 1", "late\n").await;
     target.shell.ok("mirror demote old --topics t").await;
-    target.shell.fails(VERIFY, "t is not verified: the copy has none of the source's records").await;
+    target.shell.fails(VERIFY, "t-1 is not verified: the copy has none of the source's offsets 0 to 0").await;
     shut_down([target, source]).await;
 }
 

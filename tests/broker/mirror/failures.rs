@@ -1,20 +1,25 @@
 //! A fault of the source is named, affects only its topics, and changes no copied record.
 
+use milepost::batch::build::BatchOptions;
 use milepost::protocol::ErrorCode;
 use milepost::security::{Operation, PermissionType};
 use serde_json::json;
 
 use super::harness::*;
 use super::scripted_source::ScriptedSource;
-use crate::support::{TOPIC, batches, wait_for_metadata, wait_until};
+use crate::support::{TOPIC, batches, record_batch, wait_for_metadata, wait_until};
+
+/// Of the batch that a restore writes in place of lost records.
+const GAP_SEQUENCE: i32 = -3;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_fault_of_a_log_fails_its_topic_alone() {
-    const FAULTS: [(&str, &str); 9] = [
+    const FAULTS: [(&str, &str); 10] = [
         ("grown", "epoch 0 of the source ends at 2"),
         ("shorter", "epoch 0 of the source ends at 2"),
         ("lost_epoch", "lacks the copy's batch at offset 3"),
         ("restored", "lacks the copy's batch at offset 3"),
+        ("gap", "lacks the copy's batch at offset 3"),
         ("overlap", "reaches beyond the copy"),
         ("recreated", "created another one"),
         ("stale", "delete.retention.ms"),
@@ -47,6 +52,10 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
         (restored.end, restored.epoch) = (4, 1 << 16);
         restored.append(plain(1));
         restored.epoch = 0;
+        let gap = state.log("gap");
+        gap.truncate(2);
+        gap.epoch = 0;
+        gap.append(emptied(record_batch(4, &BatchOptions { base_sequence: GAP_SEQUENCE, ..BatchOptions::default() })));
         state.create("recreated", 1, &[]).append(plain(9));
         state.log("stale").end += 1;
         state.log("stale").append(plain(1));
@@ -75,6 +84,24 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
             topic["progress"] == json!({ "records": 9, "lag_records": 0, "seconds_left": null })
         })
         .await;
+    target.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_copy_continues_after_a_restore_has_returned_the_records_of_its_source() {
+    let source = ScriptedSource::start().await;
+    source.state().create(TOPIC, 1, &[]).append(plain(2));
+    let mut target = mirror_of(&source, &[]).await;
+    target.client.wait_for_end(2).await;
+    source.state().log(TOPIC).start = 2;
+    wait_until("an empty copy", async || target.partition().log_start_offset.0 == 2).await;
+    {
+        let mut state = source.state();
+        let log = state.log(TOPIC);
+        (log.start, log.epoch) = (0, 1 << 16);
+        log.append(plain(1));
+    }
+    target.client.wait_for_end(3).await;
     target.stop().await;
 }
 

@@ -26,6 +26,7 @@ use crate::cli::table::print_report;
 use crate::config::mirror_args::TopicsAtSource;
 use crate::mirror::TopicState;
 use groups::Group;
+pub(super) use records::producer_id;
 
 const CONCURRENT_PARTITIONS: usize = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

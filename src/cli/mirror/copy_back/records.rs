@@ -67,14 +67,18 @@ pub(super) async fn copy(pair: &TopicPair<'_>, index: i32, committed: BTreeSet<O
     }
 }
 
+/// Of all runs after one promotion.
+pub(in crate::cli::mirror) fn producer_id(pair: &TopicPair<'_>) -> i64 {
+    let promoted_at = pair.report.promoted_at.unwrap_or_default();
+    let hash = Sha256::new().chain_update(pair.copy.id.as_bytes()).chain_update(promoted_at.to_be_bytes());
+    PRODUCER_ID_MIN + hash.finalize()[..7].iter().fold(0, |id, byte| id << 8 | i64::from(*byte))
+}
+
 impl<'a> NewRecords<'a> {
     pub async fn open(pair: &'a TopicPair<'a>, index: i32, committed: BTreeSet<Offset>) -> anyhow::Result<Self> {
         // A partition that was added after the promotion has no mirrored records.
         let base = pair.report.end_offsets.get(index as usize).copied().unwrap_or(Offset(0));
         let end = pair.copy.last_stable_offset(index).await?;
-        let promoted_at = pair.report.promoted_at.unwrap_or_default();
-        let hash = Sha256::new().chain_update(pair.copy.id.as_bytes()).chain_update(promoted_at.to_be_bytes());
-        let id = hash.finalize()[..7].iter().fold(0, |id, byte| id << 8 | i64::from(*byte));
         let records = NewRecords {
             pair,
             index,
@@ -82,7 +86,7 @@ impl<'a> NewRecords<'a> {
             end,
             scan: RecordScan::new(&pair.copy, index, base..end),
             translation: Translation::new(base, committed),
-            producer: Producer { id: PRODUCER_ID_MIN + id, epoch: 0 },
+            producer: Producer { id: producer_id(pair), epoch: 0 },
         };
         records.check_start(pair.copy.start(index).await?)?;
         Ok(records)

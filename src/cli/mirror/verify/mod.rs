@@ -11,11 +11,12 @@ use anyhow::{Context, bail, ensure};
 use serde::Serialize;
 use serde_json::json;
 
+use super::copy_back::producer_id;
 use super::logs::{Clusters, TopicPair};
+use super::scan::RecordScan;
 use super::{counted, lines};
 use crate::cli::table::print_report;
 use crate::config::mirror_args::TopicsAtSource;
-use crate::mirror::TopicState;
 use crate::types::Offset;
 
 const CONCURRENT_PARTITIONS: usize = 4;
@@ -42,6 +43,8 @@ struct PartitionResult {
     equal: u64,
     offsets_compared: u64,
     offsets_not_compared: u64,
+    /// The first record of the source is one that `copy-back` has written.
+    is_copied_back: bool,
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -74,8 +77,9 @@ async fn verify_topic(pair: &TopicPair<'_>) -> anyhow::Result<TopicResult> {
     let results = pair.for_partitions(pair.source.partitions, CONCURRENT_PARTITIONS, verify_one).await?;
     let sum = |field: fn(&PartitionResult) -> u64| results.iter().map(field).fold(0, u64::saturating_add);
     let (equal, offsets_not_compared) = (sum(|result| result.equal), sum(|result| result.offsets_not_compared));
+    let is_copied_back = results.iter().any(|result| result.is_copied_back);
     ensure!(
-        equal > 0 || sum(|result| result.offsets_compared) > 0 || offsets_not_compared == 0,
+        is_copied_back || equal > 0 || sum(|result| result.offsets_compared) > 0 || offsets_not_compared == 0,
         "{topic} is not verified: the copy has none of the source's records"
     );
     let unit = if by_key { "keys" } else { "batches" };
@@ -109,15 +113,20 @@ async fn verify_partition(pair: &TopicPair<'_>, index: i32, by_key: bool) -> any
     let Compared { count, start } =
         compared.map_err(|e| if e.is::<Difference>() { e.context(subject.clone()) } else { e })?;
     common.start = start;
-    // After a forced promotion, the source may have only later offsets. Those of a demoted topic may have been copied back.
-    let has_only_later = copied_end <= stable.start && report.state != TopicState::ReadOnly;
+    // After a forced promotion, or because they were copied back.
+    let has_only_later = copied_end <= stable.start;
+    let is_copied_back = has_only_later && {
+        let mut later = RecordScan::new(source, index, stable.start..source.last_stable_offset(index).await?);
+        later.next().await?.is_some_and(|first| first.header.producer.id == producer_id(pair))
+    };
     let expected = if has_only_later { stable.start..source_end } else { stable.clone() };
-    if count == 0 && common.is_empty() && !expected.is_empty() {
+    if count == 0 && common.is_empty() && !expected.is_empty() && !is_copied_back {
         let Range { start, end } = expected;
         bail!("{subject} is not verified: the copy has none of the source's offsets {start} to {}", end - 1);
     }
     let (offsets_compared, all) = (length(common), length(stable.start..source_end));
-    Ok(PartitionResult { equal: count, offsets_compared, offsets_not_compared: all.saturating_sub(offsets_compared) })
+    let offsets_not_compared = all.saturating_sub(offsets_compared);
+    Ok(PartitionResult { equal: count, offsets_compared, offsets_not_compared, is_copied_back })
 }
 
 fn length(range: Range<Offset>) -> u64 {
