@@ -21,8 +21,8 @@ stopped = threading.Event()
 signal.signal(signal.SIGTERM, lambda *_: stopped.set())
 
 
-def create(config, topic, **options):
-    admin = AdminClient(config)
+def create(cluster, topic, **options):
+    admin = AdminClient(cluster)
     admin.create_topics([NewTopic(topic, PARTITIONS, **options)])[topic].result()
 
 

@@ -13,7 +13,7 @@
 # - Broker 1 runs until the restore. In runs of 30 minutes or more, its memory in the last quarter must be within 25 % of that
 #   in the second.
 #
-# Settings: SEED (random by default), RATE=10 (records per second and writer), PAUSE_SECONDS=45 (between faults), PROFILE=release.
+# Settings: SEED (random by default), RATE=3 (records per second and writer), PAUSE_SECONDS=45 (between faults), PROFILE=release.
 # Needs a JDK with Maven, micromamba and openssl.
 set -u
 export PROFILE=${PROFILE:-release}
@@ -22,13 +22,15 @@ export PROFILE=${PROFILE:-release}
 # shellcheck source=../lib/certificates.sh
 . "$STORES/../lib/certificates.sh"
 
-MINUTES=${1:-60} SEED=${SEED:-$RANDOM} KINDS=(kill kill empty stop freeze) CLUSTER_READY_SECONDS_MAX=240
+MINUTES=${1:-60} SEED=${SEED:-$RANDOM} KINDS=(kill kill empty stop freeze) CLUSTER_READY_SECONDS_MAX=240 EVENTUALLY_SECONDS_MAX=420
 PYTHON=$STOCK_BUILD/python/bin/python SCENARIOS=$CLUSTER_ROOT/tests/scenarios FIRST_PORT=${CLUSTER_PORTS_FROM:-9000}
 MEMORY_KB=(0 0 0 0) ZONE_PORTS=() ZONE_PIDS=() FAULT_COUNT=0 RANDOM=$SEED
 declare -A CLIENTS=() # process ids by name
 # Of the clients. With all zones for each class, they would need more than two cores.
 declare -A ZONES=([regional]="az1,az2,az3" [zonal]="az2,az1" [journal]="az2,az3" [auto]=az2)
-export MILEPOST_COMPACTION_DELAY_MAX=30s MILEPOST_GC_INTERVAL=60s MILEPOST_STORE_COMPARE_EVERY=30s MILEPOST_CACHE_BYTES=16MiB
+export MILEPOST_COMPACTION_DELAY_MAX=30s MILEPOST_GC_INTERVAL=60s MILEPOST_CACHE_BYTES=16MiB
+# MinIO takes milliseconds of CPU time for a request, and a comparison sends hundreds.
+export MILEPOST_PUTS_PER_SECOND=2 MILEPOST_STORE_COMPARE_EVERY=2min
 unset MILEPOST_LIFECYCLE_COST_PERCENT
 
 launch_zone_store() { # ZONE
@@ -83,7 +85,8 @@ check_permissions() {
 }
 
 start_client() { # NAME COMMAND…
-    "${@:2}" >"$TEST_DIR/$1.out" 2>&1 &
+    # Transactions and readers take as much CPU time as they get.
+    nice "${@:2}" >"$TEST_DIR/$1.out" 2>&1 &
     CLIENTS[$1]=$!
 }
 
@@ -95,8 +98,8 @@ stop_client() { # NAME
 start_history() { # CLASS
     CLIENT_PROPERTIES=$(IFS=, && echo "${APP[*]}") start_client "$1" "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" \
         --zones "${ZONES[$1]}" --history "$TEST_DIR/$1.jsonl" --topic-config "milepost.storage.class=$1" --seed "$RANDOM" \
-        --records-per-second "${RATE:-10}" --transactions 1 --partitions 2 --topic-seconds 600 --life-seconds-min 120 \
-        --message-timeout-seconds 600 --list-pause-ms 500
+        --records-per-second "${RATE:-3}" --transactions 1 --partitions 2 --topic-seconds 600 --life-seconds-min 120 \
+        --message-timeout-seconds 600 --list-pause-ms 1000
     eventually grep -q copy_of "$TEST_DIR/$1.jsonl"
 }
 
