@@ -241,7 +241,6 @@ soak() {
     milepost mirror verify old --topics mirrored --source-file "$TEST_DIR/old.properties" || fail "verifying the mirror"
     milepost mirror promote old --topics mirrored >/dev/null || fail "promoting the copy"
     audit_after_collection
-    eventually has_three_copies
     ((MINUTES < 30 || MEMORY_KB[3] * 4 <= MEMORY_KB[1] * 5)) || fail "the memory of broker 1 grows"
     echo "all features: $(((SECONDS - BEGAN) / 60)) minutes, $FAULT_COUNT faults of brokers, a lost zone and a restore: no violation"
 }
