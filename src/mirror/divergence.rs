@@ -29,6 +29,8 @@ pub(super) struct CopyEnd<'a> {
     pub source_id: TopicId,
     pub local: PartitionLocation,
     pub is_compacted: bool,
+    /// The last batch has been deleted, so only its epoch can be compared.
+    pub is_empty: bool,
     /// The next batch shows a restore of the source, which its metadata may not show yet.
     pub follows_restore: bool,
     pub offset: Offset,
@@ -76,7 +78,8 @@ impl Mirrors {
                 let is_doubtful = end.follows_restore
                     || found.leader_epoch != epoch.0
                     || partition.leader_epoch.0 - epoch.0 >= RESTORE_EPOCHS;
-                if found.end_offset >= offset.0 && is_doubtful && self.has_other_batch(source, leader, end).await? {
+                let is_comparable = !end.is_empty && found.end_offset >= offset.0;
+                if is_comparable && is_doubtful && self.has_other_batch(source, leader, end).await? {
                     return Ok(Some(format!(
                         "the source's log has diverged: it lacks the copy's batch at offset {}",
                         offset - 1

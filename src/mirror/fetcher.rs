@@ -298,6 +298,7 @@ impl Fetcher {
                 source_id: topic.source_id,
                 local: PartitionLocation { partition: id, shard: *shard },
                 is_compacted: topic.stale_at.is_some(),
+                is_empty: offsets.log_start >= offsets.end,
                 follows_restore: partitions[&id],
                 offset: offsets.end,
                 epoch: offsets.last_epoch?,
@@ -341,8 +342,7 @@ impl Fetcher {
         offsets.end = batches.last().map_or(first.max(expected_offset), |batch| batch.last_offset + 1);
         offsets.log_start = log_start_offset.min(offsets.end);
         let epochs = batches.iter().map(|batch| batch.leader_epoch).filter(|epoch| epoch.0 >= 0);
-        // An empty copy has no batch to compare.
-        offsets.last_epoch = offsets.last_epoch.max(epochs.max()).filter(|_| offsets.log_start < offsets.end);
+        offsets.last_epoch = offsets.last_epoch.max(epochs.max());
         *fetch_offset = offsets.end.max(*fetch_offset);
         // A new copy begins at the log start, and skips nothing.
         let skipped_records = if expected_offset > Offset(0) { (first - expected_offset).max(0) as u64 } else { 0 };

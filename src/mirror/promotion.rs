@@ -137,6 +137,7 @@ impl Poller<'_> {
                     source_id: source.id,
                     local,
                     is_compacted,
+                    is_empty: false,
                     follows_restore: false,
                     offset,
                     epoch,

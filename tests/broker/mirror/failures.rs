@@ -88,7 +88,7 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_emptied_copy_continues_after_a_restore_has_returned_the_records_of_its_source() {
+async fn an_emptied_copy_continues_after_a_restore_of_its_source_but_not_after_a_truncation() {
     let source = ScriptedSource::start().await;
     source.state().create(TOPIC, 1, &[]).append(plain(2));
     let mut target = mirror_of(&source, &[]).await;
@@ -102,6 +102,17 @@ async fn an_emptied_copy_continues_after_a_restore_has_returned_the_records_of_i
         log.append(plain(1));
     }
     target.client.wait_for_end(3).await;
+
+    source.state().log(TOPIC).start = 3;
+    wait_until("an empty copy", async || target.partition().log_start_offset.0 == 3).await;
+    {
+        let mut state = source.state();
+        let log = state.log(TOPIC);
+        log.start = 0;
+        log.truncate(2);
+        (0..2).for_each(|_| log.append(plain(1)));
+    }
+    target.client.wait_for_failure(TOPIC, "has diverged").await;
     target.stop().await;
 }
 
