@@ -78,8 +78,7 @@ impl Mirrors {
                 let is_doubtful = end.follows_restore
                     || found.leader_epoch != epoch.0
                     || partition.leader_epoch.0 - epoch.0 >= RESTORE_EPOCHS;
-                let is_comparable = !end.is_empty && found.end_offset >= offset.0;
-                if is_comparable && is_doubtful && self.has_other_batch(source, leader, end).await? {
+                if found.end_offset >= offset.0 && is_doubtful && self.has_other_batch(source, leader, end).await? {
                     return Ok(Some(format!(
                         "the source's log has diverged: it lacks the copy's batch at offset {}",
                         offset - 1
@@ -116,10 +115,17 @@ impl Mirrors {
         }
         check(data.error_code, "Read")?;
         let header = BatchHeader::peek(data.records.as_deref().unwrap_or_default())?;
+        if end.is_empty && header.is_offset_gap() {
+            // The gap of a restore has the epoch of the records before it, and hides none that the copy still has.
+            return Ok(false);
+        }
         let is_there = header.base_offset < end.offset;
         // After a gap, a later epoch proves nothing.
         if header.leader_epoch < end.epoch || is_there && header.leader_epoch != end.epoch {
             return Ok(true);
+        }
+        if end.is_empty {
+            return Ok(false);
         }
         if is_there && header.count > 0 {
             // This cluster was restored before it adopted the topic.

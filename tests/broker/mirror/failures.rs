@@ -88,6 +88,43 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_copy_whose_last_epoch_is_lost_passes_a_gap_but_no_other_records() {
+    for is_restored in [false, true] {
+        let source = ScriptedSource::start().await;
+        {
+            let mut state = source.state();
+            let log = state.create(TOPIC, 1, &[]);
+            log.append(plain(2));
+            log.epoch = 1;
+            log.append(plain(2));
+        }
+        let mut target = mirror_of(&source, &[]).await;
+        target.client.wait_for_end(4).await;
+        source.state().log(TOPIC).start = 4;
+        wait_until("an empty copy", async || target.partition().log_start_offset.0 == 4).await;
+        {
+            let mut state = source.state();
+            let log = state.log(TOPIC);
+            log.truncate(2);
+            (log.start, log.epoch) = (0, 0);
+            if is_restored {
+                let gap = BatchOptions { base_sequence: GAP_SEQUENCE, ..BatchOptions::default() };
+                log.append(emptied(record_batch(4, &gap)));
+            } else {
+                (0..2).for_each(|_| log.append(plain(2)));
+            }
+            log.epoch = if is_restored { 1 << 16 } else { 2 };
+            log.append(plain(1));
+        }
+        if !is_restored {
+            target.client.wait_for_failure(TOPIC, "lacks the copy's batch at offset 3").await;
+        }
+        target.client.wait_for_end(if is_restored { 7 } else { 4 }).await;
+        target.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_copy_continues_after_a_restore_of_its_source_but_not_after_a_truncation() {
     let source = ScriptedSource::start().await;
     source.state().create(TOPIC, 1, &[]).append(plain(2));
