@@ -37,7 +37,17 @@ pub async fn offset_for_leader_epoch(context: &RequestContext, version: i16, bod
         }));
     }
     // These reads are linearizable. With the state of a lagging replica, the client would truncate its log.
-    let mut results = look_up_partitions(&service.replicas, &lookups).await.into_iter();
+    let results = look_up_partitions(&service.replicas, &lookups).await;
+    let fetched_ends = &context.connection.meter.fetched_ends;
+    let mut results = lookups.iter().zip(results).map(|(lookup, result)| match (lookup.location, result?) {
+        (Ok(location), QueryResponse::Offset { offset, .. })
+            if fetched_ends.refuse(location.partition, lookup.client_epoch, offset) =>
+        {
+            // The client refreshes its metadata, and asks again with the epoch of its new position.
+            Err(ErrorCode::NotLeaderOrFollower)
+        }
+        (_, response) => Ok(response),
+    });
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut results).map(|(requested, result)| {
             let (error, (epoch, end_offset)) = match result {

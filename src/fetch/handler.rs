@@ -34,7 +34,7 @@ use crate::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
 use crate::protocol::{self, ErrorCode, fetch};
 use crate::replica::{FetchedPointers, QueryKind, QueryResponse, ReplicaReader};
 use crate::security::Permissions;
-use crate::server::ClientMeter;
+use crate::server::{ClientMeter, FetchedEnd};
 use crate::types::ResponseMemory;
 use crate::zone::{self, ZoneMapping};
 
@@ -173,12 +173,7 @@ impl FetchService {
             partitions.iter_mut().for_each(|(_, p)| p.records = BufList::new());
             memory.resize(0);
         }
-        for (position, partition) in partitions.iter().filter(|(_, partition)| !partition.records.is_empty()) {
-            if let Ok(location) = &locations[*position] {
-                self.served_bytes.add_consumed(location.shard, partition.records.len() as u64);
-                client.add_sent(location.partition.topic, partition.records.len());
-            }
-        }
+        self.record_served(&params, &locations, &partitions, client);
         let is_empty = |(_, p): &(usize, FetchPartition)| {
             p.records.is_empty() && p.error == ErrorCode::None && p.preferred_read_replica.is_none()
         };
@@ -194,6 +189,25 @@ impl FetchService {
         params.fetch.watch = watch.flatten().filter(|_| params.fetch.is_quiet);
         let topics = by_topic(&params.fetch.partitions, partitions);
         self.respond(version, params.fetch, changes, topics, &extents)
+    }
+
+    fn record_served(
+        &self,
+        params: &FetchParams,
+        locations: &[LocationResult],
+        partitions: &[(usize, FetchPartition)],
+        client: &ClientMeter,
+    ) {
+        let with_records = partitions.iter().filter(|(_, partition)| !partition.records.is_empty());
+        let served = with_records.filter_map(|(at, partition)| Some((*at, locations[*at].ok()?, partition)));
+        for (_, location, partition) in served.clone() {
+            self.served_bytes.add_consumed(location.shard, partition.records.len() as u64);
+            client.add_sent(location.partition.topic, partition.records.len());
+        }
+        client.fetched_ends.record(served.map(|(at, location, partition)| {
+            let client_epoch = params.partitions()[at].client_epoch;
+            (location.partition, FetchedEnd { client_epoch, high_watermark: partition.high_watermark })
+        }));
     }
 
     async fn locate_extents(

@@ -165,6 +165,21 @@ mod tests {
         assert_eq!([0, 1, 2, 5, 6, 7, 16, usize::MAX].map(taken), [1, 1, 2, 2, 3, 4, 4, 5]);
     }
 
+    #[test]
+    fn the_current_epoch_is_not_older_than_the_records() {
+        let replica = ShardReplica::default();
+        let create = CreatePartitions { partitions: vec![0], ..CreatePartitions::default() };
+        let partition = Partition { topic: create.topic, index: 0 };
+        replica.apply(LogPosition { index: 1, term: 1 }, ShardEntry::CreatePartitions(create).encode()).unwrap();
+        let mut state = replica.read(|state| state.partition(&partition).unwrap().clone());
+        let (epoch, offset) = (state.leader_epoch(2), Offset(5));
+        (state.leader_epochs, state.high_watermark) = (vec![(epoch, Offset(0))], offset);
+        for kind in [QueryKind::LatestOffset, QueryKind::EpochEnd(epoch)] {
+            let query = PartitionQuery { partition, client_epoch: LeaderEpoch(-1), read_committed: false, kind };
+            assert_eq!(query::evaluate(&state, 1, &query), Ok(QueryResponse::Offset { epoch, offset }));
+        }
+    }
+
     #[tokio::test]
     async fn without_a_leader_an_offset_past_the_end_does_not_delay_a_reader() {
         let dir = tempfile::tempdir().unwrap();

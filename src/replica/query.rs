@@ -139,7 +139,9 @@ pub(crate) fn evaluate(
     term: u64,
     query: &PartitionQuery,
 ) -> Result<QueryResponse, QueryError> {
-    let current = partition.leader_epoch(term);
+    // The term may be older than the applied entries.
+    let appended = partition.leader_epochs.last().map_or(LeaderEpoch(-1), |(epoch, _)| *epoch);
+    let current = partition.leader_epoch(term).max(appended);
     if query.client_epoch > current {
         return Err(QueryError::UnknownLeaderEpoch);
     }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milepost_raft::{SocketMeter, WireBytes};
 
+use crate::server::fetched_ends::FetchedEnds;
 use crate::server::producer_window::ProducerWindow;
 use crate::server::redirects::Redirects;
 use crate::types::{Offset, Partition, TopicId};
@@ -35,6 +36,7 @@ pub struct ClientMeter {
     pub listener: Arc<str>,
     pub(super) socket: Arc<SocketMeter>,
     pub(crate) window: ProducerWindow,
+    pub(crate) fetched_ends: FetchedEnds,
     /// Bytes for direct reads that are not charged to the quota yet.
     pub(crate) located_bytes: AtomicU64,
     client_id: OnceLock<Box<str>>,
@@ -52,6 +54,7 @@ impl ClientMeter {
             socket: Arc::default(),
             located_bytes: AtomicU64::new(0),
             window: ProducerWindow::default(),
+            fetched_ends: FetchedEnds::default(),
             client_id: OnceLock::new(),
             rack: OnceLock::new(),
             topics: Mutex::default(),

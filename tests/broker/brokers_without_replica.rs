@@ -171,6 +171,40 @@ async fn a_broker_without_a_replica_serves_all_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_has_fetched_past_the_end_of_its_epoch_must_ask_for_it_again() {
+    let mut cluster = FourBrokers::start().await;
+    let serving = cluster.without_replica;
+    let mut client = cluster.client(serving).await;
+    produce_records(&cluster.topic, &mut client, 10).await;
+    let old_epoch = cluster.topic.list_offsets(&mut client, -1).await.leader_epoch;
+    let shard = cluster.broker(serving).cluster().view().topic_by_name(TOPIC).unwrap().placement[0];
+    let leads = |id: &usize| {
+        let broker = cluster.broker(*id);
+        broker.shards().get(shard).unwrap().leader() == Some(broker.cluster().node_id())
+    };
+    cluster.stop_broker(cluster.replicas().into_iter().find(leads).expect("a leader")).await;
+    produce_records(&cluster.topic, &mut client, 10).await;
+    let new_epoch = cluster.topic.list_offsets(&mut client, -1).await.leader_epoch;
+    assert!(new_epoch > old_epoch);
+
+    let mut fetch = cluster.topic.fetch_request(12, 10, 1 << 20, 60_000);
+    fetch.topics[0].partitions[0].current_leader_epoch = old_epoch;
+    let partition = OffsetForLeaderPartition::default().with_leader_epoch(old_epoch);
+    let partitions = vec![partition.with_current_leader_epoch(new_epoch)];
+    let topic = OffsetForLeaderTopic::default().with_topic(str_bytes(TOPIC).into()).with_partitions(partitions);
+    let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
+    let fetched: FetchResponse = client.request(ApiKey::Fetch, 12, &fetch).await;
+    assert_eq!(batches(&fetched.responses[0].partitions[0]).len(), 1);
+    let refused = (ErrorCode::NotLeaderOrFollower.code(), -1);
+    for expected in [refused, refused, refused, (0, 10)] {
+        let response: OffsetForLeaderEpochResponse = client.request(ApiKey::OffsetForLeaderEpoch, 4, &request).await;
+        let end = &response.topics[0].partitions[0];
+        assert_eq!((end.error_code, end.end_offset), expected);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_fetch_without_a_local_replica_returns_after_an_append() {
     let cluster = FourBrokers::start().await;
     let mut reader = cluster.client(cluster.without_replica).await;
