@@ -21,5 +21,6 @@ restart_with_compaction() {
     cluster_wait_ready
 }
 
-start_clusters
+# Kafka stores its log start offsets only from time to time. Otherwise deleted records return when its broker is killed.
+KAFKA_PROPERTIES=$'log.flush.start.offset.checkpoint.interval.ms=1000\nlog.initial.task.delay.ms=1000' start_clusters
 run_cases "$MIRROR_DIR/records.py"
