@@ -94,6 +94,8 @@ pub struct SimulatedProducer {
     next_sequences: Vec<i32>,
     /// The incarnation at the first acknowledgement of each partition.
     first_acked_in: BTreeMap<usize, u32>,
+    /// The incarnation at the last attempt.
+    incarnation: u32,
     attempts: u64,
     record_count: u64,
     responses: FuturesUnordered<LocalBoxFuture<'static, AttemptResult>>,
@@ -151,6 +153,7 @@ impl SimulatedProducer {
             queues,
             next_sequences: vec![0; partitions as usize],
             first_acked_in: BTreeMap::new(),
+            incarnation: 0,
             attempts: 0,
             record_count: 0,
             responses: FuturesUnordered::new(),
@@ -245,9 +248,25 @@ impl SimulatedProducer {
         }
     }
 
+    /// A restore with journal topics forgets producers. The retry of a batch that precedes an acknowledged one would then leave a gap
+    /// in the sequence, after which a client needs a new producer id. So this producer repeats no such batch, like librdkafka.
+    fn drop_overtaken_after_restore(&mut self) {
+        let incarnation = self.cluster.store.incarnation();
+        if std::mem::replace(&mut self.incarnation, incarnation) == incarnation || self.cluster.setup.class.is_none() {
+            return;
+        }
+        for (partition, queue) in self.queues.iter_mut().enumerate() {
+            if let Some(last) = queue.iter().rposition(|batch| matches!(batch.status, BatchStatus::Acked)) {
+                let sequences = Vec::from_iter(queue.drain(..=last).map(|batch| batch.sequence));
+                tracing::debug!(producer = self.name, partition, ?sequences, "batches dropped after a restore");
+            }
+        }
+    }
+
     /// Sends queued batches among the oldest five of a partition, in order, up to the first that has to wait for its
     /// backoff.
     fn send_batches(&mut self, partition: usize, broker: i32, connection: &Rc<SimulatedConnection>) {
+        self.drop_overtaken_after_restore();
         for batch in self.queues[partition].iter_mut().take(IN_FLIGHT_MAX) {
             match batch.status {
                 BatchStatus::Queued { not_before } if not_before > Instant::now() => break,

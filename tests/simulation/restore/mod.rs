@@ -120,6 +120,11 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Ins
     Disasters::new(&mut simulation, &run).run();
     simulation.faults.end_all(&mut simulation.sim);
     let acked = run.cluster.history.acked_count();
+    // In addition to the usual time, a restored cluster waits a minute for a broker that is gone for good.
+    let end = simulation.now + Duration::from_secs(60);
+    while run.cluster.history.acked_count() == acked && simulation.now < end && !simulation.has_failed() {
+        simulation.step(false);
+    }
     simulation.advance_until(|cluster| cluster.history.acked_count() > acked, "a record is acknowledged");
     simulation.advance(Duration::from_secs(2), false);
     run.cluster.is_producing.set(false);
