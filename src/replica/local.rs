@@ -146,7 +146,7 @@ mod tests {
     use super::*;
     use crate::metadata::sample;
     use crate::replica::{ActiveProducer, LocalShard, QueryKind};
-    use crate::shard::{CreatePartitions, ShardEntry};
+    use crate::shard::{CreatePartitions, PartitionState, ShardEntry};
     use crate::types::{LeaderEpoch, Offset, Producer};
 
     #[test]
@@ -171,7 +171,7 @@ mod tests {
         let create = CreatePartitions { partitions: vec![0], ..CreatePartitions::default() };
         let partition = Partition { topic: create.topic, index: 0 };
         replica.apply(LogPosition { index: 1, term: 1 }, ShardEntry::CreatePartitions(create).encode()).unwrap();
-        let mut state = replica.read(|state| state.partition(&partition).unwrap().clone());
+        let mut state = replica.read(|state| PartitionState::clone(state.partition(&partition).unwrap()));
         let (epoch, offset) = (state.leader_epoch(2), Offset(5));
         (state.leader_epochs, state.high_watermark) = (vec![(epoch, Offset(0))], offset);
         for kind in [QueryKind::LatestOffset, QueryKind::EpochEnd(epoch)] {
