@@ -43,7 +43,7 @@ pub async fn offset_for_leader_epoch(context: &RequestContext, version: i16, bod
         (Ok(location), QueryResponse::Offset { offset, .. })
             if fetched_ends.refuse(location.partition, lookup.client_epoch, offset) =>
         {
-            // The client refreshes its metadata, and asks again with the epoch of its new position.
+            // The client refreshes its metadata, and repeats the request with the epoch of its new position.
             Err(ErrorCode::NotLeaderOrFollower)
         }
         (_, response) => Ok(response),

@@ -1,9 +1,9 @@
 //! Protects librdkafka from a truncation that has not happened.
 //!
-//! At a new leader epoch, librdkafka asks where the epoch of its position ends (KIP-320). A Fetch that is in flight may move the
+//! At a new leader epoch, librdkafka requests the end of the epoch of its position (KIP-320). A Fetch that is in flight may move the
 //! position into a later epoch, and the next Metadata response makes that the position to validate. It is then compared with the end
 //! of the earlier epoch, and the consumer fails or reads records again. In Kafka the partition normally moves to another broker, and
-//! the response to the Fetch is dropped. Here the serving broker stays, so the client has to repeat its question.
+//! the response to the Fetch is dropped. Here the serving broker stays, so the client has to repeat its request.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,8 +12,8 @@ use crate::types::{LeaderEpoch, Offset, Partition};
 
 /// With more partitions, only those of the latest response are kept.
 const PARTITIONS_MAX: usize = 4096;
-/// librdkafka asks about the same epoch every 500 ms until it has new metadata, which can take more than a second. Clients that
-/// have dropped the response to their Fetch never ask about another one.
+/// librdkafka requests the same epoch every 500 ms until it has new metadata, which can take more than a second. Clients that
+/// have dropped the response to their Fetch never request another one.
 const REFUSALS_MAX: u8 = 3;
 
 /// The latest Fetch that returned records of a partition.
@@ -45,7 +45,7 @@ impl FetchedEnds {
     pub fn refuse(&self, partition: Partition, client_epoch: LeaderEpoch, epoch_end: Offset) -> bool {
         let mut ends = self.0.lock().expect("no holder panics");
         let Some((end, refusals)) = ends.get_mut(&partition) else { return false };
-        // Not for equal epochs: a client that fetches before each question would never get an answer.
+        // Not for equal epochs: a client that fetches before each request would always be refused.
         let is_refused = end.client_epoch < client_epoch && end.high_watermark > epoch_end && *refusals < REFUSALS_MAX;
         *refusals += u8::from(is_refused);
         is_refused
