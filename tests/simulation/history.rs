@@ -29,6 +29,8 @@ pub struct ClientHistory {
     positions: RefCell<BTreeMap<String, (i32, i64)>>,
     violations: RefCell<Vec<String>>,
     pub refused: RefCell<Vec<RefusedBatch>>,
+    /// The partitions whose producer states a restore has dropped.
+    pub without_producers: RefCell<BTreeSet<i32>>,
     /// The values of idempotent batches that were sent before a restore, and had no result until then.
     pub in_flight_at_restore: RefCell<BTreeSet<String>>,
     pub read_count: Cell<u64>,

@@ -248,14 +248,15 @@ impl SimulatedProducer {
         }
     }
 
-    /// A restore with journal topics forgets producers. The retry of a batch that precedes an acknowledged one would then leave a gap
+    /// A restore drops the producer states of `uncertain` partitions. The retry of a batch that precedes an acknowledged one would then leave a gap
     /// in the sequence, after which a client needs a new producer id. So this producer repeats no such batch, like librdkafka.
     fn drop_overtaken_after_restore(&mut self) {
         let incarnation = self.cluster.store.incarnation();
-        if std::mem::replace(&mut self.incarnation, incarnation) == incarnation || self.cluster.setup.class.is_none() {
+        if std::mem::replace(&mut self.incarnation, incarnation) == incarnation {
             return;
         }
-        for (partition, queue) in self.queues.iter_mut().enumerate() {
+        let affected = self.cluster.history.without_producers.borrow();
+        for (partition, queue) in (0..).zip(&mut self.queues).filter(|(partition, _)| affected.contains(partition)) {
             if let Some(last) = queue.iter().rposition(|batch| matches!(batch.status, BatchStatus::Acked)) {
                 let sequences = Vec::from_iter(queue.drain(..=last).map(|batch| batch.sequence));
                 tracing::debug!(producer = self.name, partition, ?sequences, "batches dropped after a restore");

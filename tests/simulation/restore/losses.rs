@@ -28,6 +28,7 @@ impl ReportedLosses {
                 ranges.entry(partition).or_default().push(gap.first_offset..gap.end_offset);
             }
         }
+        run.cluster.history.without_producers.borrow_mut().extend(self.uncertain.keys());
     }
 
     pub fn is_lost(&self, partition: i32, offset: i64) -> bool {

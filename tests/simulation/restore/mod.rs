@@ -121,7 +121,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Ins
     simulation.faults.end_all(&mut simulation.sim);
     let acked = run.cluster.history.acked_count();
     // In addition to the usual time, a restored cluster waits a minute for a broker that is gone for good.
-    let end = simulation.now + Duration::from_secs(60);
+    let end = simulation.now + Duration::from_secs(if run.cluster.removed.get().is_some() { 60 } else { 0 });
     while run.cluster.history.acked_count() == acked && simulation.now < end && !simulation.has_failed() {
         simulation.step(false);
     }
