@@ -290,6 +290,13 @@ def compare_compacted():
     compare()
 
 
+def compare_restored():
+    """A restore fences the transactional producers with new producer ids."""
+    before, found, key = recorded(), read_all(), "producer ids of transactions"
+    assert found[key].keys() == before[key].keys() and min(found[key].values()) > max(before[key].values()), found[key]
+    assert_equal(before, found | {key: before[key]})
+
+
 def resume():
     """Commits one record after the open transaction, which is aborted now if it has not timed out."""
     writer = producer(transactional_id="undecided")

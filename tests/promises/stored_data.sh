@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What each release has stored opens whole: as it is, compacted at its own format level, after that level was raised, and after
-# more writes and a restart.
+# more writes and a restart. If its bucket has a log archive, a restore brings back the same content.
 #
 #   tests/promises/stored_data.sh                     checks every tests/golden/releases/*/data.tar.gz
 #   tests/promises/stored_data.sh RELEASE BINARY      records that archive with a release, and what it read from it
@@ -10,6 +10,9 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/../lib/test_cluster.sh"
 . "$HERE/../clients/install.sh"
 RELEASES=$HERE/../golden/releases CLUSTER_STORES=directory
+# The recorded archives are sealed with this key.
+export MILEPOST_ARCHIVE_KEY_FILE=$TEST_DIR/archive.key
+(umask 077 && echo stored_data | sha256sum | cut -c -64 >"$MILEPOST_ARCHIVE_KEY_FILE")
 
 client() { # COMMAND [FILE]
     "$STOCK_BUILD/python/bin/python" "$HERE/stored_data.py" "$CLUSTER_BOOTSTRAP" "$SASL" "${CLUSTER_METRICS[1]}" "$@" ||
@@ -28,7 +31,10 @@ start() { # DIRECTORY
 record() { # RELEASE BINARY
     CLUSTER_BINARY[1]=$2
     start "$TEST_DIR/$1" "--compaction-delay-max 1s --gc-interval 1s"
+    # Checkpoints of the archive delay snapshots, and the recorded log would be five times as long.
+    "$2" config set milepost.archive.enable=false --bootstrap "$CLUSTER_BOOTSTRAP" || fail "turning the archive off"
     client write-old
+    "$2" config unset milepost.archive.enable --bootstrap "$CLUSTER_BOOTSTRAP" || fail "turning the archive on"
     cluster_stop
     # The newest records stay in write-ahead objects, and the newest entries are in no snapshot.
     start "$TEST_DIR/$1"
@@ -61,7 +67,20 @@ check() { # RELEASE
     client compare-resumed "$content"
     audit || fail "audit after compaction"
     cluster_stop
+    ! tar -tzf "$RELEASES/$1/data.tar.gz" | grep -q /archive/ || check_restore "$1"
     echo "the data of $1 is whole"
+}
+
+check_restore() { # RELEASE
+    local directory=$TEST_DIR/$1-restored
+    mkdir "$directory"
+    tar -C "$directory" --no-same-owner -xzf "$RELEASES/$1/data.tar.gz" store || fail "unpacking the bucket of $1"
+    # It is a copy of a bucket, which could be incomplete.
+    "$CLUSTER_BIN/milepost" restore --store "file://$directory/store" --execute --accept-loss || fail "restoring the bucket of $1"
+    start "$directory"
+    client compare-restored "$RELEASES/$1/content.json"
+    audit || fail "audit after the restore"
+    cluster_stop
 }
 
 install_python || fail "installing the clients"
