@@ -228,7 +228,7 @@ metadata_quorum() {
     local voter directory
     voter=$(awk '/Follower/ { print $1; exit }' "$out") directory=$(awk '/Follower/ { print $2; exit }' "$out")
     fails kafka MetadataQuorumCommand --bootstrap-server "$CLUSTER_BOOTSTRAP" remove-controller --controller-id "$voter" \
-        --controller-directory-id "$directory" && contains 'Voters cannot be configured' "$TEST_DIR/refused"
+        --controller-directory-id="$directory" && contains 'Voters cannot be configured' "$TEST_DIR/refused"
 }
 three_voters() {
     kafka MetadataQuorumCommand --bootstrap-server "$CLUSTER_BOOTSTRAP" describe --replication >"$TEST_DIR/quorum" &&
