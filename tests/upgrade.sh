@@ -18,8 +18,9 @@ set -u
 ORDERS=${ORDERS:-123 132 213 231 312 321} RATE=${RATE:-5}
 OLD=$TEST_DIR/old/milepost NEW=$TEST_DIR/new/milepost OUT=$TEST_DIR/out
 # The load must fit three debug brokers on two cores. Saturated brokers miss heartbeats, and requests time out.
-export MILEPOST_PUTS_PER_SECOND=4
-LOAD=(--transactions 2 --list-pause-ms 100 --topic-seconds 60 --topics-max 10)
+# Without compaction, each restart is followed by thousands of GETs. Listers must reach every partition while a broker stops.
+export MILEPOST_PUTS_PER_SECOND=2 MILEPOST_COMPACTION_DELAY_MAX=20s
+LOAD=(--transactions 1 --list-pause-ms 100 --partitions 2 --topic-seconds 90 --topics-max 10)
 
 build() { # SOURCE TARGET COPY [CARGO_ARGUMENTS…]
     local profile=${PROFILE:-dev}
