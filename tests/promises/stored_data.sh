@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What each release has stored opens whole: as it is, compacted at its own format level, after that level was raised, and after
-# more writes and a restart. If its bucket has a log archive, a restore brings back the same content.
+# more writes and a restart. From format level 2 on, a restore brings back the same content.
 #
 #   tests/promises/stored_data.sh                     checks every tests/golden/releases/*/data.tar.gz
 #   tests/promises/stored_data.sh RELEASE BINARY      records that archive with a release, and what it read from it
@@ -10,7 +10,7 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/../lib/test_cluster.sh"
 . "$HERE/../clients/install.sh"
 RELEASES=$HERE/../golden/releases CLUSTER_STORES=directory
-# The recorded archives are sealed with this key.
+# Encrypts the users in the recorded log archives.
 export MILEPOST_ARCHIVE_KEY_FILE=$TEST_DIR/archive.key
 (umask 077 && echo stored_data | sha256sum | cut -c -64 >"$MILEPOST_ARCHIVE_KEY_FILE")
 
@@ -31,7 +31,7 @@ start() { # DIRECTORY
 record() { # RELEASE BINARY
     CLUSTER_BINARY[1]=$2
     start "$TEST_DIR/$1" "--compaction-delay-max 1s --gc-interval 1s"
-    # Checkpoints of the archive delay snapshots, and the recorded log would be five times as long.
+    # Checkpoints of the log archive delay snapshots, which would make the recorded Raft log much longer.
     "$2" config set milepost.archive.enable=false --bootstrap "$CLUSTER_BOOTSTRAP" || fail "turning the archive off"
     client write-old
     "$2" config unset milepost.archive.enable --bootstrap "$CLUSTER_BOOTSTRAP" || fail "turning the archive on"
@@ -67,7 +67,8 @@ check() { # RELEASE
     client compare-resumed "$content"
     audit || fail "audit after compaction"
     cluster_stop
-    ! tar -tzf "$RELEASES/$1/data.tar.gz" | grep -q /archive/ || check_restore "$1"
+    # Format level 1 has no log archive.
+    [ "$1" = d2b496a ] || check_restore "$1"
     echo "the data of $1 is whole"
 }
 
