@@ -144,6 +144,7 @@ impl FetchService {
                 let topic = &params.fetch.partitions.topics[requested.topic];
                 let find = || locate::find_fetched_topic(&self.cluster, topic, params.is_replica, permissions);
                 let topic = topics[requested.topic].get_or_insert_with(find).as_ref().map_err(|e| *e)?;
+                locate::check_epoch(topic, requested.client_epoch)?;
                 locate::locate_partition(topic, requested.index)
             })
             .collect();

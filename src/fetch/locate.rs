@@ -4,7 +4,7 @@ use crate::metadata::{Cluster, Topic};
 use crate::protocol::{ErrorCode, TopicRef};
 use crate::replica::QueryError;
 use crate::security::{Operation, Permissions, Resource};
-use crate::types::{Partition, ShardId};
+use crate::types::{LeaderEpoch, Partition, ShardId};
 
 /// A partition and its shard.
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +54,13 @@ pub(crate) fn locate_partition(topic: &Topic, index: i32) -> Result<PartitionLoc
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     Ok(PartitionLocation { partition: Partition { topic: topic.id, index }, shard: topic.placement[index as usize] })
+}
+
+/// Refuses a Fetch whose epoch is from an earlier log of the topic, such as that before a restore. All consumers then validate
+/// their positions while records of the new epoch are waiting, and librdkafka reports a truncation if it gets some meanwhile.
+/// It sends 0 if it knows no epoch.
+pub(super) fn check_epoch(topic: &Topic, client_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    if client_epoch.0 > 0 && client_epoch < topic.epoch_base { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(()) }
 }
 
 /// Maps an error to Kafka's error code. All are retriable except a wrong offset.

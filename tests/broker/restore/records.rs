@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{ApiKey, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse};
+use kafka_protocol::messages::{
+    ApiKey, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, FetchResponse,
+};
 use milepost::metadata::{ConfigResourceId, QuotaEntity, QuotaEntityName, QuotaLimit, RootEntry};
+use milepost::protocol::ErrorCode;
 use milepost::restore::RestoreOptions;
 use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
 
@@ -83,6 +86,23 @@ async fn a_consumer_whose_position_was_in_the_tail_reads_all_of_it() {
         assert_eq!(broker.read(position).await, "b4 c5 d6");
     }
     broker.expect_records_and_stop("a0 b4 c5 d6").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_gets_the_tail_only_after_it_knows_the_new_leader_epoch() {
+    let mut broker = Bucket::after_crash("a", "bcd").await.restore().await;
+    let old_epoch = broker.partition().leader_epochs[0].0.0;
+    let new_epoch = topic().list_offsets(&mut broker.client, -1).await.leader_epoch;
+    let (fenced, served) = ((ErrorCode::FencedLeaderEpoch.code(), false), (0, true));
+    for (epoch, expected) in [(old_epoch, fenced), (new_epoch, served), (0, served), (-1, served)] {
+        let mut fetch = topic().fetch_request(12, 1, 1 << 20, 60_000);
+        fetch.topics[0].partitions[0].current_leader_epoch = epoch;
+        let response: FetchResponse = broker.client.request(ApiKey::Fetch, 12, &fetch).await;
+        let partition = &response.responses[0].partitions[0];
+        let has_records = partition.records.as_ref().is_some_and(|records| !records.is_empty());
+        assert_eq!((partition.error_code, has_records), expected, "epoch {epoch}");
+    }
+    broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
