@@ -41,13 +41,13 @@ metric() { # PATTERN
 
 metric_exceeds() { [ "$(metric "$1")" -gt "$2" ]; } # PATTERN VALUE
 
-# The first level counts the pointers to write-ahead objects.
+# Each extent has an object. Pointers of the first level may remain, because transaction markers alone are not compacted.
 is_compacted() {
     local topic topics
     topics=$(milepost topics list --json | json "*(topic['topic'] for topic in j['topics'])") || return
     for topic in $topics; do
-        milepost topics describe "$topic" --json | json "sum(sum(p['levels'][:1]) for p in j['partitions'])" | grep -qx 0 ||
-            { echo "$topic is not compacted" && return 1; }
+        milepost topics describe "$topic" --json | json "any(p['objects'] > sum(p['levels'][1:]) for p in j['partitions'])" |
+            grep -qx False || { echo "$topic is not compacted" && return 1; }
     done
 }
 
