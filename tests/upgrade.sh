@@ -6,7 +6,7 @@
 #
 #   tests/upgrade.sh
 #
-# The new binary is this checkout with the feature test-format-level. The old one is the commit in tests/release.
+# The new binary is this checkout with the feature test-format-level. The old one is d2b496a, the release of level 1.
 #
 # Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=5
 # (records per second and writer), PAUSE_SECONDS=2 (between two restarts), PROFILE=dev.
@@ -36,10 +36,8 @@ build_release() { # COMMIT
 }
 
 prepare_binaries() {
-    local release
+    local release=d2b496a
     [ "$(git -C "$CLUSTER_ROOT" rev-parse --is-shallow-repository)" = false ] || fail "finding the release needs all commits"
-    release=$(cat "$CLUSTER_ROOT/tests/release")
-    echo "latest release: $release"
     mkdir -p "$TEST_DIR/old" "$TEST_DIR/new"
     if [ -n "${NEW_BINARY:-}" ]; then
         cp "$NEW_BINARY" "$NEW"
