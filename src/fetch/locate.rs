@@ -56,8 +56,8 @@ pub(crate) fn locate_partition(topic: &Topic, index: i32) -> Result<PartitionLoc
     Ok(PartitionLocation { partition: Partition { topic: topic.id, index }, shard: topic.placement[index as usize] })
 }
 
-/// Refuses a Fetch whose epoch is from an earlier log of the topic, such as that before a restore. All consumers then validate
-/// their positions while records of the new epoch are waiting, and librdkafka reports a truncation if it gets some in that time.
+/// Fences a Fetch with a leader epoch below `epoch_base`, for example one from before a restore. Otherwise it could return
+/// records of the new epoch during offset validation (KIP-320), and librdkafka would report a truncation.
 /// Epoch 0 is accepted, because librdkafka sends it in place of -1.
 pub(super) fn check_epoch(topic: &Topic, client_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
     if client_epoch.0 > 0 && client_epoch < topic.epoch_base { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(()) }

@@ -46,7 +46,7 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
         ["grown", "grown", "lost_epoch", "lost_epoch"].into_iter().for_each(|name| state.log(name).append(plain(2)));
         state.log("lost_epoch").epoch = 2;
         state.log("overlap").append(plain(5));
-        // A restored source that serves the mirror although that has its old metadata.
+        // A restored source that does not fence the old leader epoch.
         let restored = state.log("restored");
         restored.truncate(2);
         (restored.end, restored.epoch) = (4, 1 << 16);
