@@ -1,37 +1,51 @@
 #!/usr/bin/env bash
-# Every public Rust item of the commit in tests/release still exists, with the same signature. That includes the items
-# that are hidden from the documentation.
+# Every public Rust item of each release still exists, with the same signature, and no trait requires more. That includes
+# the items that are hidden from the documentation. tests/broker/released_types.rs finds new fields and variants.
+#
+#   tests/promises/rust_api.sh              checks every tests/golden/releases/*/rust_api.txt.gz
+#   tests/promises/rust_api.sh RELEASE      records that list, and closed_types.rs, from this checkout
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-export CARGO_TARGET_DIR LC_ALL=C
-ROOT=$PWD WORK=$CARGO_TARGET_DIR/rust-api CRATES=(milepost milepost_raft milepost_security milepost_shard milepost_types)
+export LC_ALL=C
+WORK=$(realpath -m "${CARGO_TARGET_DIR:-target}")/rust-api RELEASES=tests/golden/releases
+CRATES=("$WORK"/json/milepost{,_client,_raft,_reader,_security,_shard,_types}.json)
 
-# rustdoc's JSON needs RUSTC_BOOTSTRAP. The wrapper keeps it from build scripts, which would run again.
-list_items() ( # SOURCE
-    cd "$1"
-    rm -f "$CARGO_TARGET_DIR"/doc/milepost*.json
-    RUSTDOC=$WORK/rustdoc cargo doc --quiet --workspace --lib --no-deps
-    cd "$CARGO_TARGET_DIR/doc"
-    # Programs cannot name `Freeze` on stable Rust. The methods of clap's traits follow from their `impl` lines, but are
-    # listed differently if they are derived.
-    "$WORK/debug/rust-api" "${CRATES[@]/%/.json}" | grep -v 'core::marker::Freeze for ' |
-        grep -Ev '::(augment_subcommands(_for_update)?|(update_)?from_arg_matches_mut)[<(]' | sort -u
-)
+# `cargo doc` would check all dependencies again. For doctests, cargo gives rustdoc the libraries that other tests have built.
+document() {
+    rm -rf "$WORK/json"
+    RUSTDOC=$PWD/tests/promises/rust_api/rustdoc JSON_DIR=$WORK/json cargo test --locked --workspace --doc
+}
 
-mkdir -p "$WORK"
-printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc -Z unstable-options --output-format json --document-hidden-items --cap-lints allow "$@"\n' |
-    install /dev/stdin "$WORK/rustdoc"
+list_items() {
+    # Programs cannot name `Freeze` on stable Rust, or rely on the lack of a trait. The methods of clap's traits follow
+    # from their `impl` lines, but are listed differently if they are derived.
+    "$WORK/debug/rust-api" "${CRATES[@]}" | grep -Ev 'core::marker::Freeze for |^impl.* !core::' |
+        grep -Ev '::(augment_subcommands(_for_update)?|(update_)?from_arg_matches_mut)[<(]'
+    python3 tests/promises/rust_api/closed.py traits "${CRATES[@]}"
+    # We export its exhaustive enum `ApiKey`.
+    cargo pkgid proto-kafka | sed 's/.*#//'
+}
+
+# A signature names types by the private module that defines them, which may change. Only the item itself keeps its path.
+without_private_paths() {
+    sed -E '/^impl/!s/milepost/%/; s/ for milepost/ for %/; s/milepost[a-z_]*(::[a-z_0-9]+)*::([A-Z])/\2/g; s/%/milepost/g' | sort -u
+}
+
+if [[ $(rustc --version) != 'rustc 1.95.'* ]]; then
+    echo "skipped: the lists and their reader need the rustdoc of Rust 1.95"
+    exit $#
+fi
 cargo build --quiet --locked --manifest-path tests/promises/rust_api/Cargo.toml --target-dir "$WORK"
+document
+list_items | sort -u >"$WORK/current.txt"
+if [ $# -gt 0 ]; then
+    mkdir -p "$RELEASES/$1"
+    gzip -9 <"$WORK/current.txt" >"$RELEASES/$1/rust_api.txt.gz"
+    python3 tests/promises/rust_api/closed.py types "${CRATES[@]}" >"$RELEASES/$1/closed_types.rs"
+fi
 
-rm -rf "$WORK/release" && mkdir "$WORK/release"
-git archive "$(cat tests/release)" | tar -x --touch -C "$WORK/release"
-# With another version, cargo cannot take the files of one commit for those of the other.
-sed -i '0,/^version = .*/s//version = "0.0.0"/' "$WORK/release/Cargo.toml"
-list_items "$WORK/release" >"$WORK/release.txt"
-list_items "$ROOT" >"$WORK/current.txt"
-
-comm -23 "$WORK/release.txt" "$WORK/current.txt" >"$WORK/missing.txt"
-sed 's/^/no longer offered: /' "$WORK/missing.txt"
-echo "$(wc -l <"$WORK/missing.txt") of $(wc -l <"$WORK/release.txt") items are missing"
-[ -s "$WORK/release.txt" ] && [ ! -s "$WORK/missing.txt" ]
+zcat "$RELEASES"/*/rust_api.txt.gz | without_private_paths >"$WORK/released.txt"
+without_private_paths <"$WORK/current.txt" | comm -23 "$WORK/released.txt" - >"$WORK/missing.txt"
+sed 's/^/FAILED: no longer offered: /' "$WORK/missing.txt"
+echo "$(wc -l <"$WORK/missing.txt") of $(wc -l <"$WORK/released.txt") items are missing in $WORK/current.txt"
+[ -s "$WORK/released.txt" ] && [ ! -s "$WORK/missing.txt" ]
