@@ -20,7 +20,10 @@ pub(crate) fn with_advice(error: &Error) -> String {
             "the server name (SNI) is no valid DNS name: use one whose last part is not a number, as kafka-1".to_owned()
         }
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            format!("{error}: the CA that `openssl x509 -noout -issuer -in CERTIFICATE` prints is not trusted")
+            format!(
+                "{error}: the CA that `openssl x509 -noout -issuer -in CERTIFICATE` prints is not trusted, or lacks \
+                 CA:TRUE or keyCertSign"
+            )
         }
         Error::InvalidCertificate(CertificateError::BadSignature) => {
             format!("{error}: a CA with the same name has signed it, or a key is too short; {NEW_KEY}")

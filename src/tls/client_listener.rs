@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
-use rustls::{RootCertStore, ServerConfig, SupportedCipherSuite};
+use rustls::{ServerConfig, SupportedCipherSuite};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -22,6 +22,7 @@ use crate::security::{Principal, PrincipalMapper};
 use crate::tls::expiry::ExpiryMonitor;
 use crate::tls::identity::identity;
 use crate::tls::subject::format_subject;
+use crate::tls::truststore::Truststore;
 use crate::tls::verifier::PeerVerifier;
 use crate::tls::{CertificateExpiry, read_certificates, read_private_key, with_advice};
 
@@ -212,11 +213,8 @@ impl Credentials {
     }
 
     fn client_verifier(&self, clients: &ClientCertificates) -> Result<Arc<dyn ClientCertVerifier>, ListenerTlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in &self.client_cas {
-            roots.add(certificate.clone()).map_err(|error| unusable(TRUSTSTORE, error))?;
-        }
-        let verifier = PeerVerifier::new(roots);
+        let trusted = Truststore::new(&self.client_cas).map_err(|error| unusable(TRUSTSTORE, error))?;
+        let verifier = PeerVerifier::new(trusted);
         Ok(Arc::new(if clients.are_required { verifier } else { verifier.optional() }))
     }
 }

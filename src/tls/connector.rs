@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
 
 use crate::tls::identity::identity;
+use crate::tls::truststore::Truststore;
 use crate::tls::verifier::PeerVerifier;
 
 /// Trusts `cas`. `own` is the certificate chain of the client, with its key.
@@ -17,12 +18,13 @@ pub(crate) fn client_config(
     cas: Vec<CertificateDer<'static>>,
     own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 ) -> Result<ClientConfig, rustls::Error> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(cas);
+    let mut trusted = Truststore::default();
+    // The CAs of a system may include malformed ones.
+    cas.into_iter().for_each(|ca| _ = trusted.add(&ca));
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(PeerVerifier::new(roots)));
+        .with_custom_certificate_verifier(Arc::new(PeerVerifier::new(trusted)));
     Ok(match own {
         Some((chain, key)) => config.with_client_cert_resolver(identity(&chain, &key)?),
         None => config.with_no_client_auth(),

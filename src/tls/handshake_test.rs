@@ -9,15 +9,16 @@ use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, GeneralSubtree, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, NameConstraints, SanType, SigningKey, date_time_ymd,
 };
+use rustls::ClientConfig;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
 use tempfile::NamedTempFile;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::identity::identity;
+use super::truststore::Truststore;
 use super::verifier::PeerVerifier;
 use super::{CertificateExpiry, ListenerTls, client_config, der};
 use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
@@ -181,9 +182,7 @@ async fn a_command_refuses_a_broker_with_another_name_issuer_or_purpose() {
 #[test]
 fn every_changed_bit_and_every_truncation_invalidates_a_certificate() {
     let ca = Party::new("ca", None, |_| ());
-    let mut roots = RootCertStore::empty();
-    roots.add(ca.chain[0].clone()).unwrap();
-    let verifier = PeerVerifier::new(roots);
+    let verifier = PeerVerifier::new(Truststore::new(&ca.chain).unwrap());
     let is_valid = |bytes: &[u8]| verifier.verify_client_cert(&bytes.into(), &[], UnixTime::now()).is_ok();
     for party in [Party::version_1("a", &ca, |_| ()), ca] {
         let valid = &party.chain[0];

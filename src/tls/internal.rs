@@ -2,17 +2,16 @@
 //! caller is: `milepost://broker/3` or `milepost://reader`.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use milepost_raft::{PeerIdentity, TlsConfigs, TransportTls};
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -22,6 +21,9 @@ use crate::config::InternalTls;
 use crate::runtime::spawn_blocking;
 use crate::tls::expiry::ExpiryMonitor;
 use crate::tls::identity::identity;
+use crate::tls::truststore::Truststore;
+use crate::tls::verifier::PeerVerifier;
+use crate::tls::web_form::Peer;
 use crate::tls::{CertificateExpiry, PemError, read_certificates, read_private_key, with_advice};
 use crate::types::BrokerId;
 
@@ -138,30 +140,40 @@ fn read(files: &InternalTls, broker: Option<BrokerId>) -> Result<(Credentials, T
     if !parsed.is_ok_and(|(_, certificate)| certificate.validity().is_valid()) {
         return Err(unusable(&files.certificate, "the certificate has expired, or is not valid yet".to_owned()));
     }
-    let mut roots = RootCertStore::empty();
-    for certificate in &credentials.ca {
-        roots.add(certificate.clone()).map_err(|e| unusable(&files.ca, e.to_string()))?;
-    }
-    let configs = credentials.configs(Arc::new(roots)).map_err(|e| unusable(&files.certificate, with_advice(&e)))?;
+    let trusted = Truststore::new(&credentials.ca).map_err(|e| unusable(&files.ca, e.to_string()))?;
+    let configs = credentials.configs(&trusted).map_err(|e| unusable(&files.certificate, with_advice(&e)))?;
     Ok((credentials, configs))
 }
 
 impl Credentials {
-    fn configs(&self, roots: Arc<RootCertStore>) -> Result<TlsConfigs, rustls::Error> {
+    /// # Errors
+    /// The own certificate is refused. Otherwise only the other brokers would notice that.
+    fn verifier(&self, trusted: &Truststore) -> Result<PeerVerifier, rustls::Error> {
+        static WARNING: Once = Once::new();
+        let accepting_own = |trusted: Truststore| {
+            let verifier = PeerVerifier::new(trusted).strict();
+            verifier.verify(Peer::Client, &self.chain[0], &self.chain[1..], UnixTime::now()).map(|_| verifier)
+        };
+        accepting_own(trusted.clone()).or_else(|error| {
+            // A cluster whose CA lacks the extensions of one must still start.
+            let verifier = trusted.with_one_more_issuer().find_map(|wider| accepting_own(wider).ok()).ok_or(error)?;
+            WARNING.call_once(|| warn!("internal_tls_ca: the issuer of this broker lacks CA:TRUE or keyCertSign"));
+            Ok(verifier)
+        })
+    }
+
+    fn configs(&self, trusted: &Truststore) -> Result<TlsConfigs, rustls::Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
-        let callers = callers.map_err(|e| rustls::Error::General(e.to_string()))?;
-        // Otherwise a certificate of another CA would be noticed only by the other brokers.
-        callers.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now())?;
+        let peers = Arc::new(self.verifier(trusted)?);
         let own = identity(&self.chain, &self.key)?;
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(callers)
+            .with_client_cert_verifier(peers.clone())
             .with_cert_resolver(own.clone());
         // A resumed session would not check the certificate again.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        let brokers = Arc::new(BrokerVerifier::new(roots, &provider));
+        let brokers = Arc::new(BrokerVerifier(peers));
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
@@ -174,16 +186,7 @@ impl Credentials {
 
 /// Accepts the certificates of brokers. Host names are not compared, since the CA signs nothing else.
 #[derive(Debug)]
-struct BrokerVerifier {
-    roots: Arc<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl BrokerVerifier {
-    fn new(roots: Arc<RootCertStore>, provider: &CryptoProvider) -> BrokerVerifier {
-        BrokerVerifier { roots, algorithms: provider.signature_verification_algorithms }
-    }
-}
+struct BrokerVerifier(Arc<PeerVerifier>);
 
 impl ServerCertVerifier for BrokerVerifier {
     fn verify_server_cert(
@@ -194,9 +197,7 @@ impl ServerCertVerifier for BrokerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let algorithms = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
+        self.0.verify(Peer::Server, certificate, intermediates, now)?;
         match identify(certificate) {
             Some(PeerIdentity::Member(_)) => Ok(ServerCertVerified::assertion()),
             _ => Err(CertificateError::ApplicationVerificationFailure.into()),
@@ -209,7 +210,7 @@ impl ServerCertVerifier for BrokerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        self.0.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -218,11 +219,11 @@ impl ServerCertVerifier for BrokerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        self.0.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.0.supported_verify_schemes()
     }
 }
 

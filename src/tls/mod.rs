@@ -18,6 +18,7 @@ mod internal;
 mod pem;
 mod subject;
 mod system_cas;
+mod truststore;
 mod verifier;
 mod web_form;
 

@@ -13,25 +13,24 @@ use rustls::pki_types::{
 };
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
 use webpki::{EndEntityCert, KeyUsage};
 
+use crate::tls::truststore::Truststore;
 use crate::tls::web_form::{Peer, WebForm};
 
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
-    roots: RootCertStore,
-    subjects: Vec<DistinguishedName>,
+    trusted: Truststore,
     algorithms: WebPkiSupportedAlgorithms,
     is_required: bool,
+    adapts_form: bool,
 }
 
 impl PeerVerifier {
-    pub(super) fn new(roots: RootCertStore) -> PeerVerifier {
+    pub(super) fn new(trusted: Truststore) -> PeerVerifier {
         let algorithms = ring::default_provider().signature_verification_algorithms;
-        PeerVerifier { subjects: roots.subjects(), roots, algorithms, is_required: true }
+        PeerVerifier { trusted, algorithms, is_required: true, adapts_form: true }
     }
 
     /// Also accepts clients that send no certificate.
@@ -39,15 +38,21 @@ impl PeerVerifier {
         PeerVerifier { is_required: false, ..self }
     }
 
+    /// Accepts only the form that webpki requires.
+    pub(super) fn strict(self) -> PeerVerifier {
+        PeerVerifier { adapts_form: false, ..self }
+    }
+
     /// Returns the certificate in the form that was verified.
-    fn verify<'a>(
+    pub(super) fn verify<'a>(
         &self,
         peer: Peer,
         certificate: &CertificateDer<'a>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<CertificateDer<'a>, Error> {
-        let form = WebForm::of(certificate, peer);
+        let anchors = self.trusted.anchors_for(certificate);
+        let form = WebForm::of(certificate, peer).filter(|_| self.adapts_form);
         let form = form.as_ref();
         let certificate = form.map_or_else(|| certificate.clone(), |form| form.certificate.clone().into());
         let algorithms: Vec<_> = self.algorithms.all.iter().map(|&inner| OverOriginal { inner, form }).collect();
@@ -58,7 +63,7 @@ impl PeerVerifier {
         };
         EndEntityCert::try_from(&certificate)
             .map_err(certificate_error)?
-            .verify_for_usage(&algorithms, &self.roots.roots, intermediates, now, usage, None, None)
+            .verify_for_usage(&algorithms, &anchors, intermediates, now, usage, None, None)
             .map_err(certificate_error)?;
         Ok(certificate)
     }
@@ -111,7 +116,7 @@ impl ClientCertVerifier for PeerVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.subjects
+        &self.trusted.subjects
     }
 
     fn verify_client_cert(
