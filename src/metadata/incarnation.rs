@@ -39,7 +39,7 @@ impl Incarnation {
         BrokerEpoch(self.restore_epoch().0 + 1)
     }
 
-    pub(super) fn first_producer_number(self) -> i64 {
+    pub(crate) fn first_producer_number(self) -> i64 {
         i64::from(self.0 - 1) << PRODUCER_ID_BITS
     }
 }

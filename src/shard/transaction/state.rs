@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::transaction::{TransactionChange, TransactionEntry};
 use milepost_types::{Partition, Producer, ShardId, Slot, Timestamp, arc_map};
+
+/// Marks a commit from before a restore. In any other case, an id that has just changed has epoch 0.
+const RESTORED_COMMIT_EPOCH: i16 = 1;
 
 /// All transactional ids of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +110,26 @@ impl TransactionMetadata {
     /// The transaction number for a partition that is added now.
     pub fn txn_no_for_new_partition(&self) -> u64 {
         if self.state == TransactionState::Ongoing { self.txn_no } else { self.txn_no + 1 }
+    }
+
+    /// The producer whose commit a restore has kept, until the next change of the id.
+    #[doc(hidden)]
+    pub fn restored_commit(&self) -> Option<Producer> {
+        let is_restored = self.state == TransactionState::CompleteCommit
+            && self.epoch == RESTORED_COMMIT_EPOCH
+            && self.previous_producer_id != self.producer_id;
+        is_restored.then_some(Producer { id: self.previous_producer_id, epoch: self.last_epoch })
+    }
+
+    /// The producer of the latest transaction, if that is committed in a restore and has ended its epoch (KIP-890).
+    /// With one epoch for many transactions, the same EndTxn may be for a later one that the restore has lost.
+    fn kept_commit(&self, commits: &BTreeSet<(i64, u64)>) -> Option<Producer> {
+        let is_committed = self.state == TransactionState::CompleteCommit
+            || self.state == TransactionState::PrepareCommit && commits.contains(&(self.producer_id, self.txn_no));
+        // With the last epoch, the producer could take over the new id.
+        let has_ended_epoch = (1..i16::MAX).contains(&self.epoch) && self.last_epoch == self.epoch - 1;
+        let producer = Producer { id: self.producer_id, epoch: self.last_epoch };
+        self.restored_commit().or((is_committed && has_ended_epoch).then_some(producer))
     }
 
     fn new(producer: Producer) -> TransactionMetadata {
@@ -248,9 +271,20 @@ impl TransactionalIds {
     }
 
     /// Fences all producers in a restore. The next epoch would not do: a producer may have it from a lost entry.
-    pub(crate) fn replace_producers(&mut self, now_ms: u64, mut new_producer_id: impl FnMut() -> i64) {
+    pub(crate) fn replace_producers(
+        &mut self,
+        now_ms: u64,
+        commits: &BTreeSet<(i64, u64)>,
+        mut new_producer_id: impl FnMut() -> i64,
+    ) {
         for metadata in self.slots.values_mut().flat_map(|ids| Arc::make_mut(ids).by_id.values_mut()) {
-            let new = TransactionMetadata::new(Producer { id: new_producer_id(), epoch: 0 });
+            let mut new = TransactionMetadata::new(Producer { id: new_producer_id(), epoch: 0 });
+            if let Some(producer) = metadata.kept_commit(commits) {
+                new.state = TransactionState::CompleteCommit;
+                new.epoch = RESTORED_COMMIT_EPOCH;
+                new.previous_producer_id = producer.id;
+                new.last_epoch = producer.epoch;
+            }
             let TransactionMetadata { revision, timeout_ms, .. } = **metadata;
             *metadata = Arc::new(TransactionMetadata { revision, timeout_ms, changed_ms: now_ms, ..new });
         }
@@ -258,5 +292,34 @@ impl TransactionalIds {
 
     pub(crate) fn remove_slot(&mut self, slot: Slot) {
         self.slots.remove(&slot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TransactionState::{CompleteAbort, CompleteCommit, Ongoing, PrepareCommit};
+    use super::*;
+
+    #[test]
+    fn restores_keep_only_a_commit_that_its_epoch_identifies() {
+        for (state, txn_no, epoch, last_epoch, is_kept) in [
+            (CompleteCommit, 2, 1, 0, true),
+            (PrepareCommit, 1, 5, 4, true),
+            (PrepareCommit, 2, 5, 4, false),
+            (CompleteAbort, 2, 5, 4, false),
+            (Ongoing, 2, 5, 4, false),
+            (CompleteCommit, 1, 0, -1, false),
+            (PrepareCommit, 1, i16::MAX, i16::MAX - 1, false),
+        ] {
+            let new = TransactionMetadata::new(Producer { id: 7, epoch });
+            let metadata = TransactionMetadata { state, txn_no, last_epoch, previous_producer_id: 7, ..new };
+            let by_id = [("x".to_owned(), Arc::new(metadata))].into();
+            let mut ids = TransactionalIds { slots: [(Slot(0), Arc::new(SlotTransactions { by_id }))].into() };
+            for next_id in [8, 9] {
+                ids.replace_producers(0, &[(7, 1)].into(), || next_id);
+                let kept = ids.get(Slot(0), "x").unwrap().restored_commit();
+                assert_eq!(kept, is_kept.then_some(Producer { id: 7, epoch: last_epoch }), "{state:?} {epoch}");
+            }
+        }
     }
 }

@@ -15,6 +15,7 @@ use crate::support::transactional_client::TransactionalClient;
 use crate::support::{TOPIC, TestClient, str_bytes, wait_for_metadata, wait_until};
 
 const CONCURRENT: i16 = ErrorCode::ConcurrentTransactions as i16;
+const FENCED: i16 = ErrorCode::ProducerFenced as i16;
 
 async fn with_producer() -> (Broker, Producer) {
     let mut broker = Bucket::new().create("").await;
@@ -155,7 +156,7 @@ async fn a_producer_with_an_unarchived_epoch_cannot_commit_half_a_transaction() 
     wait_until("the coordinator", async || broker.client.describe("x").await.error_code == 0).await;
     assert!(broker.client.describe("x").await.producer_id.0 > producer.id);
     assert!(broker.client.produce(12, "x", producer, 2).await.is_err());
-    assert_eq!(broker.client.end(5, "x", producer, true).await, Err(ErrorCode::InvalidProducerIdMapping.code()));
+    assert_eq!(broker.client.end(5, "x", producer, true).await, Err(FENCED));
     broker.expect_records_and_stop("").await;
 }
 
@@ -186,4 +187,33 @@ async fn a_copy_with_any_subset_of_the_newest_objects_has_whole_transactions() {
         assert!(commits == 4 || !missing.is_empty());
         broker.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kept_commit_succeeds_again_and_all_else_is_fenced() {
+    let (mut broker, producer) = with_producer().await;
+    let same_epoch = broker.client.init(4, "y", None).await.unwrap();
+    assert_eq!(broker.client.add_partition(3, "y", same_epoch, TOPIC).await, 0);
+    broker.client.end(3, "y", same_epoch, true).await.unwrap();
+    broker.client.produce(12, "x", producer, 0).await.unwrap();
+    let next = broker.client.end(5, "x", producer, true).await.unwrap();
+    let _segments = broker.bucket.hold_segments();
+    // The restore loses this transaction, whose EndTxn equals that of the committed one.
+    assert_eq!(broker.client.add_partition(3, "y", same_epoch, TOPIC).await, 0);
+    let unarchived = broker.client.init(5, "z", None).await.unwrap();
+    broker = broker.crash().await.restore().await;
+    let client = &mut broker.client;
+    wait_until("the coordinator", async || client.describe("x").await.error_code == 0).await;
+    assert_eq!(client.end(5, "x", producer, true).await, Ok(next));
+    assert_eq!(client.end(5, "x", producer, false).await, Err(FENCED));
+    assert_eq!(client.end(3, "y", same_epoch, true).await, Err(FENCED));
+    assert_eq!(client.end(5, "z", unarchived, true).await, Err(FENCED));
+    assert_eq!(client.end(5, "x", next, true).await, Err(FENCED));
+    assert_eq!(client.add_partition(3, "x", next, TOPIC).await, FENCED);
+    assert_eq!(client.init(5, "x", Some(producer)).await, Err(FENCED));
+    let new = broker.client.init(5, "x", None).await.unwrap();
+    broker.client.produce(12, "x", new, 0).await.unwrap();
+    assert_eq!(broker.client.end(5, "x", producer, true).await, Err(FENCED));
+    broker.client.end(5, "x", new, true).await.unwrap();
+    broker.stop().await;
 }

@@ -194,6 +194,10 @@ fn end_version_1(now: CoordinatorTime, transaction: &TransactionMetadata, end: &
 /// Kafka: `endTransaction` for version 2. A repeated request has the epoch before the end.
 fn end_version_2(now: CoordinatorTime, transaction: &TransactionMetadata, end: &EndTransaction) -> Decision {
     let Producer { id, epoch } = end.producer;
+    if end.commit && transaction.restored_commit() == Some(end.producer) {
+        // The first response. The producer stays fenced, because it does not get the new id.
+        return Respond(TransactionResponse::Producer(Producer { id, epoch: epoch.saturating_add(1) }));
+    }
     let has_previous_id = transaction.previous_producer_id == id && epoch == i16::MAX - 1 && transaction.epoch == 0;
     if transaction.producer_id != id && !has_previous_id {
         return fail(ErrorCode::InvalidProducerIdMapping);
