@@ -93,7 +93,7 @@ fn assert_diverged_replica_stops_permanently(nodes: u64, diverged_leads: bool) {
     let text = format!(
         "shard 1: replica of node {diverged_node} diverged: checksum {checksum:08x} at index {index}, expected"
     );
-    assert!(reason.starts_with(&format!("{text} {expected:08x}; empty the data directory of this broker")), "{reason}");
+    assert!(reason.starts_with(&format!("{text} {expected:08x}; move everything in the data directory")), "{reason}");
     assert!(node.group().last_contact().is_none(), "readers must use another replica");
     assert_eq!(node.write(b"x"), Err(ProposeError::Stopped));
     node.run(node.raft.shutdown());

@@ -287,15 +287,15 @@ pub enum RootRejection {
     )]
     BrokerIdChanged { from: BrokerId, to: BrokerId },
     #[error(
-        "this data_dir is an old copy: the broker has run with a newer one since. Use the newer one, or empty this \
-         one to join as a new node"
+        "this data_dir is an old copy: the broker has run with a newer one since. Use the newer one. Or, to join \
+         as a new node, move everything in this one aside except `objects` and `journal`, which have records"
     )]
     #[serde(rename = "OldDirectory")]
     OutdatedDirectory,
     #[error(
         "this data_dir is empty, but shard {shard} has no majority without the broker's former data_dir (node \
          {node}): mount or restore that one. Only if it is lost for good, start with --lost-node={node}; the shard's \
-         partitions are then lost too"
+         partitions are then lost too. `milepost restore` keeps them"
     )]
     #[serde(rename = "DirectoryNeeded")]
     DirectoryRequired { node: NodeId, shard: ShardId },

@@ -55,7 +55,8 @@ fn is_before_levels(json: &[u8]) -> bool {
 pub enum IdentityError {
     #[error("{}: {cause}", path.display())]
     Io { path: PathBuf, cause: io::Error },
-    #[error("{} is damaged ({reason}); restore it, or empty the data directory to join as a new node", path.display())]
+    #[error("{} is damaged ({reason}); restore it. Or, to join as a new node, move everything in the data directory \
+         aside except `objects` and `journal`, which have records", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error(transparent)]
     UnsupportedLevel(RootRejection),

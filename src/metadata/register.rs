@@ -33,7 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub enum RegistrationError {
     #[error(
         "node {node} of this data_dir was replaced by a newer data_dir of broker {broker}, or that broker was \
-         unregistered: use the newer one, or empty this one to join as a new node"
+         unregistered: use the newer one. Or, to join as a new node, move everything in this one aside \
+         except `objects` and `journal`, which have records"
     )]
     Replaced { broker: BrokerId, node: NodeId },
     /// This data directory or this release can't be used. A restart does not help.

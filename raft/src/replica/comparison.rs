@@ -102,10 +102,7 @@ impl RaftReplica {
             } else if node == self.parts.node {
                 self.stop_diverged_replica(divergence).await;
             } else {
-                self.report(
-                    divergence,
-                    "it is stopped; empty the data directory of its broker and restart that broker",
-                );
+                self.report(divergence, "it is stopped; the log of its broker has the next steps");
                 let request = ChecksumRequest { index: own.index, majority };
                 self.parts.network.fetch_checksum(node, request).await;
             }
@@ -135,8 +132,8 @@ impl RaftReplica {
 
     /// Stops this replica and marks the data directory, so that it does not start again.
     async fn stop_diverged_replica(&self, divergence: Divergence) {
-        const INSTRUCTION: &str =
-            "empty the data directory of this broker and restart it: it copies its state from the others";
+        const INSTRUCTION: &str = "move everything in the data directory aside except `objects` and `journal`, and \
+             restart this broker: it copies its state from the others";
         let reason = format!("{divergence}; {INSTRUCTION}");
         // Two leaders may detect the divergence one after the other.
         if !self.mark_stopped(&reason) {

@@ -92,7 +92,9 @@ impl CloudStore {
         let reason = one_line(&with_causes(error));
         // The status of one key of a batch. For Azure, only the text has it.
         let status = match error {
-            Error::InvalidPath { .. } => return StorageError::refused("list", format!("{reason}: delete this object")),
+            Error::InvalidPath { .. } => {
+                return StorageError::refused("list", format!("{reason}: move this object out of the prefix"));
+            }
             Error::Unauthenticated { .. } => Some(401),
             Error::PermissionDenied { .. } => Some(403),
             Error::NotFound { .. } => Some(404),
