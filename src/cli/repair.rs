@@ -51,9 +51,10 @@ pub async fn run(topics: Vec<String>, accept_loss: bool, args: ChangeArgs) -> an
             Err(e) => repair.fail(&e),
         }
     }
-    repair.print(args.json);
+    let unsearched = unsearched.into_iter().reduce(|a, b| &a & &b);
+    repair.print(args.json, repair.failures == 0 && unsearched.as_ref().is_some_and(BTreeSet::is_empty));
     ensure!(repair.failures == 0, "not all records were checked or repaired: see the errors above");
-    check_available(&unsearched.into_iter().reduce(|a, b| &a & &b).context("the cluster has no live broker")?)?;
+    check_available(&unsearched.context("the cluster has no live broker")?)?;
     ensure!(
         accept_loss || repair.findings.is_empty(),
         "restore these objects, or give up the listed offsets with --accept-loss"
@@ -65,6 +66,9 @@ pub async fn run(topics: Vec<String>, accept_loss: bool, args: ChangeArgs) -> an
     }
     if !args.json {
         println!("{}", if repair.findings.is_empty() { "no damage found" } else { "repaired" });
+    }
+    if search.topics.is_empty() {
+        eprintln!("only objects that brokers have reported were read: --topic or `milepost audit` reads the others");
     }
     Ok(())
 }
@@ -113,9 +117,9 @@ impl Repair {
         self.failures += 1;
     }
 
-    fn print(&self, as_json: bool) {
+    fn print(&self, as_json: bool, is_complete: bool) {
         if as_json {
-            return println!("{:#}", json!({ "damage": self.findings, "repaired": self.accept_loss }));
+            return println!("{:#}", json!({ "damage": self.findings, "repaired": self.accept_loss && is_complete }));
         }
         for Finding { topic, partition, damage } in &self.findings {
             let lost: Vec<String> = damage.lost.iter().map(|(first, last)| format!("{first}..{last}")).collect();

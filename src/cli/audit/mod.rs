@@ -97,6 +97,10 @@ async fn audit_shard(
             }
         }
     }
+    // Brokers that are down are not listed.
+    if digests.is_empty() && record.partition_count > 0 {
+        checker.report_fault(format!("shard {shard}: no replica was checked, so its records are unknown"));
+    }
     for (applied, digests) in digests.iter().filter(|(_, digests)| digests.len() > 1) {
         checker.report_fault(format!("shard {shard}: replicas differ at index {applied}: {digests:?}"));
     }
