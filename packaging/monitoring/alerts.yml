@@ -135,6 +135,22 @@ groups:
           summary: Shards lose their majority if zone {{ $labels.broker_zone }} fails.
           runbook: docs/runbooks.md#milepostzonehasmajority
 
+      - alert: MilepostRestoreAtRisk
+        expr: max by (namespace, job, kind) (milepost_restore_risks) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: A restore of {{ $labels.job }} is at risk ({{ $labels.kind }}).
+          runbook: docs/runbooks.md#milepostrestoreatrisk
+
+      - alert: MilepostArchiveKeysDiffer
+        expr: count by (namespace, job) (count by (namespace, job, key) (milepost_archive_key_info)) > 1
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: The brokers of {{ $labels.job }} would encrypt the log archive with different keys.
+          runbook: docs/runbooks.md#milepostarchivekeysdiffer
+
       - alert: MilepostBrokerNotReady
         expr: milepost_ready == 0
         for: 10m

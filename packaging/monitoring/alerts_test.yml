@@ -273,6 +273,31 @@ tests:
               runbook: docs/runbooks.md#milepostclientscrosszones
       - {eval_time: 45m, alertname: MilepostClientsCrossZones, exp_alerts: []}
 
+  - name: a risk of all brokers is one alert, and a change of the archive key may take an hour
+    interval: 1m
+    input_series:
+      - {series: 'milepost_restore_risks{job="m",instance="a",kind="store_in_one_zone"}', values: 1x20}
+      - {series: 'milepost_restore_risks{job="m",instance="b",kind="store_in_one_zone"}', values: 1x20}
+      - {series: 'milepost_archive_key_info{job="m",instance="a",key="01"}', values: 1x70}
+      - {series: 'milepost_archive_key_info{job="m",instance="b",key="none"}', values: 1x70}
+      - {series: 'milepost_archive_key_info{job="other",instance="c",key="02"}', values: 1x70}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: MilepostRestoreAtRisk
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, kind: store_in_one_zone}
+            exp_annotations:
+              summary: A restore of m is at risk (store_in_one_zone).
+              runbook: docs/runbooks.md#milepostrestoreatrisk
+      - {eval_time: 59m, alertname: MilepostArchiveKeysDiffer, exp_alerts: []}
+      - eval_time: 61m
+        alertname: MilepostArchiveKeysDiffer
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: The brokers of m would encrypt the log archive with different keys.
+              runbook: docs/runbooks.md#milepostarchivekeysdiffer
+
   - name: an upgrade may take a day
     interval: 5m
     input_series:

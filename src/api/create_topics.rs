@@ -91,7 +91,7 @@ async fn create(
         admin.wait_for_archive(&[], deadline).await?;
     }
     let new = topics::validate_new_topic(&admin.cluster.view(), &admin.config, request);
-    let new = new.map_err(|e| e.with_topic_name(&request.name))?;
+    let new = new.and_then(|new| admin.with_enough_replicas(new)).map_err(|e| e.with_topic_name(&request.name))?;
     mutations.record(new.partitions as usize)?;
     if validate_only {
         // The nil id, because no topic was created.

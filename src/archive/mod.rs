@@ -121,6 +121,10 @@ impl Archive {
         ArchiveStatus { node: self.cluster.node_id(), lag_ms, ..shared.status.clone() }
     }
 
+    pub fn key_ids(&self) -> Vec<u64> {
+        self.keys.ids().collect()
+    }
+
     /// Handles the requests of this module.
     pub async fn handle_request(self: Arc<Self>, kind: u8, body: Bytes) -> RpcResponse {
         let response = match kind {

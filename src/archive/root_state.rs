@@ -48,7 +48,11 @@ impl ArchiveKeys {
     }
 
     pub(super) fn id(&self) -> Option<u64> {
-        digest(&SHA256, self.0.first()?).as_ref().first_chunk().copied().map(u64::from_le_bytes)
+        self.ids().next()
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().filter_map(|key| digest(&SHA256, key).as_ref().first_chunk().copied().map(u64::from_le_bytes))
     }
 
     fn ciphers(&self) -> impl Iterator<Item = LessSafeKey> {

@@ -22,6 +22,7 @@ mod audit_file;
 mod bucket_tasks;
 mod client_socket;
 mod compaction_tasks;
+mod console_tasks;
 mod controlled_shutdown;
 mod error;
 mod incarnation;

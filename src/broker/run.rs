@@ -13,6 +13,7 @@ use crate::archive::Archive;
 use crate::broker::StartError;
 use crate::broker::bucket_tasks::{claim_bucket, collect_garbage};
 use crate::broker::compaction_tasks::start_compaction;
+use crate::broker::console_tasks::start_console;
 use crate::broker::controlled_shutdown::move_leadership_and_clients;
 use crate::broker::join::{JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
@@ -23,7 +24,7 @@ use crate::broker::write_path::{PUT_TIMEOUT, WritePath};
 use crate::cache::{Cache, CacheConfig, CacheMetrics, ClusterZonePeers};
 use crate::commit::{CommitLanes, InFlightBarrier, SettledTracker, expire_idle_producers};
 use crate::config::Config;
-use crate::console::{self, HttpServer, MetricSources, Readiness, ReadinessState};
+use crate::console::{HttpServer, MetricSources, Readiness, ReadinessState};
 use crate::controller::ServedBytes;
 use crate::coordinator::group::GroupConfig;
 use crate::coordinator::share_partition::SharePartitionManager;
@@ -213,7 +214,7 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(sources, fetch, mirrors, recovery, rpc, http.as_ref()));
+        background.push(start_console(sources, fetch, mirrors, &context, rpc, http.as_ref()));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
@@ -413,24 +414,6 @@ fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, serv
     }))
 }
 
-/// A broker without an HTTP port also keeps its history, for the consoles of the others.
-fn start_console(
-    sources: MetricSources,
-    fetch: Arc<FetchService>,
-    mirrors: Arc<Mirrors>,
-    recovery: &Recovery,
-    rpc: &RpcService,
-    http: Option<&HttpServer>,
-) -> JoinHandle<()> {
-    let history = Arc::new(console::HistoryRecorder::new(&sources));
-    rpc.set_history(history.clone());
-    if let Some(http) = http {
-        let archive = Some(recovery.archive.clone());
-        http.attach(console::all_routes(sources, history.clone(), archive, Some(fetch), Some(mirrors)));
-    }
-    tokio::spawn(history.run())
-}
-
 /// The handlers of Kafka requests.
 fn api_services(
     context: &BrokerContext,
@@ -458,6 +441,7 @@ fn api_services(
     admin.direct_reads = context.direct_reads.clone();
     admin.repairer = Some(Arc::new(repairer));
     admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone())));
+    admin.auto_restore = config.auto_restore;
     admin.deleted_topic_retention = config.deleted_topic_retention;
     let leaders = (shard_services.sequencers.clone(), shard_services.groups.clone());
     let mirrors = Arc::new(Mirrors::new(

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::cli::cost::format_misaligned;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{bytes, print_report, table};
-use crate::config::{ClusterArgs, ReportArgs};
+use crate::config::{ClusterArgs, ReportArgs, StoreScope};
 use crate::console::zone_loss_answer;
 use crate::reports::{ClusterOverview, ReportRequest};
 use crate::status::zone_loss::ZoneDependency;
@@ -21,20 +21,20 @@ struct BrokerList {
 pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
     let output: ClusterOverview = read_report(&cluster, ReportRequest::Cluster).await?;
     print_report(&output, json, |output| {
-        let zones = format_zone_dependencies(output.zone_dependencies.as_deref());
+        let zones = format_zone_dependencies(output.zone_dependencies.as_deref(), output.store_scope);
         format!("{}\n{zones}{}", format_tables(&output.report), format_misaligned(&output.misaligned_clients))
     })
 }
 
 /// Whether a zone may fail, and a table of the shards that would stop.
-pub(super) fn format_zone_dependencies(dependencies: Option<&[ZoneDependency]>) -> String {
+pub(super) fn format_zone_dependencies(dependencies: Option<&[ZoneDependency]>, store: StoreScope) -> String {
     let rows = dependencies.unwrap_or_default().iter().map(|dependency| {
         let shards: Vec<String> = dependency.shards.iter().copied().map(shard_name).collect();
         vec![dependency.zone.clone(), dependency.cause.name().to_owned(), shards.join(" ")]
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let shards = if rows.is_empty() { String::new() } else { table(&["WITHOUT", "CAUSE", "SHARDS THAT STOP"], &rows) };
-    format!("{}\n{shards}", zone_loss_answer(dependencies))
+    format!("{}\n{shards}", zone_loss_answer(dependencies, store))
 }
 
 fn shard_name(shard: ShardId) -> String {

@@ -96,6 +96,9 @@ async fn check(args: ServeArgs, probe_store: bool, json: bool) -> anyhow::Result
     let error = result.as_ref().err().map(|error| with_causes(error.as_ref()));
     let text = |report: &CheckReport| if report.valid { "the configuration is valid\n" } else { "" }.to_owned();
     print_report(&CheckReport { valid: result.is_ok(), error, warnings, store_problems }, json, text)?;
+    if result.is_ok() && !probe_store && !json {
+        eprintln!("the store was not tested: add --probe-store");
+    }
     result
 }
 
@@ -130,11 +133,16 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
     }
     ArchiveKeys::read(config.archive_key_file.as_deref()).map_err(anyhow::Error::msg)?;
     check_directory(&config.data_dir).context("data_dir")?;
-    // Other errors are left to the broker: the user of this command may not be allowed to read the directory.
-    if let Err(IdentityError::Io { cause, .. }) = DirectoryIdentity::load(&config.data_dir)
-        && cause.kind() == ErrorKind::Unsupported
-    {
-        return Err(cause).context("data_dir");
+    match DirectoryIdentity::load(&config.data_dir) {
+        Err(IdentityError::Io { cause, .. }) if cause.kind() == ErrorKind::Unsupported => {
+            return Err(cause).context("data_dir");
+        }
+        // The user of this command may not be allowed to read the directory.
+        Err(error @ IdentityError::Io { .. }) => warnings.push(format!("data_dir: was not checked: {error}")),
+        other => _ = other.context("data_dir")?,
+    }
+    if let Err(error) = check_directory(&config.journal_dir) {
+        warnings.push(format!("journal_dir: {error:#}, so journal topics would use the bucket"));
     }
     if let Some(disk) = &config.cache_disk {
         check_directory(&disk.dir).context("cache_disk_dir")?;

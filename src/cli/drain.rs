@@ -11,7 +11,7 @@ use crate::cli::broker_configs;
 use crate::cli::cluster::format_zone_dependencies;
 use crate::cli::report_client::read_report;
 use crate::cli::table::print_report;
-use crate::config::{ClusterArgs, HostPort};
+use crate::config::{ClusterArgs, HostPort, StoreScope};
 use crate::metadata::DRAIN_CONFIG;
 use crate::reports::{DrainStatus, Remaining, ReportRequest};
 use crate::status::zone_loss::ZoneDependency;
@@ -41,8 +41,7 @@ struct DrainReport {
 /// The broker does not run, nothing moves for ten minutes, or the shards that it replicates would lose their majority
 /// without it. Other draining brokers count as stopped.
 pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool, json: bool) -> anyhow::Result<()> {
-    let read_status = || read_report::<Option<DrainStatus>>(&cluster, ReportRequest::Drain { broker });
-    let status = read_status().await?.filter(|status| status.is_alive);
+    let status = read_status(&cluster, broker).await?.filter(|status| status.is_alive);
     let status = status.with_context(|| format!("broker {broker} is not running"))?;
     let address = HostPort { host: status.host, port: status.port };
     if cluster.internal.is_empty() {
@@ -64,13 +63,23 @@ pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool, json: b
             format_report,
         );
     }
-    let mut printed = None;
+    print_report(&wait_until_drained(&cluster, broker, json).await?, json, format_report)
+}
+
+async fn read_status(cluster: &ClusterArgs, broker: BrokerId) -> anyhow::Result<Option<DrainStatus>> {
+    read_report(cluster, ReportRequest::Drain { broker }).await
+}
+
+async fn wait_until_drained(cluster: &ClusterArgs, broker: BrokerId, json: bool) -> anyhow::Result<DrainReport> {
+    let mut printed = String::new();
+    let mut moved_at = None;
     let mut changed_at = Instant::now();
     let mut errors = 0;
     loop {
-        let status = read_status().await.and_then(|status| {
+        let requested_at = Instant::now();
+        let status = read_status(cluster, broker).await.and_then(|status| {
             let status = status.with_context(|| format!("broker {broker} has been removed"))?;
-            Ok((status.remaining.context("the root shard has no leader")?, status.zone_dependencies))
+            Ok((status.remaining.context("the root shard has no leader")?, status))
         });
         if status.is_err() && errors < ERRORS_MAX {
             errors += 1;
@@ -78,7 +87,7 @@ pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool, json: b
             continue;
         }
         errors = 0;
-        let (remaining, zone_dependencies) = status?;
+        let (remaining, status) = status?;
         let Remaining { replicas, leads, serves, is_final, needed_by } = remaining;
         if is_final && needed_by > 0 {
             bail!(
@@ -86,26 +95,47 @@ pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool, json: b
                  stopped; `milepost brokers drain {broker} --cancel` ends this drain"
             );
         }
-        if is_final && leads == 0 && serves == 0 {
-            return print_report(
-                &DrainReport { broker, drained: true, replicas, zone_dependencies },
-                json,
-                format_report,
-            );
-        }
-        if printed != Some(remaining) {
-            let progress =
-                format!("broker {broker} replicates {replicas} shards, leads {leads} and serves clients of {serves}");
+        let progress = if is_final && leads == 0 && serves == 0 {
+            // The last broker of a zone keeps getting new records, which it stores when it stops.
+            let waited = requested_at.saturating_duration_since(*moved_at.get_or_insert_with(Instant::now));
+            let Some(reason) = unstored_records(&status, waited) else {
+                if status.unstored.is_none() {
+                    eprintln!("warning: broker {broker} has not reported whether the bucket has all its records");
+                }
+                return Ok(DrainReport {
+                    broker,
+                    drained: true,
+                    replicas,
+                    zone_dependencies: status.zone_dependencies,
+                });
+            };
+            format!("broker {broker} {reason}")
+        } else {
+            moved_at = None;
+            format!("broker {broker} replicates {replicas} shards, leads {leads} and serves clients of {serves}")
+        };
+        if printed != progress {
             if json {
                 eprintln!("{progress}");
             } else {
                 println!("{progress}");
             }
-            (printed, changed_at) = (Some(remaining), Instant::now());
+            (printed, changed_at) = (progress, Instant::now());
         } else if changed_at.elapsed() > PROGRESS_TIMEOUT {
             bail!("do not stop broker {broker}: it is still draining, but nothing moves (see `milepost health`)");
         }
         sleep(INTERVAL).await;
+    }
+}
+
+/// Why the bucket may lack records that the broker acknowledged at least `age` ago.
+fn unstored_records(status: &DrainStatus, age: Duration) -> Option<&'static str> {
+    if status.is_silent {
+        Some("has not reported its records")
+    } else if status.unstored?.early >= Some(age) {
+        Some("has acknowledged records only in its memory")
+    } else {
+        (status.unstored?.journal >= Some(age)).then_some("has records in its journal that the bucket may lack")
     }
 }
 
@@ -118,7 +148,8 @@ fn format_report(&DrainReport { broker, drained, replicas, ref zone_dependencies
         text += &format!("it remains a replica of {replicas} shards, because there is no other broker for them\n");
     }
     if let Some(dependencies) = zone_dependencies.as_deref().filter(|dependencies| !dependencies.is_empty()) {
-        text += &format!("\nWhile it is stopped:\n{}", format_zone_dependencies(Some(dependencies)));
+        text +=
+            &format!("\nWhile it is stopped:\n{}", format_zone_dependencies(Some(dependencies), StoreScope::Unknown));
     }
     text
 }

@@ -33,12 +33,14 @@ mod reference;
 mod restore_args;
 mod settings;
 mod sources;
+mod store_scope;
 mod text;
 mod tokens;
 mod topics_command;
 mod values;
 mod version;
 mod warnings;
+mod without_effect;
 
 #[cfg(test)]
 mod config_test;
@@ -67,6 +69,7 @@ pub use prices::{Prices, StorePrices};
 pub use reference::{man_page, markdown_reference};
 pub(crate) use restore_args::RestoreArgs;
 pub use settings::{PartialConfig, ServeArgs};
+pub(crate) use store_scope::StoreScope;
 pub use tokens::TokenConfig;
 pub use topics_command::TopicsCommand;
 pub use values::{
@@ -222,7 +225,7 @@ impl Config {
 
     /// Values that are probably mistakes, for a configuration from [`Config::load`].
     pub(crate) fn warnings(&self) -> Vec<String> {
-        warnings::find(self, &environment())
+        [warnings::find(self, &environment()), without_effect::warnings(self), store_scope::warnings(self)].concat()
     }
 
     fn load_with(

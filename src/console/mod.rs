@@ -24,6 +24,7 @@ mod pages;
 mod readiness;
 pub(crate) mod records;
 pub(crate) mod screens;
+mod self_check;
 mod shared_result;
 mod tls_listener;
 
@@ -37,12 +38,15 @@ use crate::archive::Archive;
 use crate::fetch::FetchService;
 use crate::mirror::Mirrors;
 
+pub(crate) use collector::Histories;
+pub(crate) use history::BrokerHistory;
 pub use history::HistoryRecorder;
 pub use http_server::HttpServer;
 pub use metrics::MetricSources;
 pub use readiness::{Readiness, ReadinessState};
 pub(crate) use screens::health::Health;
 pub(crate) use screens::zone_loss::zone_loss_answer;
+pub(crate) use self_check::{SelfChecker, Unstored};
 pub use shared_result::SharedResult;
 pub(crate) use tls_listener::open_tls;
 
@@ -68,10 +72,12 @@ pub(crate) fn all_routes(
     if is_exposed && config.console && !config.console_login && !gate.is_secured() {
         warn!("without console_login or console = false, everybody who reaches metrics_listen can read all records");
     }
+    let checker = history.checker.clone();
     let collector = config.console.then(|| collector::Collector::start(&sources, history, fetch, mirrors.clone()));
     let pages = collector.map(|collector| pages::router(collector, &gate));
     let metrics_login = sources.config.metrics_login;
-    let mut metrics = cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources, archive, mirrors));
+    let mut metrics =
+        cluster_metrics::route(sources.cluster.clone()).merge(metrics::router(sources, archive, mirrors, checker));
     if metrics_login {
         metrics = metrics
             .route_layer(from_fn_with_state(gate.clone(), access::guard_metrics))

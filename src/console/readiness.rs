@@ -4,12 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::console::BrokerHistory;
 use crate::controller::unreplaced_node;
 use crate::metadata::Cluster;
 use crate::replica::{LocalShard, LocalShards};
+use crate::status::StatusClient;
 use crate::types::ShardId;
 
 const CATCH_UP_TICK: Duration = Duration::from_millis(20);
@@ -85,15 +88,22 @@ impl Readiness {
         });
     }
 
-    /// Updates the state of a registered broker until the task is aborted. Sends no requests.
+    /// Updates the state of a registered broker until the task is aborted. Sends requests only after the loss of its
+    /// data directory, until it is ready.
     pub async fn monitor(self, cluster: Cluster, shards: Arc<LocalShards>) {
         let mut contact = LeaderContact::default();
         let mut has_caught_up = false;
+        let started = Instant::now();
+        let was_emptied = cluster.view().broker(cluster.broker_id()).is_some_and(|own| own.replaced_node.is_some());
         loop {
             let has_contact = cluster.root().last_contact().is_some_and(is_recent);
             let no_quorum_since = contact.record(has_contact, Instant::now());
             // Only after a start. Later, one shard without a leader would make all its brokers unready at once.
-            let behind = if has_caught_up { None } else { reason_to_wait(&cluster, &shards) };
+            let mut behind = if has_caught_up { None } else { reason_to_wait(&cluster, &shards) };
+            let checks_journals = was_emptied && !has_caught_up && behind.is_none();
+            if checks_journals {
+                behind = last_journal_copy(&cluster, started).await;
+            }
             has_caught_up = behind.is_none();
             let is_registered = cluster.view().broker(cluster.broker_id()).is_some_and(|b| b.epoch == cluster.epoch());
             self.set(match (no_quorum_since, behind) {
@@ -102,7 +112,7 @@ impl Readiness {
                 (None, Some(reason)) => ReadinessState::CatchingUp(reason),
                 (None, None) => ReadinessState::Serving,
             });
-            sleep(if has_caught_up { TICK } else { CATCH_UP_TICK }).await;
+            sleep(if has_caught_up || checks_journals { TICK } else { CATCH_UP_TICK }).await;
         }
     }
 }
@@ -124,6 +134,25 @@ fn reason_to_wait(cluster: &Cluster, shards: &LocalShards) -> Option<String> {
     }
     let is_listed = view.broker(cluster.broker_id()).is_some_and(|broker| broker.alive);
     (!is_listed).then(|| "the controller has not listed this broker for clients yet".to_owned())
+}
+
+/// A segment from before `started` may have had its other copy in the lost data directory. Brokers that are down do not
+/// count: they may never return.
+async fn last_journal_copy(cluster: &Cluster, started: Instant) -> Option<String> {
+    let view = cluster.view();
+    let client = StatusClient::Broker(cluster.clone());
+    let running = started.elapsed().as_secs_f64();
+    let others: Vec<_> = view.brokers().filter(|other| other.alive && other.id != cluster.broker_id()).collect();
+    let calls: Vec<_> = others.iter().map(|other| BrokerHistory::read(&client, other)).collect();
+    let histories = join_all(calls).await;
+    others.iter().zip(histories).find_map(|(other, history)| {
+        let Some(history) = history else { return Some(format!("broker {} has not reported its journal", other.id)) };
+        let journal = history.journal?.status;
+        // The age of a recovered segment counts from the start of its broker.
+        let is_earlier = journal.oldest_segment_seconds >= running.min(history.health.uptime_seconds as f64);
+        (journal.journal_bytes > 0 && is_earlier)
+            .then(|| format!("broker {} may have the only copy of journal records", other.id))
+    })
 }
 
 fn describe_replica(id: ShardId, replica: Option<&LocalShard>) -> String {

@@ -156,6 +156,11 @@ impl EarlyAcks {
         }
     }
 
+    /// Of the batches that have no commit result yet.
+    pub fn oldest_age(&self) -> Option<Duration> {
+        self.tickets.borrow().open.values().map(|issued| issued.time).min().map(|time| time.elapsed())
+    }
+
     pub(super) fn is_keeping_up(&self, shard: ShardId) -> bool {
         self.tickets.borrow().oldest(shard).is_none_or(|oldest| oldest.time.elapsed() < AGE_MAX)
     }

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::ReportError;
-use crate::console::Health;
+use crate::config::StoreScope;
+use crate::console::{Health, Histories};
 use crate::cost::MisalignedClient;
 use crate::metadata::{ArchivePhase, RootState};
 use crate::protocol::ErrorCode;
@@ -32,6 +33,8 @@ pub(crate) struct ClusterOverview {
     pub report: ClusterReport,
     pub misaligned_clients: Vec<MisalignedClient>,
     pub zone_dependencies: Option<Vec<ZoneDependency>>,
+    #[serde(default)]
+    pub store_scope: StoreScope,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -98,17 +101,19 @@ pub(crate) async fn collect(
             encode(report, errors).await
         }
         ReportRequest::Cluster => {
-            let misaligned_clients = status::misaligned_clients(&status::cost_reports(snapshot).await);
+            let (costs, histories) = tokio::join!(status::cost_reports(snapshot), Histories::read(snapshot));
+            let misaligned_clients = status::misaligned_clients(&costs);
+            let store_scope = histories.store_scope();
             let (report, zone_dependencies) = (status::cluster_report(snapshot), snapshot.zone_dependencies());
-            encode(ClusterOverview { report, misaligned_clients, zone_dependencies }, errors).await
+            encode(ClusterOverview { report, misaligned_clients, zone_dependencies, store_scope }, errors).await
         }
-        ReportRequest::Health => encode(Health::collect(snapshot).await, errors).await,
+        ReportRequest::Health => encode(Health::collect(snapshot, permissions).await, errors).await,
         ReportRequest::Cost => {
             let reports = status::cost_reports(snapshot).await;
             encode(CostSample { live_brokers: snapshot.live_brokers(), reports }, errors).await
         }
         ReportRequest::Settings => encode(status::settings_report(snapshot).await, errors).await,
-        ReportRequest::Drain { broker } => encode(drain_status(snapshot, *broker), errors).await,
+        ReportRequest::Drain { broker } => encode(drain_status(snapshot, *broker).await, errors).await,
         ReportRequest::Upgrade { level } => encode(upgrade_plan(&snapshot.root, *level)?, errors).await,
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::console::{BrokerHistory, Unstored};
 use crate::controller::{can_drain_further, placement};
 use crate::metadata::{ANY_ZONE, BrokerRegistration};
 use crate::status::ClusterSnapshot;
@@ -22,6 +23,12 @@ pub(crate) struct DrainStatus {
     pub remaining: Option<Remaining>,
     /// After all draining brokers have stopped.
     pub zone_dependencies: Option<Vec<ZoneDependency>>,
+    /// It is alive, but has not reported its records.
+    #[serde(default)]
+    pub is_silent: bool,
+    /// `None` if it is down or silent, and with releases up to 0.2.0.
+    #[serde(default)]
+    pub unstored: Option<Unstored>,
 }
 
 /// The remaining load of a broker.
@@ -38,9 +45,11 @@ pub(crate) struct Remaining {
 }
 
 /// `None` if the broker is not registered.
-pub(super) fn drain_status(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<DrainStatus> {
+pub(super) async fn drain_status(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<DrainStatus> {
     let root = &snapshot.root;
     let registration = root.broker(broker)?;
+    let responds = snapshot.statuses.contains_key(&broker);
+    let history = if responds { BrokerHistory::read(&snapshot.client, registration).await } else { None };
     let dependencies = |voters: Vec<NodeId>| zone_dependencies(root, &voters, |other| is_staying(snapshot, other));
     Some(DrainStatus {
         is_alive: registration.alive,
@@ -51,6 +60,8 @@ pub(super) fn drain_status(snapshot: &ClusterSnapshot, broker: BrokerId) -> Opti
         open_replicas: snapshot.statuses.get(&broker).map_or(0, |status| status.shards.len()),
         remaining: remaining(snapshot, broker),
         zone_dependencies: snapshot.root_voters().map(dependencies),
+        is_silent: registration.alive && history.is_none(),
+        unstored: history.and_then(|history| Some(history.check?.unstored)),
     })
 }
 

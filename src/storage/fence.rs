@@ -47,6 +47,11 @@ impl FencedStore {
         *self.is_fenced.borrow()
     }
 
+    /// The time since the store has last responded to a renewal. `None` before the first one, and with a fence.
+    pub fn lease_age(&self) -> Option<Duration> {
+        self.leased.lock().expect("no holder panics").filter(|_| !self.is_fenced()).map(|(at, _)| at.elapsed())
+    }
+
     pub async fn fenced(&self) {
         let _ = self.is_fenced.subscribe().wait_for(|is_fenced| *is_fenced).await;
     }

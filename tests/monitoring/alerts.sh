@@ -15,7 +15,7 @@ set -u
 # The last three need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
     reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
-    failing_mirror lost_bucket missing_objects taken_keys)
+    restore_risks failing_mirror lost_bucket missing_objects taken_keys)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -213,6 +213,20 @@ wrong_zone() {
     restart_brokers 3
     eventually unregister 4
     unset 'CLUSTER_KAFKA[4]' 'CLUSTER_INTERNAL[4]' 'CLUSTER_METRICS[4]' 'CLUSTER_PIDS[4]'
+}
+
+restore_risks() {
+    local arguments=${CLUSTER_ARGS[2]}
+    (umask 077 && openssl rand -hex 32 >"$TEST_DIR/keys")
+    CLUSTER_ARGS[2]+=" --archive-key-file $TEST_DIR/keys --auto-restore true"
+    stop_processes "${CLUSTER_PIDS[2]}"
+    restart_brokers 2
+    milepost topics create at-risk --config milepost.storage.class=journal || fail "creating a topic"
+    fires MilepostArchiveKeysDiffer
+    fires 'MilepostRestoreAtRisk{kind="auto_restore_journal"}'
+    CLUSTER_ARGS[2]=$arguments
+    stop_processes "${CLUSTER_PIDS[2]}"
+    restart_brokers 2
 }
 
 lost_bucket() {

@@ -105,6 +105,7 @@ def create_secrets():
     run("kubectl create secret generic milepost-tls --from-file=tls-combined.pem --from-file=ca.crt")
     users = "\n".join(f"SCRAM-SHA-512=[name={name},password=secret]" for name in ("admin", "alice"))
     run("kubectl create secret generic milepost-users", f"--from-literal=users={users}")
+    run(f"kubectl create secret generic archive-key --from-literal=keys={1:064}")
     run("milepost certificate ca internal")
     for broker in range(3):
         run(f"milepost certificate broker internal --id {broker}")

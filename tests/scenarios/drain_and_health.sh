@@ -6,7 +6,7 @@
 # shellcheck disable=SC1091 # the libraries are checked by themselves
 set -u
 if [ $# -eq 0 ]; then
-    for case in only_broker two_drains reused_id lost_quorum needed_zone dead_target; do "$0" "$case" || exit; done
+    for case in only_broker two_drains reused_id lost_quorum needed_zone dead_target silent_store; do "$0" "$case" || exit; done
     exit
 fi
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
@@ -86,6 +86,15 @@ dead_target() {
     eventually nothing_moves
     start_brokers 3
     eventually prints '^Any one zone may fail' milepost cluster
+}
+
+# No client produces, so no upload fails.
+silent_store() {
+    local faults=$CLUSTER_S3/_milepost/faults
+    curl -sf "$faults" -d '{"operation": "head", "rate": 1, "fault": "internal_error"}' || fail "adding a fault"
+    eventually prints '^critical: Requests to the object store fail on broker 1' milepost health
+    curl -sf -X DELETE "$faults" || fail "removing the fault"
+    eventually prints '^exit code 0$|^The disk is nearly full' milepost health
 }
 
 nothing_moves() { milepost cluster >"$TEST_DIR/report" && ! grep moving "$TEST_DIR/report"; }

@@ -27,6 +27,7 @@ expect_report() {
     milepost topics create "topic-$RANDOM" || fail "creating a topic"
     eventually metric_exceeds "$gauge" 0
     expect_line "WARN.*$1" "$log"
+    [ "$1" = versioning ] || prints "^critical: An $1" milepost health || fail "milepost health does not name the rule"
 }
 
 put_expiration_rule() { # PREFIX

@@ -49,7 +49,10 @@ impl From<&Config> for AdminConfig {
         AdminConfig {
             auto_create_topics: config.auto_create_topics,
             num_partitions: config.num_partitions,
-            default_replication_factor: config.default_replication_factor,
+            default_replication_factor: match config.default_replication_factor {
+                1 | 2 if config.auto_restore => -1,
+                factor => factor,
+            },
             offsets_topic_partitions: config.offsets_topic_partitions,
             static_configs: StaticBrokerConfigs::from(config),
             transaction_topic_partitions: config.transaction_topic_partitions,
@@ -87,6 +90,7 @@ pub struct AdminService {
     pub(crate) mirrors: Option<Arc<dyn crate::api::MirrorAdmin>>,
     pub(crate) direct_reads: Option<Arc<crate::fetch::DirectReads>>,
     pub(crate) deleted_topic_retention: Duration,
+    pub(crate) auto_restore: bool,
     pub(crate) audit_log: Arc<AuditLog>,
     /// Limits the passwords that are checked at the same time to half of the cores.
     pub(crate) password_checks: Arc<Semaphore>,
@@ -117,6 +121,7 @@ impl AdminService {
             mirrors: None,
             direct_reads: None,
             deleted_topic_retention: Duration::ZERO,
+            auto_restore: false,
             audit_log: Arc::default(),
             password_checks: Arc::new(Semaphore::new(password_checks)),
             password_queues: Arc::new(AddressQueues::new(password_checks)),

@@ -152,6 +152,23 @@ fn invalid_replication_factor() -> AdminError {
 }
 
 impl AdminService {
+    /// With `auto_restore`, a shard that loses its majority with one disk would have the whole cluster restored.
+    ///
+    /// # Errors
+    /// Too few replicas are assigned manually.
+    pub(in crate::api) fn with_enough_replicas(&self, new: NewTopic) -> Result<NewTopic, AdminError> {
+        let needed = DEFAULT_REPLICAS as u16;
+        let is_possible = self.cluster.view().brokers().count() >= DEFAULT_REPLICAS;
+        if !self.auto_restore || !is_possible || new.replication_factor >= needed {
+            Ok(new)
+        } else if new.assignments.is_empty() {
+            Ok(NewTopic { replication_factor: needed, ..new })
+        } else {
+            let message = format!("With auto_restore, each partition needs at least {needed} replicas.");
+            Err(AdminError::InvalidReplicaAssignment(message))
+        }
+    }
+
     /// Proposes a change to the root shard, and waits until it is applied on this broker.
     pub(in crate::api) async fn propose(
         &self,

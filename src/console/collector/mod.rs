@@ -236,6 +236,14 @@ pub fn urgency(group: &GroupReport) -> Reverse<(bool, i64)> {
 }
 
 impl Histories {
+    /// For commands, which share no results.
+    pub(crate) async fn read(snapshot: &ClusterSnapshot) -> Histories {
+        let brokers: Vec<_> = snapshot.statuses.keys().filter_map(|id| snapshot.root.broker(*id)).collect();
+        let calls: Vec<_> = brokers.iter().map(|broker| BrokerHistory::read(&snapshot.client, broker)).collect();
+        let responses = join_all(calls).await;
+        Histories(brokers.iter().zip(responses).filter_map(|(broker, history)| Some((broker.id, history?))).collect())
+    }
+
     /// Per second. Each broker's sums are divided by its own time, which is shorter after a restart.
     pub fn total_rate(&self) -> Amounts {
         let mut rate = Amounts::default();

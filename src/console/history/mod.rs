@@ -26,15 +26,16 @@ use transactions::OpenTransaction;
 use crate::cache::{CacheMetrics, DamagedObjects};
 use crate::config::version_and_commit;
 use crate::console::MetricSources;
+use crate::console::self_check::{SelfCheck, SelfChecker};
 use crate::cost::{CostLedger, LimitedProducer, MisalignedClient, Usage};
 use crate::lifecycle::LifecycleMetrics;
-use crate::metadata::Cluster;
+use crate::metadata::{BrokerRegistration, Cluster};
 use crate::metrics::{HistogramSnapshot, StageHistograms, StageSnapshot};
 use crate::produce::ProduceService;
 use crate::replica::LocalShards;
-use crate::rpc::RpcResponse;
+use crate::rpc::{self, RpcResponse};
 use crate::runtime::{now_ms, spawn_blocking};
-use crate::status::encode_response;
+use crate::status::{StatusClient, encode_response};
 use crate::storage::zonal::ZonalStore;
 use crate::tls::CertificateExpiry;
 use crate::types::ShardId;
@@ -74,6 +75,17 @@ pub struct BrokerHistory {
     pub(crate) journal: Option<JournalHealth>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) open_transactions: Vec<OpenTransaction>,
+    /// `None` from releases up to 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) check: Option<SelfCheck>,
+}
+
+impl BrokerHistory {
+    /// Without the large parts. `None` if the broker does not respond.
+    pub(crate) async fn read(client: &StatusClient, broker: &BrokerRegistration) -> Option<BrokerHistory> {
+        let request = rmp_serde::to_vec_named(&HistoryRequest::default()).expect("writing to memory does not fail");
+        client.call(broker, rpc::CONSOLE_HISTORY, request.into()).await.ok()
+    }
 }
 
 /// One interval in charts.
@@ -128,6 +140,7 @@ pub struct HistoryRecorder {
     data_dir: PathBuf,
     started: Instant,
     state: Mutex<RecorderState>,
+    pub(crate) checker: Option<Arc<SelfChecker>>,
 }
 
 struct RecorderState {
@@ -163,6 +176,7 @@ impl HistoryRecorder {
             certificates: sources.certificates.clone(),
             data_dir: sources.config.data_dir.clone(),
             started: Instant::now(),
+            checker: None,
             state: Mutex::new(RecorderState {
                 rings,
                 events: EventLog::default(),
@@ -236,6 +250,7 @@ impl HistoryRecorder {
     fn history(&self, request: HistoryRequest) -> BrokerHistory {
         let health = self.health();
         let journal = self.record_journal();
+        let check = self.checker.as_deref().map(SelfChecker::run);
         let limited_producers = self.cost.limited_producers();
         let clients = self.cost.misaligned_clients();
         let open_transactions = if request.with_transactions { transactions::oldest(&self.shards) } else { Vec::new() };
@@ -257,6 +272,7 @@ impl HistoryRecorder {
             limited_producers,
             journal,
             open_transactions,
+            check,
         }
     }
 

@@ -9,6 +9,7 @@ mod process;
 mod requests;
 mod resources;
 mod response;
+mod restore_risks;
 mod shards;
 mod stored_records;
 mod transactions;
@@ -39,8 +40,8 @@ use crate::archive::Archive;
 use crate::cache::Cache;
 use crate::commit::ProducerMetrics;
 use crate::config::Config;
-use crate::console::Readiness;
 use crate::console::shared_result::SharedResult;
+use crate::console::{Readiness, SelfChecker};
 use crate::coordinator::group::GroupCoordinators;
 use crate::cost::CostLedger;
 use crate::lifecycle::LifecycleMetrics;
@@ -77,9 +78,14 @@ pub struct MetricSources {
 }
 
 /// The route `/metrics`.
-pub(super) fn router(sources: MetricSources, archive: Option<Arc<Archive>>, mirrors: Option<Arc<Mirrors>>) -> Router {
+pub(super) fn router(
+    sources: MetricSources,
+    archive: Option<Arc<Archive>>,
+    mirrors: Option<Arc<Mirrors>>,
+    checker: Option<Arc<SelfChecker>>,
+) -> Router {
     let groups = sources.groups.clone();
-    let registry = Arc::new(registry(sources, archive, mirrors));
+    let registry = Arc::new(registry(sources, archive, mirrors, checker));
     // Callers are not authenticated, so they share the counting of groups, and take turns for one blocking thread.
     let counted = SharedResult::default();
     let turn = Arc::new(Semaphore::new(1));
@@ -97,7 +103,12 @@ pub(super) fn router(sources: MetricSources, archive: Option<Arc<Archive>>, mirr
     Router::new().route("/metrics", get(metrics))
 }
 
-fn registry(sources: MetricSources, archive: Option<Arc<Archive>>, mirrors: Option<Arc<Mirrors>>) -> Registry {
+fn registry(
+    sources: MetricSources,
+    archive: Option<Arc<Archive>>,
+    mirrors: Option<Arc<Mirrors>>,
+    checker: Option<Arc<SelfChecker>>,
+) -> Registry {
     let mut all = process_registry(sources.readiness.clone());
     let registry = all.sub_registry_with_prefix("milepost");
     sources.groups.metrics().register(registry);
@@ -110,6 +121,9 @@ fn registry(sources: MetricSources, archive: Option<Arc<Archive>>, mirrors: Opti
     }
     if let Some(mirrors) = mirrors {
         registry.register_collector(Box::new(mirrors::MirrorMetrics(mirrors)));
+    }
+    if let Some(checker) = checker {
+        registry.register_collector(Box::new(restore_risks::RestoreRisks(checker)));
     }
     registry.register_collector(Box::new(sources));
     all

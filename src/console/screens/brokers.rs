@@ -35,6 +35,8 @@ struct BrokerRow {
     report: BrokerReport,
     /// Shards that have no majority without it.
     needed_by: Vec<ShardId>,
+    /// Acknowledged records are overdue in the bucket. `None` if the broker has not reported it.
+    has_unstored_records: Option<bool>,
     /// Produced and consumed.
     client_bytes_per_second: Option<f64>,
     health: Option<BrokerHealth>,
@@ -85,13 +87,14 @@ impl Screen for Brokers {
             BrokerRow {
                 report: broker.clone(),
                 needed_by: needed_by.map(|shard| shard.report.shard).collect(),
+                has_unstored_records: history.and_then(|h| Some(h.check.as_ref()?.unstored.is_overdue())),
                 client_bytes_per_second: history
                     .map(|h| (h.sum.total.received_bytes + h.sum.total.sent_bytes) * h.sum.per_second()),
                 health: history.map(|history| history.health.clone()),
             }
         });
         let brokers: Vec<BrokerRow> = brokers.collect();
-        let answer = answer(&brokers, &shards);
+        let answer = with_unstored_records(answer(&brokers, &shards), &brokers);
         shards.sort_by_key(|shard| (shard.has_majority(), shard.report.leader.is_some(), shard.spare_voters()));
         let (page, paging) = params.page_of(&shards);
         let shards = page.iter().map(|shard| ShardRow {
@@ -128,7 +131,7 @@ impl Screen for Brokers {
                 tr { th scope="row" { (setting.name) } td { (groups.join(" ≠ ")) } }
             }
         };
-        let can_stop = self.brokers.iter().any(|broker| broker.report.responds && broker.needed_by.is_empty());
+        let can_stop = self.brokers.iter().any(BrokerRow::can_stop);
         html! {
             (table("Brokers", html! {}, broker_head, html! { @for broker in &self.brokers { (broker.render()) } }))
             div.note hidden[!can_stop] {
@@ -148,6 +151,10 @@ impl Screen for Brokers {
 }
 
 impl BrokerRow {
+    fn can_stop(&self) -> bool {
+        self.report.responds && self.needed_by.is_empty() && self.has_unstored_records != Some(true)
+    }
+
     fn render(&self) -> Markup {
         let broker = &self.report;
         let state = match (broker.alive, broker.responds) {
@@ -170,7 +177,7 @@ impl BrokerRow {
                 td { (state) }
                 td {
                     @if !broker.responds { "–" }
-                    @else if self.needed_by.is_empty() { "Yes" }
+                    @else if self.can_stop() { "Yes" }
                     @else { span.late { "No" } }
                 }
                 td.n.wide { (broker.shards_led) " of " (broker.replicas) }
@@ -240,4 +247,20 @@ fn answer(brokers: &[BrokerRow], shards: &[ShardHealth]) -> Answer {
         format!("Yes, but not {}.", named("broker", &needed))
     };
     Answer::new(Severity::Warning, headline, detail)
+}
+
+fn with_unstored_records(mut answer: Answer, brokers: &[BrokerRow]) -> Answer {
+    let with = |state: Option<bool>| {
+        let found = brokers.iter().filter(|broker| broker.report.responds && broker.has_unstored_records == state);
+        let ids: Vec<BrokerId> = found.map(|broker| broker.report.broker).collect();
+        (!ids.is_empty()).then(|| named("broker", &ids))
+    };
+    if let Some(brokers) = with(Some(true)).filter(|_| answer.severity < Severity::Critical) {
+        let headline = format!("Not now. The bucket lacks acknowledged records of {brokers}.");
+        return Answer::new(Severity::Warning, headline, "Repair the access to the store first.");
+    }
+    if let Some(brokers) = with(None) {
+        answer.detail += &format!(" It is unknown whether the bucket has all acknowledged records of {brokers}.");
+    }
+    answer
 }

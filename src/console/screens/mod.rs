@@ -4,6 +4,7 @@
 pub(super) mod acls;
 pub(super) mod brokers;
 pub(super) mod configs;
+mod findings;
 pub(super) mod group;
 pub(super) mod groups;
 pub(super) mod health;
@@ -29,7 +30,7 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use maud::Markup;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use url::form_urlencoded;
 
 use crate::console::access::Viewer;
@@ -70,7 +71,7 @@ pub trait Screen: Serialize + Sized + Send + 'static {
 }
 
 /// The most severe one is the largest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     Ok,

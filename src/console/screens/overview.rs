@@ -7,6 +7,7 @@ use super::problems::{Problem, Problems};
 use super::shards::ShardHealth;
 use super::zone_loss::zone_loss_answer;
 use super::{Answer, Coverage, Failure, Params, Screen, Severity};
+use crate::config::StoreScope;
 use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::history::Event;
@@ -65,11 +66,10 @@ impl Screen for Overview {
         problems.check_shards(&shards, Some(collector.cluster.broker_id()));
         let zones = state.snapshot.zone_dependencies();
         problems.check_zones(zones.as_deref().unwrap_or_default(), report.rebalancing_paused);
-        problems.check_health(&histories);
+        problems.check_reports(&state.snapshot, &histories, |topic| viewer.sees_topic(topic));
         if let Some(recovery) = &recovery {
             problems.check_recovery(recovery);
         }
-        problems.check_journals(&histories);
         if let Some(mirrors) = &mirrors {
             problems.check_mirrors(&viewer.mirrors(mirrors), Some("mirrors"));
         }
@@ -89,7 +89,7 @@ impl Screen for Overview {
         let mut events = collector.recorder.events();
         events.retain(|event| event.topics.iter().all(|topic| viewer.sees_topic(topic)));
         Ok(Overview {
-            answer: answer(&problems, &shards, zones.as_deref()),
+            answer: answer(&problems, &shards, zones.as_deref(), histories.store_scope()),
             problems,
             brokers: report.brokers.len(),
             brokers_up: report.brokers.iter().filter(|broker| broker.responds).count(),
@@ -148,9 +148,14 @@ impl Screen for Overview {
     }
 }
 
-pub(super) fn answer(problems: &[Problem], shards: &[ShardHealth], zones: Option<&[ZoneDependency]>) -> Answer {
+pub(super) fn answer(
+    problems: &[Problem],
+    shards: &[ShardHealth],
+    zones: Option<&[ZoneDependency]>,
+    store: StoreScope,
+) -> Answer {
     let answer = answer_for_brokers(problems, shards);
-    Answer { detail: format!("{} {}", answer.detail, zone_loss_answer(zones)).trim_start().to_owned(), ..answer }
+    Answer { detail: format!("{} {}", answer.detail, zone_loss_answer(zones, store)).trim_start().to_owned(), ..answer }
 }
 
 fn answer_for_brokers(problems: &[Problem], shards: &[ShardHealth]) -> Answer {

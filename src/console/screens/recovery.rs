@@ -4,6 +4,7 @@ use bytes::Bytes;
 use maud::{Markup, html};
 use serde::Serialize;
 
+use super::findings::with_restore_risks;
 use super::problems::Problems;
 use super::shards::names_of;
 use super::{Answer, Failure, Params, Screen, Severity};
@@ -158,9 +159,12 @@ impl Screen for Recovery {
     const SECTION: &'static str = "Recovery";
     const QUESTION: &'static str = "Could I restore now, and to when?";
 
-    async fn collect(collector: &Collector, _: &Params, _: &Viewer) -> Result<Recovery, Failure> {
+    async fn collect(collector: &Collector, params: &Params, _: &Viewer) -> Result<Recovery, Failure> {
         let state = collector.state().await?;
-        collector.recovery(&state).await.as_deref().cloned().ok_or_else(Failure::collecting)
+        let (recovery, histories) =
+            tokio::join!(collector.recovery(&state), collector.histories(&state, params.history()));
+        let recovery = recovery.as_deref().cloned().ok_or_else(Failure::collecting)?;
+        Ok(Recovery { answer: with_restore_risks(recovery.answer, &state.snapshot, &histories), ..recovery })
     }
 
     fn answer(&self) -> &Answer {

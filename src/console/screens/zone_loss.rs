@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::Severity::{Info, Warning};
 use super::problems::Problems;
 use super::shards::names_of;
+use crate::config::StoreScope;
 use crate::console::html::units::named;
 use crate::cost::UNKNOWN_ZONE;
 use crate::status::zone_loss::{Cause, ZoneDependency};
@@ -14,15 +15,22 @@ fn zone_name(dependency: &ZoneDependency) -> &str {
 }
 
 /// The answer in one sentence. `None` stands for a root shard without a leader.
-pub(crate) fn zone_loss_answer(dependencies: Option<&[ZoneDependency]>) -> String {
+pub(crate) fn zone_loss_answer(dependencies: Option<&[ZoneDependency]>, store: StoreScope) -> String {
     let Some(dependencies) = dependencies else {
         return "The root shard has no leader, so no further zone may fail.".to_owned();
     };
     let zones = Vec::from_iter(dependencies.iter().map(zone_name).collect::<BTreeSet<_>>());
     let has_too_few = dependencies.iter().any(|dependency| dependency.cause == Cause::TooFewZones);
     match zones.len() {
+        0 if store <= StoreScope::Zone => "The cluster needs the zone of its store.".to_owned(),
+        0 if store == StoreScope::Unknown => {
+            "Any one zone may fail, if the store survives that: its redundancy is unknown.".to_owned()
+        }
         0 => "Any one zone may fail.".to_owned(),
         _ if has_too_few => format!("The cluster needs {}: it has fewer than three zones.", named("zone", &zones)),
+        _ if store <= StoreScope::Zone => {
+            format!("The cluster needs {}, and the zone of its store.", named("zone", &zones))
+        }
         _ => format!("The cluster needs {}.", named("zone", &zones)),
     }
 }
@@ -65,6 +73,6 @@ mod tests {
         problems.check_zones(&dependencies, false);
         assert_eq!(Vec::from_iter(problems.found.iter().map(|problem| problem.severity)), [Warning, Info, Info]);
         assert_eq!(problems.found[0].title, "A failure of zone az1 stops the root shard and shard 2.");
-        assert_eq!(zone_loss_answer(Some(&dependencies[..2])), "The cluster needs zone az1.");
+        assert_eq!(zone_loss_answer(Some(&dependencies[..2]), StoreScope::Region), "The cluster needs zone az1.");
     }
 }

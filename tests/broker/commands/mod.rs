@@ -44,7 +44,7 @@ impl Shell {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
-    async fn run(&self, line: &str, input: &[u8]) -> Output {
+    pub async fn run(&self, line: &str, input: &[u8]) -> Output {
         let mut child = self.spawn(line);
         // A command that fails may not read its input.
         drop(child.stdin.take().unwrap().write_all(input).await);

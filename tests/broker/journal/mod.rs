@@ -3,6 +3,6 @@
 mod configs;
 mod early;
 mod failures;
-mod harness;
+pub mod harness;
 mod new_shard;
 mod restore;

@@ -1,0 +1,39 @@
+//! Starts the console, and the history that it shows.
+
+use std::sync::Arc;
+
+use tokio::task::JoinHandle;
+
+use crate::broker::run::BrokerContext;
+use crate::broker::service::RpcService;
+use crate::console::{self, HistoryRecorder, HttpServer, MetricSources, SelfChecker};
+use crate::fetch::FetchService;
+use crate::mirror::Mirrors;
+
+/// A broker without an HTTP port also keeps its history, for the consoles of the others.
+pub(super) fn start_console(
+    sources: MetricSources,
+    fetch: Arc<FetchService>,
+    mirrors: Arc<Mirrors>,
+    context: &BrokerContext,
+    rpc: &RpcService,
+    http: Option<&HttpServer>,
+) -> JoinHandle<()> {
+    let mut history = HistoryRecorder::new(&sources);
+    history.checker = Some(Arc::new(SelfChecker {
+        config: context.config.clone(),
+        cluster: context.cluster.clone(),
+        readiness: context.readiness.clone(),
+        archive: context.recovery.archive.clone(),
+        store: context.recovery.store.clone(),
+        segments: context.journal.segments.clone(),
+        early: context.early.clone(),
+    }));
+    let history = Arc::new(history);
+    rpc.set_history(history.clone());
+    if let Some(http) = http {
+        let archive = Some(context.recovery.archive.clone());
+        http.attach(console::all_routes(sources, history.clone(), archive, Some(fetch), Some(mirrors)));
+    }
+    tokio::spawn(history.run())
+}

@@ -1,0 +1,198 @@
+//! What only a broker itself can find. It is sent with the history, and `screens/findings.rs` joins those of all brokers.
+//!
+//! A new check is one more item of [`SelfChecker::findings`]. `milepost health` and the overview then show it. With
+//! [`Finding::restore_risk`], so do the screen Recovery and the alert MilepostRestoreAtRisk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::archive::Archive;
+use crate::config::{Config, StoreScope};
+use crate::console::html::units::count;
+use crate::console::screens::Severity::{self, Critical, Info, Warning};
+use crate::console::{Readiness, ReadinessState};
+use crate::dynamic_config::topic_class::may_use_journal;
+use crate::journal::Segments;
+use crate::metadata::{Cluster, RootState, Topic};
+use crate::produce::EarlyAcks;
+use crate::runtime::now_ms;
+use crate::storage::{BucketSetting, FencedStore, buckets};
+use crate::types::FormatLevel;
+
+/// In a title, this stands for the brokers that have the finding.
+pub(super) const BROKERS: &str = "{brokers}";
+const TOPICS_MAX: usize = 100;
+/// The backup of a journal segment begins its upload after 3 s.
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(5);
+/// Several renewals of the lease have failed.
+const STORE_SILENCE_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SelfCheck {
+    pub findings: Vec<Finding>,
+    /// The ids of the keys in `archive_key_file`. The first one encrypts.
+    pub archive_keys: Vec<u64>,
+    pub store: StoreScope,
+    pub unstored: Unstored,
+}
+
+/// The ages of the oldest acknowledged records that the bucket may lack.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Unstored {
+    pub journal: Option<Duration>,
+    pub early: Option<Duration>,
+}
+
+impl Unstored {
+    pub fn is_overdue(self) -> bool {
+        self.journal.max(self.early) > Some(UPLOAD_TIME_MAX)
+    }
+}
+
+/// It has its own texts, so that brokers of other releases can show it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Finding {
+    pub severity: Severity,
+    pub title: String,
+    pub advice: String,
+    /// Not in the texts, because a viewer may not see all of them.
+    pub topics: Vec<String>,
+    /// If a restore is affected, the label `kind` of `milepost_restore_risks`.
+    pub risk: Option<String>,
+}
+
+impl Finding {
+    pub fn new(severity: Severity, title: impl Into<String>, advice: &str) -> Finding {
+        Finding { severity, title: title.into(), advice: advice.to_owned(), topics: Vec::new(), risk: None }
+    }
+
+    pub fn restore_risk(self, kind: &str) -> Finding {
+        Finding { risk: Some(kind.to_owned()), ..self }
+    }
+
+    /// `None` without topics.
+    fn about(self, topics: &[&Arc<Topic>]) -> Option<Finding> {
+        let topics: Vec<String> = topics.iter().take(TOPICS_MAX).map(|topic| topic.name.clone()).collect();
+        (!topics.is_empty()).then_some(Finding { topics, ..self })
+    }
+}
+
+pub(crate) struct SelfChecker {
+    pub config: Config,
+    pub cluster: Cluster,
+    pub readiness: Readiness,
+    pub archive: Arc<Archive>,
+    pub store: Arc<FencedStore>,
+    pub segments: Arc<Segments>,
+    pub early: Arc<EarlyAcks>,
+}
+
+impl SelfChecker {
+    /// Blocks, but sends no request.
+    pub(super) fn run(&self) -> SelfCheck {
+        let journal = (self.segments.bytes() > 0).then(|| self.segments.oldest_age());
+        let store = self.config.store_scope();
+        SelfCheck {
+            findings: self.findings(store),
+            archive_keys: self.archive.key_ids(),
+            store,
+            unstored: Unstored { journal, early: self.early.oldest_age() },
+        }
+    }
+
+    fn findings(&self, store: StoreScope) -> Vec<Finding> {
+        let view = self.cluster.view();
+        let mut found = vec![
+            self.early_records(),
+            self.silent_store(),
+            self.expiration_rule(),
+            self.not_ready(),
+            self.store_in_one_zone(&view),
+            (store == StoreScope::Broker).then(|| self.store_on_broker(&view)),
+        ];
+        if self.config.auto_restore {
+            found.extend([no_archive(&view), journal_topics(&view), few_replicas(&view)]);
+        }
+        found.into_iter().flatten().collect()
+    }
+
+    fn early_records(&self) -> Option<Finding> {
+        let title = format!("Acknowledged records are only in the memory of {BROKERS}.");
+        let advice = "A restart loses them. They wait for the object store, or for the leader of their shard.";
+        (self.early.oldest_age()? > UPLOAD_TIME_MAX).then(|| Finding::new(Critical, title, advice))
+    }
+
+    /// Without producers, no upload fails.
+    fn silent_store(&self) -> Option<Finding> {
+        let title = format!("Requests to the object store fail on {BROKERS}.");
+        let advice = "`milepost config check --probe-store` with the settings of the broker shows the reason.";
+        (self.store.lease_age()? > STORE_SILENCE_MAX).then(|| Finding::new(Critical, title, advice))
+    }
+
+    fn expiration_rule(&self) -> Option<Finding> {
+        let mut counters = buckets(&*self.store).into_iter().filter_map(|bucket| bucket.store.request_counters());
+        let title = "An expiration rule of the bucket will delete records that are in use.";
+        let has_rule = counters.any(|counters| counters.observed().has(BucketSetting::ExpirationRule));
+        has_rule.then(|| Finding::new(Critical, title, "Follow the runbook MilepostBucketExpiresObjects."))
+    }
+
+    /// The other states show as a broker that is down, or as a lost quorum.
+    fn not_ready(&self) -> Option<Finding> {
+        let ReadinessState::CatchingUp(reason) = self.readiness.state() else { return None };
+        let title = format!("Broker {} is not ready: {reason}.", self.cluster.broker_id());
+        Some(Finding::new(Warning, title, "Until it is, stop no other broker and replace no other disk."))
+    }
+
+    fn store_in_one_zone(&self, view: &RootState) -> Option<Finding> {
+        let title = format!("The store is lost with zone {}.", self.config.store_zone()?);
+        let advice = "A directory bucket is in one zone, with its records and the log archive. Use a regional bucket, \
+                      or a directory bucket in each of three zones.";
+        let has_one_zone = view.brokers().all(|broker| broker.zone == self.config.zone.as_deref().unwrap_or_default());
+        Some(Finding::new(if has_one_zone { Info } else { Warning }, title, advice).restore_risk("store_in_one_zone"))
+    }
+
+    /// A single broker promises no more than that.
+    fn store_on_broker(&self, view: &RootState) -> Finding {
+        let severity = if self.config.auto_restore || view.brokers().count() > 1 { Warning } else { Info };
+        let is_in_memory = self.config.store.all().any(|url| url.scheme() == "memory");
+        let place = if is_in_memory { "process" } else { "data directory" };
+        let advice =
+            "It has all records and the log archive. A cluster that must survive this needs a bucket as its store.";
+        Finding::new(severity, format!("The store is lost with the {place} of {BROKERS}."), advice)
+            .restore_risk("store_on_broker")
+    }
+}
+
+fn no_archive(view: &RootState) -> Option<Finding> {
+    let title = "No automatic restore is possible without the log archive.";
+    let advice = "auto_restore needs format level 2, and milepost.archive.enable must not be false.";
+    let is_off = view.format_level() < FormatLevel::SECOND || !view.is_archive_enabled();
+    is_off.then(|| Finding::new(Warning, title, advice).restore_risk("auto_restore_archive"))
+}
+
+/// As in `restore/journal.rs`.
+fn journal_topics(view: &RootState) -> Option<Finding> {
+    let time = view.archive_head().map_or_else(now_ms, |head| head.segment.time);
+    let topics = view.topics().filter(|topic| may_use_journal(view, topic) || view.is_changing_class(topic, time));
+    let topics: Vec<_> = topics.filter(|topic| !topic.deleting).collect();
+    let title = format!("No automatic restore is possible: {} may use the journal.", count(topics.len(), "topic"));
+    let advice = "After a loss of disks the cluster waits for `milepost restore --accept-loss`. A topic counts until \
+                  the log archive has a change from five minutes after it left the class journal or auto.";
+    Finding::new(Warning, title, advice).restore_risk("auto_restore_journal").about(&topics)
+}
+
+/// With fewer than three brokers, no topic can do better.
+fn few_replicas(view: &RootState) -> Option<Finding> {
+    let topics: Vec<_> = view.topics().filter(|topic| topic.replication_factor < 3).collect();
+    let counted = count(topics.len(), "topic");
+    let title =
+        format!("One lost disk can start a restore of the whole cluster: {counted} with fewer than three replicas.");
+    let advice = "Drain each broker before it loses its disk, or copy the records to new topics. A deleted topic counts \
+                  until it is purged.";
+    let finding = Finding::new(Warning, title, advice).restore_risk("auto_restore_replicas");
+    finding.about(&topics).filter(|_| view.brokers().count() >= 3)
+}
