@@ -14,7 +14,7 @@ use crate::commit::{
 use crate::coordinator::transaction::TransactionVerifier;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::ingest::{Ingest, IngestConfig};
-use crate::produce::{ProduceService, Recompressor, Routes, StrictMemory, TopicProduceConfigs};
+use crate::produce::{ProduceService, Recompressor, Routes, StrictMemory, TopicPaths, TopicProduceConfigs};
 use crate::storage::{HedgeConfig, HedgeMetrics, Hedger};
 use crate::types::{FormatLevel, StorageClass, Stream};
 use crate::upload::{ChunkWriter, FailedSequences, UploadConfig, UploadCounters, UploadFailureLog, Uploader};
@@ -91,18 +91,21 @@ impl WritePath {
             (class, if class == StorageClass::Zonal && has_streams { start(Stream::Zonal) } else { main.clone() })
         });
         let for_mirrors = uploader();
+        let topic_paths = TopicPaths {
+            strict_memory: StrictMemory::new(config.memory_bytes_max),
+            routes: Some(Routes::new(config, cluster.clone(), journal.clone(), chunks)),
+            early: Some(early.clone()),
+        };
         let produce = ProduceService {
             cluster: cluster.clone(),
             slots: Arc::new(SlotResolver::new(cluster.clone(), shards.clone())),
             ingest: Ingest::start_with_uploaders(IngestConfig::from(config), classes),
-            routes: Routes::new(config, cluster.clone(), journal.clone(), chunks),
-            early: early.clone(),
             failed_sequences,
             lanes: lanes.clone(),
             in_flight,
-            topic_configs: TopicProduceConfigs::new(StaticBrokerConfigs::from(config), cluster.broker_id()),
+            topic_configs: TopicProduceConfigs::new(StaticBrokerConfigs::from(config), cluster.broker_id())
+                .with_paths(topic_paths),
             recompressor: Recompressor::new(config.memory_bytes_max, config.request_bytes_max),
-            strict_memory: StrictMemory::new(config.memory_bytes_max),
             shards: shards.clone(),
             verifier: Arc::new(TransactionVerifier::new(cluster.clone(), shards.clone())),
             txn_markers: TxnMarkerClient::new(cluster.clone(), shards.clone()),

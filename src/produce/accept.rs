@@ -195,6 +195,7 @@ impl ProduceService {
         })?;
         batches.iter().try_for_each(|batch| self.check_sequence(partition, batch))?;
         let is_early = config.acknowledges_early
+            && self.paths().early.is_some()
             && validation.acks == 1
             && batches.iter().all(|batch| producer_sequence(batch).is_none());
         Ok(AcceptedPartition {

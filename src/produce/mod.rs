@@ -24,6 +24,7 @@ mod routes;
 mod strict;
 mod submit;
 mod topic_config;
+mod topic_paths;
 mod verify;
 
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub use recompress::Recompressor;
 pub(crate) use routes::{ClassStatus, Routes};
 pub(crate) use strict::StrictMemory;
 pub use topic_config::TopicProduceConfigs;
+pub(crate) use topic_paths::TopicPaths;
 pub use verify::VerifyTransaction;
 
 /// The longest wait for commit results. Applies if the timeout of the request is longer, so that a disconnected client
@@ -66,9 +68,6 @@ pub struct ProduceService {
     pub in_flight: Arc<InFlightBarrier>,
     pub topic_configs: TopicProduceConfigs,
     pub recompressor: Recompressor,
-    pub(crate) strict_memory: StrictMemory,
-    pub(crate) routes: Routes,
-    pub(crate) early: Arc<EarlyAcks>,
     pub shards: Arc<LocalShards>,
     pub verifier: Arc<dyn VerifyTransaction>,
     pub txn_markers: TxnMarkerClient,
@@ -129,7 +128,8 @@ impl ProduceService {
             drop(memory);
             if acks != 0 {
                 if topics.iter().any(|topic| topic.strict.is_some()) {
-                    let waiting = strict::wait_for_archive(&this.cluster, &this.strict_memory, topics, deadline);
+                    let waiting =
+                        strict::wait_for_archive(&this.cluster, &this.paths().strict_memory, topics, deadline);
                     // The box keeps the future of other requests small.
                     let Some(results) = Box::pin(waiting).await else {
                         return Ok(ProduceOutcome::Close(ErrorCode::RequestTimedOut));

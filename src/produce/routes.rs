@@ -18,8 +18,8 @@ use crate::config::Config;
 use crate::dynamic_config::TopicClass;
 use crate::journal::Journal;
 use crate::metadata::Cluster;
-use crate::produce::ProduceService;
 use crate::produce::auto_class::{self, AutoClass, CostModel, Loads};
+use crate::produce::{ProduceService, TopicPaths};
 use crate::types::{PrunedMap, ShardId, StorageClass, TopicId};
 use crate::upload::ChunkCall;
 use crate::zone::known_zones;
@@ -138,7 +138,7 @@ impl Routes {
     }
 
     /// Leaves out the topics whose change of route takes too long.
-    pub(super) async fn enter(&self, topics: &BTreeMap<RouteKey, TopicLoad>) -> ChosenRoutes {
+    async fn enter(&self, topics: &BTreeMap<RouteKey, TopicLoad>) -> ChosenRoutes {
         let ((mut routes, waits), deadline) = (self.join_periods(topics), Instant::now() + CHANGE_TIMEOUT);
         for (topic, begun) in waits {
             if timeout_at(deadline, begun).await.is_err() {
@@ -213,8 +213,20 @@ impl State {
 }
 
 impl ProduceService {
+    /// See [`Routes::enter`].
+    pub(super) async fn choose_routes(&self, topics: &BTreeMap<RouteKey, TopicLoad>) -> ChosenRoutes {
+        if let Some(routes) = &self.paths().routes {
+            return routes.enter(topics).await;
+        }
+        let (_, guard) = watch::channel(());
+        topics.iter().map(|(topic, load)| (*topic, (Route::Bucket(load.class.bucket()), guard.clone()))).collect()
+    }
+
     pub(crate) fn class_status(&self) -> ClassStatus {
-        let (journal, state) = (&self.routes.journal, self.routes.state());
+        let TopicPaths { routes: Some(routes), early: Some(early), .. } = self.paths() else {
+            return ClassStatus { obstacle: Some("there is no journal".to_owned()), ..ClassStatus::default() };
+        };
+        let (journal, state) = (&routes.journal, routes.state());
         ClassStatus {
             journal_bytes: journal.segments.bytes(),
             journal_bytes_max: journal.segments.bytes_max,
@@ -230,8 +242,8 @@ impl ProduceService {
             auto_uses_journal: !state.auto.uses_bucket,
             auto_changes: state.auto.changes,
             auto_reason: state.has_auto_topics.then(|| state.auto.reason()),
-            early_records: self.early.records.load(Relaxed),
-            early_records_lost: self.early.records_lost.load(Relaxed),
+            early_records: early.records.load(Relaxed),
+            early_records_lost: early.records_lost.load(Relaxed),
         }
     }
 }

@@ -53,7 +53,7 @@ impl ProduceService {
             let load = topics.entry((partition.topic, shard)).or_insert(TopicLoad { class, is_relaxed, bytes: 0 });
             load.bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
         }
-        let routes = self.routes.enter(&topics).await;
+        let routes = self.choose_routes(&topics).await;
         let (mut early, mut tickets) = (BTreeMap::<ShardId, Vec<_>>::new(), BTreeMap::new());
         for checked in partitions {
             if let Ok(AcceptedPartition { is_early: true, shard, .. }) = checked {
@@ -74,12 +74,13 @@ impl ProduceService {
         shard: ShardId,
         partitions: Vec<&mut Checked>,
     ) -> Option<Arc<Ticket>> {
-        let Some((ticket, view)) = self.early.admit(shard).await else {
+        let early = self.paths().early.as_ref()?;
+        let Some((ticket, view)) = early.admit(shard).await else {
             partitions.into_iter().for_each(|checked| *checked = Err(ErrorCode::NotEnoughReplicas.into()));
             return None;
         };
         let zone = (client.zone)(&view);
-        let (serving, is_keeping_up) = (view.serving_brokers(zone.as_deref()), self.early.is_keeping_up(shard));
+        let (serving, is_keeping_up) = (view.serving_brokers(zone.as_deref()), early.is_keeping_up(shard));
         for checked in partitions {
             let Ok(accepted) = checked else { continue };
             match view.shard(shard).and_then(|shard| serving(shard, slice_of(&accepted.partition))) {
@@ -100,12 +101,17 @@ impl ProduceService {
             call.trace = RequestTrace::current();
             // During shutdown the batches are dropped, and their result receivers fail.
             match route {
-                Route::Journal => _ = self.routes.chunks.send((call.batches, call.trace)).await,
+                Route::Journal => {
+                    let routes = self.paths().routes.as_ref().expect("they have chosen the journal");
+                    _ = routes.chunks.send((call.batches, call.trace)).await;
+                }
                 Route::Bucket(class) => _ = self.ingest.submit(class, call).await,
             }
         }
-        if !submission.early_batches.is_empty() {
-            self.early.follow(submission.early_batches);
+        if let Some(early) = &self.paths().early
+            && !submission.early_batches.is_empty()
+        {
+            early.follow(submission.early_batches);
         }
     }
 }

@@ -1,9 +1,11 @@
 use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, Weak};
 
 use crate::batch::{BatchRules, Codec, Compression, records};
 use crate::dynamic_config::{ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, split_list, topic_class};
 use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
+use crate::produce::TopicPaths;
 use crate::protocol::ErrorCode;
 use crate::types::{BrokerId, Timestamp, TopicId};
 
@@ -33,11 +35,13 @@ pub(super) struct TopicProduceConfig {
     pub compression: Option<Compression>,
 }
 
-/// The configs of topics, resolved once for each version of the cluster metadata.
+/// The configs of topics, resolved once for each version of the cluster metadata, and the paths that they select.
 pub struct TopicProduceConfigs {
     static_configs: StaticBrokerConfigs,
     broker: BrokerId,
     cache: Mutex<ConfigCache>,
+    /// The wrapper keeps the auto traits that this type was released with.
+    pub(super) paths: AssertUnwindSafe<TopicPaths>,
 }
 
 #[derive(Default)]
@@ -50,7 +54,11 @@ struct ConfigCache {
 impl TopicProduceConfigs {
     /// `static_configs` are the broker defaults for topic configs that are not set.
     pub fn new(static_configs: StaticBrokerConfigs, broker: BrokerId) -> TopicProduceConfigs {
-        TopicProduceConfigs { static_configs, broker, cache: Mutex::default() }
+        TopicProduceConfigs { static_configs, broker, cache: Mutex::default(), paths: AssertUnwindSafe::default() }
+    }
+
+    pub(crate) fn with_paths(self, paths: TopicPaths) -> TopicProduceConfigs {
+        TopicProduceConfigs { paths: AssertUnwindSafe(paths), ..self }
     }
 
     /// The config for a request of this version that arrives `now`.

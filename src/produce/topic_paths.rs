@@ -1,0 +1,29 @@
+//! The parts of the write path that topics select with their configs.
+
+use std::sync::Arc;
+
+use crate::produce::{EarlyAcks, ProduceService, Routes, StrictMemory};
+
+/// The request memory that is assumed for a service without the settings of a broker.
+const MEMORY_BYTES_DEFAULT: usize = 256 << 20;
+
+/// These are not fields of [`ProduceService`], because programs create that with a literal. They get the default.
+pub(crate) struct TopicPaths {
+    pub strict_memory: StrictMemory,
+    /// Without it, all topics use their bucket.
+    pub routes: Option<Routes>,
+    /// Without it, all responses wait for the commit.
+    pub early: Option<Arc<EarlyAcks>>,
+}
+
+impl Default for TopicPaths {
+    fn default() -> TopicPaths {
+        TopicPaths { strict_memory: StrictMemory::new(MEMORY_BYTES_DEFAULT), routes: None, early: None }
+    }
+}
+
+impl ProduceService {
+    pub(crate) fn paths(&self) -> &TopicPaths {
+        &self.topic_configs.paths
+    }
+}
