@@ -139,6 +139,8 @@ func idempotent(c *cluster) error {
 	}
 	config := c.idempotent()
 	config.Producer.Flush.Messages = 50
+	// A batch can grow beyond that number. Without a timer, the smaller rest would never be sent.
+	config.Producer.Flush.Frequency = 50 * time.Millisecond
 	if err := c.write(config, topic, 0, values("i", 500)); err != nil {
 		return err
 	}
