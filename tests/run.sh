@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Runs steps of the table tests/steps.
 #
-#   tests/run.sh [TIER|NAME…]      tiers: quick, ci (the default), full, long; each includes those before it
+#   tests/run.sh [--resume] [TIER|NAME…]      tiers: quick, ci (the default), full, long; each includes those before it
 #
+# --resume skips the steps whose last run with the same files has passed. It does not compare environment variables.
 # A failure in `quick` ends the run. After any other, it continues. The last lines have the result of each step.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 declare -A RANK=([quick]=1 [ci]=2 [full]=3 [long]=4) TIER TOOLS TIMEOUT COMMAND
-NAMES=() SELECTED=() BACKGROUND=()
+NAMES=() SELECTED=() BACKGROUND=() RESUME=
 
 refuse() { echo "tests/run.sh: $*" >&2 && exit 2; }
 
@@ -19,6 +20,13 @@ read_table() {
     done < <(grep '^[a-z]' tests/steps)
 }
 
+# Of the last commit, its changes and new files. Fails without git.
+hash_files() (
+    set -o pipefail
+    { git rev-parse 'HEAD^{tree}' && git diff --binary HEAD && git ls-files -z --others --exclude-standard | xargs -0r sha256sum --; } |
+        sha256sum | cut -c -16
+) 2>/dev/null
+
 select_steps() { # TIER|NAME…
     local name rank=0
     for name in "$@"; do
@@ -27,6 +35,7 @@ select_steps() { # TIER|NAME…
     done
     for name in "${NAMES[@]}"; do
         [[ ${RANK[${TIER[$name]}]} -le $rank || " $* " == *" $name "* ]] || continue
+        [[ -n $RESUME && -e $PASSED/$name ]] && echo "skipped: $name has passed before" && continue
         if [[ ${COMMAND[$name]} == *' &' ]]; then BACKGROUND+=("$name"); else SELECTED+=("$name"); fi
     done
 }
@@ -69,12 +78,19 @@ run_steps() { # NAME…
     for name in "$@"; do
         prebuilt=
         [[ ${TOOLS[$name]} != *broker* ]] || prebuilt=$TEST_DIR/bin
+        rm -f "$PASSED/$name"
         STEP_TIMEOUT=${TIMEOUT[$name]} step "$name" CLUSTER_PREBUILT="$prebuilt" bash -c "${COMMAND[$name]% &}"
+        if grep -q "^passed .* $name\$" "$STEP_RESULTS" && [ "$(hash_files)" = "$FILES" ]; then
+            mkdir -p "$PASSED" && touch "$PASSED/$name"
+        fi
     done
 }
 
 background_steps() { run_steps "${BACKGROUND[@]}"; }
 
+[ "${1:-}" != --resume ] || { RESUME=1 && shift; }
+FILES=$(hash_files) || [ -z "$RESUME" ] || refuse "--resume needs a git checkout"
+PASSED=${CARGO_TARGET_DIR:-target}/passed/$FILES
 read_table
 select_steps "${@:-ci}"
 check_tools

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks that steps.sh reports every failure, and leaves no process running.
+# Checks that steps.sh reports every failure, and leaves no process running, and which steps `run.sh --resume` skips.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit
 WORK=$(mktemp -d)
@@ -33,4 +33,30 @@ expect 1 'first:FAILED' 'step first sh -c "echo FAILED: the reason; seq 100; fal
 [ "$(grep -c 'FAILED: the reason' "$WORK/output")" = 2 ] || { echo "FAILED: the reason is not repeated" && exit 1; }
 expect 130 'hanging:stopped' '{ wait_until_hanging; kill $$; } & hangs'
 ../run.sh no_such_step 2>/dev/null && echo "FAILED: a selection without a step has passed" && exit 1
+
+# A checkout with a table of its own.
+mkdir -p "$WORK/checkout/tests/lib" && cp steps.sh "$WORK/checkout/tests/lib" && cp ../run.sh "$WORK/checkout/tests" || exit
+cd "$WORK/checkout" || exit
+unset "${!GIT_@}"
+printf '%s\n' 'first quick - 5m true' 'second ci - 5m test -e ../repaired' 'third ci - 5m true' >tests/steps
+git init -q && git add . && git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -qnm steps || exit
+
+expect_run() { # RESULTS ARGUMENT…
+    local actual
+    CARGO_TARGET_DIR=$WORK/target TEST_DIR=$WORK/run tests/run.sh "${@:2}" >"$WORK/output" 2>&1
+    actual="$?$(awk '$3 == "s" { printf " %s:%s", $8, $1 }' "$WORK/output")"
+    [ "$actual" = "$1" ] || { echo "FAILED: run.sh ${*:2}: expected $1, got $actual" && exit 1; }
+}
+
+expect_run '1 first:passed second:FAILED third:passed'
+touch ../repaired
+expect_run '0 second:passed' --resume
+expect_run '0' --resume
+rm ../repaired
+expect_run '1 second:FAILED' second
+expect_run '1 second:FAILED' --resume
+for file in tests/steps new new; do
+    echo >>"$file"
+    expect_run '0 first:passed' --resume quick
+done
 echo "steps: passed"
