@@ -64,7 +64,7 @@ cluster_build() {
     local release=()
     CLUSTER_BIN=$CLUSTER_TARGET/debug
     if [ "${PROFILE:-dev}" = release ]; then release=(--release) CLUSTER_BIN=$CLUSTER_TARGET/release; fi
-    (cd "$CLUSTER_ROOT" && cargo build --quiet "${release[@]}" --bin milepost --example s3_server)
+    (cd "$CLUSTER_ROOT" && cargo build "${release[@]}" --bin milepost --example s3_server)
 }
 
 cluster_choose_ports() {

@@ -9,11 +9,10 @@
 #   examples/three-node.sh --restore  writes records with kcat, kills all brokers, deletes their data directories, and
 #                                     restores the cluster from the bucket. Exits with 0 if all records are back
 #
-# PROFILE=dev builds without optimisation. DATA=DIR keeps data, logs and process ids (broker-N.pid) in DIR. If the
+# PROFILE=release builds for measurements. DATA=DIR keeps data, logs and process ids (broker-N.pid) in DIR. If the
 # default ports (9000, 9092, 9192, 9292 and the following) are in use, others are chosen.
 set -u
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-export PROFILE=${PROFILE:-release}
 . "$HERE/cluster.sh"
 . "$HERE/../tests/clients/build.sh"
 

@@ -95,6 +95,9 @@ async fn serve(config: Config) -> anyhow::Result<()> {
         warn!(target: TARGET, "{warning}");
     }
     info!(target: TARGET, memory_bytes_max = config.memory_bytes_max, cache_bytes = config.cache_bytes, "starting");
+    if cfg!(debug_assertions) {
+        info!(target: TARGET, "this is a debug build: for measurements and production, build with --release");
+    }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let readiness = Readiness::default();

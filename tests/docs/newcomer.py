@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Follows docs/getting-started.md in a new clone: types each command into a terminal and compares the output with the page.
 
-    tests/docs/newcomer.py                          builds as the page says, which takes about 16 minutes on two cores
+    tests/docs/newcomer.py                          builds as the page says
     CLUSTER_PREBUILT=DIR tests/docs/newcomer.py     uses DIR/milepost and DIR/examples/s3_server instead of `cargo build`
     tests/docs/newcomer.py --page FILE              follows FILE, for example with changes that are not committed
 
@@ -166,7 +166,7 @@ def follow(page, clone):
         label = f"{step.terminal}: {(step.keys or '(more output)').splitlines()[0]}"
         if prebuilt and step.is_command and step.keys.startswith(BUILD):
             (clone / "target").mkdir()
-            (clone / "target/release").symlink_to(prebuilt)
+            (clone / "target/debug").symlink_to(prebuilt)
             print(f"skipped       {label}")
             continue
         if step.terminal not in terminals:
