@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Checks what needs no build: the format of Rust code, scripts that were added after d2b496a, the golden files of the
 # release, the features of dependencies, and that every test script has a row in tests/steps.
+#
+# Each shell script takes seconds. So only those are checked that have changed since the commit SINCE (the release).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . tests/lib/tools.sh
@@ -12,6 +14,8 @@ new_files() { # PATHSPEC…
     git diff --no-renames --name-only --diff-filter=A d2b496a -- "$@"
     git ls-files --others --exclude-standard -- "$@"
 }
+
+changed_files() { git diff --no-renames --name-only "${SINCE:-$RELEASE}" && git ls-files --others --exclude-standard; }
 
 features() { cargo tree --quiet --locked --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)//' | sort -u; } # SELECTION…
 
@@ -32,7 +36,8 @@ if [ "$(cat "$LINTERS/installed" 2>/dev/null)" != "${PACKAGES[*]}" ]; then
     "$LINTERS/bin/pip" install --quiet --disable-pip-version-check "${PACKAGES[@]}"
     echo "${PACKAGES[*]}" >"$LINTERS/installed"
 fi
-new_files '*.sh' | xargs -r "$LINTERS/bin/shellcheck" --external-sources --source-path=SCRIPTDIR
+new_files '*.sh' | sort | comm -12 - <(changed_files | sort) |
+    xargs -r "$LINTERS/bin/shellcheck" --external-sources --source-path=SCRIPTDIR
 # By default, ruff takes the directories in src for Python packages of this project.
 new_files '*.py' | xargs -r "$LINTERS/bin/ruff" check --no-cache --config 'src = []'
 new_files '*.py' ':!tests' | xargs -r "$LINTERS/bin/mypy" --strict --cache-dir /dev/null

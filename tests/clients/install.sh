@@ -32,3 +32,15 @@ install_go() { # NAME is a directory next to this file
 }
 
 install_kcat() { debian_program kcat kcat; }
+
+# Call this before a cluster starts: beside a compiler, brokers and clients can miss their timeouts.
+install_clients() { # NAME…
+    local name
+    for name in "$@"; do
+        case $name in
+        librdkafka) install_python ;;
+        java | kafkajs | kcat) "install_$name" ;;
+        *) install_go "$name" ;;
+        esac || return
+    done
+}

@@ -62,12 +62,12 @@ wait_until_started() {
 # Other processes could take the ports of a broker while it is down, so the test runs in its own network namespace if
 # possible.
 if [ -z "${OWN_NETWORK:-}" ]; then
-    install_python && install_java && install_kafkajs && install_go franz && install_go kafka-go ||
-        fail "installing the clients"
+    install_clients "${CLIENTS[@]}" || fail "installing the clients"
     cluster_build || fail "building the cluster"
     export TEST_DIR OWN_NETWORK=no
     if unshare -n ip link set lo up 2>/dev/null; then
-        exec unshare -n bash -c 'ip link set lo up && OWN_NETWORK=yes exec "$0" "$@"' "$0" "$@"
+        # Bash does not export arrays.
+        exec env CLIENTS="${CLIENTS[*]}" unshare -n bash -c 'ip link set lo up && OWN_NETWORK=yes exec "$0" "$@"' "$0" "$@"
     fi
 fi
 cluster_start "$TEST_DIR" 4 || fail "starting the cluster"
@@ -77,7 +77,8 @@ wait_until_started
 
 echo "${#CLIENTS[@]} clients at $RATE records per second each; a bounce every $PERIOD_SECONDS s for $MINUTES min"
 for bounce in $(seq $((MINUTES * 60 / PERIOD_SECONDS))); do
-    began=$SECONDS victim=$((1 + (bounce - 1) % 4)) kind=stop
+    # Only brokers with a client in their zone.
+    began=$SECONDS victim=$((1 + (bounce - 1) % 4 % ${#CLIENTS[@]})) kind=stop
     [ $((bounce % 2)) -eq 0 ] && kind=kill
     echo "$(date +%s%3N) $kind $victim" >>"$BOUNCES"
     case $kind in
