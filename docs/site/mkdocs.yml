@@ -59,6 +59,7 @@ nav:
       - docs/runbooks.md
   - Reference:
       - docs/configuration.md
+      - docs/dynamic-configs.md
       - docs/cli.md
       - docs/metrics.md
       - docs/compatibility.md
