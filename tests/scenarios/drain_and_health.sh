@@ -90,7 +90,7 @@ dead_target() {
 
 # No client produces, so no upload fails.
 silent_store() {
-    local faults=$CLUSTER_S3/_milepost/faults
+    local faults=${CLUSTER_S3[0]}/_milepost/faults
     curl -sf "$faults" -d '{"operation": "head", "rate": 1, "fault": "internal_error"}' || fail "adding a fault"
     eventually prints '^critical: Requests to the object store fail on broker 1' milepost health
     curl -sf -X DELETE "$faults" || fail "removing the fault"
