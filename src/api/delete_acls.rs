@@ -35,7 +35,7 @@ pub async fn delete_acls(context: &RequestContext, version: i16, body: Bytes) ->
 /// The deleted ACLs for each filter.
 ///
 /// # Errors
-/// None was deleted.
+/// None was deleted, or a mirror may create them again.
 async fn delete(
     context: &RequestContext,
     request: DeleteAclsRequest,
@@ -58,8 +58,15 @@ async fn delete(
     }
     let deadline = default_deadline();
     if !deleted.is_empty() {
+        let kept = match &admin.mirrors {
+            Some(mirrors) => mirrors.keep_deleted(&deleted).await,
+            None => Ok(()),
+        };
         let entry = RootEntry::ChangeAcls { created: Vec::new(), deleted };
         context.log_and_propose(entry, deadline).await?;
+        kept.map_err(|reason| {
+            AdminError::InvalidRequest(format!("The ACLs are deleted, but a mirror may copy them again: {reason}."))
+        })?;
     }
     let changed = results.iter_mut().filter(|result| result.is_ok()).collect();
     admin.fail_unless_archived(changed, deadline).await;

@@ -179,6 +179,11 @@ async fn auto_create(context: &RequestContext, name: &StrBytes, deadline: Instan
         return Err(AdminError::TopicAuthorizationFailed);
     }
     let admin = &context.services.admin;
+    if let Some(mirrors) = &admin.mirrors
+        && mirrors.reserves(name).await
+    {
+        return Err(RootRejection::UnknownTopic.into());
+    }
     let request = CreatableTopic::default().with_name(name.clone().into());
     let request = request.with_num_partitions(-1).with_replication_factor(-1);
     let created = match topics::validate_new_topic(&admin.cluster.view(), &admin.config, &request) {

@@ -13,6 +13,7 @@ use crate::api::delete_topics::delete_without_quota;
 use crate::api::{AdminError, AdminService, RequestContext};
 use crate::controller::create_missing_shards;
 use crate::metadata::{Configs, NewTopic, Topic};
+use crate::security::AclBinding;
 
 /// Far above the tags that Kafka assigns. The field has JSON. That of the response is a `Result` with a message as the error.
 pub(crate) const MIRROR_TAG: i32 = 19_800;
@@ -21,6 +22,12 @@ pub(crate) const MIRROR_TAG: i32 = 19_800;
 #[async_trait]
 pub(crate) trait MirrorAdmin: Send + Sync {
     async fn handle(&self, context: &RequestContext, request: &[u8], may_change: bool) -> Result<Value, String>;
+
+    /// Whether a mirror is about to create a topic with this name.
+    async fn reserves(&self, topic: &str) -> bool;
+
+    /// Keeps mirrors from creating these ACLs again. Call before they are deleted.
+    async fn keep_deleted(&self, acls: &[AclBinding]) -> Result<(), String>;
 }
 
 pub(super) async fn handle(context: &RequestContext, field: &[u8], may_change: bool) -> Bytes {

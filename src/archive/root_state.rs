@@ -100,7 +100,8 @@ pub(crate) struct ArchivedRoot {
 
 /// The configs whose values DescribeConfigs does not return.
 fn is_hidden(name: &str) -> bool {
-    broker::find(name).is_none_or(|(config, _)| config.kind == ConfigType::Unknown)
+    !name.starts_with(crate::metadata::REVOKED_ACL_PREFIX)
+        && broker::find(name).is_none_or(|(config, _)| config.kind == ConfigType::Unknown)
 }
 
 impl ArchiveBucket {

@@ -37,9 +37,21 @@ pub(crate) enum MirrorCommand {
     /// Make topics read-only
     Demote(SelectedTopics),
     /// Delete read-only topics, so that the mirror copies them again
-    Recopy(MirrorTopics),
-    /// Read copies and their sources, and compare them
-    Verify(TopicsAtSource),
+    Recopy {
+        #[command(flatten)]
+        selected: MirrorTopics,
+        /// Also if group offsets, configs or records would not return
+        #[arg(long)]
+        force: bool,
+    },
+    /// Read copies and their sources, and compare their records, configs, group offsets and ACLs
+    Verify {
+        #[command(flatten)]
+        topics: TopicsAtSource,
+        /// Exit with 1 after a warning about configs, group offsets or ACLs
+        #[arg(long)]
+        strict: bool,
+    },
     /// Demote topics, and give the source their new records and the offsets of their groups
     CopyBack(TopicsAtSource),
 }
@@ -90,13 +102,14 @@ pub(crate) struct CreateMirrorArgs {
     /// Each broker connects to the source with the file NAME.properties in its mirror_sources_dir
     #[arg(value_parser = name)]
     pub name: String,
-    /// The topics to copy, also future ones: regular expressions for whole names, separated by commas
+    /// The topics to copy, also future ones: regular expressions for whole names, separated by commas. One that begins
+    /// with ! excludes names: '.*,!canary'
     #[arg(long, value_name = "PATTERN")]
     pub topics: String,
     /// Copy the committed offsets of these groups [default: none]
     #[arg(long, value_name = "PATTERN")]
     pub groups: Option<String>,
-    /// Copy the ACLs of topics, groups and transactional ids
+    /// Copy the ACLs of these topics and groups, and of their producers' transactional ids
     #[arg(long)]
     pub acls: bool,
     /// Bytes per second of the whole cluster, such as 200MiB [default: no limit]
@@ -146,6 +159,9 @@ pub(crate) struct PromoteArgs {
     /// Cancel a promotion that is still waiting
     #[arg(long, conflicts_with = "force")]
     pub cancel: bool,
+    /// Only compare configs, group offsets and ACLs with the source
+    #[arg(long, conflicts_with = "cancel")]
+    pub dry_run: bool,
     /// Exit with 1 after this time. The promotion continues [default: no limit]
     #[arg(long, value_name = "DURATION")]
     pub timeout: Option<HumanDuration>,

@@ -51,7 +51,7 @@ pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
 pub(crate) use state::deleted::Deletion;
 pub(crate) use state::mirrors::{
-    EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion,
+    EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, REVOKED_ACL_PREFIX,
 };
 pub(crate) use state::recovery::{
     ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RoundId, STRICT_CONFIG, Secrets, SegmentId,

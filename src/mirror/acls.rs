@@ -1,28 +1,30 @@
 //! Copies the ACLs of topics, groups and transactional ids. Those of the cluster resource stay local.
 
-use std::collections::BTreeSet;
-
-use anyhow::Context;
+use anyhow::{Context, bail};
 use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 
-use super::poll::Poller;
+use super::acl_plan::{AclPlan, AclState, plan};
+use super::acl_scope::{Acls, Resources, Scope, implies};
+use super::compare::limited;
+use super::revoked_acls::revoked;
 use super::source::{Source, SourceMetadata, check};
+use super::source_groups::group_selection;
+use super::topics::matching;
+use super::{Mirrors, NamePattern};
 use crate::api::acl_binding;
-use crate::metadata::{Mirror, MirrorChange, MirrorState};
-use crate::security::{AclBinding, Operation, PermissionType, ResourceType};
+use crate::metadata::{Mirror, MirrorChange};
+use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::{AclBinding, AuthorizerMode, ResourceType, WILDCARD};
 
 /// Kafka's code in filters.
 const ANY: i8 = 1;
-/// In one entry.
-const CHANGES_MAX: usize = 10_000;
+/// The controller and the broker that starts a promotion may copy at the same time.
+const ATTEMPTS_MAX: usize = 3;
 
 impl Source {
-    /// Also returns why others are left out.
-    pub async fn describe_acls(
-        &self,
-        metadata: &SourceMetadata,
-    ) -> anyhow::Result<(BTreeSet<AclBinding>, Vec<String>)> {
+    /// Includes those for networks, and returns why others are left out. `None` if the source has no authorizer.
+    pub async fn describe_acls(&self, metadata: &SourceMetadata) -> anyhow::Result<Option<(Acls, Vec<String>)>> {
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY)
             .with_resource_name_filter(None)
@@ -32,10 +34,13 @@ impl Source {
             .with_operation(ANY)
             .with_permission_type(ANY);
         let response = self.send(&metadata.address, &request).await?;
-        check(response.error_code, "Describe on the cluster").context("ACLs are not copied")?;
+        if response.error_code == ErrorCode::SecurityDisabled.code() {
+            return Ok(None);
+        }
+        check(response.error_code, "Describe on the cluster")?;
         let copied_types =
             [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId].map(ResourceType::code);
-        let (mut acls, mut problems) = (BTreeSet::new(), Vec::new());
+        let (mut acls, mut problems) = (Acls::new(), Vec::new());
         for resource in response.resources.iter().filter(|resource| copied_types.contains(&resource.resource_type)) {
             for acl in &resource.acls {
                 let creation = AclCreation::default()
@@ -43,59 +48,80 @@ impl Source {
                     .with_resource_name(resource.resource_name.clone())
                     .with_resource_pattern_type(resource.pattern_type)
                     .with_principal(acl.principal.clone())
-                    .with_host(acl.host.clone())
+                    .with_host(if acl.host.contains('/') {
+                        StrBytes::from_static_str(WILDCARD)
+                    } else {
+                        acl.host.clone()
+                    })
                     .with_operation(acl.operation)
                     .with_permission_type(acl.permission_type);
                 let name = resource.resource_name.as_str();
                 match acl_binding(&creation) {
-                    Ok(acl) if blocks_source(&acl) => {
-                        problems.push(format!("the ACL Deny Write for User:* on {name:?} is not copied"))
-                    }
-                    Ok(acl) => drop(acls.insert(acl)),
+                    Ok(valid) => drop(acls.insert(AclBinding { host: acl.host.to_string(), ..valid })),
                     Err(e) => {
                         problems.push(format!("an ACL of {:?} on {name:?} is not copied: {e}", acl.principal.as_str()))
                     }
                 }
             }
         }
-        Ok((acls, problems))
+        Ok(Some((acls, problems)))
     }
 }
 
-/// Operators add it at the source for a promotion.
-fn blocks_source(acl: &AclBinding) -> bool {
-    (acl.resource_type, acl.permission, acl.operation) == (ResourceType::Topic, PermissionType::Deny, Operation::Write)
-        && acl.principal.is_wildcard()
-}
+impl Mirrors {
+    /// Also returns the ACLs of the source.
+    pub(super) async fn plan_acls(
+        &self,
+        source: &Source,
+        metadata: &SourceMetadata,
+        mirror: &Mirror,
+    ) -> anyhow::Result<(AclPlan, Acls)> {
+        let (acls, invalid) = source.describe_acls(metadata).await?.context("the source has no authorizer")?;
+        let mut groups = Vec::new();
+        if acls.iter().map(Resources::of).any(|of| of.kind == ResourceType::Group && of.is_prefix) {
+            // A group that is missing now gets its ACLs later.
+            let (listed, _) = source.list_groups(metadata, &group_selection(&mirror.settings)?).await;
+            groups.extend(listed.into_iter().map(|group| group.id));
+        }
+        let view = self.cluster.view();
+        let topics = matching(metadata, &NamePattern::parse(&mirror.settings.topics)?);
+        let scope = Scope::new(&view, (&source.name, mirror), &topics, groups)?;
+        let local: Acls = view.acls().iter().cloned().collect();
+        let revoked = revoked(&view, (&source.name, mirror), &local);
+        let state = AclState { source: acls, local, copied: mirror.acls.clone(), revoked };
+        let mut plan = plan(&state, &scope);
+        let unenforced = self.unenforced_acls().filter(|_| !state.source.is_empty());
+        plan.notes = limited(unenforced.into_iter().chain(invalid).chain(plan.notes));
+        Ok((plan, state.source))
+    }
 
-impl Poller<'_> {
-    pub async fn copy_acls(&mut self, mirror: &Mirror, metadata: &SourceMetadata) -> anyhow::Result<()> {
-        let (source, problems) = self.source.describe_acls(metadata).await?;
-        self.findings.notes.extend(problems);
-        let view = self.mirrors.cluster.view();
-        let local: BTreeSet<&AclBinding> = view.acls().iter().collect();
-        let mut created: Vec<AclBinding> = source.iter().filter(|acl| !local.contains(acl)).cloned().collect();
-        // So that no part of the list allows more than all of it.
-        created.sort_by_key(|acl| acl.permission != PermissionType::Deny);
-        let mut deleted: Vec<AclBinding> = mirror.acls.difference(&source).cloned().collect();
-        deleted.sort_by_key(|acl| acl.permission == PermissionType::Deny);
-        // Operators take rights away at the source to keep clients from it. These clients need them here.
-        let moved = self.copies(|copy| matches!(copy.state, MirrorState::Promoting(_)) || !copy.end_offsets.is_empty());
-        if !mirror.promoted_topics.is_empty() || !moved.is_empty() {
-            let denials = created.extract_if(.., |acl| acl.permission == PermissionType::Deny).count();
-            let count = denials + std::mem::take(&mut deleted).len();
-            let note =
-                format!("topics are promoted, so {count} ACLs that the source has deleted or denies are not copied");
-            self.findings.notes.extend((count > 0).then_some(note));
-            // An allowance may depend on a denial.
-            created.retain(|_| denials == 0);
+    /// Returns what it has left out.
+    pub(super) async fn copy_acls(&self, source: &Source, metadata: &SourceMetadata) -> anyhow::Result<Vec<String>> {
+        let name = &source.name;
+        for _ in 0..ATTEMPTS_MAX {
+            let mirror = self.cluster.view().mirror(name).context("the mirror is deleted")?.clone();
+            let (AclPlan { created, deleted, notes, .. }, at_source) =
+                self.plan_acls(source, metadata, &mirror).await?;
+            if self.cluster.view().mirror(name) != Some(&mirror) {
+                continue;
+            }
+            if !created.is_empty() || !deleted.is_empty() {
+                self.admin.audit_log.log_copied_acls(name, &created, &deleted);
+                self.change(MirrorChange::ChangeAcls { mirror: name.clone(), created, deleted }).await?;
+            }
+            self.retain_revoked(name, |acl| implies(&at_source, acl)).await?;
+            return Ok(notes);
         }
-        created.truncate(CHANGES_MAX);
-        deleted.truncate(CHANGES_MAX);
-        if created.is_empty() && deleted.is_empty() {
-            return Ok(());
-        }
-        let change = MirrorChange::ChangeAcls { mirror: self.source.name.clone(), created, deleted };
-        self.mirrors.change(change).await.context("ACLs are not copied")
+        bail!("the mirror was changed at the same time")
+    }
+
+    /// Why equal ACLs may allow more here.
+    pub(super) fn unenforced_acls(&self) -> Option<String> {
+        let reason = match self.authorizer.mode {
+            AuthorizerMode::Acl if !self.authorizer.allow_everyone_if_no_acl_found => return None,
+            AuthorizerMode::Acl => "allows everybody what has no ACL here (allow_everyone_if_no_acl_found)",
+            AuthorizerMode::Off | AuthorizerMode::Report => "enforces none (authorizer)",
+        };
+        Some(format!("the source has ACLs, but this cluster {reason}"))
     }
 }

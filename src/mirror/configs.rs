@@ -1,16 +1,18 @@
 //! Gives copies the effective configs of their sources. Kafka reports a broker's `log.retention.hours` as a default, so the
 //! configs that are set on a topic are not enough.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use anyhow::Context;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::CALL_TIMEOUT;
+use super::ownership::follows_source;
 use super::poll::{Copy, Poller};
 use super::source::{Source, SourceMetadata, check, text, topic_name};
-use crate::dynamic_config::{ConfigResolver, topic};
+use crate::dynamic_config::{ConfigDef, ConfigResolver, ConfigSource, topic};
 use crate::metadata::{ConfigResourceId, Configs, MirrorTopic, RootEntry};
 use crate::simulated;
 use crate::types::TopicId;
@@ -19,14 +21,28 @@ use crate::types::TopicId;
 const TOPIC: i8 = 2;
 /// In one request, and in one poll.
 pub(super) const TOPICS_MAX: usize = 500;
+/// These decide which records are deleted, so no default of this cluster applies to a copy.
+const ALWAYS_SET: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+/// Kafka 3.6 has replaced this config by the other two (KIP-937). Until 4.0 it applies where they set no limit.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+
+/// Of a topic at the source.
+#[derive(Default)]
+pub(super) struct SourceConfigs {
+    /// The effective values of the configs that a mirror copies.
+    pub values: Configs,
+    /// The names that are set on the topic itself.
+    own: BTreeSet<String>,
+}
 
 impl Source {
-    /// For each topic, the effective values of the configs that a mirror copies.
+    /// A result for each topic.
     pub async fn describe_configs(
         &self,
         metadata: &SourceMetadata,
         names: &[&str],
-    ) -> anyhow::Result<Vec<anyhow::Result<Configs>>> {
+    ) -> anyhow::Result<Vec<anyhow::Result<SourceConfigs>>> {
         let mut all = Vec::with_capacity(names.len());
         for names in names.chunks(TOPICS_MAX) {
             let resources = names.iter().map(|name| {
@@ -39,29 +55,62 @@ impl Source {
             all.extend(names.iter().map(|name| {
                 let result = found.get(name).context("the source returns no configs")?;
                 check(result.error_code, "DescribeConfigs")?;
-                let configs = result.configs.iter().filter(|config| topic::is_mirrored(&config.name));
-                Ok(configs.filter_map(|of| Some((of.name.to_string(), of.value.as_ref()?.to_string()))).collect())
+                Ok(SourceConfigs::new(&result.configs))
             }));
         }
         Ok(all)
     }
 }
 
-/// The configs that give a topic the source's values, and the problems with values that are invalid here.
-pub(super) fn local_configs(
-    current: &Configs,
-    source: &Configs,
-    resolver: ConfigResolver<'_>,
-) -> (Configs, Vec<String>) {
-    let (mut configs, mut problems) = (current.clone(), Vec::new());
-    for (name, value) in source {
-        match topic::validate([(name.as_str(), Some(value.as_str()))].into_iter()) {
-            Ok(_) if resolver.topic_value(current, name) == value.trim() => {}
-            Ok(valid) => configs.extend(valid),
-            Err(e) => problems.push(format!("the config {name} is not copied: {e}")),
+impl SourceConfigs {
+    fn new(described: &[DescribeConfigsResourceResult]) -> SourceConfigs {
+        let SourceConfigs { mut values, mut own } = SourceConfigs::default();
+        for config in described {
+            values.extend(config.value.as_ref().map(|value| (config.name.to_string(), value.trim().to_owned())));
+            own.extend((config.config_source == ConfigSource::DynamicTopic as i8).then(|| config.name.to_string()));
         }
+        if let Some(difference) = values.remove(TIMESTAMP_DIFFERENCE) {
+            let is_own = own.remove(TIMESTAMP_DIFFERENCE);
+            for name in TIMESTAMP_LIMITS {
+                if values.get(name).is_none_or(|limit| limit.parse() == Ok(i64::MAX)) {
+                    values.insert(name.to_owned(), difference.clone());
+                    own.extend(is_own.then(|| name.to_owned()));
+                }
+            }
+        }
+        values.retain(|name, _| topic::is_mirrored(name));
+        SourceConfigs { values, own }
     }
-    (configs, problems)
+
+    /// The configs that give a topic the source's values, and the problems with values that are invalid here.
+    pub fn apply_to(&self, current: &Configs, resolver: ConfigResolver<'_>) -> (Configs, Vec<String>) {
+        let (mut configs, mut problems) = (current.clone(), Vec::new());
+        for (name, value) in &self.values {
+            let may_inherit = !self.own.contains(name) && !ALWAYS_SET.contains(&name.as_str());
+            match topic::validate([(name.as_str(), Some(value.as_str()))].into_iter()) {
+                Ok(_) if may_inherit && resolver.topic_value(current, name) == value => {}
+                Ok(valid) => configs.extend(valid),
+                Err(e) => problems.push(format!("the config {name} is not copied: {e}")),
+            }
+        }
+        (configs, problems)
+    }
+
+    pub fn differences(&self, current: &Configs, resolver: ConfigResolver<'_>) -> Vec<String> {
+        let unequal = self.values.iter().filter_map(|(name, value)| match resolver.topic_value(current, name) {
+            local if local != value => {
+                Some(format!("the config {name} is {local:?} here, and {value:?} at the source"))
+            }
+            _ => (self.own.contains(name) && !current.contains_key(name))
+                .then(|| format!("the config {name}={value} is set at the source, and only a default here")),
+        });
+        unequal.chain(self.unsupported()).collect()
+    }
+
+    pub fn unsupported(&self) -> impl Iterator<Item = String> {
+        let names = self.own.iter().filter(|name| ConfigDef::of_topic(name).is_none());
+        names.map(|name| format!("the config {name} is not copied: it does not exist here"))
+    }
 }
 
 impl Poller<'_> {
@@ -96,11 +145,11 @@ impl Poller<'_> {
         Ok(errors)
     }
 
-    async fn set_configs(&self, id: TopicId, source: &Configs) -> anyhow::Result<Vec<String>> {
+    async fn set_configs(&self, id: TopicId, source: &SourceConfigs) -> anyhow::Result<Vec<String>> {
         let view = self.mirrors.cluster.view();
-        let topic = view.active_topic(id).filter(|_| view.mirror_topic(id).is_some_and(|copy| copy.is_copying()));
+        let topic = view.active_topic(id).filter(|_| follows_source(&view, id));
         let Some(topic) = topic else { return Ok(Vec::new()) };
-        let (after, problems) = local_configs(&topic.configs, source, self.mirrors.resolver(&view));
+        let (after, problems) = source.apply_to(&topic.configs, self.mirrors.resolver(&view));
         if after != topic.configs {
             let entry =
                 RootEntry::AlterConfigs { resource: ConfigResourceId::Topic(id), before: topic.configs.clone(), after };

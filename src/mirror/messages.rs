@@ -14,6 +14,21 @@ pub(crate) enum MirrorRequest {
     /// Returns a [`MirrorsReport`].
     Describe {
         mirror: Option<String>,
+        /// Asks the source whether the groups that were equal in the last poll still are.
+        #[serde(default)]
+        confirms_groups: bool,
+    },
+    /// Returns a [`Comparison`].
+    Compare {
+        mirror: String,
+        topics: String,
+    },
+    /// Fails unless all running brokers know `!` in patterns.
+    CheckExclusions,
+    /// The source has got the offsets of this group in a topic that is not promoted, and owns them again.
+    ReturnGroup {
+        group: String,
+        topic: String,
     },
     /// Of a mirror to its source. Returns an [`Origin`] by name, for those that are copies.
     Origins {
@@ -53,6 +68,9 @@ pub(crate) enum MirrorRequest {
     Recopy {
         mirror: String,
         topics: String,
+        /// Also if something would not return.
+        #[serde(default)]
+        force: bool,
     },
 }
 
@@ -67,6 +85,17 @@ pub(crate) struct MirrorOptions {
     /// 0 for no limit.
     pub bytes_per_second: Option<u64>,
     pub is_paused: Option<bool>,
+}
+
+/// Of configs, group offsets and ACLs, with the source as it was during the request.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Comparison {
+    pub differences: Vec<String>,
+    /// What could not be compared, and why.
+    pub unknown: Vec<String>,
+    /// By topic and group, also for groups that the mirror does not copy.
+    pub groups: BTreeMap<String, BTreeMap<String, GroupState>>,
 }
 
 /// What a new mirror will copy.
@@ -174,10 +203,21 @@ pub(crate) struct TopicProgress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum GroupState {
+    /// Its consumers can start here: it has the offsets of the source, and no members there.
     Equal,
+    /// Also if that is not known.
     Behind,
     /// A client has committed an offset in this cluster, which the mirror does not replace.
     Local,
+}
+
+impl GroupState {
+    /// For a state that the source has not confirmed.
+    pub(super) fn expire(&mut self) {
+        if *self == GroupState::Equal {
+            *self = GroupState::Behind;
+        }
+    }
 }
 
 /// Offsets at the source after the end of a promoted copy.

@@ -5,6 +5,7 @@
 //!   a [`MirrorsReport`].
 //! - **Promises**: batches keep their bytes, and so their offsets. A topic that cannot continue correctly fails, alone, and
 //!   stays readable. A copied group offset is not ahead of the copied records. The next controller continues a promotion.
+//!   Configs, offsets and ACLs are changed only while the source owns them (`ownership.rs`).
 //! - **Never**: changes the source; truncates a copy; takes an address or a secret from a request, or writes one to Raft.
 //! - **Limits**: fetched records take a quarter of the memory for requests, in addition to it. [`MIRRORS_MAX`] mirrors.
 //!
@@ -13,25 +14,35 @@
 //! controller     poll ─▶ topics, configs, acls, progress, groups, promotion ─▶ root entries ─▶ writers ─▶ shard entry
 //! ```
 
+mod acl_plan;
+mod acl_scope;
 mod acls;
 mod assignment;
+mod compare;
 mod configs;
 mod divergence;
 mod fetcher;
 mod findings;
+mod group_states;
 mod groups;
+mod local_groups;
 mod local_offsets;
 mod messages;
+mod name_pattern;
+mod ownership;
 mod poll;
 mod preview;
 mod progress;
 mod promotion;
+mod recopy;
 pub(crate) mod records;
 #[cfg(test)]
 mod records_test;
 mod report;
 mod requests;
+mod revoked_acls;
 mod source;
+mod source_groups;
 mod stored_offsets;
 mod topics;
 mod uploader;
@@ -43,13 +54,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
 pub(crate) use messages::*;
+pub(crate) use name_pattern::NamePattern;
 pub(crate) use uploader::ObjectWriter;
 
 use crate::api::AdminService;
@@ -57,12 +69,12 @@ use crate::cache::Cache;
 use crate::commit::{Sequencers, with_shard};
 use crate::config::Config;
 use crate::controller::run_while_leading;
-use crate::coordinator::group::consumer::TopicPattern;
 use crate::coordinator::group::{GroupConfig, GroupCoordinators};
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
-use crate::metadata::{Cluster, MirrorChange, MirrorTopic, RootEntry, RootState};
+use crate::metadata::{Cluster, Mirror, MirrorChange, MirrorTopic, RootEntry, RootState};
 use crate::replica::{LeaderCandidates, LocalShards, ReplicaReader};
 use crate::rpc::{self, RpcResponse};
+use crate::security::Authorizer;
 use crate::types::{LeaderEpoch, ShardId, TopicId};
 use findings::Findings;
 use source::Source;
@@ -71,6 +83,11 @@ const MIRRORS_MAX: usize = 16;
 /// For a request to another broker of this cluster.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
+/// Each has the offsets and ACLs of both clusters in memory.
+const CONCURRENT_COMPARISONS: usize = 4;
+const CONCURRENT_NAME_LOOKUPS: usize = 16;
+/// Also the response of an earlier release to a request that it does not know.
+const MALFORMED: &str = "the request is malformed";
 
 /// The mirrors of a broker.
 pub(crate) struct Mirrors {
@@ -89,6 +106,9 @@ pub(crate) struct Mirrors {
     object_bytes: usize,
     cache: Arc<Cache>,
     findings: Findings,
+    authorizer: Authorizer,
+    comparisons: Semaphore,
+    name_lookups: Semaphore,
     /// Rounds of group offsets. A mirror may be deleted and created again in one term.
     round_count: AtomicU64,
     /// Of committed batches.
@@ -118,6 +138,9 @@ impl Mirrors {
             memory_bytes,
             object_bytes: config.object_bytes.min(memory_bytes / 2),
             cache,
+            authorizer: config.authorizer.clone(),
+            comparisons: Semaphore::new(CONCURRENT_COMPARISONS),
+            name_lookups: Semaphore::new(CONCURRENT_NAME_LOOKUPS),
             findings: Findings::default(),
             round_count: AtomicU64::new(0),
             copied_bytes: AtomicU64::new(0),
@@ -179,6 +202,13 @@ impl Mirrors {
         }
     }
 
+    /// With connections of its own, for one request.
+    fn source_of(&self, name: &str) -> anyhow::Result<(Arc<Mirror>, Source)> {
+        let mirror = self.cluster.view().mirror(name).with_context(|| requests::unknown_mirror(name))?.clone();
+        let source = Source::new(self.sources_dir.as_deref(), name, Some(&mirror.settings.source_cluster_id));
+        Ok((mirror, source))
+    }
+
     async fn change(&self, change: MirrorChange) -> anyhow::Result<()> {
         self.cluster.propose(RootEntry::Mirror(change), CALL_TIMEOUT).await?;
         Ok(())
@@ -195,27 +225,5 @@ impl Mirrors {
 
     fn resolver<'a>(&'a self, view: &'a RootState) -> ConfigResolver<'a> {
         self.static_configs.resolver(view, self.cluster.broker_id())
-    }
-}
-
-/// Selects topics or groups by their whole names.
-pub(crate) struct NamePattern(Vec<TopicPattern>);
-
-impl NamePattern {
-    /// Regular expressions, separated by `|` or by commas outside of brackets.
-    pub fn parse(text: &str) -> anyhow::Result<NamePattern> {
-        let mut depth = 0;
-        let is_separator = |c: char| {
-            depth += i32::from("([{".contains(c)) - i32::from(")]}".contains(c));
-            c == ',' && depth == 0
-        };
-        let items = text.split(is_separator).map(crate::types::input::trim).filter(|item| !item.is_empty());
-        let invalid = |reason| anyhow!("{text:?} is no regular expression, such as 'orders.*': {reason}");
-        let patterns: Vec<_> = items.map(TopicPattern::parse).collect::<Result<_, _>>().map_err(invalid)?;
-        if patterns.is_empty() { Err(invalid("it is empty".to_owned())) } else { Ok(NamePattern(patterns)) }
-    }
-
-    pub fn matches(&self, name: &str) -> bool {
-        self.0.iter().any(|pattern| pattern.matches(name) == Some(true))
     }
 }

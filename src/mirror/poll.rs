@@ -9,11 +9,11 @@ use anyhow::Context;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::Mirrors;
 use super::findings::PollFindings;
 use super::groups::Rounds;
 use super::progress::Progress;
 use super::source::{Source, text};
+use super::{GroupState, Mirrors};
 use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
 use crate::runtime::now_ms;
 use crate::types::TopicId;
@@ -59,6 +59,11 @@ impl<'a> Poller<'a> {
             if let Err(e) = self.poll().await {
                 // The previous figures stay, and age.
                 self.findings.problems = vec![text(&e)];
+                self.findings
+                    .topics
+                    .values_mut()
+                    .flat_map(|topic| topic.groups.values_mut())
+                    .for_each(GroupState::expire);
             }
             let problems = self.findings.all_problems().map(|(topic, problem)| (topic, problem.clone()));
             let problems: BTreeSet<_> = problems.collect();
@@ -95,25 +100,30 @@ impl<'a> Poller<'a> {
         self.findings = PollFindings { term, groups_read_at, polled_at: now_ms(), ..PollFindings::default() };
         let mut groups = None;
         if !mirror.settings.is_paused {
+            // Before the topics, so that none is readable without its denials.
+            if mirror.settings.copies_acls {
+                let notes = self.mirrors.copy_acls(self.source, &metadata).await.context("ACLs are not copied");
+                let acls = notes.map(|notes| self.findings.notes.extend(notes));
+                self.note(acls);
+            }
             let topics = self.copy_topics(&mirror, &metadata).await;
             self.note(topics);
             let configs = self.copy_next_configs(&metadata).await;
             self.note(configs);
-            if mirror.settings.copies_acls {
-                let acls = self.copy_acls(&mirror, &metadata).await;
-                self.note(acls);
-            }
             // Before the end offsets, which then include all that the groups had read and written.
-            groups = self.read_round(&mirror.settings, &metadata, &self.copies(MirrorTopic::is_copying), false).await;
+            groups = self.read_round(&mirror.settings, &metadata, &self.copies(MirrorTopic::is_copying)).await?;
         }
         self.measure_progress(&metadata).await;
         let late_writes = self.find_late_writes(&metadata).await;
         self.note(late_writes);
-        if let Some(groups) = &groups {
-            self.findings.problems.extend(groups.errors.iter().map(|(_, error)| error.clone()));
-            self.findings.notes.extend_from_slice(&groups.notices);
-            let copied = self.copy_group_offsets(groups).await;
+        if let Some(round) = &mut groups {
+            let copied = self.copy_group_offsets(round).await;
             self.note(copied);
+            let reconciled = self.reconcile_groups(&mirror.settings, &metadata, round).await;
+            self.note(reconciled);
+            self.findings.problems.extend(round.groups.errors.iter().map(|(_, error)| error.clone()));
+            let hidden = self.source.hidden_groups(&metadata).await;
+            self.findings.notes.splice(..0, hidden.into_iter().chain(round.groups.notices.iter().cloned()));
         }
         self.promote(&mirror.settings, groups.as_ref()).await;
         Ok(())
@@ -125,8 +135,14 @@ impl<'a> Poller<'a> {
 
     /// In the order of their ids.
     pub fn copies(&self, is_selected: impl Fn(&MirrorTopic) -> bool) -> Vec<Copy> {
-        let view = self.mirrors.cluster.view();
-        let copies = view.mirror_topics().filter(|(_, copy)| copy.mirror == self.source.name && is_selected(copy));
+        self.mirrors.copies(&self.source.name, is_selected)
+    }
+}
+
+impl Mirrors {
+    pub(super) fn copies(&self, mirror: &str, is_selected: impl Fn(&MirrorTopic) -> bool) -> Vec<Copy> {
+        let view = self.cluster.view();
+        let copies = view.mirror_topics().filter(|(_, copy)| copy.mirror == mirror && is_selected(copy));
         copies.map(|(topic, copy)| (topic.clone(), copy.clone())).collect()
     }
 }

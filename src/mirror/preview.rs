@@ -5,13 +5,15 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use tokio::time::timeout;
 
+use super::compare::limited;
 use super::report::StatusRequest;
 use super::source::{Source, SourceMetadata, text};
-use super::topics::{Selection, matching, select};
+use super::source_groups::group_selection;
+use super::topics::{Selection, epoch_base, matching, select};
 use super::{Mirrors, NamePattern, Preview};
 use crate::dynamic_config::split_list;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
-use crate::metadata::{Configs, MirrorSettings};
+use crate::metadata::{Configs, Mirror, MirrorSettings};
 
 /// Together below the time that a command waits for a response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -80,22 +82,62 @@ impl Mirrors {
             }
         }
         for (name, configs) in names.iter().zip(source.describe_configs(metadata, &names).await?) {
-            let warning =
-                configs.map_or_else(|e| Some(format!("is not copied: {}", text(&e))), |configs| deadline(&configs));
-            preview.warnings.extend(warning.map(|warning| format!("topic {name} {warning}")));
+            let epoch = metadata.topic(name).ok().map(epoch_base).transpose();
+            match epoch.and(configs) {
+                Ok(configs) => {
+                    preview.warnings.extend(deadline(&configs.values).map(|warning| format!("topic {name} {warning}")));
+                    let (_, invalid) = configs.apply_to(&Configs::new(), self.resolver(&view));
+                    let lost = invalid.into_iter().chain(configs.unsupported());
+                    preview.warnings.extend(lost.map(|warning| format!("topic {name}: {warning}")));
+                }
+                Err(e) => preview.warnings.push(format!("topic {name} is not copied: {}", text(&e))),
+            }
         }
-        if let Some(pattern) = &settings.groups {
-            let (groups, errors) = source.list_groups(metadata, &NamePattern::parse(pattern)?).await;
-            preview.groups = groups.len();
-            preview.warnings.extend(errors);
-        }
+        let acls = self.survey_acls(source, metadata, settings, preview).await.context("ACLs are not copied");
+        preview.warnings.extend(acls.err().as_ref().map(text));
+        survey_groups(source, metadata, settings, preview).await
+    }
+
+    async fn survey_acls(
+        &self,
+        source: &Source,
+        metadata: &SourceMetadata,
+        settings: &MirrorSettings,
+        preview: &mut Preview,
+    ) -> anyhow::Result<()> {
+        let mut mirror = self.cluster.view().mirror(&source.name).map(|of| Mirror::clone(of)).unwrap_or_default();
+        mirror.settings = settings.clone();
+        let planned = self.plan_acls(source, metadata, &mirror).await;
         if settings.copies_acls {
-            let (acls, problems) = source.describe_acls(metadata).await?;
-            preview.acls = acls.len();
-            preview.warnings.extend(problems);
+            let (plan, _) = planned?;
+            preview.acls = plan.count;
+            preview.warnings.extend(plan.notes);
+        } else if planned.is_ok_and(|(plan, _)| !plan.created.is_empty()) {
+            preview
+                .warnings
+                .push("the source has ACLs for these topics or groups, which only --acls copies".to_owned());
         }
         Ok(())
     }
+}
+
+async fn survey_groups(
+    source: &Source,
+    metadata: &SourceMetadata,
+    settings: &MirrorSettings,
+    preview: &mut Preview,
+) -> anyhow::Result<()> {
+    preview.warnings.extend(source.hidden_groups(metadata).await);
+    let ids = preview.topics.iter().filter_map(|name| Some((name.clone(), metadata.topic(name).ok()?.id))).collect();
+    let is_selected = group_selection(settings)?;
+    let groups = source.read_groups(metadata, &ids, &|_| true).await;
+    preview.groups = groups.listed.iter().filter(|id| is_selected(id)).count();
+    let others = groups.offsets.keys().filter(|id| !is_selected(id));
+    let others = others.map(|id| format!("group {id:?} has offsets in these topics, but --groups does not select it"));
+    preview
+        .warnings
+        .extend(limited(others.chain(groups.errors.into_iter().map(|(_, error)| error)).chain(groups.notices)));
+    Ok(())
 }
 
 /// See [`stale_after_ms`](super::progress::stale_after_ms).

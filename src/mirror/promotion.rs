@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use tracing::info;
 
 use super::divergence::CopyEnd;
@@ -11,6 +11,7 @@ use super::groups::Round;
 use super::poll::{Copy, Poller};
 use super::progress::{Sample, stale_after_ms};
 use super::source::{SourceMetadata, SourcePartition, text};
+use super::source_groups::{SourceGroups, group_selection, local_ids};
 use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::LATEST;
 use crate::metadata::{MirrorSettings, MirrorState, Promotion, Topic};
@@ -29,7 +30,7 @@ impl Poller<'_> {
             let mut is_ready = true;
             for (topic, _) in &copies {
                 let mut obstacles = Vec::from_iter(self.check_topic(topic, &promotion).err().as_ref().map(text));
-                obstacles.extend(round.into_iter().flat_map(|round| group_obstacles(round, topic, &promotion)));
+                obstacles.extend(round.into_iter().flat_map(|round| group_obstacles(&round.groups, topic, &promotion)));
                 obstacles.extend(settings.is_paused.then(|| "the mirror is paused".to_owned()));
                 is_ready &= obstacles.is_empty();
                 self.findings.of(topic.id).waiting_for = obstacles;
@@ -66,15 +67,18 @@ impl Poller<'_> {
         let metadata = self.source.metadata(None).await?;
         let errors = self.copy_configs(copies, &metadata).await?;
         ensure!(errors.is_empty(), errors.join("; "));
+        self.check_other_groups(settings, &metadata, promotion, copies).await?;
         let last_round = self.read_last_round(settings, &metadata, promotion, copies).await?;
-        if let Some(round) = last_round {
+        if let Some(mut round) = last_round {
             // It is older, and the shards would reject it.
             self.rounds.waiting = None;
+            self.reconcile_groups(settings, &metadata, &mut round).await?;
+            check_groups(&round.groups, copies, promotion)?;
             self.commit_round(round.clone(), true).await?;
             let again = self.read_last_round(settings, &metadata, promotion, copies).await?;
             let [first, again] = [round, again.unwrap_or_default()].map(|mut round| {
-                round.groups.retain(|group, _| !promotion.ignored_groups.contains(group));
-                round.groups
+                round.groups.offsets.retain(|group, _| !promotion.ignored_groups.contains(group));
+                round.groups.offsets
             });
             ensure!(first == again, "groups still commit offsets at the source");
         }
@@ -98,6 +102,21 @@ impl Poller<'_> {
         Ok(())
     }
 
+    /// Consumers that stay at the source get no more records, whether or not their offsets are copied.
+    async fn check_other_groups(
+        &self,
+        settings: &MirrorSettings,
+        metadata: &SourceMetadata,
+        promotion: &Promotion,
+        copies: &[Copy],
+    ) -> anyhow::Result<()> {
+        let is_selected = group_selection(settings)?;
+        let mut others = self.source.read_groups(metadata, &local_ids(metadata, copies), &|id| !is_selected(id)).await;
+        // The mirror needs no permission for them. The command names those that it cannot read.
+        others.errors.retain(|(group, _)| group.is_none());
+        check_groups(&others, copies, promotion).context("not selected by --groups")
+    }
+
     /// With the offsets of these topics only.
     async fn read_last_round(
         &mut self,
@@ -106,10 +125,8 @@ impl Poller<'_> {
         promotion: &Promotion,
         copies: &[Copy],
     ) -> anyhow::Result<Option<Round>> {
-        let Some(round) = self.read_round(settings, metadata, copies, true).await else { return Ok(None) };
-        if let Some(obstacle) = copies.iter().flat_map(|(topic, _)| group_obstacles(&round, topic, promotion)).next() {
-            bail!(obstacle);
-        }
+        let Some(round) = self.read_round(settings, metadata, copies).await? else { return Ok(None) };
+        check_groups(&round.groups, copies, promotion)?;
         Ok(Some(round))
     }
 
@@ -159,13 +176,20 @@ impl Poller<'_> {
     }
 }
 
-fn group_obstacles(round: &Round, topic: &Topic, promotion: &Promotion) -> Vec<String> {
-    let with_members = round.with_members.iter().filter(|group| {
+fn check_groups(groups: &SourceGroups, copies: &[Copy], promotion: &Promotion) -> anyhow::Result<()> {
+    let mut obstacles = copies.iter().flat_map(|(topic, _)| group_obstacles(groups, topic, promotion));
+    obstacles.next().map_or(Ok(()), |obstacle| Err(anyhow!(obstacle)))
+}
+
+fn group_obstacles(groups: &SourceGroups, topic: &Topic, promotion: &Promotion) -> Vec<String> {
+    let with_members = groups.active.iter().filter(|group| {
         !promotion.ignored_groups.contains(group)
-            && round.groups[*group].keys().any(|partition| partition.topic == topic.id)
+            && groups.offsets[*group].keys().any(|partition| partition.topic == topic.id)
     });
     let with_members = with_members.map(|group| format!("group {group:?} has members at the source"));
-    let errors =
-        round.errors.iter().filter(|(group, _)| group.as_ref().is_none_or(|id| !promotion.ignored_groups.contains(id)));
+    let errors = groups
+        .errors
+        .iter()
+        .filter(|(group, _)| group.as_ref().is_none_or(|id| !promotion.ignored_groups.contains(id)));
     with_members.chain(errors.take(1).map(|(_, error)| error.clone())).collect()
 }

@@ -9,10 +9,11 @@ use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::compare::limited;
 use super::findings::{MirrorFindings, PollFindings, TopicFindings};
 use super::requests::check_name;
 use super::source::{Source, text};
-use super::{MirrorOptions, MirrorReport, Mirrors, MirrorsReport, TopicReport, TopicState};
+use super::{Comparison, MALFORMED, MirrorOptions, MirrorReport, Mirrors, MirrorsReport, TopicReport, TopicState};
 use crate::metadata::{Mirror, MirrorState, MirrorTopic, RootState, Topic};
 use crate::rpc::{self, RpcResponse};
 use crate::runtime::now_ms;
@@ -23,6 +24,7 @@ use crate::types::{BrokerId, Timestamp, TopicId};
 const FINDINGS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Of a mirror, and of a topic.
 const PROBLEMS_MAX: usize = 100;
+const HIDDEN: &str = "details need the permission Alter on the cluster";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum StatusRequest {
@@ -30,6 +32,8 @@ pub(super) enum StatusRequest {
     Findings,
     /// Returns the cluster id of this source, or why it is unreachable.
     Probe(String),
+    /// Returns nothing. Release 0.2.0, which takes `!` in a pattern literally, rejects it.
+    Exclusions,
 }
 
 type BrokerFindings = (BrokerId, BTreeMap<String, MirrorFindings>);
@@ -38,11 +42,12 @@ impl Mirrors {
     pub(super) async fn handle_status(&self, body: Bytes) -> RpcResponse {
         match rmp_serde::from_slice(&body) {
             Ok(StatusRequest::Findings) => encode_response(&self.findings.all()),
+            Ok(StatusRequest::Exclusions) => encode_response(&()),
             Ok(StatusRequest::Probe(name)) if check_name(&name).is_ok() => {
                 let metadata = Source::new(self.sources_dir.as_deref(), &name, None).metadata(Some(&[])).await;
                 encode_response(&metadata.map(|metadata| metadata.cluster_id).map_err(|e| text(&e)))
             }
-            _ => RpcResponse::Rejected("the request is malformed".into()),
+            _ => RpcResponse::Rejected(MALFORMED.into()),
         }
     }
 
@@ -151,7 +156,7 @@ fn mirror_report(
             .filter(|_| settings.is_some_and(|settings| settings.groups.is_some()))
             .map(|poll| seconds_since(poll.groups_read_at)),
         problems: take_problems(None),
-        notes: poll.into_iter().flat_map(|poll| &poll.notes).take(PROBLEMS_MAX).cloned().collect(),
+        notes: limited(poll.into_iter().flat_map(|poll| &poll.notes).cloned()),
     }
 }
 
@@ -195,7 +200,7 @@ impl MirrorsReport {
         let may_describe = |resource: Resource| is_operator || permissions.includes(Operation::Describe, resource);
         let hide = |texts: &mut Vec<String>| {
             if !is_operator && !texts.is_empty() {
-                *texts = vec!["details need the permission Alter on the cluster".to_owned()];
+                *texts = vec![HIDDEN.to_owned()];
             }
         };
         for mirror in &mut self.mirrors {
@@ -209,6 +214,16 @@ impl MirrorsReport {
                 topic.groups.retain(|group, _| may_describe(Resource::Group(group)));
                 hide(&mut topic.waiting_for);
             }
+        }
+    }
+}
+
+impl Comparison {
+    /// It names any topic, group or ACL of the source.
+    pub(super) fn hidden() -> Comparison {
+        Comparison {
+            unknown: vec![format!("configs, groups and ACLs are not compared: {HIDDEN}")],
+            ..Comparison::default()
         }
     }
 }

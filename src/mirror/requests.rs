@@ -1,14 +1,21 @@
 //! Handles [`MirrorRequest`]s. Any broker accepts them, and each can be repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use async_trait::async_trait;
 use serde_json::{Value, to_value};
+use tokio::time::Instant;
+use tracing::warn;
 
+use super::compare::until;
+use super::local_groups::OffsetChange;
+use super::report::StatusRequest;
 use super::source::text;
-use super::{CALL_TIMEOUT, MIRRORS_MAX, MirrorOptions, MirrorRequest, Mirrors, NamePattern, Origin, Preview};
+use super::{
+    CALL_TIMEOUT, Comparison, MIRRORS_MAX, MirrorOptions, MirrorRequest, Mirrors, NamePattern, Origin, Preview,
+};
 use crate::api::{MirrorAdmin, RequestContext};
 use crate::dynamic_config::topic_class;
 use crate::metadata::{
@@ -16,9 +23,9 @@ use crate::metadata::{
     is_internal,
 };
 use crate::runtime::now_ms;
-use crate::security::{Operation, Permissions, Resource};
+use crate::security::{AclBinding, Operation, Permissions, Resource};
 use crate::shard::Writer;
-use crate::types::FormatLevel;
+use crate::types::{FormatLevel, Partition};
 
 /// Enough for the names of 50,000 topics.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
@@ -45,6 +52,14 @@ impl MirrorAdmin for Mirrors {
     async fn handle(&self, context: &RequestContext, request: &[u8], may_change: bool) -> Result<Value, String> {
         self.authorize_and_execute(context, request, may_change).await.map_err(|e| text(&e))
     }
+
+    async fn reserves(&self, topic: &str) -> bool {
+        self.will_copy(topic).await
+    }
+
+    async fn keep_deleted(&self, acls: &[AclBinding]) -> Result<(), String> {
+        self.add_revoked(acls).await.map_err(|e| text(&e))
+    }
 }
 
 impl Mirrors {
@@ -65,12 +80,27 @@ impl Mirrors {
             MirrorRequest::Origins { topics } => {
                 Ok(to_value(origins(&self.cluster.view(), &context.permissions, topics))?)
             }
-            MirrorRequest::Describe { mirror } => {
+            MirrorRequest::CheckExclusions => {
+                require(Operation::Describe)?;
+                self.check_exclusions().await.map(|()| Value::Null)
+            }
+            MirrorRequest::Compare { mirror, topics } => {
+                require(Operation::Describe)?;
+                if !context.permissions.includes(Operation::Alter, Resource::Cluster) {
+                    return Ok(to_value(Comparison::hidden())?);
+                }
+                ensure!(bytes.len() <= CHANGE_BYTES_MAX, "the request has more than {CHANGE_BYTES_MAX} bytes");
+                Ok(to_value(self.compare(&mirror, &NamePattern::parse(&topics)?).await)?)
+            }
+            MirrorRequest::Describe { mirror, confirms_groups } => {
                 require(Operation::Describe)?;
                 let mut report = self.report().await;
                 if let Some(name) = mirror {
                     report.mirrors.retain(|mirror| mirror.name == name);
                     ensure!(!report.mirrors.is_empty(), unknown_mirror(&name));
+                }
+                if confirms_groups {
+                    self.confirm_equal_groups(&mut report.mirrors).await;
                 }
                 report.retain_visible(&context.permissions);
                 Ok(to_value(report)?)
@@ -98,7 +128,13 @@ impl Mirrors {
         let settings =
             |name: &str| view.mirror(name).map(|of| of.settings.clone()).with_context(|| unknown_mirror(name));
         let names = match request {
-            MirrorRequest::Describe { .. } | MirrorRequest::Origins { .. } => bail!("the request changes nothing"),
+            MirrorRequest::Describe { .. }
+            | MirrorRequest::Origins { .. }
+            | MirrorRequest::Compare { .. }
+            | MirrorRequest::CheckExclusions => bail!("the request changes nothing"),
+            MirrorRequest::ReturnGroup { group, topic } => {
+                self.return_group(&group, &topic).await.map(|()| vec![topic])?
+            }
             MirrorRequest::Create { mirror, options, dry_run } => {
                 return Ok(to_value(self.create(mirror, options, dry_run).await?)?);
             }
@@ -109,9 +145,13 @@ impl Mirrors {
             }
             MirrorRequest::Delete { mirror: name } => {
                 let before = Some(settings(&name)?);
-                self.change(MirrorChange::Set { name, before, after: None }).await.map(|()| Vec::new())?
+                self.change(MirrorChange::Set { name: name.clone(), before, after: None }).await?;
+                self.retain_revoked(&name, |_| false).await.map(|()| Vec::new())?
             }
             MirrorRequest::Promote { mirror, topics, force, quiet_ms, ignored_groups } => {
+                if !force {
+                    self.copy_last_acls(mirror.as_deref(), &topics).await?;
+                }
                 let promotion = (!force).then(|| Promotion { started_at: now_ms(), quiet_ms, ignored_groups });
                 self.change_topics(mirror.as_deref(), &topics, false, |view, _, copy| promote(view, copy, &promotion))
                     .await?
@@ -124,8 +164,8 @@ impl Mirrors {
                     |view: &RootState, topic: &Topic, copy: Option<&MirrorTopic>| self.demote(view, topic, copy);
                 self.change_topics(mirror.as_deref(), &topics, mirror.is_none(), demote).await?
             }
-            MirrorRequest::Recopy { mirror, topics } => {
-                self.recopy(&mirror, &settings(&mirror)?, &topics, permissions).await?
+            MirrorRequest::Recopy { mirror, topics, force } => {
+                self.recopy(&mirror, &topics, force, permissions).await?
             }
         };
         Ok(to_value(names)?)
@@ -190,51 +230,42 @@ impl Mirrors {
         }
     }
 
-    async fn recopy(
-        &self,
-        mirror: &str,
-        settings: &MirrorSettings,
-        pattern: &str,
-        permissions: &Permissions,
-    ) -> anyhow::Result<Vec<String>> {
-        let (view, copied) = (self.cluster.view(), NamePattern::parse(&settings.topics)?);
-        let topics = select(&view, None, pattern, false)?;
-        let source = super::Source::new(self.sources_dir.as_deref(), mirror, Some(&settings.source_cluster_id));
-        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let metadata = source.metadata(Some(&names)).await.context("nothing was deleted")?;
-        for topic in &topics {
-            let (name, copy) = (&topic.name, view.mirror_topic(topic.id).context("a topic is no copy")?);
-            let check = || {
-                ensure!(
-                    permissions.allows_in_cluster(Operation::Delete, Resource::Topic(name)),
-                    "the permission Delete is required"
-                );
-                ensure!(copy.state.writer() != Writer::Clients, "it is writable: demote it first");
-                ensure!(!matches!(copy.state, MirrorState::Promoting(_)), "it is being promoted: cancel that first");
-                ensure!(
-                    copy.mirror == mirror || copy.state == MirrorState::ReadOnly,
-                    "mirror {} copies it",
-                    copy.mirror
-                );
-                ensure!(copied.matches(name), "the mirror's topics do not include it");
-                metadata.topic(name).map_err(anyhow::Error::msg)
+    /// From the start of a promotion, the source takes no rights away. So what it has revoked until now is copied first.
+    async fn copy_last_acls(&self, mirror: Option<&str>, pattern: &str) -> anyhow::Result<()> {
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let view = self.cluster.view();
+        let copies = select(&view, mirror, pattern, false)?.into_iter().filter_map(|topic| view.mirror_topic(topic.id));
+        let names: BTreeSet<_> =
+            copies.filter(|copy| copy.state == MirrorState::Mirroring).map(|copy| &copy.mirror).collect();
+        for name in names {
+            let Some((_, source)) = self.source_of(name).ok().filter(|(of, _)| of.settings.copies_acls) else {
+                continue;
             };
-            check().with_context(|| format!("nothing was deleted, because of {name}"))?;
+            // The command compares the ACLs after the promotion, and names those that differ.
+            if let Err(e) =
+                until(deadline, async { self.copy_acls(&source, &source.metadata(None).await?).await }).await
+            {
+                warn!(mirror = name, problem = text(&e), "ACLs not copied before a promotion");
+            }
         }
-        for topic in &topics {
-            let version = |view: &RootState| view.mirror_topic(topic.id).map(|copy| copy.version);
-            ensure!(
-                version(&view) == version(&self.cluster.view()),
-                "{} was changed at the same time: try again",
-                topic.name
-            );
-            self.admin.delete_copy((*topic).clone()).await?;
+        Ok(())
+    }
+
+    async fn return_group(&self, group: &str, topic: &str) -> anyhow::Result<()> {
+        let topic = self.cluster.view().topic_by_name(topic).context("the topic is deleted")?.clone();
+        let partitions = (0..topic.placement.len() as i32).map(|index| Partition { topic: topic.id, index }).collect();
+        self.change_offsets(group, partitions, OffsetChange::Return).await
+    }
+
+    async fn check_exclusions(&self) -> anyhow::Result<()> {
+        for (broker, response) in self.call_brokers::<()>(&StatusRequest::Exclusions, CALL_TIMEOUT).await {
+            response.with_context(|| format!("broker {broker}"))?;
         }
-        Ok(names.into_iter().map(str::to_owned).collect())
+        Ok(())
     }
 }
 
-fn unknown_mirror(name: &str) -> String {
+pub(super) fn unknown_mirror(name: &str) -> String {
     format!("there is no mirror {name:?}: see `milepost mirror list`")
 }
 
@@ -251,7 +282,7 @@ fn with_options(mut settings: MirrorSettings, options: MirrorOptions) -> anyhow:
 }
 
 /// The topics of a mirror or of all mirrors that match. With `includes_others`, also those that no mirror has written.
-fn select<'a>(
+pub(super) fn select<'a>(
     view: &'a RootState,
     mirror: Option<&str>,
     text: &str,

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{CALL_TIMEOUT, Mirrors};
+use super::{CALL_TIMEOUT, MALFORMED, Mirrors};
 use crate::commit::{decode_outcome, split_shard};
 use crate::coordinator::coordinator_partition;
 use crate::rpc::{self, RpcResponse};
@@ -20,7 +20,7 @@ use crate::types::{LeaderEpoch, Offset, Partition, ShardId, TopicId};
 /// Unchanged offsets are written again after this time, so that they do not expire.
 const REWRITE_INTERVAL_MS: u64 = 3_600_000;
 /// In one request. Each may have 4 KiB of metadata.
-const OFFSETS_MAX: usize = 2048;
+pub(super) const OFFSETS_MAX: usize = 2048;
 
 /// By group: offsets with their metadata.
 pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<Partition, (Offset, String)>>;
@@ -37,7 +37,7 @@ struct OffsetsRequest {
 
 type OffsetWithMetadata = (Partition, Offset, String);
 
-/// Groups with the topics in which a client has committed.
+/// Groups with the topics in which a client has committed. Only controllers of release 0.2.0 read this response.
 type LocalCommits = BTreeSet<(String, TopicId)>;
 
 impl Mirrors {
@@ -48,9 +48,9 @@ impl Mirrors {
         round: (u64, u64),
         groups: &GroupOffsets,
         is_last: bool,
-    ) -> anyhow::Result<LocalCommits> {
+    ) -> anyhow::Result<()> {
         if groups.is_empty() {
-            return Ok(LocalCommits::new());
+            return Ok(());
         }
         let topic = self.admin.ensure_consumer_offsets_topic(Instant::now() + CALL_TIMEOUT).await?;
         let offsets_max = simulated::limit("copied_offsets", OFFSETS_MAX, 1..=3);
@@ -70,27 +70,25 @@ impl Mirrors {
             }
         }
         let calls = by_shard.iter().map(|(shard, requests)| async move {
-            let mut local = LocalCommits::new();
             for (_, request) in requests {
-                let response = self.call_leader(*shard, rpc::MIRROR_OFFSETS, &rmp_serde::to_vec(request)?).await?;
-                local.append(&mut rmp_serde::from_slice(&response)?);
+                self.call_leader(*shard, rpc::MIRROR_OFFSETS, &rmp_serde::to_vec(request)?).await?;
             }
-            anyhow::Ok(local)
+            anyhow::Ok(())
         });
-        let local = join_all(calls).await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+        join_all(calls).await.into_iter().collect::<anyhow::Result<()>>()?;
         if is_last {
             let shards: Vec<ShardId> = by_shard.into_keys().collect();
             self.wait_for_archive(&shards).await?;
         }
-        Ok(local.into_iter().flatten().collect())
+        Ok(())
     }
 
     /// Handles the request on the coordinator.
     pub(super) async fn handle_offsets(&self, body: Bytes) -> RpcResponse {
-        let request =
-            split_shard(body).ok().and_then(|(shard, body)| Some((shard, rmp_serde::from_slice(&body).ok()?)));
-        let Some((id, request)): Option<(_, OffsetsRequest)> = request else {
-            return RpcResponse::Rejected("the request is malformed".into());
+        let Ok((id, body)) = split_shard(body) else { return RpcResponse::Rejected(MALFORMED.into()) };
+        let Ok(request) = rmp_serde::from_slice::<OffsetsRequest>(&body) else {
+            let Ok(request) = rmp_serde::from_slice(&body) else { return RpcResponse::Rejected(MALFORMED.into()) };
+            return self.handle_groups(id, request).await;
         };
         let Some((shard, clock_ms)) = self.shards.get(id).zip(self.coordinators.clock_ms(id).await) else {
             return RpcResponse::NotLeader { leader: None };

@@ -1,11 +1,14 @@
 //! Creates the topics of the source that match, adds their partitions, and adopts demoted topics.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use tokio::time::Instant;
 use tracing::{error, info};
 
-use super::configs::local_configs;
+use super::compare::until;
+use super::configs::SourceConfigs;
 use super::poll::Poller;
 use super::source::{SourceMetadata, SourceTopic, text};
 use super::{CALL_TIMEOUT, Mirrors, NamePattern, Origin};
@@ -18,6 +21,8 @@ use crate::types::{LeaderEpoch, TopicId};
 
 /// In one poll. The next one follows immediately.
 const NEW_TOPICS_MAX: usize = 500;
+/// For the sources, while a client waits for a new topic.
+const RESERVATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a mirror does with a topic of its source.
 pub(super) enum Selection<'a> {
@@ -53,7 +58,7 @@ fn conflict(name: &str, local: &str) -> String {
 }
 
 /// Above the leader epochs that the source will reach.
-fn epoch_base(topic: &SourceTopic) -> anyhow::Result<LeaderEpoch> {
+pub(super) fn epoch_base(topic: &SourceTopic) -> anyhow::Result<LeaderEpoch> {
     ensure!(topic.partitions.iter().all(|(_, epoch)| epoch.0 >= 0), "the source returns no leader epoch");
     let highest = topic.partitions.iter().map(|(_, epoch)| epoch.0).max().unwrap_or(0);
     // Raft terms and further mirrors need the other half.
@@ -114,9 +119,9 @@ impl Poller<'_> {
         Ok(())
     }
 
-    async fn create_topic(&self, name: &str, source: &SourceTopic, configs: &Configs) -> anyhow::Result<()> {
+    async fn create_topic(&self, name: &str, source: &SourceTopic, configs: &SourceConfigs) -> anyhow::Result<()> {
         let Poller { mirrors, source: of_mirror, .. } = self;
-        let (configs, _) = local_configs(&Configs::new(), configs, mirrors.resolver(&mirrors.cluster.view()));
+        let (configs, _) = configs.apply_to(&Configs::new(), mirrors.resolver(&mirrors.cluster.view()));
         let topic = mirrors.admin.prepare_copy(name, source.partitions.len() as i32, configs).await?;
         let copy = MirrorTopic {
             mirror: of_mirror.name.clone(),
@@ -173,6 +178,31 @@ impl Poller<'_> {
 }
 
 impl Mirrors {
+    /// Whether a mirror is about to create a topic with this name. Without its source, that is only assumed of deleted copies.
+    pub(super) async fn will_copy(&self, topic: &str) -> bool {
+        let deadline = Instant::now() + RESERVATION_TIMEOUT;
+        let view = self.cluster.view();
+        let is_selected = |(name, mirror): &(&String, &Arc<Mirror>)| {
+            matches!(select(&view, name, topic), Selection::New)
+                && NamePattern::parse(&mirror.settings.topics).is_ok_and(|pattern| pattern.matches(topic))
+        };
+        let names: Vec<&String> = view.mirrors().filter(is_selected).map(|(name, _)| name).collect();
+        for name in names {
+            let metadata = until(deadline, async {
+                let _permit = self.name_lookups.acquire().await?;
+                self.source_of(name)?.1.metadata(Some(&[topic])).await
+            });
+            let is_reserved = match metadata.await {
+                Ok(metadata) => metadata.topic(topic).is_ok(),
+                Err(_) => view.topics().any(|deleted| deleted.name == topic && view.mirror_topic(deleted.id).is_some()),
+            };
+            if is_reserved {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Has no effect if the topic has another writer by now.
     pub(super) async fn fail_topic(&self, id: TopicId, revision: u64, reason: &str) -> anyhow::Result<()> {
         let view = self.cluster.view();

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tracing::{debug, info};
 
 use crate::protocol::{ApiKey, StrBytes};
-use crate::security::{Decision, DecisionLog, Operation, Resource};
+use crate::security::{AclBinding, Decision, DecisionLog, Operation, Resource};
 use crate::server::ClientConnection;
 
 const TARGET: &str = "milepost::audit";
@@ -61,6 +61,25 @@ impl AuditLog {
     pub fn log_failed_handshake(self: &Arc<Self>, connection: &ClientConnection, reason: &str) {
         let line = AuditLine { reason: Some(cut(reason)), ..AuditLine::new(connection, "Login".to_owned(), "failed") };
         self.log(line);
+    }
+
+    /// Logs the changes of a mirror, which has no connection.
+    pub(crate) fn log_copied_acls(self: &Arc<Self>, mirror: &str, created: &[AclBinding], deleted: &[AclBinding]) {
+        for (operation, acls) in [("CreateAcl", created), ("DeleteAcl", deleted)] {
+            for (resource, details) in acls.iter().map(super::audited_changes::acl_fields) {
+                self.log(AuditLine {
+                    principal: format!("Mirror:{mirror}"),
+                    address: None,
+                    listener: "".into(),
+                    client_id: None,
+                    api: None,
+                    operation: operation.to_owned(),
+                    resource: Some(resource),
+                    outcome: ALLOWED,
+                    reason: Some(details),
+                });
+            }
+        }
     }
 
     fn log(self: &Arc<Self>, mut line: AuditLine) {

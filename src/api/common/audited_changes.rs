@@ -68,10 +68,16 @@ fn log_entry(audit: &RequestAudit, view: &RootState, entry: &RootEntry) {
 }
 
 fn log_acl(audit: &RequestAudit, action: &str, acl: &AclBinding) {
+    let (resource, details) = acl_fields(acl);
+    audit.log_details(action, resource, details);
+}
+
+/// The resource and the details.
+pub(super) fn acl_fields(acl: &AclBinding) -> (String, String) {
     let AclBinding { resource_type, pattern_type, resource_name, principal, host, operation, permission } = acl;
     let (principal, host) = (cut(&principal.to_string()), cut(host));
     let details = format!("{permission:?} {operation:?}, {pattern_type:?}, for {principal:?} from {host:?}");
-    audit.log_details(action, format!("{resource_type:?}:{}", cut(resource_name)), details);
+    (format!("{resource_type:?}:{}", cut(resource_name)), details)
 }
 
 fn config_resource(view: &RootState, resource: &ConfigResourceId) -> String {

@@ -1,11 +1,18 @@
 //! `milepost mirror list` and `describe`.
 
-use super::requests::read_mirrors;
+use std::collections::BTreeMap;
+
+use super::requests::{read, read_mirrors};
 use super::{counted, lines};
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::table::{bytes, optional, print_report, table};
 use crate::config::ChangeArgs;
-use crate::mirror::{GroupState, MirrorReport, MirrorsReport, NamePattern, TopicProgress, TopicReport, TopicState};
+use crate::mirror::{
+    GroupState, MirrorReport, MirrorRequest, MirrorsReport, NamePattern, TopicProgress, TopicReport, TopicState,
+};
+
+const GROUP_STATES: [(GroupState, &str); 3] =
+    [(GroupState::Equal, "equal"), (GroupState::Behind, "behind"), (GroupState::Local, "local")];
 
 pub(super) async fn list(args: &ChangeArgs) -> anyhow::Result<()> {
     let report = read_mirrors(&AnyBroker::connect(args).await?, None).await?;
@@ -14,7 +21,8 @@ pub(super) async fn list(args: &ChangeArgs) -> anyhow::Result<()> {
 
 pub(super) async fn describe(name: Option<String>, topics: Option<String>, args: &ChangeArgs) -> anyhow::Result<()> {
     let pattern = topics.as_deref().map(NamePattern::parse).transpose()?;
-    let mut report = read_mirrors(&AnyBroker::connect(args).await?, name.as_deref()).await?;
+    let request = MirrorRequest::Describe { mirror: name.clone(), confirms_groups: true };
+    let mut report: MirrorsReport = read(&AnyBroker::connect(args).await?, &request).await?;
     if let Some(pattern) = pattern {
         report.mirrors.iter_mut().for_each(|mirror| mirror.topics.retain(|topic| pattern.matches(&topic.name)));
     }
@@ -73,6 +81,7 @@ fn format_mirror(mirror: &MirrorReport) -> String {
         ]
     });
     table(&["TOPIC", "STATE", "COPIED", "LAG", "LEFT", "GROUPS"], &rows.collect::<Vec<_>>())
+        + &format_groups(&mirror.topics)
         + &format_problems(&mirror.problems)
         + &lines(mirror.notes.iter().map(|note| format!("note: {note}")))
         + &lines(mirror.topics.iter().flat_map(remarks))
@@ -106,12 +115,25 @@ fn time_left(seconds: u64) -> String {
 }
 
 fn groups(topic: &TopicReport) -> Option<String> {
-    let states = [(GroupState::Equal, "equal"), (GroupState::Behind, "behind"), (GroupState::Local, "local")];
-    let counts = states.into_iter().filter_map(|(state, name)| {
+    let counts = GROUP_STATES.into_iter().filter_map(|(state, name)| {
         let count = topic.groups.values().filter(|found| **found == state).count();
         (count > 0).then(|| format!("{count} {name}"))
     });
     counts.reduce(|text, count| format!("{text}, {count}"))
+}
+
+/// A group is `equal` if it is in all its topics, and `behind` if it is in any.
+fn format_groups(topics: &[TopicReport]) -> String {
+    let mut groups = BTreeMap::new();
+    for (id, &state) in topics.iter().flat_map(|topic| &topic.groups) {
+        let overall = groups.entry(id).or_insert(state);
+        if *overall == GroupState::Equal || state == GroupState::Behind {
+            *overall = state;
+        }
+    }
+    lines(GROUP_STATES.into_iter().flat_map(|(state, name)| {
+        groups.iter().filter(move |(_, found)| **found == state).map(move |(id, _)| format!("{name}: group {id:?}"))
+    }))
 }
 
 fn remarks(topic: &TopicReport) -> impl Iterator<Item = String> {
@@ -150,6 +172,8 @@ mod tests {
         };
         let expected = "TOPIC   STATE    COPIED  LAG  LEFT    GROUPS\n\
                         orders  copying  61 %     78  52 min  1 equal, 1 local\n\
+                        equal: group \"b\"\n\
+                        local: group \"a\"\n\
                         problem: orders: a?[2J?b\n";
         assert_eq!(format_mirror(&MirrorReport { topics: vec![topic], ..MirrorReport::default() }), expected);
     }

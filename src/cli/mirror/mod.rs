@@ -1,6 +1,7 @@
 //! `milepost mirror`. The brokers do the copying, and get [`MirrorRequest`]s. Only `verify` and `copy-back` connect to the
 //! source themselves.
 
+mod compare;
 mod copy_back;
 mod describe;
 mod logs;
@@ -16,9 +17,9 @@ use crate::cli::any_broker::AnyBroker;
 use crate::cli::table::{is_hidden, print_report};
 use crate::config::mirror_args::{AlterMirrorArgs, CreateMirrorArgs, MirrorCommand, MirrorTopics, NamedMirror};
 use crate::config::{ByteSize, ChangeArgs};
-use crate::mirror::{MirrorOptions, MirrorRequest, Preview};
+use crate::mirror::{MirrorOptions, MirrorRequest, Preview, TopicState};
 use crate::types::with_causes;
-use requests::change;
+use requests::{change, read_mirrors};
 
 pub(crate) async fn run(command: MirrorCommand) -> anyhow::Result<()> {
     let paused = |is_paused| MirrorOptions { is_paused: Some(is_paused), ..MirrorOptions::default() };
@@ -32,14 +33,11 @@ pub(crate) async fn run(command: MirrorCommand) -> anyhow::Result<()> {
         }
         MirrorCommand::Pause(mirror) => alter(mirror, paused(true), "paused").await,
         MirrorCommand::Resume(mirror) => alter(mirror, paused(false), "resumed").await,
-        MirrorCommand::Delete(NamedMirror { name, args }) => {
-            let request = MirrorRequest::Delete { mirror: name.clone() };
-            change_mirror(&name, &args, &request, "deleted; its topics stay as they are").await
-        }
+        MirrorCommand::Delete(mirror) => delete(mirror).await,
         MirrorCommand::Promote(args) => promote::promote(args).await,
         MirrorCommand::Demote(args) => promote::demote(args).await,
-        MirrorCommand::Recopy(args) => recopy(args).await,
-        MirrorCommand::Verify(args) => verify::verify(args).await,
+        MirrorCommand::Recopy { selected, force } => recopy(selected, force).await,
+        MirrorCommand::Verify { topics, strict } => verify::verify(topics, strict).await,
         MirrorCommand::CopyBack(args) => copy_back::copy_back(args).await,
     };
     result.map_err(|e| anyhow!(plain(&with_causes(e.as_ref()))))
@@ -80,8 +78,25 @@ async fn change_mirror(name: &str, args: &ChangeArgs, request: &MirrorRequest, r
     print_report(&json!({ "mirror": name }), args.json, |_| lines([format!("mirror {name} {result}")]))
 }
 
-async fn recopy(MirrorTopics { name, topics, args }: MirrorTopics) -> anyhow::Result<()> {
-    let request = MirrorRequest::Recopy { mirror: name.clone(), topics };
+async fn delete(NamedMirror { name, args }: NamedMirror) -> anyhow::Result<()> {
+    let report = read_mirrors(&AnyBroker::connect(&args).await?, Some(&name)).await?;
+    let request = MirrorRequest::Delete { mirror: name.clone() };
+    change_mirror(&name, &args, &request, "deleted; its topics stay as they are").await?;
+    let topics = report.mirrors.iter().flat_map(|mirror| &mirror.topics);
+    let warnings = topics.filter_map(|topic| {
+        let remark = match topic.state {
+            TopicState::Promoted if !topic.late_writes.is_empty() => "has late writes, which only the source has",
+            TopicState::Promoted | TopicState::ReadOnly | TopicState::Switching => return None,
+            _ => "is not promoted, and gets no more records until the mirror is created again",
+        };
+        Some(format!("{} {remark}", topic.name))
+    });
+    compare::print_warnings(&warnings.collect::<Vec<_>>());
+    Ok(())
+}
+
+async fn recopy(MirrorTopics { name, topics, args }: MirrorTopics, force: bool) -> anyhow::Result<()> {
+    let request = MirrorRequest::Recopy { mirror: name.clone(), topics, force };
     let deleted: Vec<String> = change(&AnyBroker::connect(&args).await?, &request).await?;
     print_report(&json!({ "topics": deleted }), args.json, |_| {
         lines(deleted.iter().map(|topic| format!("{topic} deleted; mirror {name} copies it again")))

@@ -3,23 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::compare::{compare, not_compared, print_comparison, print_warnings, warnings};
 use super::describe::state_name;
 use super::lines;
 use super::requests::{change, read_mirrors};
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::table::print_report;
 use crate::config::mirror_args::{PromoteArgs, SelectedTopics};
-use crate::mirror::{MirrorRequest, MirrorsReport, TopicReport, TopicState};
+use crate::mirror::{MirrorReport, MirrorRequest, MirrorsReport, NamePattern, TopicReport, TopicState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// After a retry, another broker reports, which may not have applied the request yet.
 const STALE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Brokers limit the bytes of a request.
 const NAMES_PER_REQUEST_MAX: usize = 20;
+/// The source may be lost.
+const FORCED_COMPARISON_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Goal {
@@ -43,15 +46,21 @@ pub(super) async fn promote(promote: PromoteArgs) -> anyhow::Result<()> {
         let names: Vec<String> = change(&broker, &MirrorRequest::CancelPromotion { mirror, topics }).await?;
         return print_topics(&names, args.json, "is not being promoted");
     }
+    if promote.dry_run {
+        return dry_run(&broker, mirror.as_deref(), &topics, force, args.json).await;
+    }
     let goal = if force && mirror.is_none() { Goal::PromotedOrUnlisted } else { Goal::Promoted };
     let quiet_ms = u64::try_from(promote.quiet.0.as_millis()).unwrap_or(u64::MAX);
-    let request = MirrorRequest::Promote { mirror, topics, force, quiet_ms, ignored_groups };
+    let request = MirrorRequest::Promote { mirror, topics: topics.clone(), force, quiet_ms, ignored_groups };
     let names: Vec<String> = change(&broker, &request).await?;
     let limit = promote.timeout.map_or(Duration::MAX, |limit| limit.0);
     let late = "the timeout has ended, but the promotion continues: see `milepost mirror describe`, or use --cancel";
-    let copies = timeout(limit, wait(&broker, &names, goal, args.json)).await.ok().context(late)??;
+    let mirrors = timeout(limit, wait(&broker, &names, goal, args.json)).await.ok().context(late)??;
+    let warnings = find_warnings(&broker, &mirrors, &topics, force).await;
+    print_warnings(&warnings);
+    let copies: Vec<TopicReport> = mirrors.into_iter().flat_map(|mirror| mirror.topics).collect();
     let blocking = (!copies.is_empty()).then(|| blocking_command(&copies));
-    print_report(&json!({ "topics": names, "blocking_command": blocking }), args.json, |_| {
+    print_report(&json!({ "topics": names, "blocking_command": blocking, "warnings": warnings }), args.json, |_| {
         let advice = blocking.map(|command| {
             format!(
                 "\nRecords that still arrive at the source are not copied. To block its producers:\n  {}\
@@ -62,6 +71,43 @@ pub(super) async fn promote(promote: PromoteArgs) -> anyhow::Result<()> {
         });
         lines(names.iter().map(|name| format!("{name} is writable"))) + &advice.unwrap_or_default()
     })
+}
+
+async fn dry_run(
+    broker: &AnyBroker,
+    mirror: Option<&str>,
+    topics: &str,
+    force: bool,
+    json: bool,
+) -> anyhow::Result<()> {
+    let pattern = NamePattern::parse(topics)?;
+    let mirrors = with_topics(read_mirrors(broker, mirror).await?, |name| pattern.matches(name));
+    let names: Vec<&String> = mirrors.iter().flat_map(|mirror| &mirror.topics).map(|topic| &topic.name).collect();
+    ensure!(!names.is_empty(), "no topic matches {topics:?}: see `milepost mirror describe`");
+    let mut warnings = find_warnings(broker, &mirrors, topics, force).await;
+    for topic in mirrors.iter().flat_map(|mirror| &mirror.topics).filter(|topic| topic.state != TopicState::Mirroring) {
+        warnings.push(format!("topic {} has the state {}", topic.name, state_name(topic.state)));
+    }
+    print_comparison(&warnings);
+    print_report(&json!({ "topics": names, "warnings": warnings }), json, |_| "nothing was changed\n".to_owned())
+}
+
+async fn find_warnings(broker: &AnyBroker, mirrors: &[MirrorReport], topics: &str, force: bool) -> Vec<String> {
+    let limit = if force { FORCED_COMPARISON_TIMEOUT } else { Duration::MAX };
+    let mut all = Vec::new();
+    for mirror in mirrors.iter().filter(|mirror| !mirror.name.is_empty()) {
+        let comparison = timeout(limit, compare(broker, &mirror.name, topics)).await;
+        let comparison = comparison.unwrap_or_else(|_| not_compared("--force does not wait for the source"));
+        all.extend(warnings(comparison, &mirror.topics));
+    }
+    all
+}
+
+/// The mirrors that have selected topics, with only those.
+fn with_topics(mut report: MirrorsReport, is_selected: impl Fn(&String) -> bool) -> Vec<MirrorReport> {
+    report.mirrors.iter_mut().for_each(|mirror| mirror.topics.retain(|topic| is_selected(&topic.name)));
+    report.mirrors.retain(|mirror| !mirror.topics.is_empty());
+    report.mirrors
 }
 
 fn blocking_command(topics: &[TopicReport]) -> String {
@@ -99,15 +145,14 @@ fn print_topics(names: &[String], json: bool, state: &str) -> anyhow::Result<()>
 }
 
 /// Prints each reason for waiting when it appears. Returns the reports of the topics.
-async fn wait(broker: &AnyBroker, names: &[String], goal: Goal, json: bool) -> anyhow::Result<Vec<TopicReport>> {
+async fn wait(broker: &AnyBroker, names: &[String], goal: Goal, json: bool) -> anyhow::Result<Vec<MirrorReport>> {
     let (mut printed, mut failed_at) = (BTreeSet::new(), None);
     loop {
         let report = read_mirrors(broker, None).await.context("the change continues, but its state is unknown")?;
         match outcome(&report, names, goal) {
             Outcome::Reached => {
-                let topics = report.mirrors.into_iter().flat_map(|mirror| mirror.topics);
                 let names = BTreeSet::from_iter(names);
-                return Ok(topics.filter(|topic| names.contains(&topic.name)).collect());
+                return Ok(with_topics(report, |name| names.contains(name)));
             }
             Outcome::Waiting(reasons) => {
                 print_waiting(reasons.difference(&printed), json)?;
@@ -160,7 +205,6 @@ fn outcome(report: &MirrorsReport, names: &[String], goal: Goal) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::MirrorReport;
 
     fn outcome_of(states: &[TopicState], goal: Goal) -> Outcome {
         let names = ["a".to_owned(), "b".to_owned()];

@@ -10,16 +10,32 @@ use serde::de::DeserializeOwned;
 use crate::api::MIRROR_TAG;
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::check_error;
-use crate::mirror::{MirrorRequest, MirrorsReport};
+use crate::mirror::{MirrorRequest, MirrorsReport, NamePattern};
 
 pub(super) async fn change<T: DeserializeOwned>(broker: &AnyBroker, request: &MirrorRequest) -> anyhow::Result<T> {
+    if patterns(request).into_iter().flatten().any(|text| NamePattern::parse(text).is_ok_and(|of| of.has_exclusions()))
+    {
+        let checked = read::<()>(broker, &MirrorRequest::CheckExclusions).await;
+        checked.context("nothing was changed: a pattern with ! needs a release that knows it on all brokers")?;
+    }
     let field = serde_json::to_vec(request)?.into();
     let request = IncrementalAlterConfigsRequest::default().with_unknown_tagged_field(MIRROR_TAG, field);
     decode(&broker.retry(|| broker.send(&request)).await?.unknown_tagged_fields)
 }
 
+fn patterns(request: &MirrorRequest) -> [Option<&String>; 2] {
+    use MirrorRequest::{Alter, CancelPromotion, Create, Demote, Promote, Recopy};
+    match request {
+        Create { options, .. } | Alter { options, .. } => [options.topics.as_ref(), options.groups.as_ref()],
+        Promote { topics, .. } | CancelPromotion { topics, .. } | Demote { topics, .. } | Recopy { topics, .. } => {
+            [Some(topics), None]
+        }
+        _ => [None, None],
+    }
+}
+
 pub(super) async fn read_mirrors(broker: &AnyBroker, mirror: Option<&str>) -> anyhow::Result<MirrorsReport> {
-    read(broker, &MirrorRequest::Describe { mirror: mirror.map(str::to_owned) }).await
+    read(broker, &MirrorRequest::Describe { mirror: mirror.map(str::to_owned), confirms_groups: false }).await
 }
 
 pub(super) async fn read<T: DeserializeOwned>(broker: &AnyBroker, request: &MirrorRequest) -> anyhow::Result<T> {

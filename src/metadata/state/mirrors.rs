@@ -21,6 +21,8 @@ use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, arc_map};
 
 /// The leader epochs of a copy begin this far above those of its source, so that the batches can keep theirs.
 pub(crate) const EPOCH_MARGIN: i32 = 1 << 20;
+/// Of the configs that list the ACLs which mirrors must not create again.
+pub(crate) const REVOKED_ACL_PREFIX: &str = "milepost.revoked.";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mirrors {

@@ -218,14 +218,17 @@ async fn a_mirror_deletes_only_the_acls_that_it_has_created_and_none_after_a_pro
     source.state().acls.clear();
     wait_until("one ACL", async || users() == ["both"]).await;
 
-    source.state().acls = vec![("a", "User:moved", read, allow)];
+    source.state().acls = vec![(TOPIC, "User:moved", read, allow)];
     source.state().create(TOPIC, 1, &[]);
     wait_until("a new ACL", async || users() == ["both", "moved"]).await;
     target.client.wait_for_topic(TOPIC, |topic| topic["state"] == "mirroring").await;
     target.client.promote(TOPIC, true).await;
     target.client.demote(TOPIC).await;
     source.state().acls.clear();
-    target.client.wait_for_report(|mirrors| mentions(&mirrors[0]["notes"], "so 1 ACLs").then_some(json!(0))).await;
+    target
+        .client
+        .wait_for_report(|mirrors| mentions(&mirrors[0]["notes"], "stays, although").then_some(json!(0)))
+        .await;
     assert_eq!(users(), ["both", "moved"]);
     target.stop().await;
 }

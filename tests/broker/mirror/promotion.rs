@@ -22,7 +22,7 @@ async fn a_copied_offset_waits_for_the_output_of_its_group_and_yields_to_a_local
     let source = ScriptedSource::start().await;
     source.state().create(TOPIC, 1, &[]).append(plain(10));
     source.state().create("output", 1, &[]);
-    set_group(&source, true, 3);
+    set_group(&source, false, 3);
     let mut target = mirror_of(&source, &[]).await;
     target.client.wait_for_topic(TOPIC, |topic| topic["groups"]["g"] == "equal").await;
     assert_eq!(target.client.fetch_offset("g").await, 3);
@@ -31,7 +31,7 @@ async fn a_copied_offset_waits_for_the_output_of_its_group_and_yields_to_a_local
     target.client.mirror(json!({ "delete": { "mirror": "old" } })).await;
     target.client.create_mirror("old").await;
     source.state().log("output").append(transactional(1, 1));
-    set_group(&source, true, 7);
+    set_group(&source, false, 7);
     target
         .client
         .wait_for_topic("output", |topic| topic["progress"]["records"] == 1 && topic["progress"]["lag_records"] == 0)
@@ -119,7 +119,7 @@ async fn the_next_controller_continues_the_copy_and_the_promotion() {
     source.state().create(TOPIC, 12, &[]);
     let append = || source.state().topics.get_mut(TOPIC).unwrap().logs.iter_mut().for_each(|log| log.append(plain(5)));
     append();
-    set_group(&source, true, 2);
+    set_group(&source, false, 2);
     write_source_file(sources.path(), "old", source.address);
     let mut brokers = Vec::new();
     for id in 0..3 {
@@ -134,6 +134,7 @@ async fn the_next_controller_continues_the_copy_and_the_promotion() {
     let mut client = TestClient::connect(&brokers[2]).await;
     client.create_mirror("old").await;
     client.wait_for_topic(TOPIC, |topic| topic["groups"]["g"] == "equal").await;
+    set_group(&source, true, 2);
     client.start_promotion(TOPIC, false).await;
     client.wait_for_topic(TOPIC, |topic| mentions(&topic["waiting_for"], "has members")).await;
 

@@ -24,8 +24,12 @@ pub struct State {
     pub cluster_id: String,
     pub topics: BTreeMap<String, Topic>,
     pub groups: BTreeMap<String, Group>,
-    /// Topic, principal, operation and permission.
+    /// Topic, principal with an optional `@HOST`, operation and permission.
     pub acls: Vec<(&'static str, &'static str, i8, i8)>,
+    /// The user may describe neither the cluster nor a group.
+    pub hides_groups: bool,
+    /// The configs that are set on topics. The others are defaults.
+    pub own_configs: Vec<&'static str>,
     /// Connections are closed.
     pub is_down: bool,
     pub fetched_bytes: usize,
@@ -126,6 +130,8 @@ impl State {
                 MetadataResponsePartition::default().with_partition_index(index).with_leader_epoch(log.epoch)
             });
             let response = MetadataResponseTopic::default().with_name(Some(text(name).into()));
+            let is_denied = topic.fetch_error == ErrorCode::TopicAuthorizationFailed.code();
+            let response = response.with_topic_authorized_operations(if is_denied { 0 } else { i32::MAX });
             response.with_topic_id(topic.id).with_partitions(partitions.collect())
         });
         let broker = MetadataResponseBroker::default().with_host(text("127.0.0.1")).with_port(address.port().into());
@@ -191,7 +197,10 @@ impl State {
         use describe_configs_response::*;
         let results = request.resources.into_iter().filter_map(|resource| {
             let configs = self.topics.get(resource.resource_name.as_str())?.configs.iter().map(|(name, value)| {
-                DescribeConfigsResourceResult::default().with_name(text(name)).with_value(Some(text(value)))
+                DescribeConfigsResourceResult::default()
+                    .with_config_source(if self.own_configs.contains(name) { 1 } else { 5 })
+                    .with_name(text(name))
+                    .with_value(Some(text(value)))
             });
             Some(
                 DescribeConfigsResult::default()
@@ -205,7 +214,8 @@ impl State {
     fn describe_acls(&self) -> DescribeAclsResponse {
         use describe_acls_response::*;
         let resources = self.acls.iter().map(|&(topic, principal, operation, permission)| {
-            let acl = AclDescription::default().with_principal(text(principal)).with_host(text("*"));
+            let (principal, host) = principal.split_once('@').unwrap_or((principal, "*"));
+            let acl = AclDescription::default().with_principal(text(principal)).with_host(text(host));
             let resource = DescribeAclsResource::default().with_resource_type(2).with_pattern_type(3);
             resource
                 .with_resource_name(text(topic))
@@ -215,7 +225,7 @@ impl State {
     }
 
     fn list_groups(&self) -> ListGroupsResponse {
-        let groups = self.groups.iter().map(|(id, group)| {
+        let groups = self.groups.iter().filter(|_| !self.hides_groups).map(|(id, group)| {
             let listed = list_groups_response::ListedGroup::default().with_group_id(text(id).into());
             listed.with_group_state(text(if group.has_members { "Stable" } else { "Empty" }))
         });
@@ -224,7 +234,11 @@ impl State {
 
     fn offset_fetch(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {
         use offset_fetch_response::*;
-        let topics = self.groups[request.group_id.as_str()].offsets.iter().map(|(topic, offset)| {
+        if self.hides_groups {
+            return OffsetFetchResponse::default().with_error_code(ErrorCode::GroupAuthorizationFailed.code());
+        }
+        let group = self.groups.get(request.group_id.as_str());
+        let topics = group.iter().flat_map(|group| &group.offsets).map(|(topic, offset)| {
             let partition = OffsetFetchResponsePartition::default().with_committed_offset(*offset);
             let partition = partition.with_committed_leader_epoch(7).with_metadata(Some(text("note")));
             OffsetFetchResponseTopic::default().with_name(text(topic).into()).with_partitions(vec![partition])
@@ -288,7 +302,13 @@ fn respond(state: &mut State, address: SocketAddr, mut frame: Bytes) -> Option<(
         ApiKey::OffsetForLeaderEpoch => state.epoch_ends(request!()).encode(&mut out, version),
         ApiKey::DescribeConfigs => state.describe_configs(request!()).encode(&mut out, version),
         ApiKey::DescribeAcls => state.describe_acls().encode(&mut out, version),
-        ApiKey::DescribeCluster => DescribeClusterResponse::default().encode(&mut out, version),
+        ApiKey::DescribeCluster => DescribeClusterResponse::default()
+            .with_cluster_authorized_operations(if state.hides_groups { 0 } else { i32::MAX })
+            .encode(&mut out, version),
+        ApiKey::FindCoordinator => FindCoordinatorResponse::default()
+            .with_host(text("127.0.0.1"))
+            .with_port(address.port().into())
+            .encode(&mut out, version),
         ApiKey::ListGroups => state.list_groups().encode(&mut out, version),
         ApiKey::OffsetFetch => state.offset_fetch(request!()).encode(&mut out, version),
         other => panic!("a mirror has sent {other:?}"),

@@ -19,12 +19,14 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::time::sleep;
 
+use super::compare::{compare, print_warnings};
 use super::logs::{Clusters, TopicPair};
 use super::promote::{demote_named, print_waiting};
+use super::requests::change;
 use super::{counted, lines};
 use crate::cli::table::print_report;
 use crate::config::mirror_args::TopicsAtSource;
-use crate::mirror::TopicState;
+use crate::mirror::{MirrorRequest, TopicState};
 use groups::Group;
 pub(super) use records::producer_id;
 
@@ -48,14 +50,14 @@ struct TopicResult {
 
 pub(super) async fn copy_back(args: TopicsAtSource) -> anyhow::Result<()> {
     let (clusters, json) = (Clusters::connect(&args).await?, args.selected.args.json);
-    let mut pairs = clusters.select(&args).await?;
+    let mut pairs = select(&clusters, &args).await?;
     checks::check(&clusters, &pairs).await.context("nothing was changed")?;
     let writable = pairs.iter().filter(|pair| was_promoted(pair) && pair.report.state != TopicState::ReadOnly);
     let writable: Vec<String> = writable.map(|pair| pair.report.name.clone()).collect();
     if !writable.is_empty() {
         demote_named(&clusters.local, &args.selected.name, &writable, json).await?;
         // Until now, partitions could be added, and records could be written, cleaned and deleted.
-        pairs = clusters.select(&args).await?;
+        pairs = select(&clusters, &args).await?;
     }
     for pair in pairs.iter().filter(|pair| was_promoted(pair)) {
         let name = &pair.report.name;
@@ -78,6 +80,12 @@ pub(super) async fn copy_back(args: TopicsAtSource) -> anyhow::Result<()> {
             eprint!("{}", lines([format!("warning: group {:?} is not set: it has members {place}", group.id)]));
         }
         for result in results.iter_mut().filter(|result| group.offsets.contains_key(&result.topic)) {
+            if is_set && !result.was_promoted {
+                let request = MirrorRequest::ReturnGroup { group: group.id.clone(), topic: result.topic.clone() };
+                if let Err(e) = change::<Vec<String>>(&clusters.local, &request).await {
+                    print_warnings(&[format!("the mirror does not follow group {:?} again: {e:#}", group.id)]);
+                }
+            }
             let listed = if is_set { &mut result.groups_set } else { &mut result.groups_not_set };
             listed.insert(group.id.clone());
         }
@@ -86,6 +94,26 @@ pub(super) async fn copy_back(args: TopicsAtSource) -> anyhow::Result<()> {
     let is_complete = !groups.iter().any(|group| group.has_members);
     ensure!(is_complete, "groups have members in this cluster: stop them, and repeat the command");
     Ok(())
+}
+
+/// With the groups that are local now. The report has those of the last poll, and none of a paused mirror.
+async fn select<'a>(clusters: &'a Clusters, args: &TopicsAtSource) -> anyhow::Result<Vec<TopicPair<'a>>> {
+    let mut pairs = clusters.select(args).await?;
+    if pairs.iter().all(was_promoted) {
+        return Ok(pairs);
+    }
+    let mut comparison = compare(&clusters.local, &args.selected.name, &args.selected.topics).await;
+    if comparison.groups.is_empty() {
+        print_warnings(&comparison.unknown);
+    }
+    for TopicPair { report, .. } in pairs.iter_mut().filter(|pair| !was_promoted(pair)) {
+        if report.state == TopicState::Failed {
+            print_warnings(&[format!("no group is set in {}: it has failed, so the logs may differ", report.name)]);
+        } else if let Some(groups) = comparison.groups.remove(&report.name) {
+            report.groups = groups;
+        }
+    }
+    Ok(pairs)
 }
 
 fn was_promoted(pair: &TopicPair) -> bool {

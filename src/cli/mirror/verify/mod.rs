@@ -11,6 +11,7 @@ use anyhow::{Context, bail, ensure};
 use serde::Serialize;
 use serde_json::json;
 
+use super::compare::{compare, print_comparison, warnings};
 use super::copy_back::producer_id;
 use super::logs::{Clusters, TopicPair};
 use super::scan::RecordScan;
@@ -51,11 +52,12 @@ struct PartitionResult {
 #[error("difference at offset {0}: {1}")]
 struct Difference(Offset, &'static str);
 
-pub(super) async fn verify(args: TopicsAtSource) -> anyhow::Result<()> {
+pub(super) async fn verify(args: TopicsAtSource, is_strict: bool) -> anyhow::Result<()> {
     let (clusters, json) = (Clusters::connect(&args).await?, args.selected.args.json);
     let mut results = Vec::new();
-    for pair in clusters.select(&args).await? {
-        let result = verify_topic(&pair).await?;
+    let pairs = clusters.select(&args).await?;
+    for pair in &pairs {
+        let result = verify_topic(pair).await?;
         let TopicResult { topic, unit, equal, offsets_not_compared } = &result;
         if !json {
             print_report(&(), false, |()| lines([format!("{topic}: {equal} {unit} are equal")]))?;
@@ -67,7 +69,12 @@ pub(super) async fn verify(args: TopicsAtSource) -> anyhow::Result<()> {
         }
         results.push(result);
     }
-    print_report(&json!({ "topics": results }), json, |_| String::new())
+    let comparison = compare(&clusters.local, &args.selected.name, &args.selected.topics).await;
+    let warnings = warnings(comparison, pairs.iter().map(|pair| &pair.report));
+    print_comparison(&warnings);
+    print_report(&json!({ "topics": results, "warnings": warnings }), json, |_| String::new())?;
+    ensure!(!is_strict || warnings.is_empty(), "the records are equal, but --strict allows no warning");
+    Ok(())
 }
 
 async fn verify_topic(pair: &TopicPair<'_>) -> anyhow::Result<TopicResult> {

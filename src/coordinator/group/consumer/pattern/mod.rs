@@ -75,6 +75,11 @@ impl TopicPattern {
         Ok(TopicPattern { root, nested_count: builder.nested_count })
     }
 
+    /// A valid pattern in the syntax of the crate `regex`.
+    pub(crate) fn translate(text: &str) -> Result<String, String> {
+        TopicPattern::parse(text).and_then(|_| syntax::translate(text))
+    }
+
     /// Returns `None` if matching exceeds the step limit.
     pub fn matches(&self, name: &str) -> Option<bool> {
         if name.len() > NAME_BYTES_MAX {

@@ -1,0 +1,194 @@
+//! Decides which ACLs a mirror creates and deletes. No copied ACL grants more than the source does, or anything outside of
+//! the mirror's topics and groups: a wider one is copied to each of those that it includes.
+
+use std::collections::BTreeSet;
+
+use super::acl_scope::{Acls, Resources, Scope, implies, named};
+use super::ownership::Owner;
+use crate::security::PermissionType::{Allow, Deny};
+use crate::security::{AclBinding, Operation, Principal, ResourceType, WILDCARD};
+
+/// Of each kind, in one entry.
+const CHANGES_MAX: usize = 10_000;
+
+pub(super) struct AclState {
+    pub source: Acls,
+    pub local: Acls,
+    /// Those that the mirror has created. It deletes no others.
+    pub copied: Acls,
+    /// Those that a client has deleted here.
+    pub revoked: Acls,
+}
+
+#[derive(Default)]
+pub(super) struct AclPlan {
+    pub created: Vec<AclBinding>,
+    pub deleted: Vec<AclBinding>,
+    /// The ACLs of the source that apply here afterwards, at least to some resources.
+    pub count: usize,
+    pub notes: Vec<String>,
+}
+
+struct Planner<'a> {
+    state: &'a AclState,
+    scope: &'a Scope,
+    /// What exists or is named by an ACL of the source, and is selected.
+    targets: BTreeSet<Resources<'a>>,
+    /// Of the source.
+    denials: Vec<&'a AclBinding>,
+    /// Who may write a selected topic.
+    writers: BTreeSet<&'a Principal>,
+}
+
+pub(super) fn plan(state: &AclState, scope: &Scope) -> AclPlan {
+    let mut targets: BTreeSet<_> = scope.existing().chain(state.source.iter().map(Resources::of)).collect();
+    targets.retain(|resources| scope.selects(*resources));
+    let denials = state.source.iter().filter(|acl| acl.permission == Deny && !blocks_source(acl)).collect();
+    let planner = Planner { state, scope, writers: writers(&state.source, &targets), targets, denials };
+    let mut plan = AclPlan::default();
+    planner.delete(&mut plan);
+    planner.create(&mut plan);
+    plan
+}
+
+impl<'a> Planner<'a> {
+    fn create(&self, plan: &mut AclPlan) {
+        let mut acls = Vec::from_iter(&self.state.source);
+        // So that no part of the list allows more than all of it.
+        acls.sort_by_key(|acl| acl.permission != Deny);
+        let (mut created, mut unrelated) = (Acls::new(), 0);
+        for acl in acls {
+            let mut parts = Resources::of(acl).among(&self.targets).map(|part| part.with(acl)).peekable();
+            let is_id = acl.resource_type == ResourceType::TransactionalId && acl.permission == Allow;
+            if parts.peek().is_none() || is_id && !is_for_any(acl, &self.writers) {
+                unrelated += usize::from(!self.state.local.contains(acl));
+                continue;
+            }
+            if is_id && Resources::of(acl).name.is_empty() {
+                plan.notes.push(format!("{} also applies to the other producers of this cluster", named(acl)));
+            }
+            let mut add = |acl: AclBinding| {
+                if !self.state.local.contains(&acl) {
+                    self.check(&acl)?;
+                    created.extend((created.len() < CHANGES_MAX).then_some(acl));
+                }
+                Ok::<(), String>(())
+            };
+            let Err(reason) = add(acl.clone()) else {
+                plan.count += 1;
+                continue;
+            };
+            let count = parts.map(add).filter(Result::is_ok).count();
+            plan.count += usize::from(count > 0);
+            let result =
+                if count > 0 { format!("is copied only for {count} of its names") } else { "is not copied".into() };
+            plan.notes.push(format!("{} {result}: {reason}", named(acl)));
+        }
+        if unrelated > 0 {
+            plan.notes.insert(
+                0,
+                format!(
+                    "ACLs that are not copied, because --topics and --groups select none of their names: {unrelated}"
+                ),
+            );
+        }
+        plan.created.extend(created);
+    }
+
+    /// Returns why the ACL must not be created.
+    fn check(&self, acl: &AclBinding) -> Result<(), String> {
+        let resources = Resources::of(acl);
+        let is_revoked_part =
+            |other: &AclBinding| resources.includes(Resources::of(other)) && resources.with(other) == *acl;
+        let revoked = &self.state.revoked;
+        let reason = match (self.scope.owner(resources), acl.permission) {
+            _ if blocks_source(acl) => "it is meant to keep producers from the source",
+            _ if has_network(acl) => "the host of an ACL cannot be a network here",
+            _ if implies(revoked, acl) || resources.is_prefix && revoked.iter().any(is_revoked_part) => {
+                "it was deleted here"
+            }
+            _ if !self.scope.selects(resources) => "it reaches beyond the mirror's topics and groups",
+            (Owner::Local, _) | (Owner::Moving, Deny) => "topics are promoted",
+            _ => {
+                let missing = self.denials.iter().find(|deny| self.lacks(deny, acl));
+                return missing.map_or(Ok(()), |deny| Err(format!("it would apply without {}", named(deny))));
+            }
+        };
+        Err(reason.to_owned())
+    }
+
+    /// Whether the denial limits the ACL at the source, and will not here.
+    fn lacks(&self, deny: &AclBinding, acl: &AclBinding) -> bool {
+        limited_part(deny, acl).is_some_and(|part| {
+            has_network(deny)
+                || self.scope.owner(part) != Owner::Source && !implies(&self.state.local, &part.with(deny))
+        })
+    }
+
+    fn delete(&self, plan: &mut AclPlan) {
+        let networks: Vec<_> = self.denials.iter().filter(|deny| has_network(deny)).collect();
+        let mut acls = Vec::from_iter(&self.state.copied);
+        acls.sort_by_key(|acl| acl.permission == Deny);
+        let mut kept: Vec<&'a AclBinding> = Vec::new();
+        for acl in acls {
+            let (resources, exists) = (Resources::of(acl), self.state.local.contains(acl));
+            let lacks_denial = exists && networks.iter().any(|deny| limited_part(deny, acl).is_some());
+            if implies(&self.state.source, acl) && !lacks_denial {
+                if exists && !self.scope.selects(resources) {
+                    plan.notes
+                        .push(format!("{} was copied, and reaches beyond the mirror's topics and groups", named(acl)));
+                }
+            } else if self.scope.owner(resources) == Owner::Source
+                && (acl.permission == Allow || kept.iter().all(|other| limited_part(acl, other).is_none()))
+            {
+                plan.deleted.push(acl.clone());
+            } else if exists {
+                plan.notes
+                    .push(format!("{} stays, although the source has withdrawn it: topics are promoted", named(acl)));
+                kept.push(acl);
+            }
+        }
+        plan.deleted.truncate(CHANGES_MAX);
+    }
+}
+
+/// The resources on which `deny` may refuse a request that `acl` allows.
+fn limited_part<'a>(deny: &'a AclBinding, acl: &'a AclBinding) -> Option<Resources<'a>> {
+    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let shares_operation = match (deny.operation, acl.operation) {
+        (All, _) | (_, All) | (Describe, Read | Write | Delete | Alter) | (DescribeConfigs, AlterConfigs) => true,
+        (denied, allowed) => denied == allowed,
+    };
+    let shares_user = deny.principal == acl.principal || deny.principal.is_wildcard() || acl.principal.is_wildcard();
+    // An address of IPv6 has several notations.
+    let shares_host =
+        deny.host == acl.host || [deny, acl].iter().any(|of| of.host == WILDCARD || of.host.contains([':', '/']));
+    let is_limited = acl.permission == Allow && shares_operation && shares_user && shares_host;
+    Resources::of(deny).intersection(Resources::of(acl)).filter(|_| is_limited)
+}
+
+/// Who may write a topic among these resources. Only they need transactional ids.
+pub(super) fn writers<'a>(acls: &'a Acls, resources: &BTreeSet<Resources<'a>>) -> BTreeSet<&'a Principal> {
+    let writing = acls.iter().filter(|&acl| {
+        matches!(
+            (acl.resource_type, acl.permission, acl.operation),
+            (ResourceType::Topic, Allow, Operation::Write | Operation::All)
+        ) && Resources::of(acl).among(resources).next().is_some()
+    });
+    writing.map(|acl| &acl.principal).collect()
+}
+
+pub(super) fn is_for_any(acl: &AclBinding, users: &BTreeSet<&Principal>) -> bool {
+    users.iter().any(|user| **user == acl.principal || user.is_wildcard() || acl.principal.is_wildcard())
+}
+
+fn has_network(acl: &AclBinding) -> bool {
+    acl.host.contains('/')
+}
+
+/// Operators add it at the source for a promotion.
+fn blocks_source(acl: &AclBinding) -> bool {
+    (acl.resource_type, acl.permission, acl.operation) == (ResourceType::Topic, Deny, Operation::Write)
+        && acl.principal.is_wildcard()
+        && acl.host == WILDCARD
+}
