@@ -337,3 +337,50 @@ async fn no_partition_is_assigned_twice_when_the_coordinator_fails_during_a_revo
     assert_eq!(offset, Ok(43));
     shut_down_all(brokers).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_classic_group_whose_assignment_has_user_data_is_not_upgraded() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--group-initial-rebalance-delay=0s", "--offsets-topic-partitions=3"];
+    let (broker, mut client) = start_broker_in(dir.path(), &flags).await;
+    client.create_topic("t", 1).await;
+    let refused = ErrorCode::GroupIdNotFound.code();
+    // Each group has the name of its assignor.
+    let cases: [(&str, &[u8], i16, &str); 4] = [
+        ("cooperative-sticky", &[0, 0, 0, 1, 7], 0, "consumer"),
+        ("null", &[0xff; 4], 0, "consumer"),
+        ("empty", &[0; 4], 0, "consumer"),
+        ("custom", &[0, 0, 0, 1, 7], refused, "classic"),
+    ];
+    for (group, user_data, error, group_type) in cases {
+        assert_eq!(client.find_coordinator(GROUP_KEY, group).await.0, 0);
+        let group_id = GroupId(str_bytes(group));
+        let protocol = join_group_request::JoinGroupRequestProtocol::default()
+            .with_name(str_bytes(group))
+            .with_metadata(vec![0, 0, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 0].into());
+        let request = JoinGroupRequest::default()
+            .with_group_id(group_id.clone())
+            .with_session_timeout_ms(30_000)
+            .with_protocol_type(str_bytes("consumer"))
+            .with_protocols(vec![protocol]);
+        let joined: JoinGroupResponse = client.request(ApiKey::JoinGroup, 0, &request).await;
+        // Version 0, without partitions.
+        let assignment = sync_group_request::SyncGroupRequestAssignment::default()
+            .with_member_id(joined.member_id.clone())
+            .with_assignment([&[0u8; 6][..], user_data].concat().into());
+        let request = SyncGroupRequest::default()
+            .with_group_id(group_id.clone())
+            .with_generation_id(joined.generation_id)
+            .with_member_id(joined.member_id)
+            .with_assignments(vec![assignment]);
+        let synced: SyncGroupResponse = client.request(ApiKey::SyncGroup, 0, &request).await;
+        assert_eq!(synced.error_code, 0);
+
+        let request = join(&str_bytes("new")).with_group_id(group_id.clone());
+        assert_eq!(send_heartbeat(&mut client, 1, &request).await.error_code, error, "{group}");
+        let listed: ListGroupsResponse = client.request(ApiKey::ListGroups, 5, &ListGroupsRequest::default()).await;
+        let listed = listed.groups.iter().find(|listed| listed.group_id == group_id).unwrap();
+        assert_eq!(listed.group_type.to_lowercase(), group_type);
+    }
+    broker.shut_down().await;
+}

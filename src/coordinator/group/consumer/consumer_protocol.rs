@@ -44,6 +44,13 @@ pub(super) fn decode_assignment(bytes: &[u8], view: &dyn MetadataView) -> Option
     Some(with_topic_ids(assigned, view))
 }
 
+/// Whether an assignment has data of a custom assignor, such as the tasks of Kafka Streams.
+pub(super) fn has_user_data(assignment: &[u8]) -> bool {
+    let Some((version, mut body)) = split_version(assignment) else { return false };
+    let assignment = ConsumerProtocolAssignment::decode(&mut body, version);
+    assignment.is_ok_and(|assignment| assignment.user_data.is_some_and(|data| !data.is_empty()))
+}
+
 /// Encodes the assignment in the same version as the member's metadata. Omits deleted topics, since their names are
 /// unknown.
 pub(super) fn encode_assignment(

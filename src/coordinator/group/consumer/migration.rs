@@ -47,7 +47,12 @@ impl ConsumerGroups {
         group.epoch = classic.generation;
         group.assignment_epoch = classic.generation;
         group.unsaved.mark_changed();
+        // With this assignor, librdkafka repeats the user data of a subscription in the assignment, and does not need it there.
+        let is_built_in = classic.protocol_name.as_deref() == Some("cooperative-sticky");
         for (member_id, classic_member) in &classic.members {
+            if !is_built_in && consumer_protocol::has_user_data(&classic_member.assignment) {
+                return rejected("its assignor sends user data, which the consumer protocol would lose");
+            }
             let Some(member) = convert_member(classic_member, classic, view) else {
                 return rejected("the metadata of a member is invalid");
             };
