@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -118,14 +118,9 @@ async fn handle(
     drop(request);
     let object_access = &context.services.object_access;
     let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory, object_access };
-    let is_strict = has_acks && requested.iter().any(|(partition, _)| manager.is_strict(partition));
-    let acknowledging = manager.acknowledge_partitions(permissions, &key, requested);
-    let (acknowledged, mut results) = if is_strict {
-        // Fetched records would occupy the memory for responses while the archive is stalled.
-        (acknowledging.await, fetch.run(partitions, deadline).await)
-    } else {
-        tokio::join!(acknowledging, fetch.run(partitions, deadline))
-    };
+    // First, or a late acknowledgement would apply to records that this request has acquired again.
+    let acknowledged = manager.acknowledge_partitions(permissions, &key, requested).await;
+    let mut results = fetch.run(partitions, deadline).await;
     add_acknowledgements(&mut results, acknowledged);
     if let Some(session) = closed_session {
         manager.release(session).await;
@@ -175,7 +170,12 @@ impl ShareFetch<'_> {
             // Errors are returned without waiting for records.
             let acquire_deadline = if results.is_empty() { deadline } else { Instant::now() };
             let acquired = self.manager.acquire(self.key, &placed, self.limits, acquire_deadline).await;
+            // The limits were unused up to the first partition with records, so all of these have had their turn.
+            let turns = acquired.iter().position(|of| !of.ranges.is_empty()).map_or(0, |first| first + 1);
+            let mut served: HashSet<Partition> = acquired[..turns].iter().map(|of| of.partition).collect();
             let (read, has_load_error) = self.read(&placed, acquired).await;
+            served.extend(read.iter().map(|(partition, _)| *partition));
+            self.manager.sessions.move_to_end(self.key, &served);
             results.extend(read);
             if results.is_empty() && has_load_error {
                 // The object store does not respond. Waiting keeps the client from retrying in a busy loop.

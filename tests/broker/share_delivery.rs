@@ -147,3 +147,18 @@ async fn every_broker_serves_members_and_a_new_leader_redelivers_unacknowledged_
     assert_eq!(members[0].acknowledge(7, 8, &[ACCEPT]).await, 0);
     shut_down_all(brokers).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acknowledgement_does_not_apply_to_records_that_its_own_request_acquires() {
+    let (broker, _client, _topic, id, _dir) = start_broker_with_records(40).await;
+    let mut member = ShareTestMember::new(&broker, "a", id).await;
+    for offset in 0..40 {
+        assert_eq!(member.acquire(1, 10_000).await, [(offset, offset, 1)]);
+        // It has the same effect as the expiry of the lock.
+        assert_eq!(member.acknowledge(offset, offset, &[RELEASE]).await, 0);
+        let response = member.fetch(1, 10_000, &[(offset, offset, ACCEPT)]).await;
+        assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, ErrorCode::InvalidRecordState.code());
+        assert_eq!(acquired_offsets(&response), [(offset, offset, 2)]);
+    }
+    broker.shut_down().await;
+}

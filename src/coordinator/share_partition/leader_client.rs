@@ -156,7 +156,7 @@ impl SharePartitionManager {
     }
 
     /// Whether acknowledgements in this partition wait for the log archive.
-    pub(crate) fn is_strict(&self, partition: &Partition) -> bool {
+    fn is_strict(&self, partition: &Partition) -> bool {
         self.cluster.view().topic(partition.topic).is_some_and(|topic| topic.is_strict())
     }
 

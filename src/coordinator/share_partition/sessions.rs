@@ -65,8 +65,7 @@ impl ShareSessionCache {
         Ok(partitions)
     }
 
-    /// Adds and removes partitions. Returns all partitions of the session. They begin with a different one in each
-    /// request, so that none is always last.
+    /// Adds and removes partitions. Returns all partitions of the session, in the order in which to fetch them.
     ///
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND, or INVALID_SHARE_SESSION_EPOCH if the session expects another epoch.
@@ -87,12 +86,15 @@ impl ShareSessionCache {
         session.add(added)?;
         session.partitions.retain(|partition| !removed.contains(partition));
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        let mut partitions = session.partitions.clone();
-        if !partitions.is_empty() {
-            let first = epoch as usize % partitions.len();
-            partitions.rotate_left(first);
+        Ok(session.partitions.clone())
+    }
+
+    /// Lets the other partitions of the session come first in the next fetch, whose limits may be too low for all.
+    pub fn move_to_end(&self, key: &MemberKey, served: &HashSet<Partition>) {
+        if let Some(session) = self.sessions.lock().expect("no holder panics").get_mut(key) {
+            let moved: Vec<Partition> = session.partitions.extract_if(.., |of| served.contains(of)).collect();
+            session.partitions.extend(moved);
         }
-        Ok(partitions)
     }
 
     /// Closes a member's session.
@@ -144,8 +146,9 @@ mod tests {
         let a = key("a");
         assert_eq!(cache.update(&a, 1, vec![], &[]), Err(ErrorCode::ShareSessionNotFound));
         assert_eq!(cache.open(&a, vec![partition(0), partition(1)], 7), Ok(vec![partition(0), partition(1)]));
+        cache.move_to_end(&a, &HashSet::from([partition(0)]));
         let updated = cache.update(&a, 1, vec![partition(1), partition(2)], &[]);
-        assert_eq!(updated, Ok(vec![partition(1), partition(2), partition(0)]));
+        assert_eq!(updated, Ok(vec![partition(1), partition(0), partition(2)]));
         assert_eq!(cache.update(&a, 1, vec![], &[]), Err(ErrorCode::InvalidShareSessionEpoch));
         assert_eq!(cache.update(&a, 2, vec![], &[partition(0), partition(2)]), Ok(vec![partition(1)]));
         assert_eq!(cache.close(&a).map(|closed| closed.partitions), Ok(vec![partition(1)]));
