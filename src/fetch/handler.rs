@@ -14,6 +14,7 @@ use crate::batch::BufList;
 use crate::cache::Cache;
 use crate::controller::ServedBytes;
 use crate::cost::ObjectAccess;
+use crate::fetch::deferral::Deferrals;
 use crate::fetch::direct::{DirectReads, skip_to};
 use crate::fetch::locate::{self, PartitionLocation};
 use crate::fetch::offsets_topic_warning::OffsetsTopicWarning;
@@ -43,8 +44,9 @@ use crate::zone::{self, ZoneMapping};
 const FURTHER_QUERIES_MAX: usize = 16;
 /// Each of them covers thousands of empty extents, however few bytes the client has requested.
 const FURTHER_QUERY_BYTES_MIN: usize = 1 << 20;
-/// A response with only extents waits this long for all of them. Otherwise each further request would start more GETs.
-const REPLAY_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A response waits this long for all partitions if one is overdue. So does one with only extents, because each further
+/// request would start more GETs.
+const LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A response may have this many bytes of extents, however small the cache is.
 const REPLAY_BYTES_MIN: usize = 4 << 20;
 /// A replay checks and copies up to 50 MB for one response. Other tasks get the thread after this many bytes.
@@ -272,8 +274,8 @@ impl FetchService {
     }
 
     /// Reads all partitions in parallel, within the limits of the request. The first partition with records returns at
-    /// least one batch. When there are `bytes_min` bytes, the partitions that still wait for the store are returned
-    /// without records; their bytes will be in the cache for the next request. Returns each partition with its position.
+    /// least one batch. When there are `bytes_min` bytes, the partitions that still wait for the store return what is
+    /// loaded, unless one is overdue ([`Deferrals`]). Returns each partition with its position.
     async fn read_partitions(
         &self,
         params: &FetchParams,
@@ -282,7 +284,8 @@ impl FetchService {
         client: &ClientMeter,
     ) -> Vec<(usize, FetchPartition)> {
         let mut remaining_bytes = params.bytes_max;
-        let (mut has_records, mut has_only_extents, mut has_segments) = (false, true, false);
+        let (mut has_records, mut has_only_extents) = (false, true);
+        let mut deferrals = Deferrals::new(&client.deferred_reads);
         let mut partitions = Vec::with_capacity(lookups.len());
         let (mut reads, mut ranges) = (FuturesUnordered::new(), Vec::new());
         let mut lookups: Vec<(usize, LookupResult)> = lookups.into_iter().enumerate().collect();
@@ -304,20 +307,24 @@ impl FetchService {
             partitions.push((position, FetchPartition { preferred_read_replica, ..empty }));
             let bytes_max = requested.bytes_max.min(remaining_bytes);
             // Consumers of many partitions wait for most of them, so these must be cheap.
-            if fetched.pointers.is_empty() || preferred_read_replica.is_some() || bytes_max == 0 && has_records {
+            if fetched.pointers.is_empty() || preferred_read_replica.is_some() {
+                continue;
+            }
+            deferrals.add(slot, location.partition);
+            if bytes_max == 0 && has_records {
                 continue;
             }
             let limits = ReadLimits { bytes_max, allow_large_first_batch: !has_records };
             remaining_bytes -= stored_bytes(&fetched).min(bytes_max);
             has_records = true;
             has_only_extents &= begins_with_extent(&fetched);
-            has_segments |= fetched.pointers.iter().any(|pointer| pointer.object.is_segment());
             ranges.extend(known_ranges(&fetched, requested.offset, bytes_max));
             reads.push(self.read_partition(params, requested, location, fetched, limits).map(move |read| (slot, read)));
         }
         self.catch_up_cache.preload(ranges.into_iter());
-        let (mut bytes, mut served, deadline) = (0, Vec::new(), Instant::now() + REPLAY_WAIT_MAX);
-        while let Some((slot, (partition, read))) = match (bytes >= params.bytes_min.max(1), has_only_extents) {
+        let (mut bytes, mut served, deadline) = (0, Vec::new(), Instant::now() + LOAD_WAIT_MAX);
+        let waits_for_all = has_only_extents || deferrals.is_overdue;
+        while let Some((slot, (partition, read))) = match (bytes >= params.bytes_min.max(1), waits_for_all) {
             (false, _) => reads.next().await,
             (true, true) => timeout_at(deadline, reads.next()).await.ok().flatten(),
             (true, false) => reads.next().now_or_never().flatten(),
@@ -325,18 +332,19 @@ impl FetchService {
             if read.is_some() && bytes % YIELD_BYTES + partition.records.len() >= YIELD_BYTES {
                 tokio::task::yield_now().await;
             }
+            if !partition.records.is_empty() {
+                deferrals.remove(slot);
+            }
             bytes += partition.records.len();
             partitions[slot].1 = partition;
             served.extend(read);
         }
-        // Return the loaded prefixes. A partition in another broker's journal has new chunks at each request, and would starve.
-        if has_segments {
-            params.is_due.store(true, Relaxed);
-            for (slot, (partition, read)) in Pin::new(&mut reads).iter_pin_mut().filter_map(FutureExt::now_or_never) {
-                partitions[slot].1 = partition;
-                served.extend(read);
-            }
+        params.is_due.store(true, Relaxed);
+        for (slot, (partition, read)) in Pin::new(&mut reads).iter_pin_mut().filter_map(FutureExt::now_or_never) {
+            partitions[slot].1 = partition;
+            served.extend(read);
         }
+        deferrals.finish(|slot| !partitions[slot].1.records.is_empty());
         if !params.is_direct {
             self.read_ahead.continue_after(served);
         }

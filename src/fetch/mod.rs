@@ -8,6 +8,7 @@
 //!   waits for it instead of failing as out of range. For `read_committed`, the records and the list of aborted
 //!   transactions come from the same applied state. ListOffsets is linearizable at every broker. The batch that
 //!   contains the requested offset is returned whole. Stored bytes are checked before they are used (`verify.rs`).
+//!   Cached partitions do not starve the others of a request (`deferral.rs`).
 //! - **Never**: decodes records, except to find a timestamp.
 //! - **Limits**: the byte limits of the request, [`RESPONSE_BYTES_MAX`], and the memory that
 //!   [`ResponseMemory`](crate::types::ResponseMemory) grants before records are read.
@@ -18,6 +19,7 @@
 
 mod assemble;
 mod blocks;
+mod deferral;
 mod direct;
 mod handler;
 mod locate;

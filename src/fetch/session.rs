@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::fetch::partition_set::{PartitionSet, Watermarks};
+use crate::fetch::partition_set::{PartitionSet, RequestedPartition, Watermarks};
 use crate::fetch::session_watch::SessionWatch;
 use crate::protocol::fetch::FetchPartition;
 use crate::protocol::{ErrorCode, TopicRef};
@@ -76,6 +76,8 @@ pub(super) struct SessionChanges {
     known: Vec<(usize, Watermarks)>,
     /// Position of the last partition with records.
     last_read: Option<usize>,
+    /// Position of the first partition that has records but returns none, except the one with which the request began.
+    passed_over: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -116,7 +118,7 @@ impl SessionFetch {
     /// Whether the response contains this partition (Kafka: `CachedPartition.maybeUpdateResponseData`). Adds the new
     /// watermarks to `changes`.
     pub fn has_news(&self, position: usize, response: &FetchPartition, changes: &mut SessionChanges) -> bool {
-        let known = self.partitions.partitions[position].known;
+        let RequestedPartition { known, offset, .. } = self.partitions.partitions[position];
         let has_error = response.error != ErrorCode::None;
         let current = Watermarks {
             // So the partition is in the next response without an error.
@@ -131,6 +133,11 @@ impl SessionFetch {
         }
         let is_complete = !matches!(self.kind, SessionKind::Open { .. });
         let has_data = !response.records.is_empty() || response.preferred_read_replica.is_some();
+        let read_committed = response.aborted_transactions.is_some();
+        let end = if read_committed { response.last_stable_offset } else { response.high_watermark };
+        if offset < end && !has_data && !has_error && position != self.first {
+            changes.passed_over.get_or_insert(position);
+        }
         is_complete || has_data || has_error || current != known
     }
 }
@@ -140,8 +147,7 @@ impl FetchSessions {
         self.0.lock().expect("no holder panics")
     }
 
-    /// Returns the partitions to fetch. In a session, each request begins with the partition after the last one that had
-    /// records.
+    /// Returns the partitions to fetch. In a session, they take turns at being first ([`SessionChanges::next_first`]).
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR. The client then sends a
@@ -211,7 +217,7 @@ impl FetchSessions {
             SessionKind::None => Ok(NO_SESSION),
             SessionKind::New { uses_topic_ids } => {
                 changes.apply(&mut partitions);
-                let first = changes.last_read.map_or(0, |last| last + 1);
+                let first = changes.next_first().unwrap_or(0);
                 let epoch = next_epoch(INITIAL_EPOCH);
                 let last_used = Instant::now();
                 let session = Session { epoch, uses_topic_ids, partitions, first, last_used, is_quiet, watch };
@@ -227,7 +233,7 @@ impl FetchSessions {
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
                 }
                 changes.apply(&mut session.partitions);
-                session.first = changes.last_read.map_or(session.first, |last| last + 1);
+                session.first = changes.next_first().unwrap_or(session.first);
                 session.is_quiet = is_quiet;
                 session.watch = watch;
                 Ok(id)
@@ -237,6 +243,12 @@ impl FetchSessions {
 }
 
 impl SessionChanges {
+    /// Where the next request begins. Only the first partition with records may exceed the byte limits, so one that was passed
+    /// over must get that place.
+    fn next_first(&self) -> Option<usize> {
+        self.passed_over.or(self.last_read.map(|last| last + 1))
+    }
+
     fn apply(&self, partitions: &mut Arc<PartitionSet>) {
         if self.known.is_empty() {
             return;

@@ -1,6 +1,5 @@
 use super::*;
 use crate::batch::BufList;
-use crate::fetch::partition_set::RequestedPartition;
 use crate::types::{LeaderEpoch, TopicId};
 
 const TOPIC: u128 = 1;
@@ -126,7 +125,7 @@ fn no_partition_is_always_last() {
         end(&sessions, fetch, |index| response(index, 5, usize::from(with_records.contains(&index)))).unwrap();
         read.extend(with_records);
     }
-    assert_eq!(read, [0, 1, 2, 3, 0, 1, 2, 3]);
+    assert_eq!(read, [1, 2, 3, 0, 1, 2, 3, 0]);
 }
 
 #[test]

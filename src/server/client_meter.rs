@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milepost_raft::{SocketMeter, WireBytes};
 
+use crate::server::deferred_reads::DeferredReads;
 use crate::server::fetched_ends::FetchedEnds;
 use crate::server::producer_window::ProducerWindow;
 use crate::server::redirects::Redirects;
@@ -37,6 +38,7 @@ pub struct ClientMeter {
     pub(super) socket: Arc<SocketMeter>,
     pub(crate) window: ProducerWindow,
     pub(crate) fetched_ends: FetchedEnds,
+    pub(crate) deferred_reads: DeferredReads,
     /// Bytes for direct reads that are not charged to the quota yet.
     pub(crate) located_bytes: AtomicU64,
     client_id: OnceLock<Box<str>>,
@@ -55,6 +57,7 @@ impl ClientMeter {
             located_bytes: AtomicU64::new(0),
             window: ProducerWindow::default(),
             fetched_ends: FetchedEnds::default(),
+            deferred_reads: DeferredReads::default(),
             client_id: OnceLock::new(),
             rack: OnceLock::new(),
             topics: Mutex::default(),

@@ -43,6 +43,7 @@ mod address_counter;
 mod address_queues;
 mod bare_sasl;
 mod client_meter;
+mod deferred_reads;
 mod fetched_ends;
 mod frames;
 mod handshake;
@@ -82,6 +83,7 @@ use milepost_raft::AddressShare;
 
 pub use address_queues::AddressQueues;
 pub use client_meter::{ActiveClients, ClientMeter, ClientTraffic, RecordBytes};
+pub(crate) use deferred_reads::DeferredReads;
 pub(crate) use fetched_ends::FetchedEnd;
 pub use jwks::{Jwks, JwksError};
 pub use listener::{KafkaServer, ListenerSecurity};

@@ -52,6 +52,7 @@ mod share_group_ids;
 mod share_group_offsets;
 mod share_groups;
 mod shutdown;
+mod slow_consumers;
 mod statements;
 mod status_commands;
 mod storage_classes;
