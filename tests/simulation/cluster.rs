@@ -178,6 +178,8 @@ pub struct SimulatedCluster {
     pub batch_pause_ms_max: u64,
     /// Whether producers create new records.
     pub is_producing: Cell<bool>,
+    /// Whether the readers pause between their requests.
+    pub has_slow_readers: Cell<bool>,
     /// Whether the final scans may start.
     pub is_scanning: Cell<bool>,
     /// Number of zones with running producers.
@@ -213,6 +215,7 @@ impl SimulatedCluster {
             removed: Cell::new(None),
             batch_pause_ms_max: if rand::random_bool(0.2) { 200 } else { 1_000 },
             is_producing: Cell::new(true),
+            has_slow_readers: Cell::new(false),
             is_scanning: Cell::new(false),
             producing_zones: Cell::new(ZONES),
             scanning_zones: Cell::new(ZONES),

@@ -82,6 +82,8 @@ use crate::store::SimulatedStoreFault;
 const FAULT_SECONDS: u64 = 45;
 /// Time for which clients keep producing after the faults.
 const FAULT_FREE_TIME: Duration = Duration::from_secs(5);
+/// Time for which they then produce for slow readers.
+const SLOW_READER_TIME: Duration = Duration::from_secs(5);
 /// Maximum time until the cluster has recovered. It has to cover a producer's slowest retry and the replacement of a
 /// broker.
 const RECOVERY_MAX: Duration = Duration::from_secs(100);
@@ -231,6 +233,8 @@ impl Simulation {
         self.faults.end_all(&mut self.sim);
         self.wait_for_journal_faults();
         self.advance(FAULT_FREE_TIME, false);
+        self.cluster.has_slow_readers.set(true);
+        self.advance(SLOW_READER_TIME, false);
         // An empty history would pass every check.
         self.advance_until(|cluster| cluster.history.acked_count() > 0, "a record is acknowledged");
         self.cluster.is_producing.set(false);

@@ -1,5 +1,7 @@
 //! Consumers that each read from one broker only, and a client that requests end offsets.
 
+mod slow;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -56,7 +58,9 @@ impl BrokerReader {
         let mut reader = BrokerReader::new(cluster.clone(), broker);
         cluster.wait_for_topics().await;
         while cluster.is_producing.get() && !cluster.is_removed(broker) {
-            if reader.fetch().await.is_err() {
+            if cluster.has_slow_readers.get() {
+                reader.tail_slowly().await;
+            } else if reader.fetch().await.is_err() {
                 sleep(BACKOFF).await;
             }
         }
@@ -84,7 +88,7 @@ impl BrokerReader {
     /// Reads everything from the beginning again and again, while pointers are compacted and objects deleted.
     pub async fn read_repeatedly(cluster: Rc<SimulatedCluster>, brokers: Vec<i32>) {
         cluster.wait_for_topics().await;
-        while cluster.is_producing.get() {
+        while cluster.is_producing.get() && !cluster.has_slow_readers.get() {
             let broker = *brokers.choose(&mut rand::rng()).expect("a zone has brokers");
             let mut reader = BrokerReader::new(cluster.clone(), broker);
             let ends: Vec<i64> =
@@ -156,9 +160,14 @@ impl BrokerReader {
     }
 
     async fn fetch(&mut self) -> Result<(), FetchFailed> {
-        let connection = self.connection().await?;
         let request = self.fetch_request();
-        let response: FetchResponse = connection.send_request(ApiKey::Fetch, 11, &request, REQUEST_TIMEOUT).await?;
+        self.send_fetch(&request).await.map(drop)
+    }
+
+    /// Returns the id of the fetch session.
+    async fn send_fetch(&mut self, request: &FetchRequest) -> Result<i32, FetchFailed> {
+        let connection = self.connection().await?;
+        let response: FetchResponse = connection.send_request(ApiKey::Fetch, 11, request, REQUEST_TIMEOUT).await?;
         let setup = self.cluster.setup;
         let mut has_error = response.error_code != 0;
         let partitions = response.responses.into_iter().flat_map(|topic| {
@@ -179,7 +188,7 @@ impl BrokerReader {
             self.check_watermarks(partition, fetched.high_watermark, fetched.last_stable_offset);
             self.record_batches(partition, fetched.records.unwrap_or_default());
         }
-        if has_error { Err(FetchFailed) } else { Ok(()) }
+        if has_error { Err(FetchFailed) } else { Ok(response.session_id) }
     }
 
     fn fetch_request(&self) -> FetchRequest {
