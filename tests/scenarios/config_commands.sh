@@ -80,7 +80,8 @@ claim a_certificate_without_key rejects 'ssl_keystore_location: ' "$tls" "ssl_ke
 claim the_certificate_of_another_broker rejects 'internal_tls: .*broker/2' 'broker_id = 2' 'internal_tls = "require"' \
     "internal_tls_ca = \"$INTERNAL/ca.pem\"" "internal_tls_certificate = \"$INTERNAL/broker-1.pem\"" \
     "internal_tls_key = \"$INTERNAL/broker-1-key.pem\""
-claim invalid_users rejects 'initial_credentials_file: ' 'initial_credentials_file = "file"'
+claim invalid_users rejects 'initial_credentials_file: ' 'initial_credentials_file = "file"' \
+    'listeners = "SASL_PLAINTEXT://127.0.0.1:9093"' 'sasl_enabled_mechanisms = "SCRAM-SHA-512"'
 claim an_invalid_log_filter rejects 'log_filter: ' 'log_filter = "milepost=loud"'
 claim a_file_as_directory rejects 'data_dir: .* is not a directory' 'data_dir = "file/data"'
 for case in accepts_certificates_and_writes_nothing reports_as_json probes_the_store shows_sources_and_no_secret \
