@@ -25,7 +25,7 @@ case "${1:-}" in
 esac
 WORK=${DATA:-$(mktemp -d)}
 if [ -e "$WORK/broker-1" ]; then
-    echo "$WORK has the brokers of an earlier run, whose objects were only in memory: delete it" >&2
+    echo "$WORK has the brokers of an earlier run, whose objects were only in memory: use another DATA" >&2
     exit 1
 fi
 
