@@ -190,21 +190,22 @@ def a_missing_permission_stops_only_its_topic():
 
 def acls_are_copied_except_the_block_of_the_source():
     local, removed = acl("local", "READ", "plain"), acl("shop", "WRITE", "shop-", "TRANSACTIONAL_ID", pattern="PREFIXED")
-    on_cluster, block = acl("plain", "DESCRIBE", "kafka-cluster", "BROKER"), acl("*", "WRITE", "token", permission="DENY")
+    on_cluster, block = acl("plain", "DESCRIBE", "kafka-cluster", "BROKER"), acl("*", "WRITE", "no-read", permission="DENY")
     create_acls(milepost, [local])
-    create_acls(kafka, [removed, block, acl("shop", "READ", "*", "GROUP"),
+    create_acls(kafka, [removed, block, acl("shop", "READ", "*", "GROUP"), acl("shop", "WRITE", "plain"),
                         acl("intern", "WRITE", "plain", permission="DENY", host="127.0.0.2")])
-    mirror("alter", "plain", "--acls", "true")
+    mirror("alter", "plain", "--acls", "true", "--groups", ".*")
     wait_for_problem("plain", "Describe on the cluster")
     create_acls(kafka, [on_cluster])
 
     def compare_acls():
-        expected = sorted({*list_acls(kafka), local} - {on_cluster, block})
+        of_other_mirrors = {found for found in list_acls(kafka) if found[1] in NAMES and found[1] != "plain"}
+        expected = sorted({*list_acls(kafka), local} - {on_cluster, block} - of_other_mirrors)
         same(list_acls(milepost), expected, "the ACLs")
         return expected
 
     check(removed in eventually(compare_acls), "Kafka lacks an ACL")
-    eventually(lambda: check(any("Deny Write" in note and "token" in note for note in describe("plain")["notes"]),
+    eventually(lambda: check(any("Deny Write" in note and "no-read" in note for note in describe("plain")["notes"]),
                              "no note names the ACL that is left out"))
     delete_acls(kafka, [removed])
     eventually(lambda: check(removed not in compare_acls(), "Kafka has not deleted the ACL"))

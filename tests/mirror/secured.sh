@@ -5,7 +5,7 @@
 # - A wrong password, an unknown CA, and PLAIN without TLS are refused with the reason.
 # - A changed password is reported. The copy continues when the file has the new one, without a restart.
 # - A missing permission is named, and stops only its topic, until it is granted.
-# - `--acls` copies and removes ACLs, and keeps local ones. It leaves out those of the cluster, and a Deny Write for User:*.
+# - `--acls` copies and removes ACLs, and keeps local ones. It leaves out those of the cluster and of other topics, and a Deny Write for User:*.
 # - No password is in a report, a log, or the data of a broker.
 #
 # Settings: KAFKA_VERSION, PROFILE=dev. Needs a JDK with Maven, and openssl.
