@@ -54,6 +54,19 @@ groups:
           summary: The log archive is {{ $value | humanizeDuration }} behind.
           runbook: docs/runbooks.md#milepostarchivestalled
 
+      # Damaged objects of the archive are replaced well within this time.
+      - alert: MilepostRehearsalFails
+        expr: |
+          max by (namespace, job) (
+            milepost_archive_rehearsal_failed == 1
+            or time() - milepost_archive_rehearsal_timestamp_seconds > 6 * milepost_gc_interval_seconds + 3600
+          )
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The rehearsal of a restore has failed, or is overdue.
+          runbook: docs/runbooks.md#milepostrehearsalfails
+
       - alert: MilepostZoneBucketUnreachable
         expr: min by (namespace, job, bucket) (milepost_zonal_bucket_available) == 0
         for: 2m

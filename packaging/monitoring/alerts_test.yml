@@ -351,6 +351,29 @@ tests:
               runbook: docs/runbooks.md#milepostarchivestalled
       - {eval_time: 3m, alertname: MilepostArchiveStalled, exp_alerts: []}
 
+  - name: a rehearsal fails, succeeds, and is then overdue
+    interval: 1m
+    input_series:
+      - {series: 'milepost_archive_rehearsal_failed{job="m",instance="a"}', values: 1x20 0x70}
+      - {series: 'milepost_archive_rehearsal_timestamp_seconds{job="m",instance="a"}', values: 0x90}
+      - {series: 'milepost_gc_interval_seconds{job="m",instance="a"}', values: 60x90}
+    alert_rule_test:
+      - {eval_time: 60m, alertname: MilepostRehearsalFails, exp_alerts: []}
+      - eval_time: 20m
+        alertname: MilepostRehearsalFails
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: The rehearsal of a restore has failed, or is overdue.
+              runbook: docs/runbooks.md#milepostrehearsalfails
+      - eval_time: 90m
+        alertname: MilepostRehearsalFails
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: The rehearsal of a restore has failed, or is overdue.
+              runbook: docs/runbooks.md#milepostrehearsalfails
+
   - name: erasure is late on a broker whose passes do not end
     interval: 1m
     input_series:

@@ -1,3 +1,4 @@
+mod committed;
 mod seed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ struct NodeState {
     log: SharedLog,
     /// Groups with data in the log that are not open.
     unopened: Mutex<BTreeMap<GroupId, GroupLogState>>,
+    known_commits: Mutex<BTreeMap<GroupId, u64>>,
     /// Groups that are open or being opened.
     opened: Mutex<BTreeSet<GroupId>>,
     dispatcher: Arc<RequestDispatcher>,
@@ -121,6 +123,7 @@ impl RaftNode {
             snapshot_dir,
             log,
             unopened: Mutex::new(groups),
+            known_commits: Mutex::default(),
             opened: Mutex::default(),
             dispatcher,
             traffic,
@@ -199,6 +202,7 @@ impl RaftNode {
         let erased_machine = Arc::new(StateMachineAdapter(machine.clone()));
         let state = lock(&self.inner.unopened).get(&id).cloned().unwrap_or_default();
         let log = GroupLog::new(id, self.inner.log.clone(), state).with_state_machine(erased_machine.clone());
+        log.set_known_commit(lock(&self.inner.known_commits).get(&id).copied());
         let replica = self.start_replica(id, log, erased_machine).await?;
         opening.is_open = true;
         lock(&self.inner.unopened).remove(&id);
@@ -249,7 +253,7 @@ impl RaftNode {
         let raft_config = Arc::new(inner.config.openraft_config(group)?);
         let built = Raft::build(inner.identity.node_id, raft_config, network.clone(), log.clone(), applier).await;
         let raft = built.map_err(|error| NodeError::Stopped(error.to_string()))?;
-        if log.vote_floor().is_some() {
+        if !log.may_campaign() {
             raft.runtime_config().elect(false);
         }
         let parts = ReplicaParts {

@@ -52,6 +52,16 @@ pub fn erase_disks(dir: &Path) {
     disks().retain(|path, _| !path.starts_with(dir));
 }
 
+/// Replaces the disks below `to` with snapshots of those below `from`.
+pub fn copy_disks(from: &Path, to: &Path) {
+    erase_disks(to);
+    let mut disks = disks();
+    let copy =
+        |(path, disk): (&PathBuf, &MemoryDisk)| Some((to.join(path.strip_prefix(from).ok()?), disk.crash(|_| 0)));
+    let copies: Vec<_> = disks.iter().filter_map(copy).collect();
+    disks.extend(copies);
+}
+
 /// The files of a disk, each with the number of its bytes that every power failure keeps.
 pub fn synced_lengths(dir: &Path) -> Vec<(String, usize)> {
     use crate::LogDisk;

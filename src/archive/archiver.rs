@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use crate::archive::checkpoints::Checkpoints;
 use crate::archive::shard_reader::{ShardReader, ShardReads};
-use crate::archive::{Archive, ArchivedEntry, Manifest, Segment, commit_list};
+use crate::archive::{Archive, ArchivedEntry, Manifest, Owner, Segment, commit_list};
 use crate::metadata::{
     ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState, RoundId, SegmentId,
 };
@@ -35,8 +35,9 @@ enum RoundError {
 }
 
 impl Archive {
-    /// Runs on every broker; writes only while this broker leads the root shard.
-    pub async fn run(self: Arc<Self>) {
+    /// Runs once on every broker; writes only while this broker leads the root shard.
+    pub async fn run(self: Arc<Self>, owner: Owner) {
+        let Ok(()) = self.owner.set(owner) else { return };
         let mut leadership = self.cluster.root().leadership();
         loop {
             let elected = tokio::select! {
@@ -125,8 +126,11 @@ impl Archiver {
             match result {
                 Ok(absent) => {
                     self.failures_in_a_row = 0;
+                    // No request waits for a shard that has only deleted topics.
+                    let is_complete = absent.is_empty()
+                        || archive.cluster.view().shards_of(|topic| !topic.deleting).is_disjoint(&absent);
                     let mut shared = archive.shared();
-                    if absent.is_empty() {
+                    if is_complete {
                         shared.due_at = started.checked_add(archive.config.archive_interval);
                     }
                     (shared.status.absent, shared.status.error) = (absent, None);
@@ -172,6 +176,9 @@ impl Archiver {
         is_requested: bool,
         view: &RootState,
     ) -> Result<BTreeSet<ShardId>, RoundError> {
+        // At most one segment follows the one that the root shard names (`rollback.rs`).
+        self.propose_head().await?;
+        self.archive.writer()?;
         self.load_head().await?;
         let finished = self.checkpoints.finish(&mut self.manifest);
         self.archive.shared().status.checkpoints += finished;
@@ -211,7 +218,8 @@ impl Archiver {
             Ok(segment) => segment.manifest,
             Err(error) if error.is_damage() => {
                 warn!(%error, "the log archive begins again");
-                Manifest { id: head.segment, ..Manifest::default() }
+                let phase = if head.phase == ArchivePhase::Ended { head.phase } else { ArchivePhase::Starting };
+                Manifest { id: head.segment, horizon: head.horizon, phase, ..Manifest::default() }
             }
             Err(error) => return Err(error),
         };
@@ -287,7 +295,7 @@ impl Archiver {
         }
         if root.needs_checkpoint {
             let checkpoint = Checkpoint::new(root.index, id);
-            archive.bucket.put_root(RootState::clone(&root.state), &archive.keys, checkpoint, next).await?;
+            archive.writer()?.put_root(RootState::clone(&root.state), &archive.keys, checkpoint, next).await?;
             archive.shared().status.checkpoints += 1;
         } else {
             next.shards.entry(ROOT_SHARD).or_default().index = root.index;
@@ -298,7 +306,8 @@ impl Archiver {
         }
         let is_complete = next.phase == ArchivePhase::Restorable || is_known && is_linearizable && absent.is_empty();
         next.phase = if is_complete { ArchivePhase::Restorable } else { ArchivePhase::Starting };
-        let is_first = self.manifest.shards.is_empty() || next.phase != self.manifest.phase;
+        let begins = self.manifest.shards.is_empty() || next.phase != self.manifest.phase;
+        let is_first = begins && !self.has_earlier_points().await?;
         next.horizon = if is_first { id } else { next.horizon.max(archive.shared().maintenance.horizon) };
         next.root_voters = archive.cluster.root().voters();
         next.store = archive.config.store.to_string();
@@ -306,6 +315,15 @@ impl Archiver {
             self.store(segment, id).await?;
         }
         Ok(absent)
+    }
+
+    /// An archive that begins again after the loss of its head keeps its restore points.
+    async fn has_earlier_points(&self) -> Result<bool, StorageError> {
+        if self.head.is_none() || self.manifest.phase == ArchivePhase::Ended {
+            return Ok(false);
+        }
+        let oldest = self.archive.bucket.intact_segment(self.manifest.horizon).await?;
+        Ok(oldest.is_some_and(|oldest| oldest.manifest.phase == ArchivePhase::Restorable))
     }
 
     fn next_id(&mut self) -> SegmentId {
@@ -317,7 +335,7 @@ impl Archiver {
         segment.seal(id);
         self.budget.0 -= 1.0;
         let deadline = Instant::now() + PUT_TIMEOUT_MIN * (1 << self.failures_in_a_row.min(4));
-        with_deadline("put", deadline, self.archive.bucket.put_segment(&segment)).await?;
+        with_deadline("put", deadline, self.archive.writer()?.put_segment(&segment)).await?;
         self.archive.shared().status.segments += 1;
         self.set_manifest(segment.manifest);
         Ok(())
@@ -347,6 +365,7 @@ impl Archiver {
     /// Writes a last segment, so that no restore takes the earlier ones for complete.
     async fn end(&mut self) -> Result<(), RoundError> {
         let Some(head) = self.head.clone().filter(|head| head.phase != ArchivePhase::Ended) else { return Ok(()) };
+        self.propose_head().await?;
         self.checkpoints = Checkpoints::default();
         self.failures_in_a_row = self.failures_in_a_row.min(1);
         let store = self.archive.config.store.to_string();
@@ -356,7 +375,7 @@ impl Archiver {
         if self.store(Segment { manifest: manifest.clone(), ..Segment::default() }, id).await.is_ok() {
             return Ok(());
         }
-        let bucket = &self.archive.bucket;
+        let bucket = self.archive.writer()?;
         match bucket.mark_ended(id).await {
             // Only garbage collection makes room, and it waits for the end of the archive.
             Err(StorageError::Full { .. }) if !bucket.is_fenced().await? => {

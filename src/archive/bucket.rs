@@ -4,6 +4,7 @@
 //! archive/log/<term>-<time>-<number>                         segment
 //! archive/state/<shard>/<term>-<time>-<number>.<unique>.<part>   part of a checkpoint
 //! archive/gc/<time>                                          cycle of the garbage collector
+//! archive/sweep/<time>                                       its latest cycle, for the next controller
 //! archive/lost/<node>                                        a data directory that is lost
 //! ended/log/<term>-<time>-<number>                           instead of a last segment that could not be written
 //!
@@ -12,17 +13,19 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
+use tracing::warn;
 
-use crate::archive::{Segment, encode};
+use crate::archive::{Owner, Segment, encode};
 use crate::metadata::{Checkpoint, Incarnation, SegmentId};
 use crate::simulated::limit;
-use crate::storage::marker::ClusterMarker;
+use crate::storage::marker::{self, ClusterMarker};
 use crate::storage::store_requests::{retried, visit_listed};
 use crate::storage::{
     KeyPrefix, ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c,
@@ -40,6 +43,7 @@ pub(crate) enum ArchiveObject {
     CheckpointPart { shard: ShardId, started: SegmentId, unique: u64, part: u32 },
     Cycle(Timestamp),
     LostNode(NodeId),
+    Sweep(Timestamp),
 }
 
 impl fmt::Display for SegmentId {
@@ -56,6 +60,7 @@ impl fmt::Display for ArchiveObject {
                 write!(f, "state/{shard}/{started}.{unique:016x}.{part}")
             }
             ArchiveObject::Cycle(time) => write!(f, "gc/{time}"),
+            ArchiveObject::Sweep(time) => write!(f, "sweep/{time}"),
             ArchiveObject::LostNode(node) => write!(f, "lost/{node}"),
         }
     }
@@ -75,10 +80,15 @@ impl ArchiveObject {
                 part: part.parse().ok()?,
             },
             ["gc", time] => ArchiveObject::Cycle(time.parse().ok()?),
+            ["sweep", time] => ArchiveObject::Sweep(time.parse().ok()?),
             ["lost", node] => ArchiveObject::LostNode(node.parse().ok()?),
             _ => return None,
         };
         (object.to_string() == name).then_some(object)
+    }
+
+    pub(super) fn segment_id(&self) -> Option<SegmentId> {
+        if let ArchiveObject::Segment(id) = self { Some(*id) } else { None }
     }
 
     pub(super) fn part(shard: ShardId, checkpoint: &Checkpoint, part: u32) -> ArchiveObject {
@@ -91,6 +101,18 @@ pub(crate) struct ArchiveBucket {
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub incarnation: Incarnation,
+}
+
+/// Writes and deletes objects of an archive. Only the owner of the bucket gets one, and a restore that has fenced it.
+#[derive(Clone)]
+pub(crate) struct ArchiveWriter(ArchiveBucket);
+
+impl Deref for ArchiveWriter {
+    type Target = ArchiveBucket;
+
+    fn deref(&self) -> &ArchiveBucket {
+        &self.0
+    }
 }
 
 impl ArchiveBucket {
@@ -116,27 +138,43 @@ impl ArchiveBucket {
         contested::exists(&*self.store, &self.paths.fence_key()).await
     }
 
-    pub async fn fence(&self) -> Result<(), StorageError> {
-        contested::decide(&*self.store, &self.paths.fence_key(), Bytes::from_static(b"milepost\n")).await.map(drop)
+    /// Ends this incarnation, and returns the writer of the next one.
+    pub async fn fence(&self) -> Result<ArchiveWriter, StorageError> {
+        contested::decide(&*self.store, &self.paths.fence_key(), Bytes::from_static(b"milepost\n")).await?;
+        Ok(ArchiveWriter(self.next()))
+    }
+
+    /// Fails while another copy of the cluster uses the bucket too.
+    pub fn writer(&self, owner: &Owner) -> Result<ArchiveWriter, StorageError> {
+        owner.expect_no_conflict().map(|()| ArchiveWriter(self.clone()))
     }
 
     /// The segment with which a restore has begun this incarnation.
+    ///
+    /// A damaged object cannot be replaced, because the incarnation would not exist meanwhile. The listing then has the
+    /// segment, unless it is pruned or several restores have competed: the result is then the id of no segment.
     pub async fn first_segment(&self) -> Result<Option<SegmentId>, StorageError> {
         let key = self.paths.restored_key();
-        contested::decided(&*self.store, &key).await?.map(|bytes| decode(&key, &unframe(&key, bytes)?)).transpose()
+        let Some(bytes) = contested::decided(&*self.store, &key).await? else { return Ok(None) };
+        match unframe(&key, bytes) {
+            Err(error) if error.is_damage() => warn!(%error, "the first segment is taken from the listing"),
+            content => return decode(&key, &content?).map(Some),
+        }
+        let written: Vec<SegmentId> = self.segments().await?.into_iter().take_while(|id| id.term == 0).collect();
+        Ok(Some(if let [only] = written[..] { only } else { SegmentId::default() }))
     }
 
-    /// Begins this incarnation with a stored segment. Returns false if another restore was faster.
-    pub async fn publish(&self, segment: SegmentId) -> Result<bool, StorageError> {
-        let key = self.paths.restored_key();
-        let own = frame(&key, &encode(&segment));
-        Ok(contested::decide(&*self.store, &key, own.clone()).await? == own)
-    }
-
-    /// Names the first broker of a restored incarnation.
+    /// Names the first broker of a restored incarnation. If the object is damaged, the result names no data directory, and
+    /// the address of the broker that created the cluster.
     pub async fn founder(&self) -> Result<Option<ClusterMarker>, StorageError> {
         let key = self.paths.founder_key();
-        contested::decided(&*self.store, &key).await?.map(|bytes| decode(&key, &unframe(&key, bytes)?)).transpose()
+        let Some(bytes) = contested::decided(&*self.store, &key).await? else { return Ok(None) };
+        match unframe(&key, bytes) {
+            Err(error) if error.is_damage() => warn!(%error, "new brokers can join only through their seeds"),
+            content => return decode(&key, &content?).map(Some),
+        }
+        let first = marker::read(&*self.store, Instant::now() + PUT_TIMEOUT).await?;
+        Ok(Some(ClusterMarker { incarnation: self.incarnation.0, directory_id: String::new(), ..first }))
     }
 
     /// Returns the marker of the broker that was first.
@@ -149,9 +187,15 @@ impl ArchiveBucket {
         self.paths.archive_key(object)
     }
 
-    pub async fn put(&self, object: ArchiveObject, content: &[u8]) -> Result<(), StorageError> {
-        let key = self.key(object);
-        put_idempotent(&*self.store, &key, frame(&key, content), Instant::now() + PUT_TIMEOUT).await
+    /// Needs no owner: a broker reports only on its own data directory.
+    pub async fn set_lost(&self, node: NodeId, is_lost: bool) -> Result<(), StorageError> {
+        let writer = ArchiveWriter(self.clone());
+        let report = ArchiveObject::LostNode(node);
+        match if is_lost { writer.put(report, &[]).await } else { writer.delete(&[report].into()).await } {
+            // With damaged content. The key is the report.
+            Err(StorageError::AlreadyExists { .. }) => Ok(()),
+            result => result,
+        }
     }
 
     /// Reads the copies in other zones if the first is damaged.
@@ -168,13 +212,70 @@ impl ArchiveBucket {
         content
     }
 
-    pub async fn put_segment(&self, segment: &Segment) -> Result<(), StorageError> {
-        self.put(ArchiveObject::Segment(segment.manifest.id), &encode(segment)).await
-    }
-
     pub async fn segment(&self, id: SegmentId) -> Result<Segment, StorageError> {
         let object = ArchiveObject::Segment(id);
         decode(&self.key(object), &self.get(object).await?)
+    }
+
+    /// `None` if the segment is missing or damaged.
+    pub async fn intact_segment(&self, id: SegmentId) -> Result<Option<Segment>, StorageError> {
+        match self.segment(id).await {
+            Err(error) if error.is_damage() => Ok(None),
+            segment => segment.map(Some),
+        }
+    }
+
+    pub async fn checkpoint(&self, shard: ShardId, checkpoint: &Checkpoint) -> Result<Vec<u8>, StorageError> {
+        let mut state = Vec::new();
+        for part in 0..checkpoint.parts {
+            state.extend_from_slice(&self.get(ArchiveObject::part(shard, checkpoint, part)).await?);
+        }
+        Ok(state)
+    }
+
+    pub async fn list(&self) -> Result<BTreeSet<ArchiveObject>, StorageError> {
+        self.list_below(self.paths.archive_prefix(), &self.paths.archive_prefix()).await
+    }
+
+    /// The objects whose names begin with this directory.
+    pub async fn list_in(&self, directory: &str) -> Result<BTreeSet<ArchiveObject>, StorageError> {
+        self.list_below(self.paths.archive_prefix(), &KeyPrefix::below(&self.paths.archive_key(directory))).await
+    }
+
+    pub async fn segments(&self) -> Result<BTreeSet<SegmentId>, StorageError> {
+        Ok(self.list_in("log").await?.iter().filter_map(ArchiveObject::segment_id).collect())
+    }
+
+    pub async fn has_ended_after(&self, id: SegmentId) -> Result<bool, StorageError> {
+        let ended = KeyPrefix::below(&self.paths.ended_key());
+        Ok(self.list_below(ended.clone(), &ended).await?.last() > Some(&ArchiveObject::Segment(id)))
+    }
+
+    async fn list_below(&self, base: KeyPrefix, prefix: &KeyPrefix) -> Result<BTreeSet<ArchiveObject>, StorageError> {
+        let mut objects = BTreeSet::new();
+        visit_listed(&*self.store, prefix, |listed| {
+            objects.extend(listed.key.as_str().strip_prefix(base.as_str()).and_then(ArchiveObject::parse));
+        })
+        .await?;
+        Ok(objects)
+    }
+}
+
+impl ArchiveWriter {
+    /// Begins this incarnation with a stored segment. Returns false if another restore was faster.
+    pub async fn publish(&self, segment: SegmentId) -> Result<bool, StorageError> {
+        let key = self.paths.restored_key();
+        let own = frame(&key, &encode(&segment));
+        Ok(contested::decide(&*self.store, &key, own.clone()).await? == own)
+    }
+
+    pub async fn put(&self, object: ArchiveObject, content: &[u8]) -> Result<(), StorageError> {
+        let key = self.key(object);
+        put_idempotent(&*self.store, &key, frame(&key, content), Instant::now() + PUT_TIMEOUT).await
+    }
+
+    pub async fn put_segment(&self, segment: &Segment) -> Result<(), StorageError> {
+        self.put(ArchiveObject::Segment(segment.manifest.id), &encode(segment)).await
     }
 
     /// Adds the next bytes of a state to its checkpoint.
@@ -192,35 +293,10 @@ impl ArchiveBucket {
         Ok(())
     }
 
-    pub async fn checkpoint(&self, shard: ShardId, checkpoint: &Checkpoint) -> Result<Vec<u8>, StorageError> {
-        let mut state = Vec::new();
-        for part in 0..checkpoint.parts {
-            state.extend_from_slice(&self.get(ArchiveObject::part(shard, checkpoint, part)).await?);
-        }
-        Ok(state)
-    }
-
-    pub async fn list(&self) -> Result<BTreeSet<ArchiveObject>, StorageError> {
-        self.list_below(self.paths.archive_prefix()).await
-    }
-
     /// Outside of `archive/`, because operators switch the archive off when that cannot be written.
     pub(super) async fn mark_ended(&self, id: SegmentId) -> Result<(), StorageError> {
         let key = ObjectKey::parse(&format!("{}/{}", self.paths.ended_key(), ArchiveObject::Segment(id)))?;
         put_idempotent(&*self.store, &key, frame(&key, &[]), Instant::now() + PUT_TIMEOUT).await
-    }
-
-    pub async fn has_ended_after(&self, id: SegmentId) -> Result<bool, StorageError> {
-        Ok(self.list_below(KeyPrefix::below(&self.paths.ended_key())).await?.last() > Some(&ArchiveObject::Segment(id)))
-    }
-
-    async fn list_below(&self, prefix: KeyPrefix) -> Result<BTreeSet<ArchiveObject>, StorageError> {
-        let mut objects = BTreeSet::new();
-        visit_listed(&*self.store, &prefix, |listed| {
-            objects.extend(listed.key.as_str().strip_prefix(prefix.as_str()).and_then(ArchiveObject::parse));
-        })
-        .await?;
-        Ok(objects)
     }
 
     /// Deletes as much as it can, and then returns the first error.

@@ -1,4 +1,4 @@
-//! Carries the lag of the archive from one controller to the next.
+//! Carries the lag of the archive and the latest rehearsal from one controller to the next.
 //!
 //! The cluster metadata cannot show the lag: neither an idle nor a stalled archive proposes an entry. So each broker polls
 //! the controller, and continues from the last response when it is elected.
@@ -39,6 +39,9 @@ impl Archive {
         let (node, leader) = (self.cluster.node(), || self.cluster.root().leadership().borrow().leader);
         let body = rpc::call_leader(node, leader, rpc::ARCHIVE_STATUS, Bytes::new(), READ_INDEX_TIMEOUT).await.ok()?;
         let status = rmp_serde::from_slice::<ArchiveStatus>(&body).ok().filter(|status| status.is_controller)?;
+        if let Some(rehearsal) = status.rehearsal {
+            self.set_rehearsal(rehearsal);
+        }
         sent_at.checked_sub(Duration::from_millis(status.lag_ms))
     }
 }

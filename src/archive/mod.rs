@@ -4,7 +4,8 @@
 //! - **Out**: a chain of [`Segment`]s and checkpoints; after each segment a root entry that names it.
 //! - **Promises**: each segment from the horizon on is a restore point with atomic transactions (`commit_list.rs`). A round
 //!   without a change writes nothing. An unavailable shard delays only the requests that need it.
-//! - **Never**: contains record bytes, or credentials that are not encrypted; keeps a Raft log from being purged.
+//! - **Never**: contains record bytes, or credentials that are not encrypted; keeps a Raft log from being purged; is
+//!   written without an [`Owner`].
 //! - **Limits**: one round at a time, with a limited number of bytes. A failed round keeps nothing in memory.
 //!
 //! ```text
@@ -14,20 +15,24 @@
 //! ```
 
 mod archiver;
+mod branches;
 mod bucket;
 mod checkpoints;
+mod claim;
 mod commit_list;
 #[cfg(test)]
 mod golden_test;
 mod lag;
+mod ownership;
 mod prune;
+mod rollback;
 mod root_state;
 mod segment;
 mod shard_reader;
 mod source;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,8 +41,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use bucket::{ArchiveBucket, ArchiveObject};
+pub(crate) use bucket::{ArchiveBucket, ArchiveObject, ArchiveWriter};
+pub(crate) use ownership::{BucketOwnership, Owner, OwnershipError, claim_interval};
 pub(crate) use prune::prune;
+pub(crate) use rollback::ArchiveEnd;
 pub(crate) use root_state::{ArchiveKeys, ArchivedRoot};
 pub(crate) use segment::{ArchivedEntry, Manifest, Segment, ShardLog};
 
@@ -45,7 +52,8 @@ use crate::config::Config;
 use crate::metadata::{Cluster, RoundId, SegmentId};
 use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
-use crate::types::{NodeId, ShardId};
+use crate::storage::StorageError;
+use crate::types::{NodeId, ShardId, Timestamp};
 
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -54,6 +62,8 @@ pub(crate) struct Archive {
     cluster: Cluster,
     shards: Arc<LocalShards>,
     pub bucket: ArchiveBucket,
+    /// Set when this start of the broker has claimed the bucket.
+    owner: OnceLock<Owner>,
     keys: ArchiveKeys,
     config: Config,
     shared: Mutex<Shared>,
@@ -97,6 +107,19 @@ pub(crate) struct ArchiveStatus {
     pub segments: u64,
     pub checkpoints: u64,
     pub failures: u64,
+    /// The latest one of any controller that this broker has reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<Rehearsal>,
+}
+
+/// The result of loading the newest restore point from the bucket.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Rehearsal {
+    pub time_ms: Timestamp,
+    /// When the next one begins.
+    pub due_ms: Timestamp,
+    /// Why a restore would fail or lose data. Contains no value of a setting.
+    pub problem: Option<String>,
 }
 
 impl Archive {
@@ -107,11 +130,28 @@ impl Archive {
         keys: ArchiveKeys,
         config: Config,
     ) -> Archive {
-        Archive { cluster, shards, bucket, keys, config, shared: Mutex::default(), requested: Notify::new() }
+        Archive {
+            cluster,
+            shards,
+            bucket,
+            owner: OnceLock::new(),
+            keys,
+            config,
+            shared: Mutex::default(),
+            requested: Notify::new(),
+        }
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().expect("no holder panics")
+    }
+
+    fn writer(&self) -> Result<ArchiveWriter, StorageError> {
+        self.bucket.writer(self.owner.get().ok_or_else(|| StorageError::retryable("archive", "no claim yet"))?)
+    }
+
+    pub fn set_rehearsal(&self, rehearsal: Rehearsal) {
+        self.shared().status.rehearsal = Some(rehearsal);
     }
 
     pub fn status(&self) -> ArchiveStatus {
@@ -132,6 +172,8 @@ impl Archive {
             rpc::PREPARED_COMMITS => self.prepared_commits(&body).await,
             rpc::ARCHIVE_ENTRIES => self.entries(&body).await,
             rpc::ARCHIVE_CHECKPOINT => self.write_checkpoint(&body).await,
+            // A restore must not take a broker on an old disk for a survivor.
+            _ if self.owner.get().is_none() => Err(RpcResponse::NotLeader { leader: None }),
             _ => {
                 let status = ArchiveStatus { is_controller: self.confirm_leadership().await, ..self.status() };
                 Ok(rmp_serde::to_vec_named(&status).expect("writing to memory does not fail").into())

@@ -4,14 +4,21 @@ use std::collections::BTreeSet;
 
 use tracing::warn;
 
-use crate::archive::{ArchiveBucket, ArchiveObject, Maintenance, Manifest};
+use crate::archive::{ArchiveBucket, ArchiveObject, Maintenance, Manifest, Owner};
 use crate::metadata::{ArchivePhase, Cluster, Incarnation};
 use crate::storage::StorageError;
 
 /// The horizon is stored before it is in the cluster metadata, so this is safe on a former or fenced controller too.
-pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket) -> Result<(), StorageError> {
+pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket, owner: &Owner) -> Result<(), StorageError> {
     let Some(head) = cluster.view().archive_head().cloned() else { return Ok(()) };
+    let bucket = bucket.writer(owner)?;
     let mut objects = bucket.list().await?;
+    let segments = objects.iter().filter_map(ArchiveObject::segment_id).collect();
+    let foreign = bucket.foreign_segments(head.segment, &segments).await?;
+    if let Some(newest) = foreign.last() {
+        warn!(%newest, count = foreign.len(), "deleting the segments of another copy of this cluster");
+        bucket.delete(&foreign.into_iter().map(ArchiveObject::Segment).collect()).await?;
+    }
     let oldest = if head.phase == ArchivePhase::Ended {
         Manifest { id: head.segment, ..Manifest::default() }
     } else {
@@ -31,7 +38,7 @@ pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket) -> Result<(
     if oldest.id.term > 0 {
         for earlier in Incarnation::FIRST.0..bucket.incarnation.0 {
             let earlier = ArchiveBucket::new(bucket.store.clone(), &bucket.paths, Incarnation(earlier));
-            earlier.delete(&earlier.list().await?).await?;
+            earlier.writer(owner)?.delete(&earlier.list().await?).await?;
         }
     }
     if bucket.incarnation > Incarnation::FIRST {
@@ -49,16 +56,13 @@ fn is_outdated(object: ArchiveObject, oldest: &Manifest) -> bool {
             Some(log) => log.checkpoint.is_some_and(|checkpoint| started < checkpoint.started),
             None => started < oldest.id,
         },
-        ArchiveObject::Cycle(_) | ArchiveObject::LostNode(_) => false,
+        ArchiveObject::Cycle(_) | ArchiveObject::LostNode(_) | ArchiveObject::Sweep(_) => false,
     }
 }
 
 fn has_all_objects(manifest: &Manifest, listed: &BTreeSet<ArchiveObject>) -> bool {
     let from = manifest.needs_from();
-    let numbers: BTreeSet<u64> = listed
-        .iter()
-        .filter_map(|object| if let ArchiveObject::Segment(id) = object { Some(id.number) } else { None })
-        .collect();
+    let numbers: BTreeSet<u64> = listed.iter().filter_map(|object| Some(object.segment_id()?.number)).collect();
     let mut checkpoints = manifest.shards.iter().filter_map(|(shard, log)| Some((*shard, log.checkpoint?)));
     (from.number..=manifest.id.number).all(|number| numbers.contains(&number))
         && checkpoints.all(|(shard, checkpoint)| {

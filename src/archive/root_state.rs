@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::archive::{ArchiveBucket, ArchiveObject, Manifest, encode};
+use crate::archive::{ArchiveBucket, ArchiveObject, ArchiveWriter, Manifest, encode};
 use crate::dynamic_config::{ConfigType, broker};
 use crate::metadata::{Checkpoint, RootState, RootStateMachine, Secrets, write_state};
 use crate::runtime::spawn_blocking;
@@ -104,7 +104,7 @@ fn is_hidden(name: &str) -> bool {
         && broker::find(name).is_none_or(|(config, _)| config.kind == ConfigType::Unknown)
 }
 
-impl ArchiveBucket {
+impl ArchiveWriter {
     /// Stores the state as this checkpoint, and adds that to the manifest.
     pub async fn put_root(
         &self,
@@ -127,7 +127,9 @@ impl ArchiveBucket {
         manifest.omits_secrets = secrets.is_some() && keys.id().is_none();
         Ok(())
     }
+}
 
+impl ArchiveBucket {
     /// The checkpoint of the root shard, without later entries.
     pub async fn root(&self, manifest: &Manifest, keys: &ArchiveKeys) -> Result<ArchivedRoot, StorageError> {
         let corrupt = |reason: String| StorageError::corrupt(&self.key(ArchiveObject::Segment(manifest.id)), reason);

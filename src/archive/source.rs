@@ -106,7 +106,11 @@ impl Archive {
         let mut checkpoint = Checkpoint::new(state.position().index, request.started);
         while checkpoint.bytes < state.bytes_len() {
             let part = state.read(checkpoint.bytes, part_bytes()).await.map_err(rejected)?;
-            self.bucket.extend_checkpoint(shard.id, &mut checkpoint, &part).await.map_err(rejected)?;
+            self.writer()
+                .map_err(|_| TRY_ANOTHER)?
+                .extend_checkpoint(shard.id, &mut checkpoint, &part)
+                .await
+                .map_err(rejected)?;
         }
         tokio::spawn(sleep(self.config.archive_interval + LOG_HOLD_TIME).map(move |()| drop(held)));
         Ok(encode(&checkpoint))

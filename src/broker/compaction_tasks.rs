@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::archive::Owner;
 use crate::broker::run::BrokerContext;
 use crate::broker::service::RpcService;
 use crate::broker::shard_services::ShardServices;
@@ -26,13 +27,15 @@ const CLEANER_BACKOFF: Duration = Duration::from_secs(15);
 
 pub(super) fn start_compaction(
     context: &BrokerContext,
+    owner: &Owner,
     services: &ShardServices,
     rpc: &RpcService,
     cache: &Cache,
     uploads: Arc<UploadCounters>,
     background: &mut Vec<JoinHandle<()>>,
 ) -> Repairer {
-    let BrokerContext { config, cluster, shards, store, paths, .. } = context;
+    let BrokerContext { config, cluster, shards, paths, .. } = context;
+    let store = &owner.store();
     let publisher = Arc::new(ObjectPublisher {
         cluster: cluster.clone(),
         sequencers: services.sequencers.clone(),

@@ -1,6 +1,5 @@
 //! Finds the incarnation of the cluster that a broker starts in, and notices when a restore ends it.
 
-use std::collections::BTreeSet;
 use std::future::pending;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +9,7 @@ use std::{fs, io};
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::archive::{ArchiveBucket, ArchiveObject};
+use crate::archive::ArchiveBucket;
 use crate::broker::StartError;
 use crate::config::Config;
 use crate::metadata::{Bootstrap, DirectoryIdentity, IdentityError, Incarnation, JoinError, RootRejection, raft_dir};
@@ -21,8 +20,7 @@ use crate::types::FormatLevel;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) const SUPERSEDED: &str =
-    "the cluster was restored from its bucket, so this data_dir is outdated: start the broker with an empty one";
+pub(super) const SUPERSEDED: &str = "the cluster was restored from its bucket, so this data_dir is outdated: start the broker again, and delete nothing";
 
 /// An identity, and the marker that names the first broker of its incarnation.
 type Joined = (DirectoryIdentity, ClusterMarker);
@@ -47,9 +45,6 @@ pub(super) async fn resolve_identity(
                 return Err(StorageError::refused("start", reason).into());
             }
             Some(identity) if identity.incarnation < bucket.incarnation.0 => {
-                if !config.auto_restore {
-                    return Err(StorageError::refused("start", SUPERSEDED).into());
-                }
                 let path = config.data_dir.join(format!("incarnation-{}", identity.incarnation));
                 warn!(to = %path.display(), "the cluster was restored, moving the outdated data aside");
                 move_aside(&config.data_dir, &path).map_err(|cause| IdentityError::Io { path, cause })?;
@@ -57,7 +52,7 @@ pub(super) async fn resolve_identity(
             }
             // Its disk may have been missing at an earlier start.
             Some(identity) if config.auto_restore => {
-                if let Err(error) = bucket.delete(&BTreeSet::from([ArchiveObject::LostNode(identity.node_id)])).await {
+                if let Err(error) = bucket.set_lost(identity.node_id, false).await {
                     warn!(%error, "this data directory may still count as lost");
                 }
             }

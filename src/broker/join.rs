@@ -1,11 +1,11 @@
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use milepost_raft::{NodeError, NodeIdentity, RaftConfig, RaftNode};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::archive::{ArchiveBucket, ArchiveKeys};
+use crate::archive::{ArchiveBucket, ArchiveKeys, Owner};
 use crate::broker::StartError;
 use crate::broker::incarnation::{resolve_identity, unless_superseded};
 use crate::broker::listeners::{ClientListeners, resolve};
@@ -30,8 +30,21 @@ pub(super) struct JoinedCluster {
     pub paths: ObjectPaths,
     pub store: Arc<FencedStore>,
     pub archive: ArchiveBucket,
+    pub writers: BucketWriters,
+}
+
+/// The writers that exist before the bucket is claimed.
+pub(super) struct BucketWriters {
+    snapshots: Arc<ObjectSnapshotStore>,
     /// Repairs missing copies of objects, if each zone has its own bucket.
-    pub repair: Option<JoinHandle<()>>,
+    repair: Option<CopyRepair>,
+}
+
+impl BucketWriters {
+    pub fn start(self, owner: &Owner, cluster: &Cluster) -> Option<JoinHandle<()>> {
+        self.snapshots.owner.get_or_init(|| owner.clone());
+        self.repair.map(|repair| tokio::spawn(repair.run(repair_share(cluster.clone()))))
+    }
 }
 
 /// Creates the cluster or joins it, starts the Raft node and registers this start of the broker.
@@ -86,11 +99,12 @@ pub(super) async fn join_cluster(
     });
     let root = Arc::new(RootStateMachine::default());
     let rpc = Arc::new(RpcService::new(root.clone(), incarnation, store.clone()));
-    let snapshots = Arc::new(ObjectSnapshotStore { store: store.clone(), paths: paths.clone() });
+    let snapshots =
+        Arc::new(ObjectSnapshotStore { store: store.clone(), paths: paths.clone(), owner: OnceLock::new() });
     let raft_config = RaftConfig { tls, ..raft_config(config, listen, &registration, &identity) };
     let node = NodeIdentity { cluster_id: identity.cluster_id.clone(), node_id: identity.node_id };
     report_wait("reading the Raft log".to_owned());
-    let raft = RaftNode::start(raft_config, node, snapshots, rpc.clone()).await?;
+    let raft = RaftNode::start(raft_config, node, snapshots.clone(), rpc.clone()).await?;
     if identity.founder
         && !identity.started
         && incarnation > Incarnation::FIRST
@@ -116,8 +130,7 @@ pub(super) async fn join_cluster(
         }
     };
     info!(node = identity.node_id.0, epoch = cluster.epoch().0, cluster = identity.cluster_id, "broker registered");
-    let repair = repair.map(|repair| tokio::spawn(repair.run(repair_share(cluster.clone()))));
-    Ok(JoinedCluster { cluster, rpc, paths, store, archive, repair })
+    Ok(JoinedCluster { cluster, rpc, paths, store, archive, writers: BucketWriters { snapshots, repair } })
 }
 
 fn raft_config(

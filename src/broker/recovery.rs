@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{error, info};
 
-use crate::archive::{Archive, ArchiveKeys};
+use crate::archive::{Archive, ArchiveEnd, ArchiveKeys};
 use crate::broker::StartError;
 use crate::broker::incarnation::{SUPERSEDED, superseded, unless_superseded};
 use crate::broker::run::BrokerContext;
@@ -53,12 +53,13 @@ impl Recovery {
         unless_superseded(&self.archive.bucket, step).await
     }
 
-    /// Returns immediately, except at the first start after a restore.
-    pub async fn begin_shards(&self, context: &BrokerContext) -> Result<(), StartError> {
+    /// Before shards are opened. Waits for the other brokers at the first start after a restore.
+    pub async fn begin_shards(&self, context: &BrokerContext) -> Result<ArchiveEnd, StartError> {
         let report_wait = |reason| context.readiness.set(ReadinessState::Joining(reason));
         self.unless_superseded(async {
             place_restored_shards(&context.cluster, &report_wait).await;
-            seed_shards(&context.cluster, &self.archive.bucket).await
+            seed_shards(&context.cluster, &self.archive.bucket).await?;
+            Ok(Box::pin(self.archive.compare_with_disk()).await)
         })
         .await
     }

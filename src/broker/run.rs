@@ -11,11 +11,11 @@ use tracing::{error, info};
 use crate::api::{AdminConfig, AdminService, ApiRouter, ApiServices, GroupService, TransactionService};
 use crate::archive::Archive;
 use crate::broker::StartError;
-use crate::broker::bucket_tasks::{claim_bucket, collect_garbage};
+use crate::broker::bucket_tasks::{claim_bucket, maintain_bucket};
 use crate::broker::compaction_tasks::start_compaction;
 use crate::broker::console_tasks::start_console;
 use crate::broker::controlled_shutdown::move_leadership_and_clients;
-use crate::broker::join::{JoinedCluster, join_cluster};
+use crate::broker::join::{BucketWriters, JoinedCluster, join_cluster};
 use crate::broker::listeners::{ClientListeners, open_http};
 use crate::broker::recovery::Recovery;
 use crate::broker::service::{RpcHandlers, RpcService};
@@ -52,12 +52,11 @@ const SETTLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Log entries that wait for the prefetcher. If the queue is full, readers fetch the objects themselves.
 const INCOMING_QUEUE: usize = 64;
 
-/// Handles that most components of a broker are created from.
+/// Handles that most components of a broker are created from. Writers get the store from the owner of the bucket.
 pub(super) struct BrokerContext {
     pub config: Config,
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
-    pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub recovery: Recovery,
     pub journal: Arc<Journal>,
@@ -135,7 +134,8 @@ impl BrokerServer {
         // Before joining, so that a start changes nothing in the cluster if another process listens at an address.
         let clients = ClientListeners::bind(&config, certificates).await?;
         let segments = Segments::start(store.clone(), config.journal_dir.clone(), config.journal_bytes).await;
-        let JoinedCluster { cluster, rpc, paths, store, archive, repair } =
+        let _reporting = crate::restore::report_while_starting(&store, &config);
+        let JoinedCluster { cluster, rpc, paths, store, archive, writers } =
             join_cluster(&config, &store, &clients, &keys, &report_wait).await?;
         let shards: Arc<LocalShards> = Arc::default();
         let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));
@@ -147,47 +147,46 @@ impl BrokerServer {
             config,
             cluster,
             shards,
-            recovery: Recovery { archive, store: store.clone() },
-            store,
+            recovery: Recovery { archive, store },
             paths,
             served_bytes: Arc::default(),
             readiness,
         };
-        Self::start_services(context, &rpc, repair, segments, clients, http).await
+        Self::start_services(context, &rpc, writers, segments, clients, http).await
     }
 
     /// Starts all components, from the shards to the client listeners.
     async fn start_services(
         context: BrokerContext,
         rpc: &RpcService,
-        repair: Option<JoinHandle<()>>,
+        writers: BucketWriters,
         segments: RunningSegments,
         clients: ClientListeners,
         http: Option<HttpServer>,
     ) -> Result<BrokerServer, StartError> {
-        let BrokerContext { config, cluster, shards, store, cost, readiness, recovery, .. } = &context;
+        let BrokerContext { config, cluster, shards, cost, readiness, recovery, .. } = &context;
         let shard_services = ShardServices::new(&context);
         let in_flight = Arc::new(InFlightBarrier::default());
         let settled = Arc::new(SettledTracker::default());
         rpc.set_handlers(rpc_handlers(&context, &shard_services, &in_flight, &settled));
         let (incoming, entries) = mpsc::channel(INCOMING_QUEUE);
         let (stop, stopping) = watch::channel(false);
-        let mut background = Vec::from_iter(repair);
-        background.push(tokio::spawn(recovery.clone().run(stop.clone(), readiness.clone())));
-        stop_on_error(recovery.begin_shards(&context).await, cluster, &shard_services, &background).await?;
+        let mut background = vec![tokio::spawn(recovery.clone().run(stop.clone(), readiness.clone()))];
+        let end = stop_on_error(recovery.begin_shards(&context).await, cluster, &shard_services, &background).await?;
         background.extend(start_shard_tasks(&context, &shard_services, incoming));
-        let claiming = recovery.unless_superseded(claim_bucket(&context, &shard_services)).await;
-        background.push(stop_on_error(claiming, cluster, &shard_services, &background).await?);
+        let claiming = claim_bucket(&context, &shard_services, end, writers, &mut background);
+        let claimed = recovery.unless_superseded(claiming).await;
+        let owner = stop_on_error(claimed, cluster, &shard_services, &background).await?;
 
         let cache = stop_on_error(open_cache(&context).await, cluster, &shard_services, &background).await?;
         rpc.set_cache(cache.clone());
-        background.push(collect_garbage(&context, &shard_services, &cache));
+        background.extend(maintain_bucket(&context, &owner, &shard_services, &cache));
         background.push(tokio::spawn(prefetch(cache.clone(), entries)));
 
-        let write_path = WritePath::start(&context, cache.clone(), in_flight, settled);
+        let write_path = WritePath::start(&context, &owner, cache.clone(), in_flight, settled);
         rpc.set_put_share(write_path.produce.ingest.put_share().clone());
         let uploads = write_path.upload_counters.clone();
-        let repairer = start_compaction(&context, &shard_services, rpc, &cache, uploads, &mut background);
+        let repairer = start_compaction(&context, &owner, &shard_services, rpc, &cache, uploads, &mut background);
         let (services, mirrors) = api_services(&context, &shard_services, write_path.produce.clone(), &cache, repairer);
         rpc.set_mirrors(&mirrors);
         background.push(tokio::spawn(mirrors.clone().run(write_path.for_mirrors)));
@@ -202,7 +201,7 @@ impl BrokerServer {
             cluster: cluster.clone(),
             shards: shards.clone(),
             cache,
-            zonal: store.class_router().map(|classes| classes.zonal().clone()),
+            zonal: recovery.store.class_router().map(|classes| classes.zonal().clone()),
             produce: write_path.produce,
             uploads: write_path.upload_counters,
             put_hedges: write_path.put_hedges,
@@ -340,7 +339,6 @@ fn start_shard_tasks(
     vec![
         tokio::spawn(context.readiness.clone().monitor(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::run_controller(cluster.clone(), shards.clone())),
-        tokio::spawn(context.recovery.archive.clone().run()),
         tokio::spawn(crate::controller::measure_shard_loads(cluster.clone())),
         tokio::spawn(advance_settled_watermarks(cluster.clone(), shards.clone(), settle_interval)),
         tokio::spawn(crate::metadata::record_format_level(cluster.clone(), config.data_dir.clone())),
@@ -377,7 +375,7 @@ async fn stop_on_error<T>(
 }
 
 async fn open_cache(context: &BrokerContext) -> Result<Arc<Cache>, StartError> {
-    let BrokerContext { config, cluster, store, paths, .. } = context;
+    let BrokerContext { config, cluster, recovery: Recovery { store, .. }, paths, .. } = context;
     let zone_peers = Arc::new(ClusterZonePeers::new(cluster.clone()));
     let cache = Arc::new(Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await?);
     cache.connect_journal(&context.journal);

@@ -33,7 +33,7 @@ pub(super) async fn seed_shards(cluster: &Cluster, bucket: &ArchiveBucket) -> Re
         }
         let state = match bucket.checkpoint(shard.id, &restored.checkpoint).await {
             // The cluster has run without this broker, and the leader of the shard sends its state.
-            Err(StorageError::NotFound { .. }) if view.archive_head().is_some_and(|head| head.segment.term > 0) => {
+            Err(error) if error.is_damage() && view.archive_head().is_some_and(|head| head.segment.term > 0) => {
                 continue;
             }
             state => state?,

@@ -1,5 +1,5 @@
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use milepost_raft::{GroupId, LogPosition, SnapshotStore};
 use tokio::time::Instant;
 
+use crate::archive::Owner;
 use crate::storage::{ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent};
 use crate::types::ROOT_SHARD;
 
@@ -19,6 +20,8 @@ const PUT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct ObjectSnapshotStore {
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
+    /// Until it is set, uploads fail, and Raft repeats them.
+    pub owner: OnceLock<Owner>,
 }
 
 impl ObjectSnapshotStore {
@@ -43,7 +46,8 @@ impl SnapshotStore for ObjectSnapshotStore {
         let key = self.part_key(key, part);
         async move {
             let deadline = Instant::now() + PUT_TIMEOUT;
-            put_idempotent(&*self.store, &key?, bytes, deadline).await.map_err(io::Error::other)
+            let owner = self.owner.get().ok_or_else(|| io::Error::other("the bucket is not claimed yet"))?;
+            put_idempotent(&*owner.store(), &key?, bytes, deadline).await.map_err(io::Error::other)
         }
         .boxed()
     }
@@ -69,8 +73,10 @@ mod tests {
     async fn the_key_of_each_part_contains_shard_and_log_index() {
         let store = Arc::new(InMemoryStore::default());
         let paths = ObjectPaths::new("cluster", 1).unwrap();
-        let snapshots = ObjectSnapshotStore { store: store.clone(), paths: paths.clone() };
+        let snapshots = ObjectSnapshotStore { store: store.clone(), paths: paths.clone(), owner: OnceLock::new() };
         let key = snapshots.new_key(GroupId(3), LogPosition { index: 900, term: 7 });
+        assert!(snapshots.put_part(&key, 0, Bytes::new()).await.is_err(), "before the claim");
+        snapshots.owner.get_or_init(|| Owner::assumed(store.clone()));
         for part in 0..3 {
             snapshots.put_part(&key, part, vec![part as u8; 10].into()).await.unwrap();
             snapshots.put_part(&key, part, vec![part as u8; 10].into()).await.expect("the same bytes again");

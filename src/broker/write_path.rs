@@ -6,6 +6,7 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use crate::archive::Owner;
 use crate::broker::run::BrokerContext;
 use crate::cache::Cache;
 use crate::commit::{
@@ -42,11 +43,13 @@ pub(super) struct WritePath {
 impl WritePath {
     pub fn start(
         context: &BrokerContext,
+        owner: &Owner,
         cache: Arc<Cache>,
         in_flight: Arc<InFlightBarrier>,
         settled: Arc<SettledTracker>,
     ) -> WritePath {
-        let BrokerContext { config, cluster, shards, store, paths, served_bytes, journal, early, .. } = context;
+        let BrokerContext { config, cluster, shards, paths, served_bytes, journal, early, .. } = context;
+        let store = &owner.store();
         let failed_sequences = Arc::new(FailedSequences::default());
         let lanes = Arc::new(CommitLanes::new(cluster.clone(), shards.clone()));
         let upload_counters = Arc::new(UploadCounters::default());

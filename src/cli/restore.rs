@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use crate::config::{Config, RestoreArgs};
-use crate::restore::{self, RestoreOptions};
+use crate::restore::{self, Choices, RestoreOptions};
 use crate::runtime::now_ms;
 use crate::storage::open_cluster_store;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
-    let RestoreArgs { verify, execute, to, force, accept_loss, offset_gap, deep, json, settings } = args;
+    let RestoreArgs { verify, execute, to, force, accept_loss, branch, offset_gap, deep, json, settings } = args;
     let config = Config::load(settings)?;
     // Opening it would create a mistyped directory.
     if let Some(url) = config.store.regional.as_ref().filter(|url| url.scheme() == "file") {
@@ -21,6 +21,8 @@ pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     }
     let store = open_cluster_store(&config.store, config.zone.as_deref()).await?;
     let to = to.map(|time| time.timestamp(now_ms()));
+    let choices = Choices { branch, accepted: accept_loss.clone().unwrap_or_default() };
+    let accept_loss = accept_loss.is_some_and(|kinds| kinds.is_empty());
     let options = RestoreOptions { execute, force, accept_loss, deep, to, offset_gap, ..RestoreOptions::default() };
     let printed = Mutex::new(Instant::now());
     let progress = |step: String| {
@@ -30,7 +32,7 @@ pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             eprintln!("{step}");
         }
     };
-    let report = restore::run(store, &config, &options, &progress).await?;
+    let report = restore::run_with(store, &config, &options, choices, &progress).await?;
     if json {
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {

@@ -67,7 +67,7 @@ pub use listeners::{ClientCertificates, ListenerConfig, ListenerSaslConfig, List
 pub(crate) use prices::Cloud;
 pub use prices::{Prices, StorePrices};
 pub use reference::{man_page, markdown_reference};
-pub(crate) use restore_args::RestoreArgs;
+pub(crate) use restore_args::{LossKind, RestoreArgs};
 pub use settings::{PartialConfig, ServeArgs};
 pub(crate) use store_scope::StoreScope;
 pub use tokens::TokenConfig;

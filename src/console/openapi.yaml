@@ -504,6 +504,8 @@ components:
         newest_time_ms: { type: [integer, "null"], description: The last segment. It can be old in an idle cluster }
         lag_seconds: { type: [number, "null"], description: How long a round with all shards is overdue }
         absent_shards: { type: array, items: *integer, description: Shards that the last successful round did not reach }
+        rehearsal_time_ms: { type: [integer, "null"], description: When the controller last loaded the newest restore point }
+        rehearsal_problem: { type: [string, "null"], description: Why that has failed }
         omits_secrets: { type: boolean, description: "There are users or hidden broker configs, but no archive_key_file" }
     MirrorProgress:
       type: object

@@ -8,7 +8,9 @@ use crate::dynamic_config::{
     ConfigDef, ConfigType, DynamicConfigError, TOPIC_CONFIGS, check_total_size, connection_limits, define,
     without_broker_default,
 };
-use crate::metadata::{ARCHIVE_CONFIG, Configs, DRAIN_CONFIG, REBALANCE_CONFIG, SERVING_BROKERS_CONFIG};
+use crate::metadata::{
+    ARCHIVE_CONFIG, Configs, DRAIN_CONFIG, REBALANCE_CONFIG, RESTORE_WINDOW_CONFIG, SERVING_BROKERS_CONFIG,
+};
 
 /// The definition of a broker config that topics do not inherit.
 #[derive(Debug)]
@@ -162,8 +164,10 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
 ];
 
 /// Further configs. The length of [`BROKER_CONFIGS`] is part of its released type.
-static ADDED_CONFIGS: &[BrokerConfigDef] =
-    &[dynamic(ARCHIVE_CONFIG, Boolean, "true", Any, "Write the log archive, from which the cluster can be restored.")];
+static ADDED_CONFIGS: &[BrokerConfigDef] = &[
+    dynamic(ARCHIVE_CONFIG, Boolean, "true", Any, "Write the log archive, from which the cluster can be restored."),
+    dynamic(RESTORE_WINDOW_CONFIG, Long, "0", AtLeast(0), "How far back a restore can go at least."),
+];
 
 /// Finds a broker config by name, and returns whether it can be changed at runtime.
 pub fn find(name: &str) -> Option<(&'static ConfigDef, bool)> {

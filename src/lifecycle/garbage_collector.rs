@@ -8,7 +8,7 @@
 //! This does not depend on clocks.
 //!
 //! Readers may still use old pointers, so an object is deleted only if it had no reference in the previous cycle either.
-//! The references may be those of an old or copied cluster, so each cycle claims the bucket first (`ownership.rs`).
+//! The references may be those of an old or copied cluster, so each cycle claims the bucket first (`archive/ownership.rs`).
 //! An object also stays while a restore point needs it (`restore_window.rs`).
 
 use std::collections::BTreeMap;
@@ -20,11 +20,11 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use crate::archive::ArchiveBucket;
+use crate::archive::{self, ArchiveBucket, BucketOwnership, Owner, OwnershipError};
 use crate::cache::DamagedObjects;
 use crate::commit::with_shard;
+use crate::lifecycle::last_cycle::LastCycle;
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
-use crate::lifecycle::ownership::{BucketOwnership, OwnershipError};
 use crate::lifecycle::publisher::UnpublishedObjects;
 use crate::lifecycle::referenced_objects::{ObjectBitmap, ReferencedObjects};
 use crate::lifecycle::restore_window::RestoreWindow;
@@ -123,6 +123,12 @@ impl Cycle {
     }
 }
 
+struct PreviousCycle {
+    cycle: Cycle,
+    /// When the next cycle may delete what this one has found.
+    usable_at: Instant,
+}
+
 pub struct GarbageCollector {
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
@@ -134,20 +140,15 @@ pub struct GarbageCollector {
 }
 
 impl GarbageCollector {
-    /// Runs on every broker; works only while this broker leads the root shard. A new leader has no previous cycle, and
-    /// deletes nothing in its first one.
+    /// Runs on every broker; works only while this broker leads the root shard. A new leader continues from the stored
+    /// cycle of the previous one.
     pub async fn run(self) {
         self.run_reporting(None, Duration::ZERO).await;
     }
 
     /// As [`Self::run`]. Referenced objects that the store lacks are reported to `damaged`.
     pub(crate) async fn run_reporting(self, damaged: Option<Arc<DamagedObjects>>, restore_window: Duration) {
-        let window = RestoreWindow {
-            cluster: self.cluster.clone(),
-            bucket: ArchiveBucket::new(self.store.clone(), &self.paths, self.cluster.incarnation()),
-            length: Some(restore_window).filter(|length| *length > self.interval),
-        };
-        let mut previous: Option<Cycle> = None;
+        let mut previous: Option<PreviousCycle> = None;
         let mut next = Instant::now();
         loop {
             sleep(TICK).await;
@@ -158,28 +159,15 @@ impl GarbageCollector {
             if Instant::now() < next {
                 continue;
             }
-            let result = match self.begin_cycle(previous.as_ref(), &window).await {
-                Ok((mut cycle, horizon)) => {
-                    let result = self.sweep(&mut cycle, previous.as_ref(), horizon.as_ref()).await;
-                    if let (Ok(()), Some(previous), Some(damaged)) = (&result, &previous, &damaged) {
-                        self.report_missing(&cycle, previous, damaged).await;
-                    }
-                    let result = if previous.is_some() { result.and(window.prune().await) } else { result };
-                    // After the cycle, because readers use this time to finish, however long the cycle took.
-                    (previous, next) = (Some(cycle), Instant::now() + self.interval);
-                    result
-                }
-                Err(e) => {
-                    // Usually a shard had no leader for a moment.
-                    next = Instant::now() + self.interval / 10;
-                    Err(e)
-                }
-            };
+            if previous.is_none() {
+                previous = self.resume().await;
+            }
+            let result = self.run_cycle(&mut previous, damaged.as_deref(), restore_window).await;
+            // After a failure, usually a shard had no leader for a moment.
+            next = Instant::now() + self.interval / 10;
+            next = previous.as_ref().map_or(next, |previous| previous.usable_at.max(next));
             match result {
-                Ok(()) => {
-                    self.metrics.cycles.fetch_add(1, Ordering::Relaxed);
-                    self.metrics.complete_cycle();
-                }
+                Ok(()) => _ = self.metrics.cycles.fetch_add(1, Ordering::Relaxed),
                 Err(e) => {
                     self.metrics.failed_cycles.fetch_add(1, Ordering::Relaxed);
                     warn!(error = with_causes(&e), "garbage collection failed, retrying later");
@@ -192,25 +180,62 @@ impl GarbageCollector {
         self.cluster.root().leadership().borrow().is_ready
     }
 
-    /// Also returns the cycle of the horizon, if there is one.
-    async fn begin_cycle(
+    fn archive(&self) -> ArchiveBucket {
+        ArchiveBucket::new(self.store.clone(), &self.paths, self.cluster.incarnation())
+    }
+
+    async fn resume(&self) -> Option<PreviousCycle> {
+        let stored = LastCycle::read(&self.archive()).await;
+        let (last, age) = stored.inspect_err(|error| warn!(%error, "garbage collection begins again")).ok()??;
+        self.metrics.set_cycle_age(age.saturating_add(last.overdue));
+        // A later segment is one of another copy of the cluster.
+        let head = self.cluster.view().archive_head().map(|head| head.segment).unwrap_or_default();
+        let usable_at = Instant::now() + self.interval.saturating_sub(age);
+        (last.cycle.archived <= head).then_some(PreviousCycle { cycle: last.cycle, usable_at })
+    }
+
+    /// Replaces `last`. While that is too recent, the cycle only measures the bucket.
+    async fn run_cycle(
         &self,
-        previous: Option<&Cycle>,
-        window: &RestoreWindow,
-    ) -> Result<(Cycle, Option<Cycle>), CycleError> {
+        last: &mut Option<PreviousCycle>,
+        damaged: Option<&DamagedObjects>,
+        restore_window: Duration,
+    ) -> Result<(), CycleError> {
+        let previous = last.as_ref().filter(|last| last.usable_at <= Instant::now()).map(|last| &last.cycle);
         let mut cycle = self.collect_references(previous).await?;
-        if previous.is_some() {
-            BucketOwnership::new(self.cluster.clone(), self.store.clone(), self.paths.clone())
-                .claim_to_delete()
-                .await?;
-        }
+        let mut ownership = BucketOwnership::new(self.cluster.clone(), self.store.clone(), self.paths.clone());
+        let owner = ownership.claim_to_delete().await?;
+        let window = RestoreWindow {
+            cluster: self.cluster.clone(),
+            bucket: self.archive().writer(&owner)?,
+            length: Some(restore_window.max(self.cluster.view().restore_window())).filter(|time| *time > self.interval),
+        };
         let horizon = window.advance(&mut cycle, previous).await?;
-        Ok((cycle, horizon))
+        let mut result = self.sweep(&owner, &mut cycle, previous, horizon.as_ref()).await;
+        if let Some(previous) = previous {
+            if let (Ok(()), Some(damaged)) = (&result, damaged) {
+                self.report_missing(&cycle, previous, damaged).await;
+            }
+            result = result.and(archive::prune(&self.cluster, &window.bucket, &owner).await.map_err(Into::into));
+        } else if last.is_some() {
+            return result;
+        }
+        if result.is_ok() && (previous.is_some() || self.metrics.cycle_age().is_none()) {
+            self.metrics.set_cycle_age(Duration::ZERO);
+        }
+        // After the cycle, because readers use this time to finish, however long the cycle took.
+        *last = Some(PreviousCycle { cycle: cycle.clone(), usable_at: Instant::now() + self.interval });
+        if let Err(error) = LastCycle::write(&window.bucket, cycle, self.metrics.cycle_age().unwrap_or_default()).await
+        {
+            warn!(%error, "cycle of garbage collection not stored for the next controller");
+        }
+        result
     }
 
     /// Deletes as much garbage as it can, and then returns the first error.
     async fn sweep(
         &self,
+        owner: &Owner,
         cycle: &mut Cycle,
         previous: Option<&Cycle>,
         horizon: Option<&Cycle>,
@@ -224,7 +249,8 @@ impl GarbageCollector {
             }
             (ObjectName::Snapshot { shard, .. }, Some(_)) => cycle.is_old_snapshot(shard, listed),
         };
-        let mut sweep = Sweep::run(&*self.store, &self.paths, &self.metrics, &is_garbage).await;
+        let store = owner.store();
+        let mut sweep = Sweep::run(&*store, &self.paths, &self.metrics, &is_garbage).await;
         cycle.listed = std::mem::take(&mut sweep.listed);
         if let Some(e) = sweep.first_error {
             return Err(e.into());
@@ -251,7 +277,7 @@ impl GarbageCollector {
         }
     }
 
-    /// Fails if a single shard with partitions does not respond, because it may reference any object.
+    /// Fails if a single shard with a topic that is not purged does not respond, because it may reference any object.
     async fn collect_references(&self, previous: Option<&Cycle>) -> Result<Cycle, CycleError> {
         let started = retried("now", || self.store.now()).await?;
         let mut watermarks = SettledWatermarks::new(self.cluster.clone(), self.shards.clone());
@@ -263,7 +289,7 @@ impl GarbageCollector {
         }
         // Partitions that are created from now on have no batches in the objects that this cycle may delete.
         let view = self.cluster.view();
-        let shards: Vec<ShardId> = view.shards().filter(|s| s.partition_count > 0).map(|s| s.id).collect();
+        let shards = Vec::from_iter(view.shards_of(|topic| !view.is_purged(topic.id)));
         if let Some((shard, e)) = watermarks.send_to_shards(&shards).await.into_iter().next() {
             return Err(CycleError::Shard { shard, source: e });
         }

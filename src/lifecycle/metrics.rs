@@ -80,11 +80,11 @@ pub struct GarbageCollectorMetrics {
 }
 
 impl GarbageCollectorMetrics {
-    pub(super) fn complete_cycle(&self) {
-        *self.last_complete.lock().expect("no holder panics") = Some(Instant::now());
+    pub(super) fn set_cycle_age(&self, age: Duration) {
+        *self.last_complete.lock().expect("no holder panics") = Instant::now().checked_sub(age);
     }
 
-    /// The time since the last complete cycle of this broker.
+    /// The time since the last complete cycle that could delete, as far as this broker knows. Before that, since the first.
     pub fn cycle_age(&self) -> Option<Duration> {
         self.last_complete.lock().expect("no holder panics").map(|completed| completed.elapsed())
     }

@@ -18,7 +18,6 @@
 //!                erasure: objects with deleted and live records ─▶ objects with the live ones
 //! ```
 
-mod claim;
 mod cleaned_extents;
 mod cleaner;
 mod cleaning_pass;
@@ -35,10 +34,10 @@ mod garbage_collector;
 mod golden_test;
 mod job_runner;
 mod job_wire;
+mod last_cycle;
 pub mod log_cleaner;
 mod merge_planner;
 mod metrics;
-mod ownership;
 mod publisher;
 mod rebuild;
 mod referenced_objects;
@@ -70,7 +69,6 @@ pub use cost_budget::CostBudget;
 pub use garbage_collector::{GarbageCollector, handle_referenced_objects};
 pub(crate) use job_runner::JobRunner;
 pub use metrics::LifecycleMetrics;
-pub(crate) use ownership::BucketOwnership;
 pub use publisher::{ObjectPublisher, UnpublishedObjects, by_entry};
 pub(crate) use repair::{Damage, Repairer, expire_damage_reports};
 pub(crate) use retention::apply_retention_with;

@@ -13,7 +13,7 @@ use serde_bytes::ByteBuf;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::archive::{self, ArchiveBucket, ArchiveObject, Maintenance};
+use crate::archive::{ArchiveObject, ArchiveWriter, Maintenance};
 use crate::lifecycle::garbage_collector::{Cycle, CycleError};
 use crate::lifecycle::referenced_objects::ReferencedObjects;
 use crate::metadata::{ArchiveHead, ArchivePhase, Cluster};
@@ -25,8 +25,8 @@ const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct RestoreWindow {
     pub cluster: Cluster,
-    pub bucket: ArchiveBucket,
-    /// `None` if the previous cycle is old enough. Otherwise cycles are stored, because controllers may change more often.
+    pub bucket: ArchiveWriter,
+    /// `None` if the previous cycle is old enough. Otherwise all cycles of this time are stored.
     pub length: Option<Duration>,
 }
 
@@ -64,7 +64,8 @@ impl RestoreWindow {
     /// `None` if there is no restore point to keep objects for.
     async fn archive_all(&self) -> Result<Option<ArchiveHead>, CycleError> {
         let before = self.cluster.view();
-        let waiting = timeout(ARCHIVE_TIMEOUT, self.cluster.wait_for_archive(&before.archived_shards())).await;
+        let shards = Vec::from_iter(before.shards_of(|topic| !before.is_purged(topic.id)));
+        let waiting = timeout(ARCHIVE_TIMEOUT, self.cluster.wait_for_archive(&shards)).await;
         let after = self.cluster.view();
         match after.archive_head().filter(|head| head.phase != ArchivePhase::Ended) {
             None if !after.is_archive_enabled() => Ok(None),
@@ -77,7 +78,7 @@ impl RestoreWindow {
 
     /// Reads the newest stored cycle that was archived by this time, and deletes the earlier ones.
     async fn newest_before(&self, time: SystemTime) -> Result<Option<Cycle>, CycleError> {
-        let listed = self.bucket.list().await?;
+        let listed = self.bucket.list_in("gc").await?;
         let mut old: BTreeSet<ArchiveObject> = listed.range(object_of(UNIX_EPOCH)..=object_of(time)).copied().collect();
         let Some(newest) = old.pop_last() else { return Ok(None) };
         if let Err(error) = self.bucket.delete(&old).await {
@@ -92,10 +93,6 @@ impl RestoreWindow {
             }
             cycle => Ok(Some(cycle?)),
         }
-    }
-
-    pub async fn prune(&self) -> Result<(), CycleError> {
-        Ok(archive::prune(&self.cluster, &self.bucket).await?)
     }
 }
 

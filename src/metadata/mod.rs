@@ -54,7 +54,8 @@ pub(crate) use state::mirrors::{
     EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, REVOKED_ACL_PREFIX,
 };
 pub(crate) use state::recovery::{
-    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RoundId, STRICT_CONFIG, Secrets, SegmentId,
+    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RESTORE_WINDOW_CONFIG, RoundId, STRICT_CONFIG,
+    Secrets, SegmentId,
 };
 pub use state::{
     ANY_ZONE, BrokerRegistration, DRAIN_CONFIG, REBALANCE_CONFIG, RootState, SERVING_BROKERS_CONFIG, SLICES, Shard,

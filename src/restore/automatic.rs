@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use crate::archive::ArchiveObject;
 use crate::config::Config;
-use crate::metadata::{Incarnation, RootState};
+use crate::metadata::{DirectoryIdentity, Incarnation, RootState};
 use crate::restore::{Restore, RestoreError, RestoreOptions, run};
 use crate::storage::ObjectStore;
 use crate::types::{NodeId, with_causes};
@@ -30,7 +31,7 @@ pub(crate) async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Conf
     loop {
         let restoring = async {
             let restore = Restore::open(store.clone(), config, &options, &progress).await?;
-            if restore.bucket.incarnation == incarnation && !restore.report_lost_directory().await? {
+            if restore.bucket.incarnation == incarnation && !restore.report_lost_directory(None).await? {
                 return Ok(None);
             }
             warn!("too many data directories are lost, restoring the cluster from its bucket");
@@ -48,9 +49,33 @@ pub(crate) async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Conf
     }
 }
 
+/// A broker that has joined with an empty data directory must report the former one too: the controller may be lost before the
+/// archive has the new one. The task ends when the result is dropped.
+pub(crate) fn report_while_starting(store: &Arc<dyn ObjectStore>, config: &Config) -> JoinSet<()> {
+    let is_enabled = config.auto_restore;
+    let (store, config) = (store.clone(), config.clone());
+    let reporting = async move {
+        let options = RestoreOptions::default();
+        loop {
+            sleep(JOIN_TIME_MAX / 2).await;
+            let Ok(Some(identity)) = DirectoryIdentity::load(&config.data_dir) else { continue };
+            let report = async {
+                let restore = Restore::open(store.clone(), &config, &options, &drop).await?;
+                restore.report_lost_directory(Some(identity.node_id)).await
+            };
+            match Box::pin(report).await {
+                Ok(_) => return,
+                Err(error) => warn!(error = with_causes(&error), "former data directory not reported, retrying"),
+            }
+        }
+    };
+    JoinSet::from_iter(is_enabled.then_some(reporting))
+}
+
 impl Restore<'_> {
-    /// Returns whether the cluster cannot continue without the directories that have been reported.
-    async fn report_lost_directory(&self) -> Result<bool, RestoreError> {
+    /// Returns whether the cluster cannot continue without the directories that have been reported. `own` is the node of
+    /// the current directory, if it has one.
+    async fn report_lost_directory(&self, own: Option<NodeId>) -> Result<bool, RestoreError> {
         let segments = self.segments().await?;
         let Some(newest) = segments.last() else { return Ok(false) };
         let address = self.config.internal_advertise.to_string();
@@ -60,12 +85,10 @@ impl Restore<'_> {
         }
         let mut point = self.load_point(*newest, &segments).await?;
         let root = self.load_root(&mut point).await?.state;
-        let Some(former) = root.broker(self.config.broker_id).filter(|broker| broker.internal_address == address)
-        else {
-            return Ok(false);
-        };
-        self.bucket.put(ArchiveObject::LostNode(former.node), &[]).await?;
-        let listed = self.bucket.list().await?;
+        let former = root.broker(self.config.broker_id).filter(|broker| broker.internal_address == address);
+        let Some(former) = former.filter(|former| own.is_none_or(|own| former.node < own)) else { return Ok(false) };
+        self.bucket.set_lost(former.node, true).await?;
+        let listed = self.bucket.list_in("lost").await?;
         let is_lost = |node| root.broker_by_node(node).is_none() || listed.contains(&ArchiveObject::LostNode(node));
         Ok(has_lost_majority(&root, &point.manifest.root_voters, former.node, is_lost))
     }

@@ -2,19 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use crate::archive::{ArchiveBucket, Manifest};
+use crate::archive::{ArchiveBucket, ArchiveWriter, Manifest};
+use crate::config::LossKind;
 use crate::metadata::{ArchivePhase, Incarnation, SegmentId};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::rebuild::{Plan, Rebuilt};
 use crate::restore::{Restore, RestoreError, format_time, refuse};
 use crate::runtime::now_ms;
+use crate::storage::StorageError;
 use crate::types::Timestamp;
 
 impl Restore<'_> {
-    /// Rebuilds the cluster at the chosen point. With `survivors`, which may be none, it also stores the checkpoints.
+    /// Rebuilds the cluster at the chosen point. With a `writer`, it also stores the checkpoints.
     pub(super) async fn choose(
         &self,
         segments: &BTreeSet<SegmentId>,
+        writer: Option<&ArchiveWriter>,
         survivors: Option<&FormerBrokers>,
     ) -> Result<Rebuilt, RestoreError> {
         let (newest, mut losses) = self.newest_manifest(segments).await?;
@@ -25,24 +28,30 @@ impl Restore<'_> {
         };
         let is_copy = !self.config.store.is_same_as(&newest.store) || self.options.offset_gap.is_some();
         if is_copy {
-            losses.push(format!(
+            losses.push(LossKind::Copy.describe(format!(
                 "the store is taken for a copy of {}, and its newest objects may be missing",
                 newest.store
-            ));
+            )));
         }
         match newest.phase {
             ArchivePhase::Restorable if !self.bucket.has_ended_after(newest.id).await? => {}
-            ArchivePhase::Starting => losses.push("the archive has not reached all shards since it began".into()),
-            _ => losses.push(format!("the archive was switched off, and ends at {}", format_time(newest.id.time))),
+            ArchivePhase::Starting => {
+                losses.push(LossKind::Incomplete.describe("the archive has not reached all shards since it began"))
+            }
+            _ => losses.push(
+                LossKind::Incomplete
+                    .describe(format!("the archive was switched off, and ends at {}", format_time(newest.id.time))),
+            ),
         }
         // After the segments, so that it has all that they reference.
         let listing = &self.list_objects().await?;
-        let dry = Plan { segments, listing, is_exact: false, reads_tail: true, survivors: None, newer: None };
-        let latest = Plan { survivors: survivors.filter(|_| earlier.is_none()), ..dry };
+        let dry =
+            Plan { segments, listing, is_exact: false, reads_tail: true, writer: None, survivors: None, newer: None };
+        let latest = if earlier.is_none() { Plan { writer, survivors, ..dry } } else { dry };
         let mut rebuilt = None;
         if losses.is_empty() {
             match self.rebuild(newest.id, Plan { is_exact: true, ..latest }).await {
-                Err(error) if error.is_damage() => losses.push(format!("the archive is damaged: {error}")),
+                Err(error) if error.is_damage() => losses.push(damage_of(&error)),
                 result => rebuilt = Some(result?),
             }
         }
@@ -54,7 +63,7 @@ impl Restore<'_> {
             },
         };
         if let Some((source, segments, id)) = &earlier {
-            rebuilt = source.rebuild(*id, Plan { segments, survivors, newer: Some(&rebuilt), ..dry }).await?;
+            rebuilt = source.rebuild(*id, Plan { segments, writer, newer: Some(&rebuilt), ..dry }).await?;
         }
         rebuilt.report.losses.splice(..0, losses);
         rebuilt.report.oldest_time_ms = newest.horizon.time;
@@ -96,7 +105,7 @@ impl Restore<'_> {
         let mut damage = None;
         for id in segments.iter().rev() {
             match self.bucket.segment(*id).await {
-                Err(error) if error.is_damage() => damage = damage.or(Some(format!("the archive is damaged: {error}"))),
+                Err(error) if error.is_damage() => damage = damage.or(Some(damage_of(&error))),
                 segment => return Ok((segment?.manifest, Vec::from_iter(damage))),
             }
         }
@@ -136,6 +145,10 @@ impl Restore<'_> {
         }
         Ok(newest_first.get(high).copied().or(readable.map(|(_, id)| id)))
     }
+}
+
+fn damage_of(error: &StorageError) -> String {
+    LossKind::Damage.describe(format!("the archive is damaged: {error}"))
 }
 
 /// The newest first.

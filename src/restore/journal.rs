@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::config::LossKind;
 use crate::dynamic_config::topic_class::may_use_journal;
 use crate::metadata::RootState;
 use crate::restore::gaps::EmptyRanges;
@@ -54,7 +55,8 @@ impl JournalLosses {
                     .extend(adjacent.iter().map(|of| of.base_offset..of.last_offset + 1));
             }
             if lost.iter().any(|pointer| state.is_settled(pointer)) {
-                report.add_loss("the bucket lacks journal segments of brokers that have ended".into());
+                report
+                    .add_loss(LossKind::Journal, "the bucket lacks journal segments of brokers that have ended".into());
             }
             if (may_use_journal(root, topic) || root.is_changing_class(topic, report.time_ms)) && !topic.deleting
                 || pointers().any(|pointer| !state.is_settled(&pointer))
@@ -81,8 +83,8 @@ pub(super) fn summarize(report: &mut RestoreReport, is_executed: bool) {
         "{offsets} known records are only in journals, and {partitions} partitions may have later ones there: start each broker that still has its journal_dir first"
     );
     if is_executed {
-        report.add_loss(text)
+        report.add_loss(LossKind::Journal, text)
     } else {
-        report.warnings.push(format!("{text}; --execute needs --accept-loss"))
+        report.warnings.push(format!("{text}; --execute needs --accept-loss=journal"))
     }
 }

@@ -15,11 +15,13 @@
 mod automatic;
 mod brokers;
 mod choose;
+mod dropped;
 mod gaps;
 mod journal;
 mod objects;
 mod point;
 mod rebuild;
+mod rehearsal;
 mod report;
 mod tail;
 
@@ -28,16 +30,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-pub(crate) use automatic::restore_when_lost;
+pub(crate) use automatic::{report_while_starting, restore_when_lost};
+pub(crate) use rehearsal::rehearse_regularly;
 pub(crate) use report::format_time;
 pub use report::{PartitionGap, RestoreReport};
 
-use crate::archive::{ArchiveBucket, ArchiveKeys};
-use crate::config::Config;
+use crate::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter};
+use crate::config::{Config, LossKind};
 use crate::metadata::Incarnation;
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::rebuild::Rebuilt;
-use crate::storage::{FENCE_WAIT, ObjectPaths, ObjectStore, StorageError, marker};
+use crate::storage::{FENCE_WAIT, ObjectPaths, ObjectStore, ResponsiveBuckets, StorageError, marker};
 use crate::types::Timestamp;
 
 const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,15 +61,35 @@ pub struct RestoreOptions {
     pub incarnation: Option<u32>,
 }
 
+/// The options that [`RestoreOptions`] lacks.
+#[derive(Clone, Default)]
+pub(crate) struct Choices {
+    /// The last segment of the branch.
+    pub branch: Option<String>,
+    pub accepted: Vec<LossKind>,
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error("object store")]
-    Store(#[from] StorageError),
+    Store(#[source] StorageError),
     /// With the cause, and what the operator can do.
     #[error("{0}")]
     Refused(String),
     #[error("the cluster is fenced but not restored yet, so repeat the command")]
     Unfinished(#[source] Box<RestoreError>),
+}
+
+impl From<StorageError> for RestoreError {
+    fn from(source: StorageError) -> Self {
+        RestoreError::Store(match source {
+            // The next run asks that bucket again.
+            StorageError::Refused { operation: operation @ ResponsiveBuckets::SKIPPED, reason } => {
+                StorageError::Retryable { operation, reason }
+            }
+            source => source,
+        })
+    }
 }
 
 /// One run of a restore.
@@ -79,6 +102,9 @@ struct Restore<'a> {
     /// Of the objects with records.
     paths: ObjectPaths,
     cluster_id: String,
+    /// The internal address of the broker that created the cluster.
+    creator: String,
+    choices: Choices,
     keys: ArchiveKeys,
     config: &'a Config,
     options: &'a RestoreOptions,
@@ -96,12 +122,32 @@ pub async fn run(
     options: &RestoreOptions,
     progress: &(dyn Fn(String) + Sync),
 ) -> Result<RestoreReport, RestoreError> {
-    let restore = Restore::open(store, config, options, progress).await?;
+    run_with(store, config, options, Choices::default(), progress).await
+}
+
+pub(crate) async fn run_with(
+    store: Arc<dyn ObjectStore>,
+    config: &Config,
+    options: &RestoreOptions,
+    choices: Choices,
+    progress: &(dyn Fn(String) + Sync),
+) -> Result<RestoreReport, RestoreError> {
+    let buckets = ResponsiveBuckets::new(store, config.zone.as_deref());
+    let skipped = || buckets.skipped_zones().into_iter().map(|zone| format!("the bucket of {zone} does not respond"));
+    let progress = |step: String| progress(skipped().fold(step, |step, skipped| format!("{step} ({skipped})")));
+    let restore = Restore { choices, ..Restore::open(buckets.store.clone(), config, options, &progress).await? };
+    let mut report = Box::pin(run_unless_done(&restore)).await?;
+    report.warnings.extend(skipped().map(|skipped| format!("{skipped}, and was left out")));
+    Ok(report)
+}
+
+async fn run_unless_done(restore: &Restore<'_>) -> Result<RestoreReport, RestoreError> {
+    let options = restore.options;
     let is_repeatable = options.execute && options.to.is_none();
     if is_repeatable && restore.is_done().await? {
         return Ok(restore.report_done(restore.bucket.incarnation));
     }
-    let result = verify_and_execute(&restore).await;
+    let result = verify_and_execute(restore).await;
     // The cluster of a faster restore deletes what this one reads. A repeated command would fence that cluster.
     if is_repeatable && result.is_err() && matches!(restore.next.first_segment().await, Ok(Some(_))) {
         return Ok(restore.report_done(restore.next.incarnation));
@@ -121,10 +167,10 @@ async fn verify_and_execute(restore: &Restore<'_>) -> Result<RestoreReport, Rest
     if !options.force && !restore.bucket.is_fenced().await? {
         restore.expect_stopped(&brokers).await?;
     }
-    match restore.bucket.fence().await {
-        Ok(()) => Box::pin(restore.execute(&brokers)).await.map_err(|e| RestoreError::Unfinished(e.into())),
-        Err(e) if e.is_transient() => Err(RestoreError::Unfinished(Box::new(e.into()))),
-        Err(e) => Err(e.into()),
+    match restore.bucket.fence().await.map_err(RestoreError::from) {
+        Ok(next) => Box::pin(restore.execute(&next, &brokers)).await.map_err(|e| RestoreError::Unfinished(e.into())),
+        Err(RestoreError::Store(e)) if e.is_transient() => Err(RestoreError::Unfinished(Box::new(e.into()))),
+        Err(e) => Err(e),
     }
 }
 
@@ -158,6 +204,8 @@ impl<'a> Restore<'a> {
             bucket,
             paths,
             cluster_id: marker.cluster_id,
+            creator: marker.address,
+            choices: Choices::default(),
             keys,
             config,
             options,
@@ -182,31 +230,45 @@ impl<'a> Restore<'a> {
     /// A cluster that runs may delete what this is reading. Its later segments do not need that.
     async fn verify(&self) -> Result<Rebuilt, RestoreError> {
         let mut segments = self.segments().await?;
+        let mut result = self.choose(&segments, None, None).await;
         for _ in 1..VERIFICATIONS_MAX {
-            let result = self.choose(&segments, None).await;
-            if result.as_ref().is_ok_and(|rebuilt| rebuilt.report.losses.is_empty()) {
-                return result;
+            if result.as_ref().is_ok_and(|rebuilt| rebuilt.report.losses.is_empty())
+                || std::mem::replace(&mut segments, self.segments().await?) == segments
+            {
+                break;
             }
-            if std::mem::replace(&mut segments, self.segments().await?) == segments {
-                return result;
-            }
+            result = self.choose(&segments, None, None).await;
         }
-        self.choose(&segments, None).await
+        // Running brokers may have what is damaged.
+        let mut addresses = match &result {
+            Ok(rebuilt) if rebuilt.report.loss_kinds().contains(&LossKind::Damage) => rebuilt.addresses.clone(),
+            Err(RestoreError::Refused(_)) if self.options.to.is_none() => Default::default(),
+            _ => return result,
+        };
+        addresses.insert(self.creator.clone());
+        if let Ok(mut point) = self.load_point(segments.last().copied().unwrap_or_default(), &segments).await
+            && let Ok(root) = self.load_root(&mut point).await
+        {
+            addresses.extend(root.state.brokers().map(|broker| broker.internal_address.clone()));
+        }
+        let survivors = FormerBrokers::new(self, addresses).await?.survivors().await;
+        if survivors.is_empty() { result } else { self.choose(&segments, None, Some(&survivors)).await }
     }
 
     fn expect_accepted(&self, report: &RestoreReport) -> Result<(), RestoreError> {
-        if report.losses.is_empty() || self.options.accept_loss {
+        let kinds = report.loss_kinds();
+        if self.options.accept_loss || kinds.iter().all(|kind| self.choices.accepted.contains(kind)) {
             return Ok(());
         }
-        refuse(format!("data would be lost, which needs --accept-loss: {}", report.losses.join("; ")))
+        let names = Vec::from_iter(kinds.into_iter().map(LossKind::name)).join(",");
+        refuse(format!("data would be lost, which needs --accept-loss={names}: {}", report.losses.join("; ")))
     }
 
-    async fn execute(&self, brokers: &FormerBrokers) -> Result<RestoreReport, RestoreError> {
+    async fn execute(&self, next: &ArchiveWriter, brokers: &FormerBrokers) -> Result<RestoreReport, RestoreError> {
         let wait = self.options.fence_wait.unwrap_or(FENCE_WAIT);
         (self.progress)(format!("fenced incarnation {}, waiting {} s", self.bucket.incarnation.0, wait.as_secs()));
         sleep(wait).await;
-        let next = &self.next;
-        let rebuilt = self.choose(&self.segments().await?, Some(&brokers.survivors().await)).await?;
+        let rebuilt = self.choose(&self.segments().await?, Some(next), Some(&brokers.survivors().await)).await?;
         let Rebuilt { mut report, first_segment, .. } = rebuilt;
         self.expect_accepted(&report)?;
         next.put_segment(&first_segment).await?;

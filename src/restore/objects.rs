@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 
 use crate::fetch::{Block, check_block, split_extent};
+use crate::metadata::RootState;
 use crate::restore::Restore;
 use crate::restore::journal::is_lost;
 use crate::shard::{BatchPointer, ShardState};
@@ -77,13 +78,14 @@ impl Restore<'_> {
 
     pub(super) async fn check_references(
         &self,
+        root: &RootState,
         state: &ShardState,
         listing: &Listing,
         is_deep: bool,
         references: &mut References,
     ) -> Result<(), StorageError> {
         let mut to_read: BTreeMap<ObjectId, Vec<BatchPointer>> = BTreeMap::new();
-        for partition in state.partitions() {
+        for partition in state.partitions().filter(|partition| !root.is_purged(partition.id.topic)) {
             for pointer in partition.pointers.from_offset(partition.log_start_offset).filter(|p| p.control.is_none()) {
                 references.all.insert(pointer.object);
                 if is_lost(state, listing, &pointer) {

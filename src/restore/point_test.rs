@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::archive::{ArchiveBucket, ArchiveKeys, Segment, ShardLog};
+use crate::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter, Segment, ShardLog};
 use crate::config::{Cli, CliCommand, Config};
 use crate::metadata::{Checkpoint, Incarnation};
 use crate::restore::RestoreOptions;
@@ -12,8 +12,11 @@ const SHARD: ShardId = ShardId(1);
 const FIRST: SegmentId = SegmentId { term: 1, time: 10, number: 1 };
 const SECOND: SegmentId = SegmentId { term: 2, time: 20, number: 2 };
 
-fn bucket() -> ArchiveBucket {
+async fn bucket() -> ArchiveWriter {
     ArchiveBucket::new(Arc::new(InMemoryStore::new()), &ObjectPaths::new("c", 1).unwrap(), Incarnation::FIRST)
+        .fence()
+        .await
+        .unwrap()
 }
 
 /// Creates a partition. Its slot shows the order of the entries.
@@ -31,7 +34,7 @@ fn state(indexes: &[u64]) -> ShardState {
 }
 
 /// Stores [`FIRST`] or a successor of it.
-async fn put(bucket: &ArchiveBucket, id: SegmentId, indexes: &[u64], checkpoint: Option<Checkpoint>) {
+async fn put(bucket: &ArchiveWriter, id: SegmentId, indexes: &[u64], checkpoint: Option<Checkpoint>) {
     let mut log = ShardLog { index: *indexes.last().unwrap(), entries_from: Some(FIRST), ..ShardLog::default() };
     if let Some(checkpoint) = checkpoint {
         log.set_checkpoint(checkpoint);
@@ -42,13 +45,15 @@ async fn put(bucket: &ArchiveBucket, id: SegmentId, indexes: &[u64], checkpoint:
     bucket.put_segment(&Segment { manifest, entries }).await.unwrap();
 }
 
-async fn load_newest(bucket: ArchiveBucket) -> ShardState {
+async fn load_newest(bucket: ArchiveWriter) -> ShardState {
     let cli = <Cli as clap::Parser>::try_parse_from(["milepost", "serve", "--data-dir=unused"]).unwrap();
     let CliCommand::Serve(args) = cli.command else { unreachable!("the command is serve") };
     let restore = Restore {
         paths: bucket.paths.clone(),
         next: bucket.next(),
-        bucket,
+        bucket: ArchiveBucket::clone(&bucket),
+        choices: Default::default(),
+        creator: String::new(),
         cluster_id: "c".into(),
         keys: ArchiveKeys::default(),
         config: &Config::load_from(*args, []).unwrap(),
@@ -64,7 +69,7 @@ async fn load_newest(bucket: ArchiveBucket) -> ShardState {
 async fn any_checkpoint_plus_its_entries_has_the_digest_of_the_later_state() {
     let indexes = [1, 2, 3, 4, 5];
     for index in 0..=indexes.len() {
-        let (bucket, mut checkpoint) = (bucket(), Checkpoint::new(index as u64, FIRST));
+        let (bucket, mut checkpoint) = (bucket().await, Checkpoint::new(index as u64, FIRST));
         for part in state(&indexes[..index]).to_snapshot().chunks(50) {
             bucket.extend_checkpoint(SHARD, &mut checkpoint, part).await.unwrap();
         }
@@ -76,7 +81,7 @@ async fn any_checkpoint_plus_its_entries_has_the_digest_of_the_later_state() {
 
 #[tokio::test]
 async fn a_later_segment_of_a_former_controller_is_ignored() {
-    let bucket = bucket();
+    let bucket = bucket().await;
     put(&bucket, FIRST, &[1], None).await;
     put(&bucket, SECOND, &[2], None).await;
     put(&bucket, SegmentId { term: 1, time: 30, number: 3 }, &[2, 3], None).await;

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milepost_raft::RaftNode;
 
-use crate::archive::{ArchiveObject, Manifest, Segment, ShardLog};
+use crate::archive::{ArchiveObject, ArchiveWriter, ArchivedRoot, Manifest, Segment, ShardLog};
+use crate::config::LossKind;
 use crate::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
 use crate::restore::brokers::FormerBrokers;
+use crate::restore::dropped::{TopicLengths, describe_dropped};
 use crate::restore::gaps::EmptyRanges;
 use crate::restore::journal::{JournalLosses, summarize};
 use crate::restore::objects::{Listing, References};
@@ -16,12 +18,15 @@ use crate::restore::{PartitionGap, Restore, RestoreReport};
 use crate::runtime::now_ms;
 use crate::shard::{RestoredPartition, ShardRestore, ShardState, Writer, invariants};
 use crate::storage::StorageError;
-use crate::types::{LeaderEpoch, Offset, Partition, ShardId};
+use crate::types::{LeaderEpoch, Offset, Partition, ROOT_SHARD, ShardId};
 
 /// Elections that a shard may have had after its last archived entry.
 const UNARCHIVED_TERMS: u64 = 1 << 16;
 /// Offsets that a partition may have assigned to records of which the bucket has no trace.
 const OFFSET_GAP: u64 = 1 << 30;
+
+const ROOT_FROM_BROKER: &str = "A running broker has the cluster metadata, but passes on neither users nor dynamic broker \
+    configs. Note them now with `milepost config get`; log.retention.ms is -1 until you set it";
 
 #[derive(Clone, Copy)]
 pub(super) struct Plan<'a> {
@@ -32,6 +37,8 @@ pub(super) struct Plan<'a> {
     /// Not needed to find out whether a point can be used.
     pub reads_tail: bool,
     /// Set when the cluster is fenced. The result is then stored.
+    pub writer: Option<&'a ArchiveWriter>,
+    /// In an exact restore, their replicas replace older and damaged states of the archive.
     pub survivors: Option<&'a FormerBrokers>,
     /// For a restore to an earlier time: the latest state, whose offsets and leader epochs clients have seen.
     pub newer: Option<&'a Rebuilt>,
@@ -49,6 +56,7 @@ pub(super) struct Rebuilt {
     lacks_key: bool,
     /// For each partition, the first offset that the former cluster has not assigned.
     ends: BTreeMap<Partition, Offset>,
+    lengths: TopicLengths,
 }
 
 struct Rebuilder<'a> {
@@ -66,10 +74,19 @@ struct Rebuilder<'a> {
 impl Restore<'_> {
     pub(super) async fn rebuild(&self, id: SegmentId, plan: Plan<'_>) -> Result<Rebuilt, StorageError> {
         let mut point = self.load_point(id, plan.segments).await?;
-        let archived = self.load_root(&mut point).await?;
+        let mut report = RestoreReport { segment: id.to_string(), time_ms: id.time, ..RestoreReport::default() };
+        let archived = match (self.load_root(&mut point).await, plan.survivors.filter(|_| plan.is_exact)) {
+            (Err(error), Some(survivors)) if error.is_damage() => {
+                let index = point.manifest.shards.get(&ROOT_SHARD).map_or(0, |log| log.index);
+                let Some(mut state) = survivors.root_from(index).await else { return Err(error) };
+                state.suspend_default_retention();
+                report.add_loss(LossKind::Damage, format!("{error}. {ROOT_FROM_BROKER}"));
+                ArchivedRoot { state, lacks_key: false }
+            }
+            (archived, _) => archived?,
+        };
         let (mut root, manifest) = (archived.state, &point.manifest);
         let mut addresses: BTreeSet<String> = root.brokers().map(|broker| broker.internal_address.clone()).collect();
-        let mut report = RestoreReport { segment: id.to_string(), time_ms: id.time, ..RestoreReport::default() };
         let mut result = Rebuilt { lacks_key: archived.lacks_key, phase: manifest.phase, ..Rebuilt::default() };
         let mut omits_secrets = manifest.omits_secrets;
         if let Some(newer) = plan.newer {
@@ -82,7 +99,10 @@ impl Restore<'_> {
             root.fail_promotions();
         }
         if result.lacks_key {
-            report.add_loss("no key in archive_key_file decrypts the users and the hidden broker configs".into());
+            report.add_loss(
+                LossKind::Key,
+                "no key in archive_key_file decrypts the users and the hidden broker configs".into(),
+            );
         }
         if omits_secrets {
             let warning =
@@ -90,7 +110,8 @@ impl Restore<'_> {
             report.warnings.push(warning.into());
         }
         if manifest.phase != ArchivePhase::Restorable {
-            report.add_loss("this restore point may lack shards, and parts of transactions".into());
+            report
+                .add_loss(LossKind::Incomplete, "this restore point may lack shards, and parts of transactions".into());
         }
         let terms = manifest.shards.values().map(|log| log.term).max().unwrap_or(0).saturating_add(UNARCHIVED_TERMS);
         let rebuilder = Rebuilder {
@@ -120,8 +141,8 @@ impl Rebuilder<'_> {
             progress(format!("rebuilding shards: {} of {}", checkpoints.len() + 1, shards.len()));
             let state = self.rebuild_shard(*shard, partitions).await?;
             let mut checkpoint = Checkpoint::new(RaftNode::SEED_INDEX, id);
-            if self.plan.survivors.is_some() {
-                next.extend_checkpoint(*shard, &mut checkpoint, &state.to_snapshot()).await?;
+            if let Some(writer) = self.plan.writer {
+                writer.extend_checkpoint(*shard, &mut checkpoint, &state.to_snapshot()).await?;
             }
             checkpoints.insert(*shard, checkpoint);
         }
@@ -142,10 +163,39 @@ impl Rebuilder<'_> {
             shards: checkpoints.into_iter().map(|(shard, checkpoint)| (shard, log(checkpoint))).collect(),
             ..Manifest::default()
         };
-        if self.plan.survivors.is_some() {
-            next.put_root(self.result.root.clone(), keys, Checkpoint::new(RaftNode::SEED_INDEX, id), manifest).await?;
+        if let Some(writer) = self.plan.writer {
+            writer
+                .put_root(self.result.root.clone(), keys, Checkpoint::new(RaftNode::SEED_INDEX, id), manifest)
+                .await?;
         }
         Ok(self.result)
+    }
+
+    async fn load_state(&mut self, shard: ShardId) -> Result<ShardState, StorageError> {
+        let index = self.point.manifest.shards.get(&shard).map_or(0, |log| log.index);
+        let Some(survivors) = self.plan.survivors.filter(|_| self.plan.is_exact) else {
+            return self.restore.load_shard(&mut self.point, shard).await;
+        };
+        // A verification reads the archive in any case.
+        let later = if self.plan.writer.is_some() { survivors.state_from(shard, index + 1).await } else { None };
+        let state = match later {
+            Some(state) => state,
+            None => match self.restore.load_shard(&mut self.point, shard).await {
+                Err(error) if error.is_damage() => {
+                    let Some(state) = survivors.state_from(shard, index).await else { return Err(error) };
+                    let Rebuilt { report, .. } = &mut self.result;
+                    let text = format!("{error}. --execute takes the shard from a broker, so leave those running");
+                    // Regular verifications must fail: the bucket alone is not enough.
+                    if !self.restore.options.execute {
+                        report.add_loss(LossKind::Damage, text);
+                    }
+                    state
+                }
+                archived => return archived,
+            },
+        };
+        self.result.report.shards_from_brokers += 1;
+        Ok(state)
     }
 
     async fn rebuild_shard(
@@ -154,19 +204,10 @@ impl Rebuilder<'_> {
         partitions: &BTreeMap<Partition, RestoredPartition>,
     ) -> Result<ShardState, StorageError> {
         let (restore, plan) = (self.restore, self.plan);
-        let archived = self.point.manifest.shards.get(&shard).map_or(0, |log| log.index);
-        let surviving = match plan.survivors.filter(|_| plan.is_exact) {
-            Some(survivors) => survivors.state_after(shard, archived).await,
-            None => None,
-        };
-        self.result.report.shards_from_brokers += usize::from(surviving.is_some());
-        let mut state = match surviving {
-            Some(state) => state,
-            None => restore.load_shard(&mut self.point, shard).await?,
-        };
+        let mut state = self.load_state(shard).await?;
         state.set_partitions(partitions);
-        let is_deep = restore.options.deep && plan.survivors.is_none();
-        restore.check_references(&state, plan.listing, is_deep, &mut self.references).await?;
+        let is_deep = restore.options.deep && plan.writer.is_none();
+        restore.check_references(&self.result.root, &state, plan.listing, is_deep, &mut self.references).await?;
         let mut tail = if plan.reads_tail { self.tails.read(shard, &state).await? } else { Tail::default() };
         if plan.newer.is_some() && !std::mem::take(&mut tail).batches.is_empty() {
             let warning =
@@ -174,14 +215,17 @@ impl Rebuilder<'_> {
             self.result.report.warnings.push(warning);
         }
         for object in &tail.unreadable {
-            self.result.report.add_loss(format!("{} of the tail is missing or damaged", restore.paths.key(*object)));
+            self.result.report.add_loss(
+                LossKind::Damage,
+                format!("{} of the tail is missing or damaged", restore.paths.key(*object)),
+            );
         }
         let is_exact = plan.is_exact && tail.unreadable.is_empty();
         let Rebuilt { root, report, .. } = &mut self.result;
         let JournalLosses { lost, uncertain } = JournalLosses::find(root, &state, plan.listing, &tail, report);
         let gaps = self.gap_ranges(&state, &tail, is_exact, &uncertain);
-        let gaps = restore.store_gaps(shard, gaps, plan.survivors.is_some()).await?;
-        let lost = restore.store_gaps(shard, lost, plan.survivors.is_some()).await?;
+        let gaps = restore.store_gaps(shard, gaps, plan.writer.is_some()).await?;
+        let lost = restore.store_gaps(shard, lost, plan.writer.is_some()).await?;
         self.open_transactions.extend(state.open_transactions());
         let changes = ShardRestore {
             time: now_ms(),
@@ -218,12 +262,15 @@ impl Rebuilder<'_> {
         // Each incarnation since this point may have continued the partition, behind a gap of its own.
         let incarnations = i64::from(next.incarnation.0 - bucket.incarnation.0);
         let unknown = options.offset_gap.unwrap_or(OFFSET_GAP) as i64 * incarnations;
-        let Rebuilt { root, report, ends, .. } = &mut self.result;
+        let Rebuilt { root, report, ends, lengths, .. } = &mut self.result;
         let mut gaps = EmptyRanges::new();
         for partition in state.partitions() {
             let (id, start) = (partition.id, partition.high_watermark);
             let Some(topic) = root.topic(id.topic).filter(|topic| !is_internal(&topic.name)) else { continue };
-            let known = partition.unarchived_offsets(tail.batches.get(&id).map_or(&[], Vec::as_slice));
+            let batches = tail.batches.get(&id).map_or(&[][..], Vec::as_slice);
+            let in_tail: i64 = batches.iter().map(|batch| i64::from(batch.metadata.offset_count)).sum();
+            *lengths.entry(id.topic).or_default() += start.0 + in_tail;
+            let known = partition.unarchived_offsets(batches);
             let newer = self.plan.newer.and_then(|newer| newer.ends.get(&id)).filter(|end| **end >= start);
             let unknown = if is_exact && !uncertain.contains(&id) { 0 } else { unknown };
             // A running copy gets the offsets of its source again. Other read-only partitions may have been promoted later.
@@ -253,7 +300,10 @@ impl Rebuilder<'_> {
     }
 
     fn complete_report(&mut self) {
-        let Rebuilt { report, root, .. } = &mut self.result;
+        let Rebuilt { report, root, lengths, .. } = &mut self.result;
+        if let Some(newer) = self.plan.newer {
+            report.warnings.extend(describe_dropped(&newer.root, &newer.lengths, lengths));
+        }
         report.cluster_id.clone_from(&self.restore.cluster_id);
         report.incarnation = self.restore.bucket.incarnation.0;
         report.topics = root.topics().filter(|topic| !topic.deleting && !is_internal(&topic.name)).count();
@@ -264,8 +314,10 @@ impl Rebuilder<'_> {
         report.transactions_aborted = self.open_transactions.len() - report.transactions_committed;
         summarize(report, self.restore.options.execute);
         for object in &self.references.missing {
-            report
-                .add_loss(format!("{} is missing or damaged (see `milepost repair`)", self.restore.paths.key(*object)));
+            report.add_loss(
+                LossKind::Damage,
+                format!("{} is missing or damaged (see `milepost repair`)", self.restore.paths.key(*object)),
+            );
         }
     }
 }

@@ -3,10 +3,13 @@
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
+use clap::ValueEnum;
 use serde::Serialize;
 
+use crate::config::LossKind;
 use crate::types::Timestamp;
 
+/// Of each kind.
 const LOSSES_MAX: usize = 20;
 
 #[derive(Debug, Clone, Default, Serialize)]
@@ -38,7 +41,7 @@ pub struct RestoreReport {
     pub lost: Vec<PartitionGap>,
     /// Journals may have had records with these offsets, of which the bucket has no trace.
     pub uncertain: Vec<PartitionGap>,
-    /// The first of the reasons why acknowledged data may be missing.
+    /// The first of the reasons why acknowledged data may be missing. Each ends with its kind in brackets.
     pub losses: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -52,11 +55,32 @@ pub struct PartitionGap {
     pub end_offset: i64,
 }
 
+impl LossKind {
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().expect("no kind is skipped").get_name().to_owned()
+    }
+
+    /// The text of a loss in a report.
+    pub(super) fn describe(self, loss: impl fmt::Display) -> String {
+        format!("{loss} [{}]", self.name())
+    }
+}
+
 impl RestoreReport {
-    pub(super) fn add_loss(&mut self, loss: String) {
-        if self.losses.len() < LOSSES_MAX && !self.losses.contains(&loss) {
+    pub(super) fn add_loss(&mut self, kind: LossKind, loss: String) {
+        let loss = kind.describe(loss);
+        if self.count_losses(kind) < LOSSES_MAX && !self.losses.contains(&loss) {
             self.losses.push(loss);
         }
+    }
+
+    fn count_losses(&self, kind: LossKind) -> usize {
+        let suffix = kind.describe("");
+        self.losses.iter().filter(|loss| loss.ends_with(&suffix)).count()
+    }
+
+    pub(super) fn loss_kinds(&self) -> Vec<LossKind> {
+        LossKind::value_variants().iter().copied().filter(|kind| self.count_losses(*kind) > 0).collect()
     }
 }
 
@@ -99,7 +123,10 @@ impl fmt::Display for RestoreReport {
             self.losses.iter().try_for_each(|loss| writeln!(f, "loss          {loss}"))?;
         }
         self.restored_as.map_or(Ok(()), |next| {
-            writeln!(f, "restored as incarnation {next}: start the brokers with empty data directories")
+            writeln!(
+                f,
+                "restored as incarnation {next}: start all brokers. They move outdated data aside, so delete nothing"
+            )
         })
     }
 }

@@ -26,6 +26,10 @@ impl ClassRouter {
         ClassRouter { regional, zonal }
     }
 
+    pub(super) fn with_zonal(&self, zonal: ZonalStore) -> ClassRouter {
+        ClassRouter { regional: self.regional.clone(), zonal }
+    }
+
     pub fn zonal(&self) -> &ZonalStore {
         &self.zonal
     }

@@ -39,6 +39,10 @@ impl Copied {
         self.start(name, &["--cluster-id=production"]).await.err().expect("the start is refused").to_string()
     }
 
+    async fn delete_archive(&self) {
+        self.store.delete(&keys(&*self.store, "/archive/").await).await.unwrap();
+    }
+
     async fn delete_claims(&self) {
         self.store.delete(&keys(&*self.store, "/owner/").await).await.unwrap();
     }
@@ -82,6 +86,7 @@ async fn an_older_data_directory_that_is_given_the_bucket_reuses_no_broker_epoch
         original.shut_down().await;
     }
     copied.refusal("copy").await;
+    copied.delete_archive().await;
     copied.delete_claims().await;
     let copy = copied.start("copy", &[]).await.unwrap();
     assert!(used.iter().all(|epoch| *epoch < copy.cluster().epoch()));
@@ -98,15 +103,17 @@ async fn two_running_copies_delete_nothing_until_an_operator_decides() {
     let original = start_broker_with_store(store.clone(), &dir, &of_original.fast_flags()).await.unwrap();
     let topic = write_and_compact(&original).await;
 
-    // The copy claims first, while the collector and the renewal of the original wait.
+    // The copy claims first, while the collector, the renewal and the rehearsal of the original wait.
     let gate = FaultGate::default();
     store.inject_at_rate(StoreOperation::List, 1.0, StoreFault::WaitAt(gate.clone()));
-    gate.wait_for_call().await;
-    gate.wait_for_call().await;
+    for _ in 0..3 {
+        gate.wait_for_call().await;
+    }
+    copied.delete_archive().await;
     copied.delete_claims().await;
     copied.start("copy", &[]).await.unwrap().shut_down().await;
     store.clear_faults();
-    (0..2).for_each(|_| gate.open());
+    (0..3).for_each(|_| gate.open());
     wait_until("the conflict", async || of_original.read("milepost_bucket_conflict").await == 1.0).await;
 
     let copy = copied.start("copy", &of_copy.fast_flags()).await.unwrap();

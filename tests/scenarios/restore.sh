@@ -32,14 +32,11 @@ expect_failure_of() { # N
     [ $? -eq 1 ] || fail "broker $1 of the old incarnation did not exit with 1"
 }
 
-# Fenced brokers must exit, and must not start again with their data directories.
+# Fenced brokers must exit, and then start again on their data directories.
 replace_fenced() { # N…
     local n
     for n in "$@"; do expect_failure_of "$n"; done
-    cluster_launch_broker "$1"
-    expect_failure_of "$1"
     tail -n 1 "$TEST_DIR/logs/broker-$1.log" | grep -q 'was restored' || fail "broker $1 did not name the reason"
-    for n in "$@"; do rm -rf "$TEST_DIR/broker-$n"; done
     start_all
 }
 
@@ -93,7 +90,8 @@ restore_running() { # A B C
 
 restore_paused() { # A B C
     kill -STOP "${CLUSTER_PIDS[@]:1}"
-    restore --execute
+    prints '[-]-force' cluster_restore --execute || fail "the restore of a paused cluster was not refused"
+    restore --execute --force
     kill -CONT "${CLUSTER_PIDS[@]:1}"
     replace_fenced "$@"
 }

@@ -128,6 +128,8 @@ pub enum Mutant {
     CommitWait,
     /// Garbage collection ignores the archive.
     Horizon,
+    /// The archiver does not wait for the claim of the bucket.
+    Unclaimed,
     /// The writer of a segment does not sync it.
     WriterSync,
     /// The backup of a segment does not sync it.
@@ -152,6 +154,7 @@ impl Mutant {
             "fence" => Some(Mutant::Fence),
             "commit_wait" => Some(Mutant::CommitWait),
             "horizon" => Some(Mutant::Horizon),
+            "unclaimed" => Some(Mutant::Unclaimed),
             "writer_sync" => Some(Mutant::WriterSync),
             "backup_sync" => Some(Mutant::BackupSync),
             "closing" => Some(Mutant::Closing),

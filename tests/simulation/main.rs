@@ -133,7 +133,7 @@ fn main() -> ExitCode {
         eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore]");
         eprintln!("       except with --growth: [--class journal|auto]");
         eprintln!(
-            "KIND: store, producer, gc, cleaner, zones or unregistered; with --restore: fence, commit_wait or horizon"
+            "KIND: store, producer, gc, cleaner, zones or unregistered; with --restore: fence, commit_wait, horizon or unclaimed"
         );
         eprintln!("      with --class: writer_sync, backup_sync or closing; with both: commit_segments");
         return ExitCode::from(2);

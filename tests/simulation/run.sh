@@ -15,7 +15,7 @@ set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 mode='' mutants='store producer gc cleaner zones unregistered' known_seeds=tests/simulation/seeds
 if [ "${1:-}" = --restore ]; then
-    mode=$1 mutants='fence commit_wait horizon' known_seeds=/dev/null
+    mode=$1 mutants='fence commit_wait horizon unclaimed' known_seeds=/dev/null
     shift
 fi
 if [ -n "${CLASS:-}" ]; then
@@ -76,6 +76,7 @@ declare -A expected=(
     [fence]='R[128]: |R10: .*data would be lost'
     [commit_wait]='R6: '
     [horizon]='R11: '
+    [unclaimed]='R1[01]: .*several branches'
     [writer_sync]='J1: no writer'
     [backup_sync]='J1: no backup'
     [closing]='J[23]: '

@@ -191,6 +191,7 @@ struct SimulatedStoreState {
     /// By the incarnation in the key.
     put_counts: BTreeMap<u32, u64>,
     has_owner_conflict: bool,
+    claims: BTreeSet<ObjectKey>,
 }
 
 impl SimulatedStore {
@@ -209,6 +210,7 @@ impl SimulatedStore {
             incarnation: 1,
             put_counts: BTreeMap::new(),
             has_owner_conflict: false,
+            claims: BTreeSet::new(),
         };
         let (buckets, bucket, broker, misses_fence) = Default::default();
         Arc::new(SimulatedStore {
@@ -233,6 +235,10 @@ impl SimulatedStore {
     /// The newest incarnation that is published.
     pub fn incarnation(&self) -> u32 {
         self.with_state(|state| state.incarnation)
+    }
+
+    pub fn claim_count(&self) -> usize {
+        self.with_state(|state| state.claims.len())
     }
 
     pub fn deletion_count(&self) -> u64 {
@@ -327,6 +333,7 @@ impl SimulatedStore {
                 let (len, is_from_backup) = (bytes.len() as u64, self.broker != segment.broker);
                 state.segments.entry(segment).or_insert(StoredSegment { len, at: trace::now(), is_from_backup });
             }
+            state.claims.extend(key.as_str().contains("/owner/").then(|| key.clone()));
             let Some(incarnation) = incarnation_of(key) else { return };
             *state.put_counts.entry(incarnation).or_default() += 1;
             if key.as_str().ends_with("/restored") {

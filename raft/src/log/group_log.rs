@@ -50,6 +50,8 @@ struct GroupLogInner {
     queued_commit: Option<LogId>,
     /// The last entry before the log was retired.
     vote_floor: Option<LogId>,
+    /// See [`crate::RaftNode::expect_committed`]. Not stored.
+    known_commit: Option<u64>,
     entries: VecDeque<LogEntry>,
 }
 
@@ -63,6 +65,7 @@ impl GroupLog {
             committed: recovered.committed,
             queued_commit: recovered.committed,
             vote_floor: recovered.vote_floor,
+            known_commit: None,
             entries,
         };
         let state = Arc::new(Mutex::new(state));
@@ -145,6 +148,20 @@ impl GroupLog {
     pub(crate) fn vote_floor(&self) -> Option<LogId> {
         let state = self.state();
         state.vote_floor.filter(|floor| state.last() < Some(*floor))
+    }
+
+    pub(crate) fn set_known_commit(&self, index: Option<u64>) {
+        self.state().known_commit = index;
+    }
+
+    /// The index of a committed entry, until the log reaches it.
+    pub(crate) fn missing_commit(&self) -> Option<u64> {
+        let state = self.state();
+        state.known_commit.filter(|index| state.last().map_or(0, |last| last.index) < *index)
+    }
+
+    pub(crate) fn may_campaign(&self) -> bool {
+        self.vote_floor().is_none() && self.missing_commit().is_none()
     }
 
     pub(crate) fn vote(&self) -> Option<Vote> {

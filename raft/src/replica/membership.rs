@@ -18,6 +18,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl RaftReplica {
     pub(crate) async fn initialize(&self, voters: BTreeSet<NodeId>) -> Result<(), NodeError> {
+        if self.parts.log.missing_commit().is_some() {
+            return Ok(());
+        }
         match self.parts.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error @ InitializeError::NotInMembers(_))) => {

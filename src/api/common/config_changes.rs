@@ -9,8 +9,8 @@ use crate::api::common::{config_resource, topics};
 use crate::api::{AdminError, AdminService, RequestContext};
 use crate::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS, topic_class};
 use crate::metadata::{
-    ARCHIVE_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError, RootEntry, RootRejection, RootState,
-    TIMESTAMP_TYPE_CONFIG,
+    ARCHIVE_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError, RESTORE_WINDOW_CONFIG, RootEntry,
+    RootRejection, RootState, TIMESTAMP_TYPE_CONFIG,
 };
 use crate::protocol::StrBytes;
 use crate::security::Operation;
@@ -290,7 +290,9 @@ fn validate(
             return Ok(dynamic_config::topic::check_strict(view, was_strict, configs)?);
         }
         ConfigResourceId::Broker(_) => {
-            if let Some(name) = [TIMESTAMP_TYPE_CONFIG, ARCHIVE_CONFIG].iter().find(|name| configs.contains_key(**name))
+            if let Some(name) = [TIMESTAMP_TYPE_CONFIG, ARCHIVE_CONFIG, RESTORE_WINDOW_CONFIG]
+                .iter()
+                .find(|name| configs.contains_key(**name))
             {
                 return Err(AdminError::InvalidRequest(format!("{name} can only be set for all brokers.")));
             }

@@ -34,6 +34,13 @@ impl Collector for ArchiveMetrics {
         let help = "Time of the oldest restore point, in seconds since the Unix epoch";
         let horizon = head.map_or(f64::NAN, |head| head.horizon.time as f64 / 1000.0);
         encode_gauge(&mut encoder, "archive_horizon_timestamp_seconds", help, horizon)?;
+        let rehearsal = status.rehearsal.as_ref().filter(|_| status.is_controller && head.is_some());
+        let help = "1 if the latest rehearsal of a restore has failed; NaN without one, and except on the controller";
+        let has_failed = rehearsal.map_or(f64::NAN, |rehearsal| rehearsal.problem.is_some().into());
+        encode_gauge(&mut encoder, "archive_rehearsal_failed", help, has_failed)?;
+        let help = "Time of that rehearsal, in seconds since the Unix epoch";
+        let time = rehearsal.map_or(f64::NAN, |rehearsal| rehearsal.time_ms as f64 / 1000.0);
+        encode_gauge(&mut encoder, "archive_rehearsal_timestamp_seconds", help, time)?;
         let counters = [
             ("archive_segments", "Segments written to the log archive", status.segments),
             ("archive_checkpoints", "Checkpoints added to the log archive", status.checkpoints),

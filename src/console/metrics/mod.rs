@@ -341,7 +341,7 @@ impl MetricSources {
                 garbage_collection.erasure.age().as_secs_f64(),
             ),
             ("gc_interval_seconds", "The setting gc_interval", self.config.gc_interval.as_secs_f64()),
-            ("gc_cycle_age_seconds", "Time since the last complete garbage collection by this broker", age),
+            ("gc_cycle_age_seconds", "Time since the last complete garbage collection known to this broker", age),
             (
                 "gc_objects",
                 "Objects in the store after the last garbage collection",

@@ -13,13 +13,16 @@ use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::html::parts::{command, stat};
 use crate::console::html::units::{clock, duration, timestamp};
-use crate::metadata::{ArchiveHead, ArchivePhase};
+use crate::metadata::{ArchiveHead, ArchivePhase, RootState};
 use crate::rpc;
+use crate::runtime::now_ms;
 use crate::status::ClusterSnapshot;
 use crate::types::{FormatLevel, ROOT_SHARD, ShardId};
 
 /// As in the alert MilepostArchiveStalled.
 const LAG_MAX_MS: u64 = 60_000;
+/// A result is no longer trusted when the next rehearsal is this late.
+const REHEARSAL_TIME_MAX_MS: i64 = 3_600_000;
 const NO_KEY: &str = "Users and hidden broker configs would not be restored.";
 const NO_KEY_ADVICE: &str = "Set archive_key_file on all brokers.";
 
@@ -32,6 +35,8 @@ pub struct Recovery {
     lag_seconds: Option<f64>,
     absent_shards: Vec<ShardId>,
     omits_secrets: bool,
+    rehearsal_time_ms: Option<i64>,
+    rehearsal_problem: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -57,7 +62,29 @@ impl Recovery {
             return Recovery::new(ArchiveState::Off, None, None);
         }
         let status = controller_status(snapshot).await;
-        Recovery::of_enabled(root.archive_head(), status)
+        Recovery::of_enabled(root.archive_head(), status).with_deleted_topics(root)
+    }
+
+    /// A shard with only deleted topics is no lag of the archive, but it stops garbage collection.
+    fn with_deleted_topics(mut self, root: &RootState) -> Recovery {
+        if self.absent_shards.is_empty() {
+            return self;
+        }
+        let in_use = root.shards_of(|topic| !topic.deleting);
+        let is_blocking = |shard: &ShardId| self.absent_shards.contains(shard) && !in_use.contains(shard);
+        let mut deleted = root.retained_topics().into_iter().map(|(topic, _)| topic);
+        if let Some(topic) = deleted.find(|topic| topic.placement.iter().any(is_blocking)) {
+            // The id, because a topic in use may have the name by then.
+            self.answer.detail += &format!(
+                " Garbage collection waits for a shard of the deleted topic “{0}”. Start its brokers, or give the topic \
+                 up with `milepost topics delete {0} --purge --id={1}`.",
+                topic.name, topic.id
+            );
+            if self.answer.severity != Severity::Critical {
+                self.answer.severity = Severity::Warning;
+            }
+        }
+        self
     }
 
     fn of_enabled(head: Option<&ArchiveHead>, status: Option<ArchiveStatus>) -> Recovery {
@@ -84,6 +111,8 @@ impl Recovery {
             lag_seconds,
             absent_shards: status.absent.iter().copied().collect(),
             omits_secrets: status.omits_secrets,
+            rehearsal_time_ms: status.rehearsal.as_ref().map(|rehearsal| rehearsal.time_ms),
+            rehearsal_problem: status.rehearsal.and_then(|rehearsal| rehearsal.problem),
         }
     }
 }
@@ -114,15 +143,35 @@ fn answer(state: ArchiveState, oldest_time_ms: Option<i64>, status: &ArchiveStat
             "The command below needs only the bucket.",
         ),
         ArchiveState::Stalled => stalled_answer(oldest_time_ms.is_some(), status),
-        ArchiveState::Current => {
-            let oldest = timestamp(oldest_time_ms.unwrap_or_default());
-            let headline = format!("Yes, to now or to a time since {oldest}.");
-            if status.omits_secrets {
-                Answer::new(Severity::Info, headline, format!("{NO_KEY} {NO_KEY_ADVICE}"))
-            } else {
-                Answer::new(Severity::Ok, headline, "Records that are not archived yet would get higher offsets.")
-            }
-        }
+        ArchiveState::Current => rehearsed_answer(oldest_time_ms.unwrap_or_default(), status),
+    }
+}
+
+fn rehearsed_answer(oldest_time_ms: i64, status: &ArchiveStatus) -> Answer {
+    let Some(rehearsal) = &status.rehearsal else {
+        let detail = "The archive is current. The controller reads it back about a minute after its start.";
+        return Answer::new(Severity::Info, "Unknown: no restore has been rehearsed yet.", detail);
+    };
+    let age = duration(now_ms().saturating_sub(rehearsal.time_ms).max(0) as f64 / 1000.0);
+    if let Some(problem) = &rehearsal.problem {
+        let detail =
+            format!("Cause: {problem}. The controller replaces damaged objects of the archive, and tries again.");
+        return Answer::new(Severity::Critical, format!("No: the rehearsal of a restore failed {age} ago."), detail);
+    }
+    if now_ms().saturating_sub(rehearsal.due_ms) > REHEARSAL_TIME_MAX_MS {
+        let headline = format!("Unknown: the last rehearsal of a restore was {age} ago.");
+        return Answer::new(Severity::Warning, headline, "The next one is overdue. Run `milepost restore --verify`.");
+    }
+    let headline = format!("Yes, to now or to a time since {}.", timestamp(oldest_time_ms));
+    let rehearsed = format!("The newest restore point was loaded {age} ago.");
+    if status.omits_secrets {
+        Answer::new(Severity::Info, headline, format!("{rehearsed} {NO_KEY} {NO_KEY_ADVICE}"))
+    } else {
+        Answer::new(
+            Severity::Ok,
+            headline,
+            format!("{rehearsed} Records that are not archived yet would get higher offsets."),
+        )
     }
 }
 
@@ -144,7 +193,10 @@ fn stalled_answer(is_restorable: bool, status: &ArchiveStatus) -> Answer {
 impl Problems {
     pub(super) fn check_recovery(&mut self, recovery: &Recovery) {
         // A missing controller is a problem of the root shard, and a start that does not end becomes a stall.
-        if matches!(recovery.state, ArchiveState::NeedsUpgrade | ArchiveState::Off | ArchiveState::Stalled) {
+        if matches!(recovery.state, ArchiveState::NeedsUpgrade | ArchiveState::Off | ArchiveState::Stalled)
+            || recovery.state == ArchiveState::Current
+                && matches!(recovery.answer.severity, Severity::Warning | Severity::Critical)
+        {
             let Answer { severity, headline, detail } = recovery.answer.clone();
             self.add(severity, headline, &detail, None).link = Some("recovery".to_owned());
         }
@@ -177,13 +229,14 @@ impl Screen for Recovery {
             dl.stats {
                 (time_stat("Oldest restore point", self.oldest_time_ms))
                 (time_stat("Last archived change", self.newest_time_ms))
+                (time_stat("Last rehearsal", self.rehearsal_time_ms))
                 (stat("Lag of the archive", &lag, "beyond archive_interval"))
             }
             div.card {
                 div.heading { h2 { "Check the bucket" } }
                 p.empty {
-                    "This page does not read the bucket. With the settings of a broker, this command runs a restore "
-                    "in memory and changes nothing."
+                    "A rehearsal loads only the archive. With the settings of a broker, this command runs a whole "
+                    "restore in memory and changes nothing."
                 }
                 p.empty { (command("milepost restore --verify --config /etc/milepost/milepost.toml")) }
             }
@@ -204,7 +257,8 @@ mod tests {
     use crate::metadata::SegmentId;
 
     fn status(lag_ms: u64) -> ArchiveStatus {
-        ArchiveStatus { is_controller: true, lag_ms, ..ArchiveStatus::default() }
+        let rehearsal = Some(crate::archive::Rehearsal { time_ms: now_ms(), due_ms: now_ms(), problem: None });
+        ArchiveStatus { is_controller: true, lag_ms, rehearsal, ..ArchiveStatus::default() }
     }
 
     fn recovery(phase: ArchivePhase, status: ArchiveStatus) -> Recovery {
@@ -226,6 +280,14 @@ mod tests {
         assert!(severities(&current).is_empty());
         for phase in [ArchivePhase::Restorable, ArchivePhase::Starting] {
             assert_eq!(severities(&recovery(phase, status(LAG_MAX_MS + 1))), [Severity::Critical]);
+        }
+    }
+
+    #[test]
+    fn without_a_recent_rehearsal_the_answer_is_unknown() {
+        for rehearsal in [None, Some(crate::archive::Rehearsal { time_ms: 0, due_ms: 1, problem: None })] {
+            let recovery = recovery(ArchivePhase::Restorable, ArchiveStatus { rehearsal, ..status(0) });
+            assert!(recovery.answer.headline.starts_with("Unknown"));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,9 @@ use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestam
 
 /// Config of all brokers: the log archive is written, and commits wait for it.
 pub(crate) const ARCHIVE_CONFIG: &str = "milepost.archive.enable";
+
+/// Config of all brokers: how far back a restore can go at least, whichever broker is the controller.
+pub(crate) const RESTORE_WINDOW_CONFIG: &str = "milepost.restore.window.ms";
 
 /// Config of a topic: Produce, OffsetCommit and share acknowledgements wait for the log archive.
 pub(crate) const STRICT_CONFIG: &str = "milepost.archive.strict";
@@ -124,6 +128,28 @@ impl RootState {
         let value = self.configs(&ConfigResourceId::AllBrokers).and_then(|configs| configs.get(ARCHIVE_CONFIG));
         self.format_level() >= FormatLevel::SECOND
             && value.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false"))
+    }
+
+    pub(crate) fn restore_window(&self) -> Duration {
+        let value = self.configs(&ConfigResourceId::AllBrokers).and_then(|configs| configs.get(RESTORE_WINDOW_CONFIG));
+        Duration::from_millis(value.and_then(|ms| ms.trim().parse().ok()).unwrap_or(0))
+    }
+
+    /// Whether the topic is deleted and cannot be undeleted, so that nobody needs its records.
+    pub(crate) fn is_purged(&self, id: TopicId) -> bool {
+        self.topic(id).is_some_and(|topic| topic.deleting) && !self.is_retained(id)
+    }
+
+    /// The shards with a partition of a selected topic. Reads all topics.
+    pub(crate) fn shards_of(&self, is_selected: impl Fn(&Topic) -> bool) -> BTreeSet<ShardId> {
+        self.topics().filter(|topic| is_selected(topic)).flat_map(|topic| topic.placement.iter().copied()).collect()
+    }
+
+    /// For a state that lacks the configs of brokers, which may have kept records longer than the default does.
+    pub(crate) fn suspend_default_retention(&mut self) {
+        let configs = Arc::make_mut(self.configs.entry(ConfigResourceId::AllBrokers).or_default());
+        configs.insert("log.retention.ms".into(), "-1".into());
+        self.rebuild_indexes();
     }
 
     /// Whether a topic may have journal segments although its class is another one now.

@@ -4,6 +4,7 @@ mod login;
 mod mirrors;
 mod permissions;
 mod records;
+mod recovery;
 
 use std::path::Path;
 use std::sync::Arc;

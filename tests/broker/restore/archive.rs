@@ -153,3 +153,23 @@ async fn a_verification_begins_again_if_the_collector_deletes_its_checkpoint() {
     assert_eq!((report.topics, report.objects_referenced), (1, 1));
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_controller_continues_garbage_collection_within_the_window_of_the_cluster() {
+    let bucket = Bucket::new().with_flags(&["--compaction-delay-max=1s"]);
+    let mut broker = bucket.create("a").await;
+    broker.wait_for_compaction().await;
+    broker.set_broker_config("milepost.restore.window.ms", "9000000").await;
+    let mut stored = Vec::new();
+    // Each controller runs one cycle. That of hour 1 finds the garbage, and is old enough at hour 4.
+    for hour in 0..=4 {
+        wait_until("a cycle", async || matches!(&bucket.keys("/sweep/").await[..], [key] if !stored.contains(key)))
+            .await;
+        stored = bucket.keys("/sweep/").await;
+        assert!(hour == 3 || bucket.keys(WRITE_AHEAD).await.is_empty() == (hour == 4), "hour {hour}");
+        let config = broker.stop().await;
+        bucket.store.objects.advance_clock(Duration::from_secs(3601));
+        broker = bucket.start_with(config).await;
+    }
+    broker.expect_records_and_stop("a0").await;
+}

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use milepost::batch::HEADER_BYTES;
-use milepost::broker::BrokerServer;
 use milepost::restore::{self, RestoreError, RestoreOptions};
 use milepost::storage::fault::StoreOperation::{Get, Head, List, Put};
 use milepost::storage::fault::{FaultyStore, StoreFault};
@@ -74,9 +73,10 @@ async fn a_running_cluster_is_fenced_only_with_force_and_its_records_keep_their_
     let report = bucket.run(RestoreOptions { force: true, ..execute() }).await.unwrap();
     assert_eq!((report.shards_from_brokers, report.tail_records), (1, 0));
     assert!(timeout(TEST_TIMEOUT, broker.server.failed()).await.unwrap().contains("was restored"));
-    let outdated = BrokerServer::start_with_store(bucket.store.clone(), broker.stop().await).await.err().unwrap();
-    assert!(format!("{outdated:?}").contains("data_dir is outdated"), "{outdated:?}");
-    bucket.start().await.expect_records_and_stop("a0 b1").await;
+    // The default store is in the data directory, so nobody may have to empty that.
+    let outdated = broker.stop().await;
+    bucket.start_with(outdated.clone()).await.expect_records_and_stop("a0 b1").await;
+    assert!(outdated.data_dir.join("incarnation-1/node.json").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -150,4 +150,24 @@ async fn a_restore_retries_the_requests_that_a_busy_store_rejects() {
         let report = Box::pin(restore::run(busy, &bucket.config(), &options, &|_| {})).await.unwrap();
         assert_eq!((report.restored_as, report.tail_records), (Some(2), 1), "seed {seed}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_named_kinds_of_loss_are_accepted() {
+    let bucket = Bucket::after_crash("a", "").await;
+    bucket.store.delete(&bucket.keys(WRITE_AHEAD).await).await.unwrap();
+    let shell = bucket.shell().await;
+    shell.fails("restore --execute --accept-loss=journal,copy", "needs --accept-loss=damage:").await;
+    assert!(shell.ok("restore --execute --force --accept-loss Damage").await.contains("delete nothing"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_to_an_earlier_time_names_what_it_drops() {
+    let mut broker = Bucket::new().create("a").await;
+    let to = Some(broker.bucket.verify().await.time_ms);
+    broker.write("bcd").await;
+    broker.client.create_topic("later", 1).await;
+    let report =
+        broker.crash().await.run(RestoreOptions { to, ..RestoreOptions::default() }).await.unwrap().to_string();
+    assert!(report.contains("drops up to 3 records of") && report.contains("drops the topic later"), "{report}");
 }

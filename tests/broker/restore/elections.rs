@@ -13,7 +13,7 @@ use super::harness::{Broker, Bucket, SEGMENTS};
 use crate::support::{TEST_TIMEOUT, TestTopic, wait_until};
 
 /// The first one is the controller.
-async fn three_brokers(bucket: &Bucket, archive_interval: Duration) -> Vec<Broker> {
+pub async fn three_brokers(bucket: &Bucket, archive_interval: Duration) -> Vec<Broker> {
     let mut first = bucket.start_with(Config { archive_interval, ..bucket.config() }).await;
     TestTopic::create(&mut first.client, 1, &[("retention.ms", "-1")]).await;
     let seeds = format!("--seeds={}", first.server.cluster().node().listen_addr());

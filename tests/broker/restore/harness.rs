@@ -13,11 +13,12 @@ use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
 use milepost::rpc::{self, RpcResponse};
 use milepost::shard::PartitionState;
 use milepost::storage::fault::StoreOperation::Put;
-use milepost::storage::{ObjectKey, ObjectStore};
+use milepost::storage::{DirectoryStore, ObjectKey, ObjectStore};
 use milepost::types::Partition;
 use tempfile::TempDir;
 use uuid::Uuid;
 
+use crate::commands::Shell;
 use crate::configs::{SET, TOPIC_RESOURCE, alter};
 use crate::garbage_collection::keys;
 use crate::support::gated_store::{Gate, GatedStore};
@@ -123,13 +124,41 @@ impl Bucket {
     /// Has the same URL, and no gates.
     pub async fn copy(&self) -> Bucket {
         let copy = Bucket { store: Arc::default(), ..self.clone() };
-        for key in self.keys("").await {
+        self.copy_to(&*copy.store, "").await;
+        copy
+    }
+
+    /// Adds the objects whose keys contain `part`, unless the target has them.
+    pub async fn copy_to(&self, target: &dyn ObjectStore, part: &str) {
+        for key in self.keys(part).await {
             // A running broker deletes its old claims.
-            if let Ok(bytes) = self.store.objects.get(&key).await {
-                copy.store.put_if_absent(&key, bytes.into()).await.unwrap();
+            if let Ok(bytes) = self.store.objects.get(&key).await
+                && target.head(&key).await.is_err()
+            {
+                target.put_if_absent(&key, bytes.into()).await.unwrap();
             }
         }
-        copy
+    }
+
+    /// For `milepost restore`, with a copy of the objects at their URL.
+    pub async fn shell(&self) -> Shell {
+        let path = self.dir.path().join("store");
+        self.copy_to(&DirectoryStore::open(&path).await.unwrap(), "").await;
+        Shell::new(self.dir.path(), &[("MILEPOST_STORE", &format!("file://{}", path.display()))])
+    }
+
+    /// Changes a bit in each object whose key contains `part`. Returns their keys.
+    pub async fn damage(&self, part: &str) -> Vec<ObjectKey> {
+        let keys = self.keys(part).await;
+        assert!(!keys.is_empty(), "no object has {part}");
+        for key in &keys {
+            let Ok(mut bytes) = self.store.objects.get(key).await.map(Vec::from) else { continue };
+            let middle = bytes.len() / 2;
+            bytes[middle] ^= 1;
+            self.store.objects.delete(std::slice::from_ref(key)).await.unwrap();
+            self.store.objects.put_if_absent(key, bytes::Bytes::from(bytes).into()).await.unwrap();
+        }
+        keys
     }
 
     pub async fn run(&self, options: RestoreOptions) -> Result<RestoreReport, RestoreError> {

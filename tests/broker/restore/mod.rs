@@ -4,8 +4,11 @@
 
 mod archive;
 mod command;
+mod damage;
 mod elections;
 pub mod harness;
+mod old_disks;
 mod records;
 mod secrets;
 mod transactions;
+mod unreachable;

@@ -9,9 +9,11 @@ use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
 use super::command::{Arguments, Command};
 use super::plan::Loss;
+use super::snapshots::Snapshots;
 use super::{Run, random_time};
 use crate::Simulation;
 use crate::cluster::Mutant;
+use crate::store::SimulatedStoreFault;
 
 /// While the driver waits for something, new faults begin only for this time.
 const FAULT_TIME: Duration = Duration::from_secs(18);
@@ -31,7 +33,12 @@ impl<'a> Disasters<'a> {
     }
 
     pub fn run(mut self) {
-        self.run_under_load();
+        let cluster = &self.run.cluster;
+        if cluster.setup.class.is_none() && matches!(cluster.mutant, None | Some(Mutant::Unclaimed)) {
+            self.try_old_disks();
+        } else {
+            self.run_under_load();
+        }
         self.lose_and_restore(self.run.plan.first_loss);
         if self.run.cluster.mutant == Some(Mutant::CommitSegments) {
             return;
@@ -47,6 +54,45 @@ impl<'a> Disasters<'a> {
                 self.run_under_load();
             }
             self.lose_and_restore(*Loss::KINDS.choose(&mut rand::rng()).expect("there are kinds"));
+        }
+    }
+
+    /// R15. Afterwards the current disks return, and run again unless all of them are lost next.
+    fn try_old_disks(&mut self) {
+        let run = self.run;
+        let cluster = &run.cluster;
+        self.wait_until("a record is acknowledged", |_| cluster.history.acked_count() > 0);
+        let old = Snapshots::take(cluster, "old");
+        self.run_under_load();
+        self.wait_until("the snapshots are outdated", |_| old.are_outdated(cluster));
+        run.history.borrow_mut().begin_outage();
+        run.count("starts from old disks", 1);
+        self.kill_brokers();
+        let current = Snapshots::take(cluster, "current");
+        old.mount(cluster);
+        tracing::warn!("old disks mounted");
+        self.start_brokers();
+        // While listings fail, a start is neither refused nor confirmed.
+        for (rate, time) in [(1.0, random_time(12_000)), (0.0, Duration::from_secs(5))] {
+            cluster.store.set_fault_rate(SimulatedStoreFault::FailedList, rate);
+            self.simulation.advance(time, false);
+        }
+        if let Some(broker) = cluster.brokers.borrow().keys().next() {
+            run.report(format!("R15: broker {broker} runs from an old disk"));
+        }
+        self.kill_brokers();
+        current.mount(cluster);
+        cluster.store.set_fault_rate(SimulatedStoreFault::FailedList, if run.plan.has_faults { 0.1 } else { 0.0 });
+        if run.plan.first_loss != Loss::All || rand::random_bool(0.3) {
+            self.start_brokers();
+            self.run_under_load();
+        }
+        run.history.borrow_mut().end_outage();
+    }
+
+    fn kill_brokers(&mut self) {
+        for broker in 1..=self.run.cluster.setup.brokers {
+            self.simulation.faults.kill(&mut self.simulation.sim, broker);
         }
     }
 

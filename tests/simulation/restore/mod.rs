@@ -17,6 +17,7 @@
 //! | R12 | an idempotent batch is refused only if its producer begins with a later one, both were sent before a restore, and nothing was acknowledged until then. It never appears |
 //! | R13 | offsets that are reported as `lost` were in a segment that the bucket did not have, and have no records |
 //! | R14 | a report has no loss but that of journals, and no strict partition is `uncertain` |
+//! | R15 | before the first restore, all brokers start from disk snapshots, and none accepts clients. Not with a storage class |
 //!
 //! With a storage class, R1 excepts the offsets that a report has as `lost` or `uncertain`. An uncertain partition
 //! forgets its producers, so R3 to R5 except the idempotent batches that were in flight to it during a restore.
@@ -32,6 +33,7 @@ mod history;
 mod losses;
 mod plan;
 mod points;
+mod snapshots;
 mod transactions;
 
 use std::cell::RefCell;
@@ -56,7 +58,8 @@ const PLAIN_TOPIC: &str = "plain";
 const TICK: Duration = Duration::from_millis(10);
 
 /// `run.sh` fails if one of these occurs in none of many seeds.
-const EVENTS: [&str; 19] = [
+const EVENTS: [&str; 20] = [
+    "starts from old disks",
     "losses of all disks",
     "losses of the majority of the root shard",
     "losses of a data shard",
@@ -81,7 +84,9 @@ const EVENTS: [&str; 19] = [
 const JOURNAL_EVENTS: [&str; 2] = ["missing records at lost offsets", "missing records at uncertain offsets"];
 
 fn events(class: Option<Class>) -> impl Iterator<Item = &'static str> {
-    let common = EVENTS.into_iter().filter(move |event| class.is_none() || *event != "restores without an operator");
+    let common = EVENTS.into_iter().filter(move |event| {
+        class.is_none() || !["restores without an operator", "starts from old disks"].contains(event)
+    });
     common.chain(JOURNAL_EVENTS.into_iter().filter(move |_| class.is_some()))
 }
 

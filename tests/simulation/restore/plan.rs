@@ -42,7 +42,7 @@ impl Plan {
         Plan {
             first_loss: match mutant {
                 None => Loss::KINDS[seed as usize % Loss::KINDS.len()],
-                Some(Mutant::CommitWait | Mutant::CommitSegments) => Loss::All,
+                Some(Mutant::CommitWait | Mutant::CommitSegments | Mutant::Unclaimed) => Loss::All,
                 Some(_) => Loss::Nothing,
             },
             buckets: match seed % 7 {

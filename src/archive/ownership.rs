@@ -6,12 +6,13 @@
 //! - between collecting references and deleting, so that no copy starts whose pointers need a deleted object;
 //! - every minute, so that copies are soon outdated.
 //!
-//! A copy with the newest claim cannot be told from the original, and may claim first. The cluster that runs already then
-//! writes a conflict object. Both serve their clients, but neither deletes until an operator has decided.
+//! A copy with the newest claim is refused if the log archive is ahead of it (`rollback.rs`). Otherwise it may claim first,
+//! and the cluster that runs already writes a conflict object.
+//! Both serve their clients, but neither deletes or archives until an operator has decided.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -19,9 +20,11 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
-use crate::lifecycle::claim::{Claim, OwnClaims};
-use crate::lifecycle::metrics::GarbageCollectorMetrics;
-use crate::metadata::{Cluster, MetadataError, RootEntry, RootRejection};
+use crate::archive::ArchiveBucket;
+use crate::archive::claim::{Claim, OwnClaims};
+use crate::archive::rollback::ArchiveEnd;
+use crate::metadata::{Cluster, MetadataError, RootEntry, RootRejection, SegmentId};
+use crate::simulated::has_mutant;
 use crate::storage::store_requests::{list_with_retries, retried};
 use crate::storage::{ObjectPaths, ObjectStore, StorageError, buckets, put_idempotent};
 use crate::types::{BrokerEpoch, FormatLevel, with_causes};
@@ -36,13 +39,57 @@ const CONFLICT: &str = "conflict-";
 /// The keys contain all information.
 const CONTENT: Bytes = Bytes::from_static(b"milepost\n");
 
+const OLD_DISKS: &str = "these data directories are old or copied. Start the current ones. If those are lost, run \
+    `milepost restore`: the bucket has the newer state. See also MilepostBucketConflict in the runbooks";
+
+/// Proves that this cluster has claimed the bucket. Whatever writes to the bucket or deletes from it needs one.
+#[derive(Clone)]
+pub(crate) struct Owner {
+    store: Arc<dyn ObjectStore>,
+    has_conflict: Arc<AtomicBool>,
+}
+
+impl Owner {
+    #[cfg(test)]
+    pub fn assumed(store: Arc<dyn ObjectStore>) -> Owner {
+        Owner { store, has_conflict: Arc::default() }
+    }
+
+    /// For objects with records and snapshots. Their keys differ between two copies of a cluster.
+    pub fn store(&self) -> Arc<dyn ObjectStore> {
+        self.store.clone()
+    }
+
+    pub(super) fn expect_no_conflict(&self) -> Result<(), StorageError> {
+        if self.has_conflict.load(Ordering::Relaxed) {
+            return Err(StorageError::refused("archive", OwnershipError::Conflict));
+        }
+        Ok(())
+    }
+}
+
+/// The time between two claims of a running cluster. A copy must find a conflict before its second cycle of garbage
+/// collection.
+pub(crate) fn claim_interval(gc_interval: Duration) -> Duration {
+    CLAIM_INTERVAL_MAX.min(gc_interval / 2)
+}
+
+impl ArchiveBucket {
+    /// The newest claim, and the store's time of its object.
+    pub async fn newest_claim(&self) -> Result<Option<(Claim, SystemTime)>, StorageError> {
+        let prefix = self.paths.owner_prefix();
+        let objects = list_with_retries(&*self.store, &prefix).try_concat().await?;
+        let claim = |key: &str| Claim::parse(key.strip_prefix(prefix.as_str())?);
+        Ok(objects.iter().filter_map(|object| Some((claim(object.key.as_str())?, object.last_modified))).max())
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
-pub(super) enum OwnershipError {
-    #[error(
-        "the bucket is claimed by a newer state or a copy of this cluster (claim {0}): these data directories are old or \
-         copied. Start the current ones, or see MilepostBucketConflict in the runbooks"
-    )]
+pub(crate) enum OwnershipError {
+    #[error("the bucket is claimed by a newer state or a copy of this cluster (claim {0}): {OLD_DISKS}")]
     Foreign(Claim),
+    #[error("the bucket is claimed by a newer state or a copy of this cluster (archived segment {0}): {OLD_DISKS}")]
+    BehindArchive(SegmentId),
     #[error("two copies of this cluster have used the bucket: see MilepostBucketConflict in the runbooks")]
     Conflict,
     #[error("the claim of the bucket was not stored")]
@@ -78,28 +125,61 @@ impl BucketOwnership {
         BucketOwnership { cluster, store, paths, stored: None }
     }
 
-    /// Claims the bucket before this broker writes records to it. Retries while the store or the root shard is unavailable.
+    /// Claims the bucket before this broker writes to it. Retries while the store or the root shard is unavailable.
     ///
     /// # Errors
     /// The bucket belongs to another state of this cluster, or refuses the requests.
-    pub(crate) async fn claim_at_start(&mut self) -> Result<(), StorageError> {
+    pub(crate) async fn claim_at_start(&mut self, end: &ArchiveEnd) -> Result<Owner, StorageError> {
         loop {
-            match self.claim().await {
-                Ok(_) | Err(OwnershipError::Conflict) => return Ok(()),
-                Err(e @ OwnershipError::Foreign(_)) => return Err(StorageError::refused("claim", e)),
+            let claiming = async {
+                self.expect_current(end).await?;
+                self.claim().await?.expect_no_conflict()
+            };
+            match claiming.await {
+                Ok(()) => return Ok(self.owner(false)),
+                Err(OwnershipError::Conflict) => return Ok(self.owner(true)),
+                Err(e @ (OwnershipError::Foreign(_) | OwnershipError::BehindArchive(_))) => {
+                    return Err(StorageError::refused("claim", e));
+                }
                 Err(OwnershipError::Store(e)) if !e.is_transient() || matches!(e, StorageError::Full { .. }) => {
                     return Err(e);
                 }
                 // The listing had no foreign claim, and only a running broker can remove configs.
-                Err(OwnershipError::Metadata(MetadataError::Rejected(RootRejection::TooManyConfigs))) => return Ok(()),
+                Err(OwnershipError::Metadata(MetadataError::Rejected(RootRejection::TooManyConfigs))) => {
+                    return Ok(self.owner(false));
+                }
                 Err(e) => warn!(error = with_causes(&e), "claiming the bucket failed, retrying"),
             }
             sleep(RETRY_PAUSE).await;
         }
     }
 
+    fn owner(&self, has_conflict: bool) -> Owner {
+        Owner { store: self.store.clone(), has_conflict: Arc::new(has_conflict.into()) }
+    }
+
+    /// `None`, except with the deliberate bug of the simulation.
+    pub(crate) fn unproven_owner(&self) -> Option<Owner> {
+        has_mutant("unclaimed").then(|| self.owner(false))
+    }
+
+    /// Before the claim, which would lock the current data directories out.
+    async fn expect_current(&self, end: &ArchiveEnd) -> Result<(), OwnershipError> {
+        if !end.has_successor() {
+            return Ok(());
+        }
+        let own = self.committed_claims().await?;
+        let Some(segment) = end.segment_ahead_of(&self.cluster) else { return Ok(()) };
+        let listing = self.list().await?;
+        if let Some(foreign) = own.find_foreign(&listing.claims) {
+            self.skip_epochs_of(foreign).await;
+        }
+        let was_running = listing.conflicts.contains(&conflict_name(own));
+        Err(if was_running { OwnershipError::Conflict } else { OwnershipError::BehindArchive(segment) })
+    }
+
     /// Claims the bucket before objects are deleted.
-    pub(super) async fn claim_to_delete(&mut self) -> Result<(), OwnershipError> {
+    pub(crate) async fn claim_to_delete(&mut self) -> Result<Owner, OwnershipError> {
         let listing = match self.claim().await {
             // Only deleting makes room. No copy can start until then, so the last stored claim decides.
             Err(OwnershipError::Store(StorageError::Full { .. })) => {
@@ -108,24 +188,25 @@ impl BucketOwnership {
             }
             result => result,
         };
-        listing?.expect_no_conflict()
+        listing?.expect_no_conflict().map(|()| self.owner(false))
     }
 
     /// Runs on every broker that has started. The controller renews the claim, and the others if it does not: it may be of
     /// an older release.
-    pub(crate) async fn keep_claiming(mut self, gc_interval: Duration, metrics: Arc<GarbageCollectorMetrics>) {
+    pub(crate) async fn keep_claiming(mut self, owner: Owner, gc_interval: Duration, report_conflict: impl Fn(bool)) {
         let mut earlier = [OwnClaims::default(); 2];
         loop {
-            // A copy must find the conflict before its second cycle, the first that deletes.
-            sleep(CLAIM_INTERVAL_MAX.min(gc_interval / 2)).await;
+            let has_conflict = owner.has_conflict.load(Ordering::Relaxed);
+            report_conflict(has_conflict);
+            sleep(claim_interval(gc_interval)).await;
             let own = OwnClaims::of(&self.cluster.view());
-            let is_due = self.cluster.root().leadership().borrow().is_ready || own == earlier[0];
+            let is_due = self.cluster.root().leadership().borrow().is_ready || own == earlier[0] || has_conflict;
             earlier = [earlier[1], own];
             let result = if is_due { self.renew().await } else { Ok(()) };
             match result {
-                Ok(()) => metrics.has_conflict.store(false, Ordering::Relaxed),
+                Ok(()) => owner.has_conflict.store(false, Ordering::Relaxed),
                 Err(e @ OwnershipError::Conflict) => {
-                    metrics.has_conflict.store(true, Ordering::Relaxed);
+                    owner.has_conflict.store(true, Ordering::Relaxed);
                     error!(error = %e, prefix = self.paths.owner_prefix().as_str(), "no objects are deleted");
                 }
                 Err(e) => warn!(error = with_causes(&e), "claiming the bucket failed, retrying later"),

@@ -11,7 +11,7 @@ const CURRENT: &str = "milepost.claim";
 const PREVIOUS: &str = "milepost.claim.previous";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Claim {
+pub(crate) struct Claim {
     /// Above the number of the previous claim, and above all broker epochs that were issued before this one.
     pub number: u64,
     /// Random. Differs between two copies of a cluster.
