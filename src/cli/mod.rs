@@ -32,5 +32,6 @@ mod topic_changes;
 pub mod topics;
 pub(crate) mod transactions;
 pub(crate) mod trim;
+mod undated;
 pub(crate) mod users;
 pub(crate) mod write;

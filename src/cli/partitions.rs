@@ -8,6 +8,7 @@ use milepost_reader::{Position, ReaderConfig};
 use uuid::Uuid;
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::undated::{Older, keep_undated};
 use crate::config::record_args::Isolation;
 use crate::config::{PointInTime, TopicSelection};
 use crate::runtime::now_ms;
@@ -50,6 +51,17 @@ impl Partitions {
             .iter()
             .map(|(index, &end)| (*index, if found[index] < 0 { end } else { found[index].min(end) }))
             .collect())
+    }
+
+    /// As [`Partitions::at_time`], but all records before the offsets are known to be older. See [`keep_undated`].
+    pub async fn after_older(
+        &self,
+        broker: &AnyBroker,
+        time: PointInTime,
+        ends: &Offsets,
+        older: Older,
+    ) -> anyhow::Result<Offsets> {
+        keep_undated(broker, self, self.at_time(broker, time, ends).await?, older).await
     }
 
     async fn offsets(&self, broker: &AnyBroker, position: Position) -> anyhow::Result<Offsets> {

@@ -11,6 +11,7 @@ use crate::cli::any_broker::{AnyBroker, Coordinator};
 use crate::cli::kafka_client::{KafkaClient, check_error, string};
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::table::{optional, print_report, table};
+use crate::cli::undated::Older;
 use crate::config::record_args::Isolation;
 use crate::config::{HostPort, ResetArgs, TopicSelection};
 use crate::protocol::ErrorCode;
@@ -97,7 +98,7 @@ async fn plan(
     let partitions = Partitions::select(broker, selection).await?;
     let ends = partitions.ends(broker, Isolation::ReadUncommitted).await?;
     let found = match reset.to_time {
-        Some(time) => partitions.at_time(broker, time, &ends).await?,
+        Some(time) => partitions.after_older(broker, time, &ends, Older::Skip).await?,
         None => partitions.starts(broker).await?,
     };
     let resets = ends.into_iter().map(|(partition, end)| {

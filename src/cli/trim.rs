@@ -11,6 +11,7 @@ use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::table::{print_report, table};
+use crate::cli::undated::Older;
 use crate::config::PointInTime;
 use crate::config::maintenance_args::TopicTrim;
 use crate::config::record_args::Isolation;
@@ -25,7 +26,7 @@ pub(crate) async fn run(TopicTrim::Trim(trim): TopicTrim) -> anyhow::Result<()> 
     let starts = selected.starts(&broker).await?;
     let ends = selected.ends(&broker, Isolation::ReadUncommitted).await?;
     let targets = match trim.to_time {
-        Some(time) => selected.at_time(&broker, time, &ends).await?,
+        Some(time) => selected.after_older(&broker, time, &ends, Older::Delete).await?,
         None => ends.iter().map(|(index, end)| (*index, trim.to_offset.unwrap_or(*end))).collect(),
     };
     let (mut partitions, mut rows) = (Vec::new(), Vec::new());

@@ -22,6 +22,7 @@ use crate::cli::any_broker::AnyBroker;
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::read::export::Export;
 use crate::cli::read::printer::Printer;
+use crate::cli::undated::Older;
 use crate::config::record_args::{LogPosition, OutputFormat, ReadArgs};
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
@@ -77,7 +78,9 @@ async fn start_offsets(
 ) -> anyhow::Result<Offsets> {
     match read.from {
         LogPosition::Latest if saved.is_empty() => return Ok(ends.clone()),
-        LogPosition::Time(time) if saved.is_empty() => return partitions.at_time(broker, time, ends).await,
+        LogPosition::Time(time) if saved.is_empty() => {
+            return partitions.after_older(broker, time, ends, Older::Skip).await;
+        }
         _ => {}
     }
     let mut starts = partitions.starts(broker).await?;

@@ -5,6 +5,7 @@ mod direct_reads;
 mod mirror;
 mod records;
 mod secured;
+mod undated;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
