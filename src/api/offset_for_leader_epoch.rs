@@ -1,13 +1,16 @@
+use std::collections::HashMap;
+
 use bytes::Bytes;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use crate::api::{ApiResult, RequestContext};
-use crate::fetch::{self, PartitionLookup, look_up_partitions};
+use crate::fetch::{self, FetchService, PartitionLookup, look_up_partitions};
 use crate::protocol::{self, ErrorCode, TopicRef};
 use crate::replica::{QueryKind, QueryResponse};
 use crate::security::{Operation, Permissions, Resource};
-use crate::types::LeaderEpoch;
+use crate::shard::{COPIED_OFFSET_MAX, Writer};
+use crate::types::{LeaderEpoch, Offset, Partition};
 
 /// Kafka's values for an unknown epoch (`UNDEFINED_EPOCH`, `UNDEFINED_EPOCH_OFFSET`).
 const UNDEFINED: (i32, i64) = (-1, -1);
@@ -36,6 +39,7 @@ pub async fn offset_for_leader_epoch(context: &RequestContext, version: i16, bod
             kind: Some(QueryKind::EpochEnd(LeaderEpoch(p.leader_epoch))),
         }));
     }
+    let copy_ends = ends_of_copies(service, &lookups).await;
     // These reads are linearizable. With the state of a lagging replica, the client would truncate its log.
     let results = look_up_partitions(&service.replicas, &lookups).await;
     let fetched_ends = &context.connection.meter.fetched_ends;
@@ -45,6 +49,11 @@ pub async fn offset_for_leader_epoch(context: &RequestContext, version: i16, bod
         {
             // The client refreshes its metadata, and repeats the request with the epoch of its new position.
             Err(ErrorCode::NotLeaderOrFollower)
+        }
+        (Ok(location), QueryResponse::Offset { epoch, offset }) if copy_ends.contains_key(&location.partition) => {
+            // The last epoch of a copy continues at its source. A consumer that has read more there must see no truncation.
+            let is_open = offset >= copy_ends[&location.partition]?;
+            Ok(QueryResponse::Offset { epoch, offset: if is_open { COPIED_OFFSET_MAX } else { offset } })
         }
         (_, response) => Ok(response),
     });
@@ -64,4 +73,26 @@ pub async fn offset_for_leader_epoch(context: &RequestContext, version: i16, bod
         OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone()).with_partitions(partitions.collect())
     });
     protocol::encode(version, &OffsetForLeaderEpochResponse::default().with_topics(topics.collect()))
+}
+
+/// The high watermarks of those partitions that a mirror writes.
+async fn ends_of_copies(
+    service: &FetchService,
+    lookups: &[PartitionLookup],
+) -> HashMap<Partition, Result<Offset, ErrorCode>> {
+    let view = service.cluster.view();
+    let (mut partitions, mut latest) = (Vec::new(), Vec::new());
+    for lookup in lookups {
+        if let Ok(location) = lookup.location
+            && view.writer(location.partition.topic) == Writer::Mirror
+        {
+            partitions.push(location.partition);
+            latest.push(PartitionLookup { kind: Some(QueryKind::LatestOffset), ..*lookup });
+        }
+    }
+    let ends = look_up_partitions(&service.replicas, &latest).await.into_iter().map(|result| match result? {
+        QueryResponse::Offset { offset, .. } => Ok(offset),
+        _ => Err(ErrorCode::NotLeaderOrFollower),
+    });
+    partitions.into_iter().zip(ends).collect()
 }

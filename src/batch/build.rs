@@ -58,12 +58,24 @@ impl Default for BatchOptions {
 /// # Panics
 /// If the number of records or bytes does not fit an `i32`.
 pub fn batch(records: &[NewRecord<'_>], options: &BatchOptions) -> Bytes {
-    let count = i32::try_from(records.len()).expect("the record count fits an i32");
-    let base_timestamp = records.first().map_or(-1, |record| record.timestamp);
-    let max_timestamp = records.iter().map(|record| record.timestamp).max().unwrap_or(-1);
+    let mut out = without_crc((0..).zip(records.iter().copied()), options);
+    write_crc(&mut out);
+    Bytes::from(out)
+}
+
+/// As [`batch`], for records with their offset deltas.
+pub(super) fn without_crc<'a>(
+    records: impl Iterator<Item = (i32, NewRecord<'a>)> + Clone,
+    options: &BatchOptions,
+) -> Vec<u8> {
+    let count = i32::try_from(records.clone().count()).expect("the record count fits an i32");
+    let base_timestamp = records.clone().next().map_or(-1, |(_, record)| record.timestamp);
+    let max_timestamp = records.clone().map(|(_, record)| record.timestamp).max().unwrap_or(-1);
     let mut plain = Vec::new();
-    for (delta, record) in (0..).zip(records) {
-        put_record(&mut plain, record, delta, record.timestamp - base_timestamp);
+    let mut last_offset_delta: i32 = -1;
+    for (delta, record) in records {
+        put_record(&mut plain, &record, delta, record.timestamp.wrapping_sub(base_timestamp));
+        last_offset_delta = delta;
     }
     let payload = compress(options.codec, plain, None);
     let length =
@@ -76,7 +88,7 @@ pub fn batch(records: &[NewRecord<'_>], options: &BatchOptions) -> Bytes {
     out.push(2);
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&attributes(options).to_be_bytes());
-    out.extend_from_slice(&(count - 1).to_be_bytes());
+    out.extend_from_slice(&last_offset_delta.to_be_bytes());
     out.extend_from_slice(&base_timestamp.to_be_bytes());
     out.extend_from_slice(&max_timestamp.to_be_bytes());
     out.extend_from_slice(&options.producer.id.to_be_bytes());
@@ -84,8 +96,7 @@ pub fn batch(records: &[NewRecord<'_>], options: &BatchOptions) -> Bytes {
     out.extend_from_slice(&options.base_sequence.to_be_bytes());
     out.extend_from_slice(&count.to_be_bytes());
     out.extend_from_slice(&payload);
-    write_crc(&mut out);
-    Bytes::from(out)
+    out
 }
 
 /// Builds the control batch that ends a transaction (Kafka: `EndTransactionMarker`, version 0). All brokers build the

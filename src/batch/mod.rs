@@ -21,6 +21,7 @@ pub mod build;
 mod crc;
 mod header;
 mod inflate;
+mod legacy;
 mod lost_range;
 pub mod patch;
 mod recompress;
@@ -43,6 +44,7 @@ pub use buf_list::BufList;
 pub use header::{
     Attributes, BatchHeader, BatchPrefix, CRC_START, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, TimestampType,
 };
+pub(crate) use legacy::{is_legacy, split_any_format};
 pub(crate) use lost_range::{lost_range, offset_gap};
 pub use recompress::Compression;
 pub use stored::{FilteredRecords, StoredBatch, StoredRecord, StoredRecords};

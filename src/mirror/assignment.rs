@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Mirrors;
 use super::fetcher::Fetcher;
-use super::progress::stale_after_ms;
+use super::first_offsets::FirstOffsets;
 use super::source::{Source, SourceMetadata, text};
 use super::uploader::Uploads;
 use crate::commit::SlotResolver;
@@ -59,6 +59,7 @@ pub(super) struct FetchContext {
     pub source: Arc<Source>,
     pub uploads: Uploads,
     pub slots: SlotResolver,
+    pub first_offsets: FirstOffsets,
     pub needs_metadata: AtomicBool,
     /// When the rate allows the next fetch.
     pub next_fetch: Mutex<Instant>,
@@ -71,9 +72,15 @@ impl Mirrors {
             source: source.clone(),
             uploads,
             slots: SlotResolver::new(self.cluster.clone(), self.shards.clone()),
+            first_offsets: FirstOffsets::default(),
             needs_metadata: AtomicBool::new(true),
             next_fetch: Mutex::new(Instant::now()),
         });
+        tokio::join!(context.first_offsets.follow(&self.cluster, source), self.run_fetchers(&context));
+    }
+
+    async fn run_fetchers(&self, context: &Arc<FetchContext>) {
+        let source = &context.source;
         let mut tasks = JoinSet::new();
         let mut fetchers: BTreeMap<i32, watch::Sender<Assignment>> = BTreeMap::new();
         let (mut metadata, mut requested_at, mut partition_count) = (None, Instant::now(), 0);
@@ -124,7 +131,7 @@ impl Mirrors {
                 revision: copy.revision,
                 epoch_base: local.epoch_base,
                 class: TopicClass::of(&local.configs, self.resolver(view)).bucket(),
-                stale_at: stale_after_ms(local, self.resolver(view)).map(|ms| copy.caught_up_at.saturating_add(ms)),
+                stale_at: self.stale_at(view, local, copy),
             });
             for ((index, &shard), &(leader, leader_epoch)) in (0..).zip(local.live_placement()).zip(&source.partitions)
             {

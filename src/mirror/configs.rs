@@ -151,6 +151,7 @@ impl Poller<'_> {
         let Some(topic) = topic else { return Ok(Vec::new()) };
         let (after, problems) = source.apply_to(&topic.configs, self.mirrors.resolver(&view));
         if after != topic.configs {
+            self.mirrors.keep_stale(&view, topic, &after).await?;
             let entry =
                 RootEntry::AlterConfigs { resource: ConfigResourceId::Topic(id), before: topic.configs.clone(), after };
             self.mirrors.cluster.propose(entry, CALL_TIMEOUT).await.context("configs were not changed")?;

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{FetchRequest, OffsetForLeaderEpochRequest};
 
 use super::Mirrors;
 use super::source::{Source, SourcePartition, check, topic_name};
-use crate::batch::BatchHeader;
+use crate::batch::{BatchHeader, is_legacy};
 use crate::config::HostPort;
 use crate::fetch::{
     PartitionLocation, PartitionLookup, load_batches, locate_blocks, look_up_partitions, split_batches,
@@ -114,7 +114,12 @@ impl Mirrors {
             return Ok(false);
         }
         check(data.error_code, "Read")?;
-        let header = BatchHeader::peek(data.records.as_deref().unwrap_or_default())?;
+        let records = data.records.as_deref().unwrap_or_default();
+        if is_legacy(records) {
+            // Such a message has no leader epoch.
+            return Ok(false);
+        }
+        let header = BatchHeader::peek(records)?;
         if end.is_empty && header.is_offset_gap() {
             // The gap of a restore has the epoch of the records before it, and hides none that the copy still has.
             return Ok(false);

@@ -215,7 +215,7 @@ impl Fetcher {
             let has_new_epoch = |first: &CopiedBatch| last_epoch.is_some_and(|last| first.leader_epoch != last);
             // A new leader may lack the end of the copy, also if it returns no records.
             let is_new_leader = self.position(id).confirmed_in != Some(self.cursors[&id].assigned.leader_epoch);
-            match check(data.error_code, "Read").and_then(|()| self.check_records(id, &data)) {
+            match self.check_records(id, &data).await {
                 Ok(records)
                     if is_new_leader
                         || records.begins_with_gap
@@ -248,13 +248,14 @@ impl Fetcher {
         parts
     }
 
-    fn check_records(&self, id: Partition, data: &PartitionData) -> anyhow::Result<CheckedRecords> {
+    async fn check_records(&self, id: Partition, data: &PartitionData) -> anyhow::Result<CheckedRecords> {
+        check(data.error_code, "Read")?;
         let (topic, offsets) = (&self.cursors[&id].assigned.topic, self.position(id).offsets);
         // Otherwise no earlier record is left that a missing tombstone or marker could concern.
         let has_records = offsets.log_start.max(Offset(data.log_start_offset)) < offsets.end;
         let is_stale = has_records && topic.stale_at.is_some_and(|time| time < now_ms());
         let copy = Continuation { offset: offsets.end, epoch_base: topic.epoch_base, is_stale };
-        Ok(records::check(data.records.clone().unwrap_or_default(), copy)?)
+        records::check_without_blocking(data.records.clone().unwrap_or_default(), copy).await
     }
 
     /// Continues at the source's log start. Returns the partitions whose copies end after it.
@@ -336,6 +337,7 @@ impl Fetcher {
     /// Moves the position behind the records.
     fn take_part(&mut self, id: Partition, mut records: CheckedRecords, log_start_offset: Offset) -> Part {
         let AssignedPartition { topic, shard, .. } = self.cursors[&id].assigned.clone();
+        let first_offset = self.context.first_offsets.of(id);
         let Position { offsets, fetch_offset, slot, feedback, .. } = self.position_mut(id);
         let (batches, expected_offset) = (std::mem::take(&mut records.batches), offsets.end);
         let first = batches.first().map_or(log_start_offset, |batch| batch.base_offset.min(log_start_offset));
@@ -344,8 +346,8 @@ impl Fetcher {
         let epochs = batches.iter().map(|batch| batch.leader_epoch).filter(|epoch| epoch.0 >= 0);
         offsets.last_epoch = offsets.last_epoch.max(epochs.max());
         *fetch_offset = offsets.end.max(*fetch_offset);
-        // A new copy begins at the log start, and skips nothing.
-        let skipped_records = if expected_offset > Offset(0) { (first - expected_offset).max(0) as u64 } else { 0 };
+        let wanted = if expected_offset > Offset(0) { Some(expected_offset) } else { first_offset };
+        let skipped_records = wanted.map_or(0, |wanted| (first - wanted).max(0) as u64);
         let entry =
             CopiedPart { slot: *slot, revision: topic.revision, expected_offset, log_start_offset, start: 0, batches };
         let feedback = feedback.clone();

@@ -23,6 +23,7 @@ mod configs;
 mod divergence;
 mod fetcher;
 mod findings;
+mod first_offsets;
 mod group_states;
 mod groups;
 mod local_groups;
@@ -43,8 +44,10 @@ mod requests;
 mod revoked_acls;
 mod source;
 mod source_groups;
+mod stale;
 mod stored_offsets;
 mod topics;
+mod trial_fetch;
 mod uploader;
 mod writers;
 

@@ -26,7 +26,7 @@ impl Mirrors {
         let (source, probe) =
             (Source::new(self.sources_dir.as_deref(), name, None), StatusRequest::Probe(name.to_owned()));
         let (metadata, probes) = tokio::join!(
-            timeout(PROBE_TIMEOUT, source.metadata(None)),
+            timeout(PROBE_TIMEOUT, source.checked_metadata()),
             self.call_brokers::<Result<String, String>>(&probe, PROBE_TIMEOUT)
         );
         let metadata = metadata.ok().context("the source is unreachable: it does not respond")??;
@@ -81,6 +81,7 @@ impl Mirrors {
                 Err(reason) => preview.warnings.push(format!("topic {name}: {reason}")),
             }
         }
+        preview.warnings.extend(source.try_fetch(metadata, &names).await);
         for (name, configs) in names.iter().zip(source.describe_configs(metadata, &names).await?) {
             let epoch = metadata.topic(name).ok().map(epoch_base).transpose();
             match epoch.and(configs) {

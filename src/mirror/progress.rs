@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::local_offsets::LocalOffsets;
 use super::poll::Poller;
 use super::source::{SourceMetadata, text};
+use super::stale::is_kept_stale;
 use super::{LateWrite, TopicProgress};
 use crate::dynamic_config::{ConfigResolver, split_list};
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
@@ -147,6 +148,7 @@ impl Poller<'_> {
             let caught_up_at = if progress.has_caught_up { progress.caught_up_at } else { copy.caught_up_at };
             (findings.caught_up_at, findings.has_backlog) = (Some(caught_up_at), progress.has_backlog());
             let interval = stale_after_ms(topic, self.mirrors.resolver(&view)).map(|ms| SAVE_INTERVAL_MS.min(ms / 4));
+            let interval = if is_kept_stale(copy) { Some(0) } else { interval };
             // A topic may become compacted, and must not be stale then.
             if progress.has_caught_up
                 && progress.caught_up_at - copy.caught_up_at > interval.unwrap_or(6 * SAVE_INTERVAL_MS)

@@ -1,15 +1,21 @@
-//! Checks the records that the source has returned for a partition, and describes them for the shard. Pure.
+//! Checks the records that the source has returned for a partition, and describes them for the shard.
 //!
-//! They may have gaps, batches with holes or without records, and a last batch that is cut off.
+//! They may have gaps, batches with holes or without records, and a last batch that is cut off. Messages of formats 0 and 1
+//! are converted.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::batch::{BatchError, BatchPrefix, BufList, HEADER_BYTES, StoredBatch, offset_gap, patch};
+use crate::batch::records::INFLATED_BYTES_MAX;
+use crate::batch::{BatchError, BatchPrefix, BufList, StoredBatch, is_legacy, offset_gap, patch, split_any_format};
 use crate::lifecycle::log_cleaner::{MarkerType, marker_type};
+use crate::runtime::spawn_blocking;
 use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedRole};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
+
+/// Converted messages may be larger than the response, for which memory was reserved. They end at this excess.
+const GROWTH_BYTES_MAX: usize = 4 << 10;
 
 /// The copy that the records must continue.
 #[derive(Debug, Clone, Copy)]
@@ -38,8 +44,6 @@ pub(crate) enum Refusal {
     /// The only one after which another fetch may succeed.
     #[error("the source returns a damaged batch: {0}")]
     Damaged(BatchError),
-    #[error("the source has records of format {0}, but only format 2 (since Kafka 0.11) can be copied")]
-    OldFormat(i8),
     #[error("the source's log has diverged: it has a batch from offset {0} on, which reaches beyond the copy")]
     Overlap(Offset),
     #[error("the source has reached leader epoch {0}, which this cluster uses itself")]
@@ -53,14 +57,21 @@ pub(crate) enum Refusal {
     Stale(Offset),
 }
 
-/// Returns the batches before the first one that is refused.
+/// As [`check`]. Messages of old formats are compressed again, which takes too long for a thread of the runtime.
+pub(super) async fn check_without_blocking(records: Bytes, copy: Continuation) -> anyhow::Result<CheckedRecords> {
+    Ok(if is_legacy(&records) { spawn_blocking(move || check(records, copy)).await? } else { check(records, copy) }?)
+}
+
+/// Returns the batches before the first one that is refused. Converts old formats only if the records begin with one.
 ///
 /// # Errors
 /// The first one is refused.
 pub(crate) fn check(mut rest: Bytes, mut copy: Continuation) -> Result<CheckedRecords, Refusal> {
     let mut records = CheckedRecords { min_timestamp: Timestamp::MAX, ..CheckedRecords::default() };
     let (mut bytes, mut open) = (Vec::with_capacity(rest.len()), BTreeSet::new());
-    loop {
+    let may_convert = is_legacy(&rest);
+    let bytes_max = rest.len() + GROWTH_BYTES_MAX;
+    while bytes.len() < bytes_max && (may_convert || !is_legacy(&rest)) {
         let (batch, role) = match next_batch(&mut rest, copy) {
             Ok(Some(next)) => next,
             Err(refusal) if bytes.is_empty() => return Err(refusal),
@@ -84,13 +95,10 @@ pub(crate) fn check(mut rest: Bytes, mut copy: Continuation) -> Result<CheckedRe
 
 fn next_batch(rest: &mut Bytes, copy: Continuation) -> Result<Option<(StoredBatch, CopiedRole)>, Refusal> {
     let mut batch = loop {
-        let is_cut_off = rest.len() < HEADER_BYTES;
-        match StoredBatch::split_from(rest) {
-            Ok(batch) if batch.last_offset() < copy.offset => {}
-            Ok(batch) => break batch,
-            Err(BatchError::InvalidMagic(magic @ (0 | 1))) => return Err(Refusal::OldFormat(magic)),
-            Err(e) if is_cut_off || e == BatchError::Truncated => return Ok(None),
-            Err(e) => return Err(Refusal::Damaged(e)),
+        match split_any_format(rest, INFLATED_BYTES_MAX).map_err(Refusal::Damaged)? {
+            Some(batch) if batch.last_offset() < copy.offset => {}
+            Some(batch) => break batch,
+            None => return Ok(None),
         }
     };
     let header = *batch.header();

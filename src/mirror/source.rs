@@ -1,8 +1,7 @@
 //! Requests to the source of a mirror. All of them only read.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -12,6 +11,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{DescribeClusterRequest, ListOffsetsRequest, MetadataRequest, TopicName};
 use milepost_client::{BrokerError, Call, Client, ClientError};
+use rand::seq::IndexedRandom;
 
 use super::{MirrorRequest, Origin};
 use crate::api::{MIRROR_TAG, PARTITIONS_MAX};
@@ -22,6 +22,8 @@ use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, with_causes};
 
 /// Above the largest batch that Kafka accepts by default in a request (`socket.request.max.bytes`).
 const RESPONSE_BYTES_MAX: u32 = 128 << 20;
+/// Known brokers that are tried after the bootstrap addresses. Each may take the whole timeout.
+const FALLBACKS_MAX: usize = 3;
 
 type ClientWithBootstrap = (Client, Vec<HostPort>);
 
@@ -31,8 +33,14 @@ pub(super) struct Source {
     cluster_id: Option<String>,
     /// Dropped when the file may be outdated: after a failed login, or when no address responds.
     client: Mutex<Option<Arc<ClientWithBootstrap>>>,
-    /// Selects the bootstrap address.
-    failures: AtomicUsize,
+    known: Mutex<KnownAddresses>,
+}
+
+/// From the latest metadata.
+#[derive(Default)]
+struct KnownAddresses {
+    responder: Option<HostPort>,
+    brokers: Vec<HostPort>,
 }
 
 pub(super) struct SourceMetadata {
@@ -95,7 +103,7 @@ impl Source {
             file: directory.map(|directory| directory.join(format!("{name}.properties"))),
             cluster_id: cluster_id.map(str::to_owned),
             client: Mutex::default(),
-            failures: AtomicUsize::new(0),
+            known: Mutex::default(),
         }
     }
 
@@ -116,7 +124,17 @@ impl Source {
         if let Err(ClientError::Authentication(_) | ClientError::Tls(_)) = response {
             self.client.lock().expect("no holder panics").take();
         }
-        response.with_context(|| format!("source broker {address}"))
+        let is_too_old = matches!(response, Err(ClientError::Unsupported(_)));
+        let advice = if is_too_old { " needs the protocol of Kafka 3.1 or later" } else { "" };
+        response.with_context(|| format!("source broker {address}{advice}"))
+    }
+
+    /// Where to ask for metadata, in this order.
+    fn addresses(&self, bootstrap: &[HostPort]) -> Vec<HostPort> {
+        let known = self.known.lock().expect("no holder panics");
+        let fallbacks = known.brokers.choose_multiple(&mut rand::rng(), FALLBACKS_MAX);
+        let mut seen = HashSet::new();
+        known.responder.iter().chain(bootstrap).chain(fallbacks).filter(|of| seen.insert(*of)).cloned().collect()
     }
 
     /// Of these topics, or of all that the user may describe.
@@ -124,23 +142,26 @@ impl Source {
         let named = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
         let request = MetadataRequest::default().with_allow_auto_topic_creation(false);
         let request = request.with_topics(topics.map(|names| names.iter().map(named).collect()));
-        let (bootstrap, mut errors) = (self.client()?.1.clone(), Vec::new());
-        let first = self.failures.load(Relaxed) % bootstrap.len();
-        for address in bootstrap[first..].iter().chain(&bootstrap[..first]) {
+        let mut errors = Vec::new();
+        let bootstrap = self.client()?.1.clone();
+        for address in &self.addresses(&bootstrap) {
             let response = self.send(address, &request).await.and_then(|response| {
                 let found = response.cluster_id.as_deref().unwrap_or_default();
                 let expected = self.cluster_id.as_deref().unwrap_or(found);
                 ensure!(found == expected, "{address} is in cluster {found:?}, but the source is {expected:?}");
                 Ok(response)
             });
-            let Ok(response) = response.map_err(|e| errors.push(text(&e))) else {
-                self.failures.fetch_add(1, Relaxed);
-                continue;
-            };
+            // The other addresses vary, and each new text would be logged as a new problem.
+            errors.extend(response.as_ref().err().filter(|_| bootstrap.contains(address)).map(text));
+            let Ok(response) = response else { continue };
             let brokers = response.brokers.iter().map(|broker| {
                 let address = HostPort { host: broker.host.to_string(), port: broker.port as u16 };
                 (broker.node_id.0, SourceBroker { address, rack: broker.rack.as_deref().map(str::to_owned) })
             });
+            *self.known.lock().expect("no holder panics") = KnownAddresses {
+                responder: Some(address.clone()),
+                brokers: brokers.clone().map(|(_, broker)| broker.address).collect(),
+            };
             let topic = |topic: &MetadataResponseTopic| {
                 Some((topic.name.as_ref()?.to_string(), SourceTopic::of(topic).map_err(|e| text(&e))))
             };

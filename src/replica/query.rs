@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::shard::{AbortedTxn, BatchPointer, PartitionState, ProducerState};
+use crate::shard::{AbortedTxn, BatchPointer, PartitionState, ProducerState, Writer};
 use crate::types::{LeaderEpoch, Offset, Partition, Producer, Timestamp};
 
 /// Limit of pointers returned for a timestamp lookup. The reader searches them in order; more than one is needed only
@@ -95,7 +95,7 @@ pub struct FetchedPointers {
     pub bytes: usize,
     /// There is more data after the pointers, so the reader is far behind the end of the log.
     pub has_more: bool,
-    /// The fetch offset is past the high watermark of this replica.
+    /// The fetch offset is past the high watermark of this replica. Never set while a mirror writes the partition.
     pub is_ahead: bool,
 }
 
@@ -231,7 +231,8 @@ fn fetch(
         high_watermark: partition.high_watermark,
         last_stable_offset: partition.last_stable_offset(),
         log_start_offset: partition.log_start_offset,
-        is_ahead: offset > partition.high_watermark,
+        // The log of a copy continues at its source, so the reader waits.
+        is_ahead: offset > partition.high_watermark && partition.writer() != Writer::Mirror,
         ..FetchedPointers::default()
     };
     // Most partitions of a wide Fetch have no new records.

@@ -13,7 +13,7 @@ use milepost_reader::Isolation;
 
 use super::logs::TopicLog;
 use crate::batch::records::{self, INFLATED_BYTES_MAX, Record, RecordIter};
-use crate::batch::{BatchError, BatchHeader, HEADER_BYTES, StoredBatch};
+use crate::batch::{BatchError, BatchHeader, StoredBatch, split_any_format};
 use crate::cli::kafka_client::check_error;
 use crate::lifecycle::log_cleaner::{MarkerType, marker_type};
 use crate::protocol::ErrorCode;
@@ -109,11 +109,8 @@ fn split_batches(data: PartitionData, remaining: &mut Range<Offset>) -> Result<V
     let (mut aborted_producers, mut batches) = (HashSet::new(), VecDeque::new());
     // A copy, so that the batches do not use up the client's memory for responses.
     let mut rest = Bytes::copy_from_slice(&data.records.unwrap_or_default());
-    while rest.len() >= HEADER_BYTES && !remaining.is_empty() {
-        let batch = match StoredBatch::split_from(&mut rest) {
-            Err(BatchError::Truncated) => break,
-            result => result?,
-        };
+    while !remaining.is_empty() {
+        let Some(batch) = split_any_format(&mut rest, INFLATED_BYTES_MAX)? else { break };
         let (header, last_offset) = (*batch.header(), batch.last_offset());
         while let Some(transaction) = upcoming.pop_if(|transaction| transaction.first_offset <= last_offset.0) {
             aborted_producers.insert(transaction.producer_id.0);

@@ -68,6 +68,7 @@ pub struct MirrorTopic {
     pub(crate) is_applied: bool,
     /// Where the copy ends in each partition. Empty before the promotion.
     pub(crate) end_offsets: Vec<Offset>,
+    /// Before the promotion: the copy is stale until `caught_up_at` reaches this time (`mirror/stale.rs`).
     pub(crate) promoted_at: Timestamp,
     /// All that the source had at this time is copied; at first the start of the copy. Only updated for compacted topics.
     pub(crate) caught_up_at: Timestamp,

@@ -14,7 +14,7 @@ const GAP_SEQUENCE: i32 = -3;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_fault_of_a_log_fails_its_topic_alone() {
-    const FAULTS: [(&str, &str); 10] = [
+    const FAULTS: [(&str, &str); 9] = [
         ("grown", "epoch 0 of the source ends at 2"),
         ("shorter", "epoch 0 of the source ends at 2"),
         ("lost_epoch", "lacks the copy's batch at offset 3"),
@@ -23,7 +23,6 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
         ("overlap", "reaches beyond the copy"),
         ("recreated", "created another one"),
         ("stale", "delete.retention.ms"),
-        ("old_format", "format 1"),
         ("epoch", "leader epoch 2000000"),
     ];
     let source = ScriptedSource::start().await;
@@ -59,8 +58,6 @@ async fn each_fault_of_a_log_fails_its_topic_alone() {
         state.create("recreated", 1, &[]).append(plain(9));
         state.log("stale").end += 1;
         state.log("stale").append(plain(1));
-        state.log("old_format").append(plain(1));
-        state.log("old_format").has_old_format = true;
         state.log("epoch").epoch = 2_000_000;
         state.log("epoch").append(plain(1));
         // An ordinary election.

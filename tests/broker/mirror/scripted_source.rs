@@ -32,6 +32,8 @@ pub struct State {
     pub own_configs: Vec<&'static str>,
     /// Connections are closed.
     pub is_down: bool,
+    /// As Kafka 2.8, whose Fetch has no topic ids.
+    pub has_old_fetch: bool,
     pub fetched_bytes: usize,
 }
 
@@ -51,7 +53,6 @@ pub struct Log {
     pub uncommitted: i64,
     pub epoch: i32,
     pub batches: Vec<Bytes>,
-    pub has_old_format: bool,
 }
 
 #[derive(Default)]
@@ -61,12 +62,15 @@ pub struct Group {
     pub offsets: BTreeMap<&'static str, i64>,
 }
 
-fn header(batch: &Bytes) -> BatchHeader {
-    BatchHeader::peek(batch).unwrap()
+/// `None` for a message of format 0 or 1, which begins with its last offset.
+fn header(batch: &Bytes) -> Option<BatchHeader> {
+    BatchHeader::peek(batch).ok()
 }
 
 fn end_of(batch: &Bytes) -> i64 {
-    header(batch).base_offset.0 + i64::from(header(batch).last_offset_delta) + 1
+    i64::from_be_bytes(*batch.first_chunk().unwrap())
+        + header(batch).map_or(0, |of| i64::from(of.last_offset_delta))
+        + 1
 }
 
 fn text(text: &str) -> StrBytes {
@@ -99,13 +103,12 @@ impl Log {
                 break;
             }
         }
-        bytes.get_mut(16).filter(|_| self.has_old_format).into_iter().for_each(|magic| *magic = 1);
         bytes.into()
     }
 
     fn end_of_epoch(&self, epoch: i32) -> (i32, i64) {
-        let next = self.batches.iter().map(header).find(|batch| batch.leader_epoch.0 > epoch);
-        let epochs = self.batches.iter().map(|batch| header(batch).leader_epoch.0).chain([self.epoch]);
+        let next = self.batches.iter().filter_map(header).find(|batch| batch.leader_epoch.0 > epoch);
+        let epochs = self.batches.iter().filter_map(header).map(|batch| batch.leader_epoch.0).chain([self.epoch]);
         (epochs.filter(|known| *known <= epoch).max().unwrap_or(epoch), next.map_or(self.end, |of| of.base_offset.0))
     }
 }
@@ -149,7 +152,7 @@ impl State {
                 let log = &topic.logs[of.partition as usize];
                 if topic.fetch_error != 0 {
                     return data.with_error_code(topic.fetch_error);
-                } else if of.current_leader_epoch < log.epoch {
+                } else if (0..log.epoch).contains(&of.current_leader_epoch) {
                     return data.with_error_code(ErrorCode::FencedLeaderEpoch.code());
                 } else if !(log.start..=log.end - log.uncommitted).contains(&of.fetch_offset) {
                     return data.with_error_code(ErrorCode::OffsetOutOfRange.code());
@@ -293,7 +296,8 @@ fn respond(state: &mut State, address: SocketAddr, mut frame: Bytes) -> Option<(
     }
     let encoded = match key {
         ApiKey::ApiVersions => {
-            let api = |key| api_versions_response::ApiVersion::default().with_api_key(key).with_max_version(99);
+            let max = |key: i16| if state.has_old_fetch && key == ApiKey::Fetch as i16 { 12 } else { 99 };
+            let api = |key| api_versions_response::ApiVersion::default().with_api_key(key).with_max_version(max(key));
             ApiVersionsResponse::default().with_api_keys((0..70).map(api).collect()).encode(&mut out, version)
         }
         ApiKey::Metadata => state.metadata(address).encode(&mut out, version),

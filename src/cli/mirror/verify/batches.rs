@@ -46,7 +46,9 @@ fn compare_batches(
     require(source.batch.last_offset() == copy.batch.last_offset(), "the batches end at different offsets")?;
     require(of_source.leader_epoch == of_copy.leader_epoch, "the batches have different leader epochs")?;
     require(source.is_aborted == copy.is_aborted, "the batch is aborted in only one of the clusters")?;
-    if of_source.base_offset.min(of_copy.base_offset) < start {
+    // Messages of old formats have no epoch. Their conversion may compress them differently on another machine.
+    let is_converted = of_source.leader_epoch.0 < 0 && of_source.attributes == of_copy.attributes;
+    if is_converted || of_source.base_offset.min(of_copy.base_offset) < start {
         let is_equal = source.batch.bytes() == copy.batch.bytes()
             || records_from(source, start).is_ok_and(|records| Ok(records) == records_from(copy, start));
         return require(is_equal, "the batches have different records");
