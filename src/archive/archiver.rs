@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use crate::archive::checkpoints::Checkpoints;
 use crate::archive::shard_reader::{ShardReader, ShardReads};
-use crate::archive::{Archive, ArchivedEntry, Manifest, Owner, Segment, commit_list};
+use crate::archive::{Archive, ArchivedEntry, Manifest, Owner, Segment, commit_list, confirm_leadership};
 use crate::metadata::{
     ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState, RoundId, SegmentId,
 };
@@ -276,7 +276,7 @@ impl Archiver {
     ) -> Result<BTreeSet<ShardId>, RoundError> {
         let archive = self.archive.clone();
         // Otherwise the entries could have markers of commits that only the list of a later controller has.
-        if !archive.confirm_leadership().await || archive.cluster.root().applied().borrow().term != self.term {
+        if !confirm_leadership(&archive.cluster).await || archive.cluster.root().applied().borrow().term != self.term {
             return Err(RoundError::NotLeader);
         }
         let root = self.read_root();
@@ -380,7 +380,8 @@ impl Archiver {
             // Only garbage collection makes room, and it waits for the end of the archive.
             Err(StorageError::Full { .. }) if !bucket.is_fenced().await? => {
                 let objects = bucket.list().await?;
-                if !self.archive.confirm_leadership().await || self.archive.cluster.view().is_archive_enabled() {
+                if !confirm_leadership(&self.archive.cluster).await || self.archive.cluster.view().is_archive_enabled()
+                {
                     return Err(RoundError::NotLeader);
                 }
                 bucket.delete(&objects).await?;

@@ -120,6 +120,8 @@ pub(crate) struct Rehearsal {
     pub due_ms: Timestamp,
     /// Why a restore would fail or lose data. Contains no value of a setting.
     pub problem: Option<String>,
+    /// Earlier restore points may need an object that a rehearsal has found damaged.
+    pub intact_since_ms: Timestamp,
 }
 
 impl Archive {
@@ -175,7 +177,7 @@ impl Archive {
             // A restore must not take a broker on an old disk for a survivor.
             _ if self.owner.get().is_none() => Err(RpcResponse::NotLeader { leader: None }),
             _ => {
-                let status = ArchiveStatus { is_controller: self.confirm_leadership().await, ..self.status() };
+                let status = ArchiveStatus { is_controller: confirm_leadership(&self.cluster).await, ..self.status() };
                 Ok(rmp_serde::to_vec_named(&status).expect("writing to memory does not fail").into())
             }
         };
@@ -198,22 +200,6 @@ impl Archive {
         self.requested.notify_one();
         Ok(encode(&RoundId { term: leadership.term, number: shared.rounds_begun + 1 }))
     }
-
-    /// Whether this broker leads the root shard, and has applied all that was committed there before the call.
-    async fn confirm_leadership(&self) -> bool {
-        let root = self.cluster.root();
-        let reading = async {
-            loop {
-                match root.read_index().await {
-                    // One late heartbeat must not end a round.
-                    Err(ReadError::NoQuorum) => sleep(READ_INDEX_TIMEOUT / 100).await,
-                    result => return result,
-                }
-            }
-        };
-        let Ok(Ok(index)) = timeout(READ_INDEX_TIMEOUT, reading).await else { return false };
-        root.wait_applied(index, READ_INDEX_TIMEOUT).await.is_ok()
-    }
 }
 
 impl Maintenance {
@@ -221,6 +207,22 @@ impl Maintenance {
     pub async fn request(self, cluster: &Cluster) {
         let _ = cluster.node().call(cluster.node_id(), rpc::ARCHIVE_ROUND, encode(&self), READ_INDEX_TIMEOUT).await;
     }
+}
+
+/// Whether this broker leads the root shard, and has applied all that was committed there before the call.
+async fn confirm_leadership(cluster: &Cluster) -> bool {
+    let root = cluster.root();
+    let reading = async {
+        loop {
+            match root.read_index().await {
+                // One late heartbeat must not end a round.
+                Err(ReadError::NoQuorum) => sleep(READ_INDEX_TIMEOUT / 100).await,
+                result => return result,
+            }
+        }
+    };
+    let Ok(Ok(index)) = timeout(READ_INDEX_TIMEOUT, reading).await else { return false };
+    root.wait_applied(index, READ_INDEX_TIMEOUT).await.is_ok()
 }
 
 fn encode(value: &impl Serialize) -> Bytes {

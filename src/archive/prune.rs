@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use tracing::warn;
 
-use crate::archive::{ArchiveBucket, ArchiveObject, Maintenance, Manifest, Owner};
-use crate::metadata::{ArchivePhase, Cluster, Incarnation};
+use crate::archive::{ArchiveBucket, ArchiveObject, ArchiveWriter, Maintenance, Manifest, Owner, confirm_leadership};
+use crate::metadata::{ArchivePhase, Cluster, Incarnation, SegmentId};
 use crate::storage::StorageError;
 
 /// The horizon is stored before it is in the cluster metadata, so this is safe on a former or fenced controller too.
@@ -14,11 +14,7 @@ pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket, owner: &Own
     let bucket = bucket.writer(owner)?;
     let mut objects = bucket.list().await?;
     let segments = objects.iter().filter_map(ArchiveObject::segment_id).collect();
-    let foreign = bucket.foreign_segments(head.segment, &segments).await?;
-    if let Some(newest) = foreign.last() {
-        warn!(%newest, count = foreign.len(), "deleting the segments of another copy of this cluster");
-        bucket.delete(&foreign.into_iter().map(ArchiveObject::Segment).collect()).await?;
-    }
+    delete_other_branches(cluster, &bucket, head.segment, &segments).await?;
     let oldest = if head.phase == ArchivePhase::Ended {
         Manifest { id: head.segment, ..Manifest::default() }
     } else {
@@ -44,6 +40,32 @@ pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket, owner: &Own
     if bucket.incarnation > Incarnation::FIRST {
         // Reading these objects copies them to the zones that lack them.
         ArchiveBucket::newest(bucket.store.clone(), &bucket.paths).await?.founder().await?;
+    }
+    Ok(())
+}
+
+async fn delete_other_branches(
+    cluster: &Cluster,
+    bucket: &ArchiveWriter,
+    head: SegmentId,
+    listed: &BTreeSet<SegmentId>,
+) -> Result<(), StorageError> {
+    let mut foreign = bucket.foreign_segments(head, listed).await?;
+    if listed.last().is_some_and(|newest| newest.term > head.term) {
+        if !confirm_leadership(cluster).await {
+            return Ok(());
+        }
+        // This cluster had no later controller at the time of the listing.
+        let term = cluster.root().applied().borrow().term;
+        foreign.extend(listed.iter().filter(|id| id.term > term));
+    }
+    let Some(newest) = foreign.last() else { return Ok(()) };
+    warn!(%newest, count = foreign.len(), "deleting the segments of another copy of this cluster");
+    // Without the lower numbers, the higher ones would look like successors of the head.
+    for is_higher in [true, false] {
+        let part = foreign.iter().filter(|id| (id.number >= head.number) == is_higher);
+        let part: BTreeSet<_> = part.copied().map(ArchiveObject::Segment).collect();
+        bucket.delete(&part).await?;
     }
     Ok(())
 }

@@ -75,7 +75,8 @@ impl Archive {
         if head.term != self.cluster.root().applied().borrow().term {
             let listed = bucket.segments().await?;
             let after = |id: SegmentId| listed.range(id..).filter(move |next| next.number == id.number + 1).copied();
-            for id in Vec::from_iter(after(head)) {
+            // Each controller renews the claim. A successor of another term may be from a refused start of release 0.2.0.
+            for id in Vec::from_iter(after(head).filter(|id| id.term == head.term)) {
                 let Some(first) = successor(&bucket, id, head).await? else { continue };
                 for next in Vec::from_iter(after(id)) {
                     let second = successor(&bucket, next, id).await?;

@@ -212,10 +212,10 @@ impl GarbageCollector {
         };
         let horizon = window.advance(&mut cycle, previous).await?;
         let mut result = self.sweep(&owner, &mut cycle, previous, horizon.as_ref()).await;
-        if let Some(previous) = previous {
-            if let (Ok(()), Some(damaged)) = (&result, damaged) {
-                self.report_missing(&cycle, previous, damaged).await;
-            }
+        if let (Ok(()), Some(last), Some(damaged)) = (&result, last.as_ref(), damaged) {
+            self.report_missing(&cycle, &last.cycle, damaged).await;
+        }
+        if previous.is_some() {
             result = result.and(archive::prune(&self.cluster, &window.bucket, &owner).await.map_err(Into::into));
         } else if last.is_some() {
             return result;

@@ -287,7 +287,8 @@ pub enum RootRejection {
     )]
     BrokerIdChanged { from: BrokerId, to: BrokerId },
     #[error(
-        "this data_dir is an old copy: the broker has run with a newer one since. Use the newer one. Or, to join \
+        "this data_dir is an old copy: the broker has run with a newer one since. Use the newer one. If that was \
+         a snapshot, and a shard has no leader, run `milepost restore`. Or, to join \
          as a new node, move everything in this one aside except `objects` and `journal`, which have records"
     )]
     #[serde(rename = "OldDirectory")]

@@ -134,9 +134,18 @@ pub(crate) async fn run_with(
 ) -> Result<RestoreReport, RestoreError> {
     let buckets = ResponsiveBuckets::new(store, config.zone.as_deref());
     let skipped = || buckets.skipped_zones().into_iter().map(|zone| format!("the bucket of {zone} does not respond"));
-    let progress = |step: String| progress(skipped().fold(step, |step, skipped| format!("{step} ({skipped})")));
+    let with_skipped = |text: String| skipped().fold(text, |text, skipped| format!("{text} ({skipped})"));
+    let progress = |step: String| progress(with_skipped(step));
     let restore = Restore { choices, ..Restore::open(buckets.store.clone(), config, options, &progress).await? };
-    let mut report = Box::pin(run_unless_done(&restore)).await?;
+    let mut report = Box::pin(run_unless_done(&restore)).await.map_err(|error| match error {
+        RestoreError::Refused(reason) => RestoreError::Refused(with_skipped(reason)),
+        error => error,
+    })?;
+    if restore.choices.branch.is_some() {
+        report
+            .warnings
+            .push("--branch gives up what only other branches have: compare their topics and objects".into());
+    }
     report.warnings.extend(skipped().map(|skipped| format!("{skipped}, and was left out")));
     Ok(report)
 }

@@ -42,17 +42,19 @@ pub(crate) async fn rehearse_regularly(
         sleep(TICK).await;
         let status = archive.status();
         let missing = damaged.objects().len();
+        let mut intact_since_ms = status.rehearsal.as_ref().map_or(0, |last| last.intact_since_ms);
         let is_due = status.rehearsal.is_none_or(|last| {
             !(last.time_ms..last.due_ms).contains(&now_ms()) || missing > 0 && last.problem.is_none()
         });
         let Some(newest) = head().filter(|_| status.is_controller && is_due) else { continue };
-        let problem = match Box::pin(rehearse(&archive, &config, newest.segment)).await {
+        let problem = match Box::pin(rehearse(&archive, &cluster, &config, newest.segment)).await {
             Ok(None) if missing > 0 => Some(format!("{missing} objects with records are missing or damaged")),
             Ok(problem) => problem,
             // Its objects may have been pruned.
             Err(_) if head().is_none_or(|head| head.horizon > newest.segment) => continue,
             Err(RestoreError::Store(error)) if error.is_damage() => {
                 Maintenance { damaged: Some(newest.segment), ..Maintenance::default() }.request(&cluster).await;
+                intact_since_ms = i64::MAX;
                 Some(error.to_string())
             }
             Err(error) => {
@@ -67,15 +69,21 @@ pub(crate) async fn rehearse_regularly(
         } else {
             info!(segment = %newest.segment, "restore rehearsed");
             delay = first_delay;
+            intact_since_ms = intact_since_ms.min(newest.segment.time);
             interval
         };
         let due_ms = now_ms().saturating_add(pause.as_millis().try_into().unwrap_or(i64::MAX));
-        archive.set_rehearsal(Rehearsal { time_ms: now_ms(), due_ms, problem });
+        archive.set_rehearsal(Rehearsal { time_ms: now_ms(), due_ms, problem, intact_since_ms });
     }
 }
 
 /// Returns a problem that new checkpoints would not solve.
-async fn rehearse(archive: &Archive, config: &Config, id: SegmentId) -> Result<Option<String>, RestoreError> {
+async fn rehearse(
+    archive: &Archive,
+    cluster: &Cluster,
+    config: &Config,
+    id: SegmentId,
+) -> Result<Option<String>, RestoreError> {
     let store = ResponsiveBuckets::new(archive.bucket.store.clone(), config.zone.as_deref()).store;
     let options = RestoreOptions::default();
     let restore = Restore::open(store, config, &options, &drop).await?;
@@ -86,6 +94,9 @@ async fn rehearse(archive: &Archive, config: &Config, id: SegmentId) -> Result<O
         Err(RestoreError::Refused(branches)) => return Ok(Some(branches)),
         segments => segments?,
     };
+    if let Some(newest) = segments.last().filter(|newest| newest.term > cluster.root().leadership().borrow().term) {
+        return Ok(Some(format!("a restore would take segment {newest}, which this cluster has not written")));
+    }
     let mut point = restore.load_point(id, &segments).await?;
     if restore.load_root(&mut point).await?.lacks_key {
         return Ok(Some("no key in the controller's archive_key_file decrypts the users".to_owned()));

@@ -162,3 +162,19 @@ async fn a_missing_object_that_nobody_reads_is_reported_until_it_returns() {
     wait_until("its end", async || metrics.read("milepost_damaged_objects").await == 0.0).await;
     broker.shut_down().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_controller_reports_missing_objects_at_once() {
+    let (dir, metrics, store) = (tempfile::tempdir().unwrap(), Metrics::new(), Arc::new(InMemoryStore::new()));
+    let broker = start_broker_with_store(store.clone(), dir.path(), &[]).await.unwrap();
+    let mut client = TestClient::connect(&broker).await;
+    let topic = TestTopic::create(&mut client, 1, &[("retention.ms", "-1")]).await;
+    assert_eq!(topic.produce_records(&mut client, 1).await.error_code, 0);
+    wait_until("a cycle", async || !keys(&*store, "/sweep/").await.is_empty()).await;
+    drop(client);
+    broker.shut_down().await;
+    store.delete(&keys(&*store, "/wal/").await).await.unwrap();
+    let broker = start_broker_with_store(store, dir.path(), &[&metrics.flag]).await.unwrap();
+    wait_until("the report", async || metrics.read("milepost_damaged_objects").await == 1.0).await;
+    broker.shut_down().await;
+}

@@ -192,6 +192,7 @@ struct SimulatedStoreState {
     put_counts: BTreeMap<u32, u64>,
     has_owner_conflict: bool,
     claims: BTreeSet<ObjectKey>,
+    claim_listing_delay: Duration,
 }
 
 impl SimulatedStore {
@@ -211,6 +212,7 @@ impl SimulatedStore {
             put_counts: BTreeMap::new(),
             has_owner_conflict: false,
             claims: BTreeSet::new(),
+            claim_listing_delay: Duration::ZERO,
         };
         let (buckets, bucket, broker, misses_fence) = Default::default();
         Arc::new(SimulatedStore {
@@ -235,6 +237,10 @@ impl SimulatedStore {
     /// The newest incarnation that is published.
     pub fn incarnation(&self) -> u32 {
         self.with_state(|state| state.incarnation)
+    }
+
+    pub fn delay_claim_listings(&self, delay: Duration) {
+        self.with_state(|state| state.claim_listing_delay = delay);
     }
 
     pub fn claim_count(&self) -> usize {
@@ -474,6 +480,9 @@ impl ObjectStore for SimulatedStore {
     }
 
     async fn list(&self, prefix: &KeyPrefix, start: ListStart) -> Result<ListPage, StorageError> {
+        if prefix.as_str().ends_with("/owner/") {
+            sleep(self.with_state(|state| state.claim_listing_delay)).await;
+        }
         let fault = self.start_request(StoreRequest::List).await?;
         let mut page = self.objects().list(prefix, start).await?;
         if fault == Some(SimulatedStoreFault::IncompleteList) {

@@ -162,7 +162,8 @@ fn rehearsed_answer(oldest_time_ms: i64, status: &ArchiveStatus) -> Answer {
         let headline = format!("Unknown: the last rehearsal of a restore was {age} ago.");
         return Answer::new(Severity::Warning, headline, "The next one is overdue. Run `milepost restore --verify`.");
     }
-    let headline = format!("Yes, to now or to a time since {}.", timestamp(oldest_time_ms));
+    let headline =
+        format!("Yes, to now or to a time since {}.", timestamp(oldest_time_ms.max(rehearsal.intact_since_ms)));
     let rehearsed = format!("The newest restore point was loaded {age} ago.");
     if status.omits_secrets {
         Answer::new(Severity::Info, headline, format!("{rehearsed} {NO_KEY} {NO_KEY_ADVICE}"))
@@ -199,6 +200,12 @@ impl Problems {
         {
             let Answer { severity, headline, detail } = recovery.answer.clone();
             self.add(severity, headline, &detail, None).link = Some("recovery".to_owned());
+        }
+        if recovery.state == ArchiveState::Unknown
+            && self.found.iter().all(|problem| problem.severity <= Severity::Info)
+        {
+            let title = "The state of the log archive is unknown.".to_owned();
+            self.add(Severity::Info, title, "The controller has not reported it.", None);
         }
         if recovery.omits_secrets {
             self.add(Severity::Info, NO_KEY.to_owned(), NO_KEY_ADVICE, None).link = Some("recovery".to_owned());
@@ -257,7 +264,8 @@ mod tests {
     use crate::metadata::SegmentId;
 
     fn status(lag_ms: u64) -> ArchiveStatus {
-        let rehearsal = Some(crate::archive::Rehearsal { time_ms: now_ms(), due_ms: now_ms(), problem: None });
+        let rehearsal =
+            Some(crate::archive::Rehearsal { time_ms: now_ms(), due_ms: now_ms(), problem: None, intact_since_ms: 0 });
         ArchiveStatus { is_controller: true, lag_ms, rehearsal, ..ArchiveStatus::default() }
     }
 
@@ -285,7 +293,9 @@ mod tests {
 
     #[test]
     fn without_a_recent_rehearsal_the_answer_is_unknown() {
-        for rehearsal in [None, Some(crate::archive::Rehearsal { time_ms: 0, due_ms: 1, problem: None })] {
+        for rehearsal in
+            [None, Some(crate::archive::Rehearsal { time_ms: 0, due_ms: 1, problem: None, intact_since_ms: 0 })]
+        {
             let recovery = recovery(ArchivePhase::Restorable, ArchiveStatus { rehearsal, ..status(0) });
             assert!(recovery.answer.headline.starts_with("Unknown"));
         }

@@ -110,10 +110,15 @@ async fn of_two_branches_an_operator_or_the_owner_of_the_bucket_chooses_one() {
         broker.archive().await;
     }
     let current = broker.stop().await;
-    // The old state reaches a higher term.
+    // The old state reaches a higher term, and higher numbers.
     for _ in 0..3 {
         other.start_with(old.clone()).await.stop().await;
     }
+    let copy = other.start_with(old).await;
+    for round in 0..30 {
+        copy.set_broker_config("log.retention.bytes", &format!("{}", 1_000_000 + round)).await;
+    }
+    copy.stop().await;
     let (right, wrong) = (bucket.verify().await.segment, other.verify().await.segment);
     other.copy_to(&*bucket.store, "/archive/").await;
     for tip in [&right, &wrong] {
@@ -123,8 +128,9 @@ async fn of_two_branches_an_operator_or_the_owner_of_the_bucket_chooses_one() {
     assert!(report.contains(&right) && report.contains("4 referenced"), "{report}");
 
     let broker = bucket.start_with(Config { gc_interval: Duration::from_secs(1), ..current }).await;
-    let foreign = other.keys(&format!("{SEGMENTS}{wrong}")).await;
+    let foreign = other.keys(&format!("{SEGMENTS}4-")).await;
     bucket.wait_for_deletion(&foreign[0]).await;
+    assert_eq!(bucket.keys(&format!("{SEGMENTS}{wrong}")).await, [], "the tip is deleted first");
     bucket.wait_until_archived().await;
     broker.stop().await;
     bucket.restore().await.expect_records_and_stop("a0 b1 c2 d3").await;

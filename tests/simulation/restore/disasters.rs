@@ -13,7 +13,6 @@ use super::snapshots::Snapshots;
 use super::{Run, random_time};
 use crate::Simulation;
 use crate::cluster::Mutant;
-use crate::store::SimulatedStoreFault;
 
 /// While the driver waits for something, new faults begin only for this time.
 const FAULT_TIME: Duration = Duration::from_secs(18);
@@ -72,17 +71,15 @@ impl<'a> Disasters<'a> {
         old.mount(cluster);
         tracing::warn!("old disks mounted");
         self.start_brokers();
-        // While listings fail, a start is neither refused nor confirmed.
-        for (rate, time) in [(1.0, random_time(12_000)), (0.0, Duration::from_secs(5))] {
-            cluster.store.set_fault_rate(SimulatedStoreFault::FailedList, rate);
-            self.simulation.advance(time, false);
-        }
+        // Until it has listed the claims, a start is neither refused nor confirmed.
+        cluster.store.delay_claim_listings(random_time(6_000));
+        self.simulation.advance(Duration::from_secs(9), false);
         if let Some(broker) = cluster.brokers.borrow().keys().next() {
             run.report(format!("R15: broker {broker} runs from an old disk"));
         }
         self.kill_brokers();
         current.mount(cluster);
-        cluster.store.set_fault_rate(SimulatedStoreFault::FailedList, if run.plan.has_faults { 0.1 } else { 0.0 });
+        cluster.store.delay_claim_listings(Duration::ZERO);
         if run.plan.first_loss != Loss::All || rand::random_bool(0.3) {
             self.start_brokers();
             self.run_under_load();
