@@ -21,7 +21,10 @@ struct BrokerList {
 pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
     let output: ClusterOverview = read_report(&cluster, ReportRequest::Cluster).await?;
     print_report(&output, json, |output| {
-        let zones = format_zone_dependencies(output.zone_dependencies.as_deref(), output.store_scope);
+        let mut zones = format_zone_dependencies(output.zone_dependencies.as_deref(), output.store_scope);
+        if output.report.shards.iter().any(|shard| shard.partitions > 0 && shard.leader.is_none()) {
+            zones += "But some shards have no leader now: see `milepost health`.\n";
+        }
         format!("{}\n{zones}{}", format_tables(&output.report), format_misaligned(&output.misaligned_clients))
     })
 }
