@@ -32,10 +32,12 @@ pub(super) struct AclPlan {
 struct Planner<'a> {
     state: &'a AclState,
     scope: &'a Scope,
-    /// What exists or is named by an ACL of the source, and is selected.
+    /// What exists or is named by an ACL of the source, and is selected. Also the resources of `outside_denials`.
     targets: BTreeSet<Resources<'a>>,
     /// Of the source.
     denials: Vec<&'a AclBinding>,
+    /// Their parts that limit a copied Allow which reaches beyond the mirror's topics and groups.
+    outside_denials: Acls,
     /// Who may write a selected topic.
     writers: BTreeSet<&'a Principal>,
 }
@@ -43,8 +45,21 @@ struct Planner<'a> {
 pub(super) fn plan(state: &AclState, scope: &Scope) -> AclPlan {
     let mut targets: BTreeSet<_> = scope.existing().chain(state.source.iter().map(Resources::of)).collect();
     targets.retain(|resources| scope.selects(*resources));
-    let denials = state.source.iter().filter(|acl| acl.permission == Deny && !blocks_source(acl)).collect();
-    let planner = Planner { state, scope, writers: writers(&state.source, &targets), targets, denials };
+    let denials: Vec<&AclBinding> =
+        state.source.iter().filter(|acl| acl.permission == Deny && !blocks_source(acl)).collect();
+    let writers = writers(&state.source, &targets);
+    // Release 0.2.0 has copied them, or the mirror had another pattern.
+    let wide = state.copied.intersection(&state.local).filter(|acl| !scope.selects(Resources::of(acl)));
+    let mut outside_denials = Acls::new();
+    for acl in wide {
+        for &deny in &denials {
+            if let Some(part) = limited_part(deny, acl) {
+                targets.insert(part);
+                outside_denials.insert(part.with(deny));
+            }
+        }
+    }
+    let planner = Planner { state, scope, targets, denials, outside_denials, writers };
     let mut plan = AclPlan::default();
     planner.delete(&mut plan);
     planner.create(&mut plan);
@@ -107,7 +122,9 @@ impl<'a> Planner<'a> {
             _ if implies(revoked, acl) || resources.is_prefix && revoked.iter().any(is_revoked_part) => {
                 "it was deleted here"
             }
-            _ if !self.scope.selects(resources) => "it reaches beyond the mirror's topics and groups",
+            _ if !self.scope.selects(resources) && !self.outside_denials.contains(acl) => {
+                "it reaches beyond the mirror's topics and groups"
+            }
             (Owner::Local, _) | (Owner::Moving, Deny) => "topics are promoted",
             _ => {
                 let missing = self.denials.iter().find(|deny| self.lacks(deny, acl));

@@ -178,3 +178,21 @@ async fn a_deletion_that_cannot_be_remembered_takes_effect_and_says_so() {
     }
     target.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wide_allow_that_was_copied_earlier_gets_the_denials_that_limit_it() {
+    let (source, mut target) = start_pair().await;
+    ok(&source, "acls create --user bob --operation read --topic *").await;
+    ok(&source, "acls create --user bob --deny --operation read --prefixed --topic pay").await;
+    start_mirror(&mut target, "--topics .* --acls").await;
+    ok(&target, "mirror alter old --topics t,u").await;
+    wait_for_poll(&source, &target, "first").await;
+    for user in ["bob", "carl"] {
+        ok(&source, &format!("acls create --user {user} --deny --operation read --topic payroll")).await;
+    }
+    ok(&source, "acls delete --user bob --deny --prefixed --topic pay --execute").await;
+    wait_for_poll(&source, &target, "second").await;
+    assert_eq!(resources(&target, "bob"), ["*", "-payroll"]);
+    assert!(resources(&target, "carl").is_empty());
+    tokio::join!(source.stop(), target.stop());
+}
