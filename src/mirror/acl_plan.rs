@@ -38,6 +38,8 @@ struct Planner<'a> {
     denials: Vec<&'a AclBinding>,
     /// Their parts that limit a copied Allow which reaches beyond the mirror's topics and groups.
     outside_denials: Acls,
+    /// The local ACLs that the mirror has not created, and that the source lacks.
+    own: Acls,
     /// Who may write a selected topic.
     writers: BTreeSet<&'a Principal>,
 }
@@ -59,7 +61,8 @@ pub(super) fn plan(state: &AclState, scope: &Scope) -> AclPlan {
             }
         }
     }
-    let planner = Planner { state, scope, targets, denials, outside_denials, writers };
+    let own: Acls = state.local.difference(&state.copied).filter(|&acl| !state.source.contains(acl)).cloned().collect();
+    let planner = Planner { state, scope, targets, denials, outside_denials, own, writers };
     let mut plan = AclPlan::default();
     planner.delete(&mut plan);
     planner.create(&mut plan);
@@ -126,6 +129,8 @@ impl<'a> Planner<'a> {
                 "it reaches beyond the mirror's topics and groups"
             }
             (Owner::Local, _) | (Owner::Moving, Deny) => "topics are promoted",
+            // It may be the source's narrowed copy of that ACL, and would remain after its deletion.
+            (_, Allow) if implies(&self.own, acl) => "a wider ACL of this cluster includes it",
             _ => {
                 let missing = self.denials.iter().find(|deny| self.lacks(deny, acl));
                 return missing.map_or(Ok(()), |deny| Err(format!("it would apply without {}", named(deny))));

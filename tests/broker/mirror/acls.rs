@@ -196,3 +196,18 @@ async fn a_wide_allow_that_was_copied_earlier_gets_the_denials_that_limit_it() {
     assert!(resources(&target, "carl").is_empty());
     tokio::join!(source.stop(), target.stop());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_narrowed_copy_does_not_return_to_the_region_of_its_original() {
+    let (mut a, mut b) = start_pair().await;
+    ok(&a, "acls create --user bob --operation read --topic *").await;
+    start_mirror(&mut b, "--topics t --acls").await;
+    assert_eq!(resources(&b, "bob"), ["t"]);
+    a.client.demote(TOPIC).await;
+    b.client.promote(TOPIC, false).await;
+    start_mirror(&mut a, "--topics t,u --acls").await;
+    // The poll that adopts the topic copies none of its ACLs.
+    wait_for_poll(&b, &a, "first").await;
+    assert_eq!(resources(&a, "bob"), ["*"]);
+    tokio::join!(a.stop(), b.stop());
+}
