@@ -116,15 +116,10 @@ impl<'a> Planner<'a> {
     /// Returns why the ACL must not be created.
     fn check(&self, acl: &AclBinding) -> Result<(), String> {
         let resources = Resources::of(acl);
-        let is_revoked_part =
-            |other: &AclBinding| resources.includes(Resources::of(other)) && resources.with(other) == *acl;
-        let revoked = &self.state.revoked;
         let reason = match (self.scope.owner(resources), acl.permission) {
             _ if blocks_source(acl) => "it is meant to keep producers from the source",
             _ if has_network(acl) => "the host of an ACL cannot be a network here",
-            _ if implies(revoked, acl) || resources.is_prefix && revoked.iter().any(is_revoked_part) => {
-                "it was deleted here"
-            }
+            _ if self.is_revoked(acl) => "it was deleted here",
             _ if !self.scope.selects(resources) && !self.outside_denials.contains(acl) => {
                 "it reaches beyond the mirror's topics and groups"
             }
@@ -139,11 +134,20 @@ impl<'a> Planner<'a> {
         Err(reason.to_owned())
     }
 
+    /// Whether a client has deleted it here, for any of its resources.
+    fn is_revoked(&self, acl: &AclBinding) -> bool {
+        let resources = Resources::of(acl);
+        let is_part = |other: &AclBinding| resources.includes(Resources::of(other)) && resources.with(other) == *acl;
+        let revoked = &self.state.revoked;
+        implies(revoked, acl) || resources.is_prefix && revoked.iter().any(is_part)
+    }
+
     /// Whether the denial limits the ACL at the source, and will not here.
     fn lacks(&self, deny: &AclBinding, acl: &AclBinding) -> bool {
         limited_part(deny, acl).is_some_and(|part| {
-            has_network(deny)
-                || self.scope.owner(part) != Owner::Source && !implies(&self.state.local, &part.with(deny))
+            let needed = part.with(deny);
+            let is_withheld = self.scope.owner(part) != Owner::Source || self.is_revoked(&needed);
+            has_network(deny) || is_withheld && !implies(&self.state.local, &needed)
         })
     }
 

@@ -211,3 +211,15 @@ async fn a_narrowed_copy_does_not_return_to_the_region_of_its_original() {
     assert_eq!(resources(&a, "bob"), ["*"]);
     tokio::join!(a.stop(), b.stop());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_allow_is_not_copied_without_a_denial_that_was_deleted_here() {
+    let (source, mut target) = start_pair().await;
+    ok(&source, "acls create --user bob --deny --operation read --topic t").await;
+    start_mirror(&mut target, "--topics t,u --acls").await;
+    ok(&target, "acls delete --user bob --execute").await;
+    ok(&source, "acls create --user bob --operation read --topic *").await;
+    wait_for_poll(&source, &target, "first").await;
+    assert_eq!(resources(&target, "bob"), ["u"]);
+    tokio::join!(source.stop(), target.stop());
+}
