@@ -36,8 +36,8 @@ pub(super) struct Rounds {
     /// The groups that had offsets. One that is no longer listed may be between two coordinators.
     known: BTreeSet<String>,
     pub waiting: Option<(Round, AwaitedEnds)>,
-    /// The groups that have got offsets in this term, and still have some.
-    copied: BTreeSet<String>,
+    /// The groups that have got offsets in this term, and still have some, with the partitions of those offsets.
+    copied: BTreeMap<String, BTreeSet<Partition>>,
 }
 
 impl Poller<'_> {
@@ -106,21 +106,21 @@ impl Poller<'_> {
         let mut local: LocalGroups = local.unwrap_or_default();
         let is_selected = group_selection(settings)?;
         local.retain(|id, _| is_selected(id));
-        self.rounds.copied.retain(|id| local.contains_key(id) || self.rounds.known.contains(id));
+        self.rounds.copied.retain(|id, _| local.contains_key(id) || self.rounds.known.contains(id));
         let view = self.mirrors.cluster.view();
         for (id, group) in &mut local {
             if group.has_moved || round.groups.may_lack(id) {
                 continue;
             }
-            let is_removable = |topic| match view.mirror_topic(topic).map(|copy| copy.revision) {
+            let is_removable = |of: &Partition| match view.mirror_topic(of.topic).map(|copy| copy.revision) {
                 // Consumers of an idle topic commit nothing, and may only be restarting.
                 Some(1) => !group.has_had_members,
-                // An adopted topic also has the offsets of groups that the source has never had.
-                _ => self.rounds.copied.contains(id),
+                // An adopted topic also has offsets that the source has never had.
+                _ => self.rounds.copied.get(id).is_some_and(|copied| copied.contains(of)),
             };
             let at_source = round.groups.offsets.get(id);
             let mut missing: BTreeSet<Partition> = group.offsets.keys().copied().collect();
-            missing.retain(|of| is_removable(of.topic) && at_source.is_none_or(|offsets| !offsets.contains_key(of)));
+            missing.retain(|of| is_removable(of) && at_source.is_none_or(|offsets| !offsets.contains_key(of)));
             if !missing.is_empty() {
                 match self.remove_offsets(metadata, round, id, missing).await {
                     Ok(removed) => group.offsets.retain(|partition, _| !removed.contains(partition)),
@@ -180,7 +180,9 @@ impl Poller<'_> {
         let id = (self.findings.term, round.number);
         let stored = self.mirrors.store_offsets(&self.source.name, id, &round.groups.offsets, is_last).await;
         stored.context("group offsets are not copied")?;
-        self.rounds.copied.extend(round.groups.offsets.into_keys());
+        for (group, offsets) in round.groups.offsets {
+            self.rounds.copied.entry(group).or_default().extend(offsets.into_keys());
+        }
         if round.groups.errors.is_empty() {
             self.findings.groups_read_at = round.read_at;
         }

@@ -178,3 +178,18 @@ async fn an_adopted_topic_keeps_the_offsets_of_groups_that_its_source_has_never_
     says(&a, PROMOTE, &["has offset 2 in t-0 here, and no offset at the source"]).await;
     tokio::join!(a.stop(), b.stop());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_adopted_topic_keeps_the_offset_of_a_group_that_the_source_has_in_another_topic() {
+    let (mut a, mut b) = start_pair().await;
+    a.client.commit(2).await;
+    start_mirror(&mut b, "--topics t").await;
+    ok(&b, "topics create u").await;
+    ok(&b, "groups reset g --topic u --to-offset 0 --execute").await;
+    a.client.demote(TOPIC).await;
+    b.client.promote(TOPIC, false).await;
+    start_mirror(&mut a, "--topics t,u --groups .*").await;
+    a.client.wait_for_topic("u", |topic| topic["groups"]["g"] == "equal").await;
+    says(&a, PROMOTE, &["has offset 2 in t-0 here, and no offset at the source"]).await;
+    tokio::join!(a.stop(), b.stop());
+}
