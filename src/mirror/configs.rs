@@ -12,10 +12,10 @@ use super::CALL_TIMEOUT;
 use super::ownership::follows_source;
 use super::poll::{Copy, Poller};
 use super::source::{Source, SourceMetadata, check, text, topic_name};
-use crate::dynamic_config::{ConfigDef, ConfigResolver, ConfigSource, topic};
+use crate::dynamic_config::{ConfigDef, ConfigResolver, ConfigSource, split_list, topic};
 use crate::metadata::{ConfigResourceId, Configs, MirrorTopic, RootEntry};
 use crate::simulated;
-use crate::types::TopicId;
+use crate::types::{Timestamp, TopicId};
 
 /// Kafka's resource type.
 const TOPIC: i8 = 2;
@@ -59,6 +59,16 @@ impl Source {
             }));
         }
         Ok(all)
+    }
+
+    /// As [`stale_after_ms`](super::progress::stale_after_ms), with the configs that the source has now.
+    pub async fn stale_after_ms(&self, name: &str) -> anyhow::Result<Option<Timestamp>> {
+        let metadata = self.metadata(Some(&[])).await?;
+        let mut described = self.describe_configs(&metadata, &[name]).await?;
+        let values = described.pop().context("the source returns no configs")??.values;
+        let is_compacted = values.get("cleanup.policy").is_some_and(|list| split_list(list).any(|of| of == "compact"));
+        let retention_ms = values.get("delete.retention.ms").and_then(|ms| ms.parse::<Timestamp>().ok());
+        Ok(retention_ms.filter(|_| is_compacted).map(|ms| ms / 2))
     }
 }
 

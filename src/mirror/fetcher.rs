@@ -25,7 +25,7 @@ use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::runtime::now_ms;
 use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedPart};
-use crate::types::{LeaderEpoch, Offset, Partition, Slot, TopicId};
+use crate::types::{LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId};
 
 const FETCH_BYTES_MAX: usize = 4 << 20;
 /// The source waits this long for a quarter of a full response.
@@ -205,6 +205,7 @@ impl Fetcher {
 
     async fn accept_response(&mut self, returned: BTreeMap<Partition, PartitionData>) -> Vec<Part> {
         let (mut parts, mut out_of_range, mut unconfirmed) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut stale_after = BTreeMap::new();
         for (id, data) in returned {
             if data.error_code == ResponseError::OffsetOutOfRange.code() {
                 out_of_range.push(id);
@@ -215,7 +216,11 @@ impl Fetcher {
             let has_new_epoch = |first: &CopiedBatch| last_epoch.is_some_and(|last| first.leader_epoch != last);
             // A new leader may lack the end of the copy, also if it returns no records.
             let is_new_leader = self.position(id).confirmed_in != Some(self.cursors[&id].assigned.leader_epoch);
-            match self.check_records(id, &data).await {
+            let checked = match self.check_records(id, &data).await {
+                Ok(records) => self.refuse_stale(id, records, log_start, &mut stale_after).await,
+                Err(e) => Err(e),
+            };
+            match checked {
                 Ok(records)
                     if is_new_leader
                         || records.begins_with_gap
@@ -256,6 +261,28 @@ impl Fetcher {
         let is_stale = has_records && topic.stale_at.is_some_and(|time| time < now_ms());
         let copy = Continuation { offset: offsets.end, epoch_base: topic.epoch_base, is_stale };
         records::check_without_blocking(data.records.clone().unwrap_or_default(), copy).await
+    }
+
+    /// After a pause or an outage, the configs of the copy may be outdated. So cleaned records are also checked with those of the
+    /// source. `stale_after` has the limits that were read for this response.
+    async fn refuse_stale(
+        &self,
+        id: Partition,
+        records: CheckedRecords,
+        log_start: Offset,
+        stale_after: &mut BTreeMap<TopicId, Option<Timestamp>>,
+    ) -> anyhow::Result<CheckedRecords> {
+        let offsets = self.position(id).offsets;
+        let has_records = offsets.log_start.max(log_start) < offsets.end;
+        let Some(offset) = records.cleaned_from.filter(|_| has_records) else { return Ok(records) };
+        let after_ms = match stale_after.get(&id.topic).copied() {
+            Some(after_ms) => after_ms,
+            None => self.context.source.stale_after_ms(&self.cursors[&id].assigned.topic.name).await?,
+        };
+        stale_after.insert(id.topic, after_ms);
+        let caught_up_at = self.context.mirrors.cluster.view().mirror_topic(id.topic).map(|copy| copy.caught_up_at);
+        let is_stale = caught_up_at.zip(after_ms).is_some_and(|(time, ms)| time.saturating_add(ms) < now_ms());
+        if is_stale { Err(Refusal::Stale(offset).into()) } else { Ok(records) }
     }
 
     /// Continues at the source's log start. Returns the partitions whose copies end after it.

@@ -36,6 +36,8 @@ pub(crate) struct CheckedRecords {
     pub record_count: u32,
     /// The first batch is the gap that a restore of the source has left.
     pub begins_with_gap: bool,
+    /// From this offset on, log cleaning may have removed records.
+    pub cleaned_from: Option<Offset>,
     pub min_timestamp: Timestamp,
 }
 
@@ -87,6 +89,9 @@ pub(crate) fn check(mut rest: Bytes, mut copy: Continuation) -> Result<CheckedRe
         }
         bytes.extend_from_slice(batch.bytes());
         records.add(&batch, role);
+        if is_cleaned(&batch, copy.offset) {
+            records.cleaned_from.get_or_insert(copy.offset);
+        }
         copy.offset = batch.last_offset() + 1;
     }
     bytes.shrink_to_fit();
@@ -106,7 +111,7 @@ fn next_batch(rest: &mut Bytes, copy: Continuation) -> Result<Option<(StoredBatc
         return Err(Refusal::OffsetTooHigh);
     } else if header.leader_epoch >= copy.epoch_base {
         return Err(Refusal::EpochReached(header.leader_epoch));
-    } else if copy.is_stale && (header.base_offset > copy.offset || header.count <= header.last_offset_delta) {
+    } else if copy.is_stale && is_cleaned(&batch, copy.offset) {
         return Err(Refusal::Stale(copy.offset));
     } else if header.base_offset < copy.offset && header.count != 0 {
         return Err(Refusal::Overlap(header.base_offset));
@@ -121,6 +126,12 @@ fn next_batch(rest: &mut Bytes, copy: Continuation) -> Result<Option<(StoredBatc
         Some(MarkerType::Removed | MarkerType::Other) | None => CopiedRole::Plain,
     };
     Ok(Some((batch, role)))
+}
+
+/// Whether records are missing in the batch, or between `expected` and the batch.
+fn is_cleaned(batch: &StoredBatch, expected: Offset) -> bool {
+    let header = batch.header();
+    header.base_offset > expected || header.count <= header.last_offset_delta
 }
 
 fn empty_batch(offset: Offset, leader_epoch: LeaderEpoch) -> Result<StoredBatch, BatchError> {

@@ -71,3 +71,21 @@ async fn configs_that_kafka_has_replaced_are_translated_or_named() {
     }
     target.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cleaned_records_are_checked_with_configs_that_are_not_copied_yet() {
+    let source = ScriptedSource::start().await;
+    source.state().create(TOPIC, 1, &[]).append(plain(2));
+    let mut target = mirror_of(&source, &[]).await;
+    target.client.wait_for_end(2).await;
+    {
+        let mut state = source.state();
+        let configs = &mut state.topics.get_mut(TOPIC).unwrap().configs;
+        configs.extend([("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+        let log = state.log(TOPIC);
+        log.end += 1;
+        log.append(plain(1));
+    }
+    target.client.wait_for_failure(TOPIC, "delete.retention.ms").await;
+    target.stop().await;
+}
