@@ -84,6 +84,6 @@ async fn a_later_segment_of_a_former_controller_is_ignored() {
     let bucket = bucket().await;
     put(&bucket, FIRST, &[1], None).await;
     put(&bucket, SECOND, &[2], None).await;
-    put(&bucket, SegmentId { term: 1, time: 30, number: 3 }, &[2, 3], None).await;
+    put(&bucket, SegmentId { term: 1, time: 30, number: 2 }, &[2, 3], None).await;
     assert_eq!(load_newest(bucket).await.digest(), state(&[1, 2]).digest());
 }
