@@ -5,7 +5,7 @@
 //! - **Promises**: no acknowledged record is lost, and no offset belongs to two records, unless the report has a loss.
 //!   Nothing is written before the whole restore has succeeded in memory. It can be repeated after any interruption, and
 //!   of several at the same time one takes effect.
-//! - **Never**: copies or deletes a record.
+//! - **Never**: deletes a record, or copies one that a majority of the zones' buckets has.
 //! - **Limits**: memory holds one shard, the entries after all checkpoints, and the listing of the bucket.
 //!
 //! ```text

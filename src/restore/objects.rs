@@ -22,6 +22,7 @@ pub(super) const CONCURRENT_READS: usize = 8;
 pub(super) struct StoredObject {
     pub len: u64,
     pub time: SystemTime,
+    copies: usize,
 }
 
 pub(super) type Listing = BTreeMap<ObjectId, StoredObject>;
@@ -40,8 +41,13 @@ impl Restore<'_> {
         for prefix in [regional, zonal, self.paths.compacted_prefix()] {
             visit_listed(&*self.bucket.store, &prefix, |listed| {
                 let Some(ObjectName::Batches(id)) = self.paths.object_name(&listed.key) else { return };
-                let object = listing.entry(id).or_insert(StoredObject { len: 0, time: listed.last_modified });
-                *object = StoredObject { len: object.len.max(listed.len), time: object.time.min(listed.last_modified) };
+                let object =
+                    listing.entry(id).or_insert(StoredObject { len: 0, time: listed.last_modified, copies: 0 });
+                *object = StoredObject {
+                    len: object.len.max(listed.len),
+                    time: object.time.min(listed.last_modified),
+                    copies: object.copies + 1,
+                };
                 if listing.len().is_multiple_of(1000) {
                     (self.progress)(format!("listing the bucket: {} objects", listing.len()));
                 }
@@ -49,6 +55,16 @@ impl Restore<'_> {
             .await?;
         }
         Ok(listing)
+    }
+
+    /// An object of the tail may not have been acknowledged, and may then be in a minority of the zones' buckets.
+    pub(super) async fn make_durable(&self, object: ObjectId, listing: &Listing) -> Result<(), StorageError> {
+        let (store, key) = (&*self.bucket.store, self.paths.key(object));
+        if listing.get(&object).is_none_or(|stored| stored.copies > buckets_of_key(store, &key).len() / 2) {
+            return Ok(());
+        }
+        let bytes = retried("get", || store.get(&key)).await?;
+        retried("put", || store.put_if_absent(&key, bytes.clone().into())).await
     }
 
     /// Reads a range from one copy after another until `parse` accepts it. `None` if all are missing or damaged.

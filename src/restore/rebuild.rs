@@ -214,6 +214,12 @@ impl Rebuilder<'_> {
                 format!("shard {shard} had stored records before that time which the archive did not have yet");
             self.result.report.warnings.push(warning);
         }
+        if plan.writer.is_some() {
+            let objects: BTreeSet<_> = tail.batches.values().flatten().map(|batch| batch.object).collect();
+            for object in objects {
+                restore.make_durable(object, plan.listing).await?;
+            }
+        }
         for object in &tail.unreadable {
             self.result.report.add_loss(
                 LossKind::Damage,

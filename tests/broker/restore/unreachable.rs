@@ -6,11 +6,11 @@ use milepost::restore;
 use milepost::storage::fault::StoreOperation::{Get, Head, List, Put};
 use milepost::storage::fault::{FaultyStore, StoreFault};
 use milepost::storage::zonal::ZoneBucket;
-use milepost::storage::{ClassRouter, ZonalStore};
+use milepost::storage::{ClassRouter, ObjectStore, ZonalStore};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::harness::{Bucket, execute};
+use super::harness::{Bucket, WRITE_AHEAD, execute};
 use crate::support::TEST_TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,6 +50,10 @@ async fn a_hanging_bucket_of_a_zone_is_left_out_and_named() {
         ZoneBucket { zone: "az2".into(), store: lost.copy().await.store },
         ZoneBucket { zone: "az3".into(), store: lost.store.clone() },
     ];
+    // The PUT of the tail has reached one bucket. The restored cluster must not depend on that one.
+    let tail =
+        lost.keys(WRITE_AHEAD).await.into_iter().max_by_key(|key| key.as_str().rsplit('/').next().map(str::to_owned));
+    lost.store.delete(tail.as_slice()).await.unwrap();
     let store = Arc::new(ClassRouter::new(None, ZonalStore::new(buckets, None)));
     let report = timeout(TEST_TIMEOUT, Box::pin(restore::run(store, &lost.config(), &execute(), &drop))).await;
     assert!(report.unwrap().unwrap().to_string().contains("the bucket of az1 does not respond"));
