@@ -62,6 +62,7 @@ nav:
       - docs/dynamic-configs.md
       - docs/cli.md
       - docs/metrics.md
+      - docs/limits.md
       - docs/compatibility.md
       - docs/tested-faults.md
       - docs/performance.md
