@@ -48,6 +48,7 @@ nav:
       - docs/migration.md
   - Operate:
       - docs/operations.md
+      - docs/sizing.md
       - docs/storage-classes.md
       - docs/clients.md
       - docs/direct-reads.md
@@ -68,6 +69,7 @@ nav:
       - docs/performance.md
       - CHANGELOG.md
   - Develop:
+      - docs/embedding.md
       - ARCHITECTURE.md
       - docs/decisions.md
       - CONTRIBUTING.md
