@@ -1,25 +1,24 @@
 //! The writer's side of a segment.
 
+mod proof;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, timeout};
-use tracing::warn;
+use tokio::time::Instant;
 
 use crate::journal::segment::Segment;
-use crate::journal::{Journal, backup, wire};
-use crate::rpc::{self, RpcResponse};
-use crate::simulated::{has_mutant, limit};
+use crate::journal::{Journal, wire};
+use crate::rpc;
+use crate::simulated::limit;
 use crate::storage::layout::segment::{HEADER_BYTES, put_frame};
 use crate::storage::retry::with_deadline;
 use crate::storage::{ChunkedBytes, Durable, StorageError};
 use crate::types::{BrokerId, ByteRange, ObjectId, Stream};
 
 const OPEN_TIME: Duration = Duration::from_secs(1);
-/// After this time a PUT is the faster way.
-const APPEND_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct OpenSegment {
     journal: Arc<Journal>,
@@ -83,49 +82,17 @@ impl OpenSegment {
         }
         let id = self.segment.id.chunk(self.chunks);
         self.chunks += 1;
-        let is_synced = self.sync_twice(frame, request).await;
+        let synced = self.sync_twice(id, frame, request).await;
         let chunks_max = limit("segment_chunks", Stream::CHUNKS_MAX.into(), 2..=20);
-        if !is_synced || range.end() >= self.bytes_max || usize::from(self.chunks) == chunks_max {
+        if synced.is_none() || range.end() >= self.bytes_max || usize::from(self.chunks) == chunks_max {
             self.segment.close();
         }
         let durable = async {
-            if !is_synced && self.segment.stored().await < range.end() {
-                return Ok(None);
-            }
-            let durable = Durable::of_chunk(&self.journal.store, id, range.len).await?;
+            let proof = if synced.is_some() { synced } else { self.wait_until_stored(id, range).await };
+            let Some(proof) = proof else { return Ok(None) };
+            let durable = Durable::of_chunk(&self.journal.store, proof).await?;
             Ok(Some((durable, range.start + HEADER_BYTES as u64)))
         };
         with_deadline("put", deadline, durable).await
-    }
-
-    async fn sync_twice(&self, frame: Bytes, request: Bytes) -> bool {
-        let (Some(backup), journal, len) = (self.backup, &self.journal, frame.len()) else { return false };
-        let here = async {
-            let syncing = journal.segments.sync(self.segment.clone(), frame, !has_mutant("writer_sync"));
-            timeout(APPEND_TIMEOUT, syncing).await.map_err(|_| "the disk is too slow")?.map_err(|e| e.to_string())
-        };
-        let there = async {
-            match journal.call(backup, rpc::JOURNAL_APPEND, request, APPEND_TIMEOUT).await? {
-                RpcResponse::Done(_) => Ok(true),
-                response if response == backup::CLOSED => Ok(false),
-                response => Err(format!("{response:?}")),
-            }
-        };
-        let (there, here) = futures::join!(there, here);
-        let is_synced = |broker: BrokerId, result: Result<bool, String>| {
-            result.unwrap_or_else(|error| {
-                warn!(peer = broker.0, error, "chunk not synced in a journal: it waits for the bucket");
-                journal.peers().failed_at.insert(broker, Instant::now());
-                journal.counters.failed_appends.fetch_add(1, Relaxed);
-                false
-            })
-        };
-        let has_both = is_synced(journal.cluster.broker_id(), here) & is_synced(backup, there);
-        if has_both {
-            self.segment.acknowledge_all();
-            journal.counters.chunks.fetch_add(1, Relaxed);
-            journal.counters.bytes.fetch_add(len as u64, Relaxed);
-        }
-        has_both
     }
 }

@@ -42,9 +42,16 @@ impl<T: Copy + Into<ObjectName>> Durable<T> {
     }
 }
 
+/// Two journals have synced the chunk, or its stored segment covers it. A trait, because this module may not import its one
+/// implementation, in `journal/write/proof.rs`.
+pub(crate) trait ChunkProof {
+    fn into_id_and_len(self) -> (ObjectId, u64);
+}
+
 impl Durable<ObjectId> {
-    /// For a chunk that two journals have synced, or that its stored segment covers. Fails like a PUT after a fence.
-    pub(crate) async fn of_chunk(store: &FencedStore, id: ObjectId, len: u64) -> Result<Self, StorageError> {
+    /// Fails like a PUT after a fence.
+    pub(crate) async fn of_chunk(store: &FencedStore, proof: impl ChunkProof) -> Result<Self, StorageError> {
+        let (id, len) = proof.into_id_and_len();
         store.expect_no_fence()?;
         store.confirm().await.map(|()| Durable { id, len })
     }

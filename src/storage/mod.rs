@@ -65,6 +65,7 @@ pub use class_router::{BucketRef, ClassRouter, CopyState, buckets, copy_states};
 pub use counted::{CountedStore, FetchedContent, RequestCount, RequestCounters, RequestsByObject, StoreOperation};
 pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
 pub use directory::DirectoryStore;
+pub(crate) use durable::ChunkProof;
 pub use durable::Durable;
 pub use error::StorageError;
 pub(crate) use fence::{FENCE_WAIT, FencedStore};
