@@ -29,6 +29,7 @@ pub struct RaftConfig {
     pub log_must_exist: bool,
     /// Time between the heartbeats of a leader. All groups of a node send them at the same moment.
     pub heartbeat_interval: Duration,
+    /// Also the longest time for a vote, with the sync of the voter.
     pub election_timeout_min: Duration,
     /// Also the leader lease: a follower starts an election `election_timeout_max +
     /// random(election_timeout_min..election_timeout_max)` after the last heartbeat.
@@ -82,9 +83,9 @@ impl RaftConfig {
             tls: None,
             data_dir: data_dir.into(),
             log_must_exist: false,
-            heartbeat_interval: Duration::from_millis(160),
-            election_timeout_min: Duration::from_millis(320),
-            election_timeout_max: Duration::from_millis(420),
+            heartbeat_interval: Duration::from_millis(300),
+            election_timeout_min: Duration::from_millis(1500),
+            election_timeout_max: Duration::from_millis(2000),
             heartbeat_linger: Duration::from_millis(5),
             snapshot_entries: 20_000,
             snapshot_log_bytes: 64 << 20,
@@ -143,22 +144,22 @@ impl RaftConfig {
 
     pub(crate) fn openraft_config(&self, group: GroupId) -> Result<openraft::Config, NodeError> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let heartbeat = millis(self.heartbeat_interval);
         let election_min = millis(self.election_timeout_min);
-        // openraft requires heartbeat + suppression + one tick (13/64 of a heartbeat) to be shorter than the shortest
-        // election.
-        let suppression_max = election_min.saturating_sub(heartbeat + heartbeat * 13 / 64 + 1);
+        let suppression = millis(self.heartbeat_interval) / 3;
+        // Our own timer sends the heartbeats, so openraft's interval is only the deadline of their responses. It is the
+        // longest that openraft allows: with the suppression and a tick (13/64 of it), just below the shortest election.
+        let heartbeat_deadline = (election_min.saturating_sub(suppression + 2) as f64 * 64.0 / 77.0) as u64;
         let raft = openraft::Config {
             cluster_name: format!("group-{group}"),
-            heartbeat_interval: heartbeat,
+            heartbeat_interval: heartbeat_deadline,
             // openraft would send the heartbeats of each group separately: see `heartbeat`.
             enable_heartbeat: false,
             // No heartbeats to a follower that has just acknowledged entries.
-            heartbeat_min_interval: Some(heartbeat.min(suppression_max.saturating_sub(1))),
+            heartbeat_min_interval: Some(suppression),
             election_timeout_min: election_min,
             election_timeout_max: millis(self.election_timeout_max),
             enable_pre_vote: Some(true),
-            quorum_loss_probe_interval: Some(millis(self.election_timeout_max) * 4),
+            quorum_loss_probe_interval: Some(millis(self.election_timeout_max) * 2),
             // After a restart a leader must not continue in its old term: the state that belonged to the term was in
             // memory.
             enable_leader_restore: Some(false),

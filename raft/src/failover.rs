@@ -18,7 +18,7 @@ use crate::NodeId;
 use crate::dispatch::RequestDispatcher;
 use crate::transport::PeerConnections;
 
-/// How long one candidate may campaign before the next one starts: a round of votes and their syncs.
+/// How long one candidate may campaign before the next one starts: a round of votes, without their syncs.
 const CAMPAIGN_TIME: Duration = Duration::from_millis(100);
 
 /// Delays before the attempts to connect to a node that closed a connection. More than one, because a process that exits

@@ -1,37 +1,54 @@
 //! Sends the heartbeats of all groups that this node leads at the same moment, so that those for one peer share a
 //! packet. The headers of a packet are three times as large as a heartbeat, and another packet acknowledges it.
 //!
-//! The same timer pauses the election timers of groups that have a leader. Otherwise each group would wake up five times
-//! per heartbeat, which is half of the wake-ups of an idle node.
+//! The same timer pauses the election timers of groups that have a leader. Otherwise each group would wake up by
+//! itself. For groups without a leader it runs the [`ElectionPacer`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::dispatch::RequestDispatcher;
+use crate::election_pacer::{ElectionPacer, Pace, SYNCS_PER_ELECTION};
 
 /// Runs until it is aborted. openraft skips followers that have just acknowledged entries.
 pub(crate) async fn send_heartbeats(dispatcher: Arc<RequestDispatcher>, period: Duration) {
     let mut timer = interval(period);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut pacers = BTreeMap::new();
     loop {
         timer.tick().await;
-        let replicas = dispatcher.replicas();
-        for replica in &replicas {
-            // An election timer resumes 2.5 periods after the last contact. An election is due after more than 4:
-            // the lease and the election timeout. A failed leadership transfer has ended the lease, so the election after
-            // it may be up to a period late.
-            replica.raft().runtime_config().tick(!replica.has_active_leader(period * 3 / 2));
+        let mut earlier_pacers = std::mem::take(&mut pacers);
+        let mut triggered = Vec::new();
+        for replica in dispatcher.replicas() {
+            let (leadership, now) = (*replica.leadership().borrow(), Instant::now());
+            let pace = if leadership.leader.is_none() && replica.voters().len() > 1 && replica.may_campaign() {
+                let pacer = earlier_pacers.remove(&replica.group()).unwrap_or(ElectionPacer::new(leadership.term, now));
+                let election_time = period + replica.log().latest_sync_time() * SYNCS_PER_ELECTION;
+                let randomized = election_time.mul_f64(rand::random_range(0.6..1.2));
+                pacers.entry(replica.group()).or_insert(pacer).pace(leadership.term, randomized, now)
+            } else if replica.has_active_leader(period * 3 / 2) {
+                // An election timer resumes 2.5 periods after the last contact. An election is due after more than 4:
+                // the lease and the election timeout.
+                Pace::Hold
+            } else {
+                Pace::Wait
+            };
+            replica.raft().runtime_config().tick(pace == Pace::Wait);
+            if pace == Pace::Campaign || replica.is_leader() {
+                triggered.push((replica, pace));
+            }
         }
-        let leaders = replicas.into_iter().filter(|replica| replica.is_leader());
-        let heartbeats = leaders.map(|replica| async move {
+        let triggers = triggered.into_iter().map(|(replica, pace)| async move {
+            let trigger = replica.raft().trigger();
             // An error means that the replica has stopped. The task that watches the replica reports it.
-            let _ = replica.raft().trigger().heartbeat().await;
+            let _ = if pace == Pace::Campaign { trigger.elect(true).await } else { trigger.heartbeat().await };
         });
         // A group that is too busy to accept the trigger does not delay the others. It needs no heartbeats.
-        let _ = timeout(period, join_all(heartbeats)).await;
+        let _ = timeout(period, join_all(triggers)).await;
     }
 }
 
@@ -43,7 +60,7 @@ mod tests {
     use crate::GroupId;
     use crate::testing::{RaftTestCluster, TestNode, eventually};
 
-    /// Whether openraft does nothing for three of its ticks. It publishes its metrics after every event.
+    /// Whether openraft does nothing for two of its ticks. It publishes its metrics after every event.
     fn is_idle(node: &TestNode) -> bool {
         let mut metrics = node.group().replica().raft().metrics();
         metrics.borrow_and_update();

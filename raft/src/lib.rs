@@ -36,6 +36,7 @@ mod codec;
 mod config;
 mod data_dir;
 mod dispatch;
+mod election_pacer;
 mod error;
 mod failover;
 mod group;

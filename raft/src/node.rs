@@ -1,10 +1,11 @@
 mod committed;
 mod seed;
+mod statistics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,8 +25,7 @@ use crate::snapshot::{LatestSnapshot, SnapshotDir};
 use crate::snapshot_transfer::{SnapshotParts, SnapshotTransfer};
 use crate::sync::lock;
 use crate::transport::{
-    CallerLimits, ConnectionClass, FIRST_RAFT_KIND, PeerConnections, PeerListener, PeerTraffic, TrafficCounters,
-    TransportLimits,
+    CallerLimits, ConnectionClass, FIRST_RAFT_KIND, PeerConnections, PeerListener, TrafficCounters, TransportLimits,
 };
 use crate::types::{Raft, position};
 use crate::{
@@ -404,22 +404,6 @@ impl RaftNode {
     /// at most [`RaftConfig::connect_timeout`].
     pub async fn has_exited(&self, node: NodeId) -> bool {
         self.inner.peers.has_exited(node).await
-    }
-
-    /// Traffic since the start, per peer and request kind.
-    pub fn traffic(&self) -> Vec<PeerTraffic> {
-        self.inner.traffic.report()
-    }
-
-    /// The bytes sent to each peer since the previous call, as [`crate::SocketMeter`] counts them.
-    pub fn take_sent_wire_bytes(&self) -> Vec<(NodeId, u64)> {
-        self.inner.traffic.take_sent_wire_bytes()
-    }
-
-    /// Number of log syncs since the start, and of the operations that they made durable.
-    pub fn log_syncs(&self) -> LogSyncs {
-        let stats = self.inner.log.stats();
-        LogSyncs { operations: stats.operations.load(Ordering::Relaxed), syncs: stats.syncs.load(Ordering::Relaxed) }
     }
 
     /// Returns when a replica has stopped because of a failure, with the reason: for example a full or broken disk, or

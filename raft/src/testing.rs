@@ -290,6 +290,9 @@ impl RaftTestCluster {
             .build();
         let runtime = runtime.expect("a runtime");
         let mut config = RaftConfig::new(([127, 0, 0, 1], 0).into(), self.data_dir(id));
+        // Many elections in a short time.
+        [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max] =
+            [160, 320, 420].map(Duration::from_millis);
         (self.adjust)(&mut config);
         let raft = runtime.block_on(start_node(config, id, self.store.clone()));
         self.addresses.insert(id, raft.listen_addr().to_string());

@@ -1,5 +1,6 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use milepost_raft::{NodeError, NodeIdentity, RaftConfig, RaftNode};
 use tokio::task::JoinHandle;
@@ -17,6 +18,7 @@ use crate::metadata::{
     Bootstrap, BrokerStart, Cluster, DirectoryIdentity, Incarnation, JoinError, RegistrationError, RegistrationRequest,
     ReportWait, RootStateMachine, raft_dir,
 };
+use crate::simulated::limit;
 use crate::storage::zonal::{CopyRepair, RepairShare};
 use crate::storage::{FencedStore, ObjectPaths, ObjectStore};
 use crate::tls::monitored_internal_tls;
@@ -143,6 +145,10 @@ fn raft_config(
     raft_config.advertised_address = registration.internal_address.clone();
     // A lost log also lost votes and entries, so the node must not vote again under its id.
     raft_config.log_must_exist = identity.started;
+    let election_ms = limit("election_ms", raft_config.election_timeout_min.as_millis() as usize, 320..=600);
+    raft_config.election_timeout_min = Duration::from_millis(election_ms as u64);
+    raft_config.election_timeout_max = raft_config.election_timeout_min * 4 / 3;
+    raft_config.heartbeat_interval = raft_config.heartbeat_interval.min(raft_config.election_timeout_min / 2);
     if let Some(log) = &config.raft_log {
         raft_config.snapshot_entries = log.snapshot_entries;
         raft_config.kept_entries = log.kept_entries;

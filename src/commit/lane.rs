@@ -27,8 +27,8 @@ use crate::types::{ObjectId, ShardId, Stream};
 /// [`OBJECTS_REMEMBERED_MAX`](crate::shard::OBJECTS_REMEMBERED_MAX).
 pub const IN_FLIGHT_MAX: usize = 32;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A failover takes about a second. If the leader is unreachable for longer, the shard gets no new batches.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(3);
+/// A failover takes up to four seconds. If the leader is unreachable for longer, the shard gets no new batches.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Batches that were acknowledged early get this much longer. It is limited, because an unsettled object holds up compaction
 /// in all shards.

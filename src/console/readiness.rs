@@ -18,9 +18,9 @@ use crate::types::ShardId;
 const CATCH_UP_TICK: Duration = Duration::from_millis(20);
 const TICK: Duration = Duration::from_millis(250);
 /// A longer time without a message from the leader of the root shard interrupts the contact.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A leader that has lost its majority still sends heartbeats, in phases of 1.7 s. Only longer contact proves a quorum.
-const CONTACT_MIN: Duration = Duration::from_secs(3);
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// A leader that has lost its majority still sends heartbeats, in phases of 4 s. Only longer contact proves a quorum.
+const CONTACT_MIN: Duration = Duration::from_secs(7);
 /// Elections and short outages do not change the readiness.
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(10);
 
@@ -175,6 +175,7 @@ fn is_recent(contact: Instant) -> bool {
 struct LeaderContact {
     lost_at: Option<(Instant, SystemTime)>,
     regained_at: Option<Instant>,
+    is_lost: bool,
 }
 
 impl LeaderContact {
@@ -184,10 +185,11 @@ impl LeaderContact {
             self.regained_at = None;
             self.lost_at.get_or_insert_with(|| (now, crate::runtime::now() - SILENCE_MAX));
         } else if now - *self.regained_at.get_or_insert(now) >= CONTACT_MIN {
-            self.lost_at = None;
+            *self = LeaderContact::default();
         }
         let (lost_at, since) = self.lost_at?;
-        (now - lost_at + SILENCE_MAX >= NO_QUORUM_AFTER).then_some(since)
+        self.is_lost |= !has_contact && now - lost_at + SILENCE_MAX >= NO_QUORUM_AFTER;
+        self.is_lost.then_some(since)
     }
 }
 
@@ -204,14 +206,14 @@ mod tests {
     }
 
     #[test]
-    fn the_quorum_is_lost_after_ten_seconds_and_regained_after_three() {
-        assert_eq!(lost("+---++++++---++++"), ".................");
-        assert_eq!(lost("+-----------+++++"), "..........!!!!!..");
+    fn the_quorum_is_lost_after_ten_seconds_and_regained_after_seven() {
+        assert_eq!(lost("+---++++++++---++"), ".................");
+        assert_eq!(lost("+----------+++++++++"), ".........!!!!!!!!!..");
     }
 
     #[test]
     fn heartbeats_of_a_leader_without_a_majority_do_not_count() {
-        assert_eq!(lost("+-++-+++-++-+++-+"), "..........!!!!!!!");
+        assert_eq!(lost("+--++++++--++++++"), ".........!!!!!!!!");
     }
 
     #[test]

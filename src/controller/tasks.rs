@@ -26,7 +26,7 @@ use crate::shard::{CreatePartitions, ShardEntry};
 use crate::types::{BrokerId, FormatLevel, ShardId, TopicId, varint};
 
 /// A broker without a heartbeat for this long is removed from Metadata responses.
-const SILENCE_MAX: Duration = Duration::from_millis(1500);
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(250);
 /// A broker that returns within this time serves the same partitions as before. Until then, the others of its zone replace
 /// it.

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use crate::replica::ShardReplica;
 use crate::types::ShardId;
 
-/// Without contact to the leader for this long (two election timeouts), the replica may be partitioned and stops
+/// Without contact to the leader for this long (the lease of a leader), the replica may be partitioned and stops
 /// serving reads.
-pub(super) const SILENCE_MAX: Duration = Duration::from_millis(1000);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// Committed state of a shard in the memory of this broker.
 pub(super) trait ReadableShard: Sync {

@@ -6,6 +6,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -79,6 +80,10 @@ impl GroupLog {
             #[cfg(test)]
             reader_gate: Default::default(),
         }
+    }
+
+    pub(crate) fn latest_sync_time(&self) -> Duration {
+        self.log.stats().sync_timer.latest()
     }
 
     /// Notifies `machine` of every appended entry.

@@ -23,6 +23,7 @@ mod group_log;
 pub(crate) mod record;
 mod recovery;
 mod segments;
+mod sync_timer;
 mod writer;
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::disk::{LogDisk, LogFile};
 use super::record;
 use super::recovery::RecoveredLog;
 use super::segments::{RecordLocation, SegmentUsage, segment_file_name};
+use super::sync_timer::SyncTimer;
 use crate::{GroupId, NodeError, NodeIdentity};
 
 /// A segment below this size is not closed, even if the configured size is smaller.
@@ -63,6 +64,7 @@ enum WriterMessage {
 pub(crate) struct LogStats {
     pub(crate) operations: AtomicU64,
     pub(crate) syncs: AtomicU64,
+    pub(crate) sync_timer: SyncTimer,
 }
 
 /// A handle to the log writer. Cheap to clone. The writer ends when the last handle is dropped or after
@@ -279,15 +281,18 @@ pub(super) struct LogWriter {
 impl LogWriter {
     /// Writes the batch without waiting for a sync.
     fn append(&mut self, batch: &WriteBatch) {
+        self.stats.sync_timer.begin_write();
         self.run_step(|writer| writer.write(batch));
     }
 
     /// Syncs if an operation requires it and completes all operations. Only then deletes and copies segments, because
     /// that can take long. Returns the sender of a close request.
     fn complete(&mut self, batch: WriteBatch) -> Option<oneshot::Sender<()>> {
-        if batch.writes.iter().any(|write| write.on_synced.is_some()) {
+        let syncs = self.unsynced && batch.writes.iter().any(|write| write.on_synced.is_some());
+        if syncs {
             self.run_step(LogWriter::sync);
         }
+        self.stats.sync_timer.end_write(syncs);
         for write in batch.writes {
             self.update_usage(&write);
             if let Some(callback) = write.on_synced {

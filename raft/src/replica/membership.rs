@@ -10,11 +10,13 @@ use openraft::{ChangeMembers, EmptyNode, RaftMetrics, ServerState};
 use tokio::time::timeout;
 
 use super::RaftReplica;
+use crate::election_pacer::SYNCS_PER_ELECTION;
 use crate::types::TypeConfig;
 use crate::{NodeError, NodeId};
 
 /// Limit for the commit of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 impl RaftReplica {
     pub(crate) async fn initialize(&self, voters: BTreeSet<NodeId>) -> Result<(), NodeError> {
@@ -87,7 +89,7 @@ impl RaftReplica {
         if !self.voters().contains(&to) {
             return Err(NodeError::Refused(format!("node {to} is not a voter")));
         }
-        let catch_up_timeout = self.parts.config.election_timeout_max * 2;
+        let catch_up_timeout = (self.parts.config.election_timeout_max / 2).max(CATCH_UP_TIMEOUT_MIN);
         let equal = |metrics: &RaftMetrics<TypeConfig>| {
             let matched = metrics.replication.as_ref().and_then(|progress| progress.get(&to).copied().flatten());
             metrics.state != ServerState::Leader || matched.map(|id| id.index) == metrics.last_log_index
@@ -124,7 +126,7 @@ impl RaftReplica {
     }
 
     /// Called when the process of the leader has exited. Starts an election without waiting for the end of the lease.
-    /// The voters do this one after the other, `campaign_time` apart.
+    /// The voters do this one after the other, `campaign_time` and the syncs of an election apart.
     pub(crate) async fn replace_leader(&self, exited_leader: NodeId, campaign_time: Duration) {
         let metrics = self.metrics();
         let candidates: Vec<NodeId> =
@@ -132,6 +134,7 @@ impl RaftReplica {
         let Some(position) = candidates.iter().position(|node| *node == self.parts.node) else { return };
         // The groups of one failed node start with different candidates.
         let turn = (position + self.parts.group.0 as usize) % candidates.len();
+        let campaign_time = campaign_time + self.parts.log.latest_sync_time() * SYNCS_PER_ELECTION;
         tokio::time::sleep(campaign_time * turn as u32).await;
         if !self.is_led_by(exited_leader) || !self.may_campaign() {
             return;

@@ -20,7 +20,7 @@ impl RaftReplica {
         Some(VoteResponse::new(self.parts.log.vote()?, Some(floor), false))
     }
 
-    pub(super) fn may_campaign(&self) -> bool {
+    pub(crate) fn may_campaign(&self) -> bool {
         self.parts.log.may_campaign()
     }
 }

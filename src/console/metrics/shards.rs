@@ -12,11 +12,12 @@ use crate::status::zone_loss::{Cause, zone_dependencies};
 use crate::types::ShardId;
 
 /// A voter without contact for longer is not counted as caught up.
-const CONTACT_MAX: Duration = Duration::from_secs(1);
+const CONTACT_MAX: Duration = Duration::from_secs(2);
 
 /// The state of a replica on this broker.
 struct ReplicaStatus {
     shard: ShardId,
+    term: u64,
     voters: usize,
     /// `None` if another broker leads the shard, because only the leader has this information.
     caught_up: Option<usize>,
@@ -32,7 +33,8 @@ impl ReplicaStatus {
             let is_caught_up = |node: &&NodeId| group.is_caught_up(**node) && acknowledged.get(node) == Some(&true);
             voters.iter().filter(is_caught_up).count()
         });
-        ReplicaStatus { shard: group.id(), voters: voters.len(), caught_up, divergences: group.divergences() }
+        let term = group.leadership().borrow().term;
+        ReplicaStatus { shard: group.id(), term, voters: voters.len(), caught_up, divergences: group.divergences() }
     }
 }
 
@@ -43,6 +45,8 @@ impl MetricSources {
         let sample = |shard: ShardId, value: usize| ([("shard", shard.to_string())], value as f64);
         let leaders = replicas.iter().map(|replica| sample(replica.shard, replica.caught_up.is_some().into()));
         encode_gauge_family(encoder, "shard_leader", "1 if this broker leads the shard", leaders)?;
+        let terms = replicas.iter().map(|replica| sample(replica.shard, replica.term as usize));
+        encode_gauge_family(encoder, "shard_term", "The Raft term of each replica; every election raises it", terms)?;
         // Also the shards of other brokers: an alert must know a shard whose replicas are all down.
         let view = self.cluster.view();
         let mut voters: BTreeMap<ShardId, usize> = view.shards().map(|shard| (shard.id, shard.voters.len())).collect();
