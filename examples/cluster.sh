@@ -17,7 +17,7 @@
 # Settings:
 #   PROFILE                 dev or release
 #   CLUSTER_PREBUILT=DIR    uses the binaries in DIR (milepost, examples/s3_server) instead of building them
-#   CLUSTER_S3_ARGS         additional arguments of the S3 server
+#   CLUSTER_S3_ARGS         additional arguments of the S3 server (in tests, STORE_LATENCY of test_cluster.sh)
 #   CLUSTER_CLASS           the default storage class that cluster_start sets, such as journal or auto
 #   CLUSTER_FIRST_ID        id of the first broker (1)
 #   CLUSTER_SEEDS           number of brokers that are seeds (all)
@@ -37,6 +37,7 @@
 
 CLUSTER_ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 CLUSTER_TARGET=${CARGO_TARGET_DIR:-$CLUSTER_ROOT/target}
+export PYTHONPATH=$CLUSTER_ROOT/tests/lib${PYTHONPATH:+:$PYTHONPATH}
 CLUSTER_READY_SECONDS_MAX=${CLUSTER_READY_SECONDS_MAX:-60}
 CLUSTER_PIDS=() # by broker number; 0 is the shared S3 server
 CLUSTER_S3_PIDS=() # by zone
@@ -112,7 +113,7 @@ cluster_start_store() {
 
 # Starts the S3 server of a zone, or the shared one (0).
 cluster_launch_store() {
-    local n=$1 waited=0 arguments=${CLUSTER_S3_ARGS:-}
+    local n=$1 waited=0 arguments=${CLUSTER_S3_ARGS-${STORE_LATENCY[*]:-}}
     [ "$n" = 0 ] || arguments=${CLUSTER_ZONAL_S3_ARGS:-$arguments}
     local log=$CLUSTER_DIR/logs/s3-$n.log
     # The new process may truncate it only after the first grep.

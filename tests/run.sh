@@ -8,7 +8,7 @@
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 declare -A RANK=([quick]=1 [ci]=2 [full]=3 [long]=4) TIER TOOLS TIMEOUT COMMAND
-NAMES=() SELECTED=() BACKGROUND=() RESUME=
+NAMES=() SELECTED=() BACKGROUND=() BESIDE_QUICK=() OPTIMIZED=() RESUME=
 
 refuse() { echo "tests/run.sh: $*" >&2 && exit 2; }
 
@@ -35,8 +35,10 @@ select_steps() { # TIER|NAME…
     done
     for name in "${NAMES[@]}"; do
         [[ ${RANK[${TIER[$name]}]} -le $rank || " $* " == *" $name "* ]] || continue
+        [[ ${RANK[${TIER[$name]}]} -le ${RANK[ci]} || ${TOOLS[$name]} != *broker* ]] || OPTIMIZED=(--config tests/optimized.toml)
         [[ -n $RESUME && -e $PASSED/$name ]] && echo "skipped: $name has passed before" && continue
         if [[ ${COMMAND[$name]} == *' &' ]]; then BACKGROUND+=("$name"); else SELECTED+=("$name"); fi
+        [ "${TIER[$name]}" != quick ] || BESIDE_QUICK+=("${BACKGROUND[@]}") BACKGROUND=()
     done
 }
 
@@ -55,7 +57,7 @@ has_tool() {
 check_tools() {
     local name tool
     local -A needed_by=()
-    for name in "${SELECTED[@]}" "${BACKGROUND[@]}"; do
+    for name in "${SELECTED[@]}" "${BESIDE_QUICK[@]}" "${BACKGROUND[@]}"; do
         for tool in ${TOOLS[$name]}; do needed_by[$tool]=$name; done
     done
     for tool in "${!needed_by[@]}"; do
@@ -67,7 +69,7 @@ check_tools() {
 # Clusters use a copy, because builds in the background lock the target directory and may replace its files.
 build_broker() {
     local program
-    step build cargo build --bin milepost --example s3_server
+    step build cargo build "${OPTIMIZED[@]}" --bin milepost --example s3_server
     for program in milepost examples/s3_server; do
         install -D "${CARGO_TARGET_DIR:-target}/debug/$program" "$TEST_DIR/bin/$program" || exit
     done
@@ -87,6 +89,17 @@ run_steps() { # NAME…
 }
 
 background_steps() { run_steps "${BACKGROUND[@]}"; }
+steps_beside_quick() { CONTINUE_AFTER_FAILURE=1 run_steps "${BESIDE_QUICK[@]}"; }
+
+# In a shell of its own, so that no step is charged the CPU time of the background when that ends.
+foreground_steps() { # NAME…
+    (
+        BACKGROUND_PIDS=()
+        trap stop_steps EXIT
+        run_steps "$@"
+    ) &
+    wait $! || exit
+}
 
 [ "${1:-}" != --resume ] || { RESUME=1 && shift; }
 FILES=$(hash_files) || [ -z "$RESUME" ] || refuse "--resume needs a git checkout"
@@ -95,18 +108,14 @@ read_table
 select_steps "${@:-ci}"
 check_tools
 . tests/lib/steps.sh
+start_background steps_beside_quick
 while [ "${TIER[${SELECTED[0]:--}]:-}" = quick ]; do
-    run_steps "${SELECTED[0]}"
+    foreground_steps "${SELECTED[0]}"
     SELECTED=("${SELECTED[@]:1}")
 done
 [ -z "$NEEDS_BROKER" ] || build_broker
+wait_for_background steps_beside_quick
 CONTINUE_AFTER_FAILURE=1
 start_background background_steps
-# In a shell of its own, so that no step is charged the CPU time of the background when that ends.
-(
-    BACKGROUND_PIDS=()
-    trap stop_steps EXIT
-    run_steps "${SELECTED[@]}"
-) &
-wait $! || exit
+foreground_steps "${SELECTED[@]}"
 wait_for_background background_steps

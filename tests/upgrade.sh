@@ -4,53 +4,35 @@
 # then on and not before, and the old binary must refuse to start. The storage class `journal` must be refused at level 1,
 # and becomes the default under load afterwards. See docs/upgrades.md.
 #
-#   tests/upgrade.sh
+#   tests/upgrade.sh [COMMIT]      the old release; by default that in tests/release
 #
-# The new binary is this checkout with the feature test-format-level. The old one is d2b496a, the release of level 1.
+# The new binary is this checkout with the feature test-format-level. Both are optimized.
 #
-# Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=5
-# (records per second and writer), PAUSE_SECONDS=2 (between two restarts), PROFILE=dev.
+# Settings: OLD_BINARY and NEW_BINARY (used instead of building them), ORDERS="123 132 213 231 312 321", RATE=200
+# (records per second and writer), PAUSE_SECONDS=2 (between two restarts).
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib/test_cluster.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/lib/rolling_restart.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/lib/releases.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/clients/install.sh"
 
-ORDERS=${ORDERS:-123 132 213 231 312 321} RATE=${RATE:-5}
+ORDERS=${ORDERS:-123 132 213 231 312 321} RELEASE=${1:-$(cat "$CLUSTER_ROOT/tests/release")}
 OLD=$TEST_DIR/old/milepost NEW=$TEST_DIR/new/milepost OUT=$TEST_DIR/out
-# The load must fit three debug brokers on two cores. Saturated brokers miss heartbeats, and requests time out.
-# Without compaction, each restart is followed by thousands of GETs. Listers must reach every partition while a broker stops.
-export MILEPOST_PUTS_PER_SECOND=2 MILEPOST_COMPACTION_DELAY_MAX=20s
-LOAD=(--transactions 1 --list-pause-ms 100 --partitions 2 --topic-seconds 90 --topics-max 10)
+# So that both releases compact each other's objects.
+export MILEPOST_COMPACTION_DELAY_MAX=20s
 
-build() { # SOURCE TARGET COPY [CARGO_ARGUMENTS…]
-    local profile=${PROFILE:-dev}
-    (cd "$1" && CARGO_TARGET_DIR=$2 cargo build --quiet --profile "$profile" --bin milepost "${@:4}") &&
-        cp "$2/${profile/#dev/debug}/milepost" "$3"
-}
-
-# With its own target directory: cargo compares times of files, and would take one version for the other.
-build_release() { # COMMIT
-    local source=$CLUSTER_TARGET/releases/$1
-    mkdir -p "$source" && git -C "$CLUSTER_ROOT" archive "$1" | tar -x -C "$source" &&
-        build "$source" "$source/target" "$OLD" --locked
-}
+# The binary with the feature must not stay in the target directory.
+build_new() (
+    cd "$CLUSTER_ROOT" && cargo build --config tests/optimized.toml --features test-format-level --bin milepost &&
+        mv "$CLUSTER_TARGET/debug/milepost" "$NEW"
+)
 
 prepare_binaries() {
-    local release=d2b496a
-    [ "$(git -C "$CLUSTER_ROOT" rev-parse --is-shallow-repository)" = false ] || fail "finding the release needs all commits"
     mkdir -p "$TEST_DIR/old" "$TEST_DIR/new"
-    if [ -n "${NEW_BINARY:-}" ]; then
-        cp "$NEW_BINARY" "$NEW"
-    else
-        build "$CLUSTER_ROOT" "$CLUSTER_TARGET" "$NEW" --features test-format-level
-    fi || fail "building the new binary"
-    # Also replaces the binary with the feature in the target directory.
+    if [ -n "${NEW_BINARY:-}" ]; then cp "$NEW_BINARY" "$NEW"; else build_new; fi || fail "building the new binary"
     cluster_build || fail "building the cluster"
-    if [ -n "${OLD_BINARY:-}" ]; then
-        cp "$OLD_BINARY" "$OLD"
-    else
-        build_release "$release"
-    fi || fail "building the old binary"
+    use_release "$RELEASE"
+    cp "$OLD_BINARY" "$OLD" || fail "copying the old binary"
     # `audit` and brokers without CLUSTER_BINARY use the new binary.
     ln -s "$CLUSTER_BIN/examples" "$TEST_DIR/new/examples"
     CLUSTER_PREBUILT=$TEST_DIR/new
@@ -224,7 +206,7 @@ CLUSTER_BINARY=([1]=$OLD [2]=$OLD [3]=$OLD)
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 wait_until_ready
 OLD_LEVEL=$(report "$OLD" "c['format_level']") || fail "reading the format level"
-history_start "${LOAD[@]}"
+history_start
 for order in $ORDERS; do upgrade_and_return "$order"; done
 upgrade_and_finalize
 switch_to_journal

@@ -33,6 +33,8 @@ expect 1 'first:FAILED' 'step first sh -c "echo FAILED: the reason; seq 100; fal
 [ "$(grep -c 'FAILED: the reason' "$WORK/output")" = 2 ] || { echo "FAILED: the reason is not repeated" && exit 1; }
 expect 130 'hanging:stopped' '{ wait_until_hanging; kill $$; } & hangs'
 ../run.sh no_such_step 2>/dev/null && echo "FAILED: a selection without a step has passed" && exit 1
+TEST_DIR=$WORK/test bash -c '. ./test_cluster.sh; fail inside | cat; true' 2>/dev/null &&
+    echo "FAILED: a test has passed after a failure in a pipeline" && exit 1
 
 # A checkout with a table of its own.
 mkdir -p "$WORK/checkout/tests/lib" && cp steps.sh "$WORK/checkout/tests/lib" && cp ../run.sh "$WORK/checkout/tests" || exit
@@ -59,4 +61,9 @@ for file in tests/steps new new; do
     echo >>"$file"
     expect_run '0 first:passed' --resume quick
 done
+# The first step ends only beside the second, and the third needs its result.
+mkfifo ../beside
+printf '%s\n' 'install ci - 1m cat ../beside && sleep 1 && touch ../installed &' 'unit quick - 1m echo >../beside' \
+    'cluster ci - 1m test -e ../installed' >tests/steps
+CARGO_TARGET_DIR=$WORK/target TEST_DIR=$WORK/run tests/run.sh >"$WORK/output" 2>&1 || { cat "$WORK/output" && exit 1; }
 echo "steps: passed"

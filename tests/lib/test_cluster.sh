@@ -10,16 +10,21 @@ kafka) . "$(dirname "${BASH_SOURCE[0]}")/../clients/kafka_cluster.sh" ;;
 esac
 
 TEST_DIR=${TEST_DIR:-$(mktemp -d)}
-mkdir -p "$TEST_DIR"
+mkdir -p "$TEST_DIR" && rm -f "$TEST_DIR/failures"
+PYTHONPATH=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)${PYTHONPATH:+:$PYTHONPATH}
+export PYTHONPATH
+# As in a cloud. CLUSTER_S3_ARGS replaces it.
+STORE_LATENCY=(--put-latency-ms 40 --get-latency-ms 20)
 # Also with PROFILE=release, an edit compiles only what it affects. Published figures need CARGO_INCREMENTAL=0.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-1}
 
 # Checks every live pointer against the object store. Kafka has none.
 audit() { [ "${TARGET:-milepost}" = kafka ] || "$CLUSTER_BIN/milepost" audit --bootstrap "$CLUSTER_BOOTSTRAP"; }
 
-# fail REASON: exits with an error. `finish` prints the logs.
+# fail REASON: exits with an error. `finish` prints the logs. In a pipeline or in $(…) it ends only that subshell, and the
+# test fails at its end.
 fail() {
-    echo "FAILED: $*" >&2
+    echo "FAILED: $*" | tee -a "$TEST_DIR/failures" >&2
     exit 1
 }
 
@@ -47,6 +52,7 @@ wait_all() {
 
 finish() {
     local code=$?
+    [[ $code -ne 0 || ! -s $TEST_DIR/failures ]] || code=1
     [ -n "${TEST_CHILD:-}" ] && kill "$TEST_CHILD" 2>/dev/null
     cluster_stop
     jobs -p | xargs -r kill 2>/dev/null

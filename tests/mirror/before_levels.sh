@@ -6,16 +6,10 @@
 set -u
 # shellcheck source=lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+# shellcheck source=../lib/releases.sh
+. "$CLUSTER_ROOT/tests/lib/releases.sh"
 
-# In the same directory as tests/upgrade.sh.
-build_old() {
-    local source=$CLUSTER_TARGET/releases/586fbfd
-    OLD_BINARY=$source/target/debug/milepost
-    mkdir -p "$source" && git -C "$CLUSTER_ROOT" archive 586fbfd | tar -x -C "$source" &&
-        (cd "$source" && CARGO_TARGET_DIR=$source/target cargo build --quiet --locked --bin milepost)
-}
-
-[ -n "${OLD_BINARY:-}" ] || build_old || fail "building the old binary"
+use_release 586fbfd
 install_python || fail "installing the client"
 use_milepost_source "$OLD_BINARY" && launch_milepost_source
 export MILEPOST_MIRROR_SOURCES_DIR=$SOURCES

@@ -5,7 +5,7 @@
 #   tests/scenarios/all_features.sh [MINUTES]      60 by default
 #
 # - The history checker records each storage class, with transactions. compacted_topic.py checks log cleaning. all_features.py
-#   writes with early acknowledgement, and to a broker of Apache Kafka that a mirror copies.
+#   writes 500 kB/s, with early acknowledgement, and to a broker of Apache Kafka that a mirror copies.
 # - Brokers are killed, emptied, stopped and frozen in turn. After half of the time a zone loses its brokers' disks and its bucket.
 #   Near the end all brokers lose their disks, and the cluster is restored.
 # - A restore may lose the last records of the classes `journal` and `auto`. So their clients stop before it, their topics must
@@ -13,7 +13,7 @@
 # - Broker 1 runs until the restore. In runs of 30 minutes or more, its memory in the last quarter must be within 25 % of that
 #   in the second.
 #
-# Settings: SEED (random by default), RATE=3 (records per second and writer), PAUSE_SECONDS=45 (between faults), PROFILE=release.
+# Settings: SEED (random by default), RATE=10 (records per second and writer), PAUSE_SECONDS=45 (between faults), PROFILE=release.
 # Needs a JDK with Maven, micromamba and openssl.
 set -u
 export PROFILE=${PROFILE:-release}
@@ -30,7 +30,7 @@ declare -A CLIENTS=() # process ids by name
 declare -A ZONES=([regional]="az1,az2,az3" [zonal]="az2,az1" [journal]="az2,az3" [auto]=az2)
 export MILEPOST_COMPACTION_DELAY_MAX=30s MILEPOST_GC_INTERVAL=60s MILEPOST_CACHE_BYTES=16MiB
 # MinIO takes milliseconds of CPU time for a request, and a comparison sends hundreds.
-export MILEPOST_PUTS_PER_SECOND=2 MILEPOST_STORE_COMPARE_EVERY=2min
+export MILEPOST_STORE_COMPARE_EVERY=2min
 unset MILEPOST_LIFECYCLE_COST_PERCENT
 
 launch_zone_store() { # ZONE
@@ -75,7 +75,7 @@ secure() {
 create_user() {
     milepost users create app --password-file - <<<"$SECRET" &&
         milepost acls create --user app --operation all --prefixed --topic history- --transactional-id history- &&
-        milepost acls create --user app --operation all --topic compacted --topic early --topic mirrored --group '*' &&
+        milepost acls create --user app --operation all --topic compacted --topic bulk --topic early --topic mirrored --group '*' &&
         milepost topics create private
 }
 
@@ -98,8 +98,8 @@ stop_client() { # NAME
 start_history() { # CLASS
     CLIENT_PROPERTIES=$(IFS=, && echo "${APP[*]}") start_client "$1" "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" \
         --zones "${ZONES[$1]}" --history "$TEST_DIR/$1.jsonl" --topic-config "milepost.storage.class=$1" --seed "$RANDOM" \
-        --records-per-second "${RATE:-3}" --transactions 1 --partitions 2 --topic-seconds 600 --life-seconds-min 120 \
-        --message-timeout-seconds 600 --list-pause-ms 1000
+        --records-per-second "${RATE:-10}" --transactions 1 --partitions 2 --topic-seconds 600 --life-seconds-min 120 \
+        --message-timeout-seconds 600 --list-pause-ms 500
     eventually grep -q copy_of "$TEST_DIR/$1.jsonl"
 }
 
@@ -186,6 +186,7 @@ restore_cluster() {
     [ "${before#* }" -gt 0 ] || fail "the journal topics have no records"
     cluster_lose_disks 1 2 3 4 5 6
     restore --execute --accept-loss
+    [ "$(json "j['tail_records']" <"$REPORT")" -gt 0 ] || fail "the restore had no tail"
     start_brokers 1 2 3 4 5 6
     wait_healthy
     after=$(checksum journal auto) || exit

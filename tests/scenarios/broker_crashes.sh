@@ -8,7 +8,7 @@
 # Settings: SEED (random by default), RATE=500 (records per second and writer), KINDS="kill empty freeze stop",
 # PROFILE=dev. With LIFECYCLE=1, object compaction, log cleaning and garbage collection run every second, and
 # compacted_topic.py checks a compacted topic. PUTs then take 300 ms, so that faults hit running jobs.
-# CLUSTER_CLASS=journal or auto sets the storage class of all topics.
+# CLUSTER_CLASS=journal or auto sets the storage class of all topics. Without it, the first topic is a journal topic.
 #
 # Only one broker is down at a time: the next fault waits until every broker sees all three, and every shard has three
 # voters with the complete log.
@@ -58,6 +58,15 @@ wait_replicated() {
     python3 "$CLUSTER_ROOT/tests/lib/wait_replicated.py" "$WHOLE_SECONDS_MAX" "${CLUSTER_METRICS[@]}"
 }
 
+use_journal_for_first_topic() {
+    local topic deadline=$((SECONDS + WHOLE_SECONDS_MAX))
+    until topic=$("$CLUSTER_BIN/milepost" topics list --bootstrap "$CLUSTER_BOOTSTRAP" | grep -o 'history-[0-9]*-0\b'); do
+        [ "$SECONDS" -lt "$deadline" ] && sleep 0.5 || fail "the recorder has created no topic"
+    done
+    "$CLUSTER_BIN/milepost" topics alter "$topic" --config milepost.storage.class=journal --bootstrap "$CLUSTER_BOOTSTRAP" ||
+        fail "changing the storage class"
+}
+
 echo "SEED=$SEED $0 $TIMES"
 build_rdkafka_cases || fail "building the client"
 if [ -n "${LIFECYCLE:-}" ]; then
@@ -75,6 +84,7 @@ fi
 TEST_CHILD=$!
 sleep 2
 wait_replicated >/dev/null || fail "the cluster did not recover"
+[ -n "${CLUSTER_CLASS:-}" ] || use_journal_for_first_topic
 
 for round in $(seq "$TIMES"); do
     pause 10 60
@@ -101,7 +111,7 @@ if [ -n "${LIFECYCLE:-}" ]; then
     kill "$KEY_WRITER" && wait "$KEY_WRITER" || fail "the compacted topic, with SEED=$SEED"
     echo "jobs whose worker failed: $(cat "$CLUSTER_DIR"/logs/broker-*.log | grep -c 'failed at a worker')"
 fi
-check_journal_used
+CLUSTER_CLASS=${CLUSTER_CLASS:-journal} check_journal_used
 audit || fail "auditing the store, with SEED=$SEED"
 for n in 1 2 3; do
     kill -0 "${CLUSTER_PIDS[n]}" 2>/dev/null || fail "broker $n exited unexpectedly"

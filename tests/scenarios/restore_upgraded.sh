@@ -10,21 +10,15 @@
 set -u
 # shellcheck source=restore_lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/restore_lib.sh"
-
-# In the same directory as tests/upgrade.sh.
-build_release() { # COMMIT
-    local source=$CLUSTER_TARGET/releases/$1
-    OLD_BINARY=$source/target/debug/milepost
-    mkdir -p "$source" && git -C "$CLUSTER_ROOT" archive "$1" | tar -x -C "$source" &&
-        (cd "$source" && CARGO_TARGET_DIR=$source/target cargo build --quiet --locked --bin milepost)
-}
+# shellcheck source=../lib/releases.sh
+. "$CLUSTER_ROOT/tests/lib/releases.sh"
 
 step() { # COMMAND [ARGUMENT…]
     "$STOCK_BUILD/python/bin/python" "$CLUSTER_ROOT/tests/scenarios/restore_upgraded.py" "$CLUSTER_BOOTSTRAP" \
         "$SASL" "$@" || fail "$*"
 }
 
-[ -n "${OLD_BINARY:-}" ] || build_release d2b496a || fail "building the old binary"
+use_release d2b496a
 install_python || fail "installing the client"
 export MILEPOST_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512 MILEPOST_AUTHORIZER=acl MILEPOST_SUPER_USERS=User:ANONYMOUS
 CLUSTER_STORES=directory prepare_cluster 3

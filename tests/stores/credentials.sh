@@ -8,13 +8,10 @@
 #   s3, gcs         the token of a workload identity expires an hour before its stated time
 #   azurite_oauth   the same, whenever a token of identity.py expires
 #
-# Settings: RATE=10 (records per second and writer), TRANSACTIONS=0 (workers; their calls time out on a busy machine).
+# Settings: RATE=10 (records per second and writer), TRANSACTIONS=3 (workers).
 set -u
 # shellcheck source=lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-TRANSACTIONS=${TRANSACTIONS:-0}
-# On a small machine, Azurite with TLS cannot keep up with more.
-export MILEPOST_PUTS_PER_SECOND=2
 
 write_credentials_file() {
     unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
@@ -50,14 +47,12 @@ test_credentials() { # CASE
     local before puts='store_requests_total.*"put".*"ok"'
     use_server "${1%-file}"
     if [ "$1" = s3-file ]; then write_credentials_file; else use_workload_identity; fi
+    # On a small machine, Azurite with TLS cannot keep up with more.
+    [ "$1" != azurite_oauth ] || export MILEPOST_PUTS_PER_SECOND=2
     prepare_cluster 3
     start_all
-    "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" --zones "$CLUSTER_ZONES" --history "$HISTORY_FILE" \
-        --records-per-second "${RATE:-10}" --transactions "$TRANSACTIONS" --partitions 1 --topics-max 6 \
-        --life-seconds-min 120 --list-pause-ms 5000 >"$TEST_DIR/run.out" 2>&1 &
-    TEST_CHILD=$!
-    touch "$HISTORY_FILE" "$FAULTS"
-    wait_for_load
+    RATE=${RATE:-10} history_start --partitions 2 --topics-max 6 --life-seconds-min 120 --list-pause-ms 300 \
+        --transactions "${TRANSACTIONS:-3}"
     for _ in 1 2; do
         # Brokers do not load credentials more often (`RENEW_PAUSE`).
         sleep 10

@@ -41,13 +41,14 @@ s3_put() { # PATH BODY CURL_OPTION…
 launch_s3() {
     use_s3_keys
     serve server "$PORT" "$SERVER_BIN/s3_server" --listen "127.0.0.1:$PORT" --bucket milepost --access-key "$KEY" \
-        --secret-key "$SECRET" ${DOMAIN:+--domain "$DOMAIN"}
+        --secret-key "$SECRET" ${DOMAIN:+--domain "$DOMAIN"} "${STORE_LATENCY[@]}"
 }
 
 launch_gcs() {
     KEY=$SECRET CLUSTER_STORE="gs://milepost/cluster?endpoint=$ENDPOINT"
     export GOOGLE_BEARER_TOKEN=$KEY
-    serve server "$PORT" "$SERVER_BIN/s3_server" --gcs --listen "127.0.0.1:$PORT" --bucket milepost --access-key "$KEY"
+    serve server "$PORT" "$SERVER_BIN/s3_server" --gcs --listen "127.0.0.1:$PORT" --bucket milepost --access-key "$KEY" \
+        "${STORE_LATENCY[@]}"
 }
 
 launch_minio() {
