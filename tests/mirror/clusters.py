@@ -26,6 +26,7 @@ from confluent_kafka.admin import (
     ConfigResource,
     NewTopic,
 )
+from waiting import wait_until
 
 PROGRAM, TEST_DIR = os.environ["PROGRAM"], Path(os.environ["TEST_DIR"])
 SOURCES = TEST_DIR / "sources"
@@ -55,14 +56,8 @@ def same(found, expected, what):
 
 def eventually(action, pause=0.5):
     """Repeats an action until it raises no error of a check or of a connection. Returns its result."""
-    deadline = time.monotonic() + SECONDS_MAX
-    while True:
-        try:
-            return action()
-        except (Failure, wire.BrokerError, KafkaException, OSError, struct.error):
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(pause)
+    errors = (Failure, wire.BrokerError, KafkaException, OSError, struct.error)
+    return wait_until(action, "no error", SECONDS_MAX, pause, accept=lambda _: True, retry_on=errors)
 
 
 def run(*cases):

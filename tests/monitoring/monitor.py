@@ -24,6 +24,8 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
+from waiting import wait_until
+
 FILES = Path(__file__).parent
 WAIT_SECONDS_MAX = 120
 METRIC_NAME = r"\b(?:milepost|kafka|process)_[a-z0-9_]+"
@@ -79,21 +81,9 @@ def configure(durations, directory, *addresses):
     Path(directory, "alerts.yml").write_text(rules)
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return True
-        except OSError:
-            pass  # Prometheus is starting.
-        time.sleep(0.5)
-    return False
-
-
 def wait_for(expression):
-    if not wait_until(lambda: query(expression)):
-        sys.exit(f"no result: {expression}")
+    # Prometheus refuses connections while it starts.
+    wait_until(lambda: query(expression), expression, WAIT_SECONDS_MAX, retry_on=OSError)
 
 
 def fires(*alerts):
@@ -114,8 +104,8 @@ def check_rules_are_evaluated():
 def silent(ignored=None):
     active = lambda: [a["labels"] for a in api("alerts")["alerts"] if a["labels"]["alertname"] != ignored]
     is_evaluated = lambda: all(rule["health"] != "unknown" for g in api("rules")["groups"] for rule in g["rules"])
-    if not wait_until(lambda: is_evaluated() and not active()):
-        sys.exit(f"active alerts: {active()}")
+    pending = lambda: active() if is_evaluated() else "rules are not evaluated"
+    wait_until(pending, "no active alert", WAIT_SECONDS_MAX, accept=lambda found: not found, retry_on=OSError)
     check_rules_are_evaluated()
 
 

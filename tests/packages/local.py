@@ -5,8 +5,9 @@ import json
 import os
 import re
 import subprocess
-import time
 from pathlib import Path
+
+from waiting import wait_until
 
 PACKAGES = Path(os.environ["PACKAGES"])
 API_PORT = int(os.environ.get("CLUSTER_PORTS_FROM", "21000"))
@@ -24,12 +25,7 @@ def run(command, *arguments, **options):
 
 
 def retry(*command, **options):
-    deadline = time.monotonic() + 120
-    while time.monotonic() < deadline:
-        with contextlib.suppress(Failed):
-            return run(*command, **options)
-        time.sleep(0.5)
-    return run(*command, **options)
+    return wait_until(lambda: run(*command, **options), command, 120, accept=lambda _: True, retry_on=Failed)
 
 
 @contextlib.contextmanager

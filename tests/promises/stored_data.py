@@ -4,7 +4,6 @@ import copy
 import difflib
 import json
 import sys
-import time
 import urllib.request
 import zlib
 
@@ -20,6 +19,7 @@ from confluent_kafka import (
 )
 from confluent_kafka import TopicPartition as Partition
 from confluent_kafka import admin as api
+from waiting import wait_until
 
 BOOTSTRAP, SASL, METRICS, COMMAND, *FILE = sys.argv[1:]
 PLAIN = {"bootstrap.servers": BOOTSTRAP}
@@ -39,13 +39,6 @@ ACCOUNTS = 20
 
 def results(futures):
     return {key: future.result() for key, future in futures.items()}
-
-
-def wait_for(what, condition):
-    deadline = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline, f"timeout while waiting for {what}"
-        time.sleep(0.5)
 
 
 def http(path):
@@ -152,8 +145,8 @@ def write_old():
     add_user("alice")
     add_acl("alice", "LITERAL", "*", "ALLOW")
     add_acl("alice", "PREFIXED", "pay", "DENY")
-    wait_for("log cleaning", lambda: len(read("accounts", 0, "read_committed")) == ACCOUNTS + 1)
-    wait_for("compaction", is_compacted)
+    wait_until(lambda: len(read("accounts", 0, "read_committed")) == ACCOUNTS + 1, "log cleaning", 120)
+    wait_until(is_compacted, "compaction", 120)
     # A shard gets a snapshot after 20,000 entries.
     filler = consumer("filler")
     while http("/metrics").count("\nmilepost_snapshot_age_seconds{") < 2:
@@ -286,7 +279,7 @@ def compare():
 
 
 def compare_compacted():
-    wait_for("compaction", is_compacted)
+    wait_until(is_compacted, "compaction", 120)
     compare()
 
 

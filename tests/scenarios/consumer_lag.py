@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, To
 from confluent_kafka.admin import AdminClient
 
 from soak_samples import Store
+from waiting import wait_until
 
 CHECK, BOOTSTRAP, S3_URL, *METRICS = sys.argv[1:]
 CONFIG = {"bootstrap.servers": BOOTSTRAP, "log_level": 2}
@@ -26,15 +27,6 @@ ACCEPTED_PROBLEMS = {"kafka_consumergroup_current_offset_sum", "kafka_consumergr
 def expect(found, expected, what):
     if found != expected:
         sys.exit(f"{what}:\n  found    {found}\n  expected {expected}")
-
-
-def eventually(condition, what, seconds=90):
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            sys.exit(f"not within {seconds} s: {what}")
-        time.sleep(0.2)
-    return result
 
 
 def run_milepost(*arguments):
@@ -136,7 +128,7 @@ def records():
         states = [(group["state"], group["member_count"]) for id, group in listed_groups().items() if id != "idle"]
         return states == [("Stable", 2)] * 2 and sum(len(member.assignment()) for member in members) == 12
 
-    eventually(are_stable, "stable groups")
+    wait_until(are_stable, "stable groups", 90, 0.2)
     number = lambda text: text and int(text)
     rows = kafka_table(kafka_tool("consumer.group.ConsumerGroupCommand", "--describe", "--all-groups"))
     expected = {
@@ -270,13 +262,13 @@ def seconds():
 def offsets_topic():
     consumer = Consumer(CONFIG | {"group.id": "monitor", "enable.auto.commit": False, "enable.partition.eof": True})
     consumer.assign([TopicPartition("__consumer_offsets", partition, 0) for partition in range(50)])
-    eventually(lambda: consumer.poll(1), "the end of a partition")
+    wait_until(lambda: consumer.poll(1), "the end of a partition", 90, 0.2)
     consumer.consume(100, 2)
     consumer.close()
 
 
 def one_broker_down():
-    eventually(lambda: run_milepost("groups", "list").returncode == 0, "a complete list")
+    wait_until(lambda: run_milepost("groups", "list").returncode == 0, "a complete list", 90, 0.2)
     expect(listed_groups()["idle"]["lag"], 93, "lag")
     text = scrape(METRICS[0])
     expect(samples(text, "kafka_brokers"), {(): 2}, "brokers")
@@ -284,8 +276,8 @@ def one_broker_down():
 
 
 def no_quorum():
-    eventually(lambda: set(samples(scrape(METRICS[0]), "kafka_topic_partition_leader").values()) == {-1}, "no leader")
-    eventually(lambda: not samples(scrape(METRICS[0]), "milepost_topic_current_offset"), "no offsets")
+    wait_until(lambda: set(samples(scrape(METRICS[0]), "kafka_topic_partition_leader").values()) == {-1}, "no leader", 90, 0.2)
+    wait_until(lambda: not samples(scrape(METRICS[0]), "milepost_topic_current_offset"), "no offsets", 90, 0.2)
     text = scrape(METRICS[0])
     expect(samples(text, "milepost_cluster_unavailable_shards")[()] > 0, True, "shards are unavailable")
     expect(samples(text, "kafka_consumergroup_lag_sum"), {}, "lag")
@@ -302,7 +294,7 @@ def compacted():
     times = {f"timed-{offset}": timed[offset] for offset in range(0, len(timed), 100)}
     commit({id: [("timed", 0, int(id.split("-")[1]))] for id in times} | {"marker": [("transactional", 1, 16)]})
     is_compacted = lambda topic: all(p["levels"][0] == 0 for p in milepost("topics", "describe", topic)["partitions"])
-    eventually(lambda: is_compacted("timed") and is_compacted("transactional"), "compaction", 180)
+    wait_until(lambda: is_compacted("timed") and is_compacted("transactional"), "compaction", 180, 0.2)
     groups = listed_groups()
     expect({partitions_of(groups[id])["timed", 0]["interpolated"] for id in times}, {True}, "interpolated")
     expect((groups["marker"]["lag"], groups["marker"]["lag_seconds"]), (1, 0), "lag before a compacted marker")

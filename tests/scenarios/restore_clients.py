@@ -19,6 +19,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka import admin as api
+from waiting import wait_until
 
 COMMAND, BOOTSTRAP, DIRECTORY = sys.argv[1], {"bootstrap.servers": sys.argv[2]}, Path(sys.argv[3])
 ROLES = ["producer", "assigned", "group"]
@@ -62,10 +63,7 @@ def output(client):
 
 
 def wait_until_empty(missing, *arguments):
-    deadline = time.monotonic() + 240
-    while found := list(missing(*arguments)):
-        assert time.monotonic() < deadline, f"timeout: {found}"
-        time.sleep(1)
+    wait_until(lambda: list(missing(*arguments)), "nothing is missing", 240, 1, accept=lambda found: not found)
 
 
 def scan_all():

@@ -22,6 +22,7 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, NewTopic
+from waiting import wait_until
 
 BOOTSTRAP, *TOPICS = sys.argv[1:]
 SECONDS_MAX = 120
@@ -34,13 +35,6 @@ def config(zone):
 def new_consumer(zone, group):
     own = {"group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
     return Consumer(config(zone) | own | {"isolation.level": "read_committed"})
-
-
-def wait_until(condition, what):
-    deadline = time.monotonic() + SECONDS_MAX
-    while not condition():
-        assert time.monotonic() < deadline, f"{what}: not within {SECONDS_MAX} s"
-        time.sleep(0.05)
 
 
 def succeeds(call, *arguments, **options):
@@ -92,8 +86,8 @@ class Clients(threading.Thread):
                 self.transactional.begin_transaction()
             self.write(self.transactional, "transactional", str(self.rounds))
             self.transactional.commit_transaction(SECONDS_MAX)
-            wait_until(lambda: self.group.has_read(self.acknowledged), f"the group of {self.zone} reads")
-            wait_until(self.commit, f"the group of {self.zone} commits")
+            wait_until(lambda: self.group.has_read(self.acknowledged), f"the group of {self.zone} reads", SECONDS_MAX, 0.05)
+            wait_until(self.commit, f"the group of {self.zone} commits", SECONDS_MAX, 0.05)
             self.rounds += 1
         committed = self.group.consumer.committed(self.offsets, SECONDS_MAX)
         assert [p.offset for p in committed] == [p.offset for p in self.offsets], committed
@@ -126,7 +120,7 @@ def create_and_write(topic):
             admin.list_topics(timeout=10)
             raise error
 
-    wait_until(lambda: succeeds(create), f"creating {topic}")
+    wait_until(lambda: succeeds(create), f"creating {topic}", SECONDS_MAX, 0.05)
     producer, results = Producer(config("az1") | {"enable.idempotence": True}), []
     producer.produce(topic, "0", "first", on_delivery=lambda error, _: results.append(error))
     producer.flush(SECONDS_MAX)
@@ -138,7 +132,7 @@ def check_progress(zones, topic):
     began, goals = time.monotonic(), {clients: clients.rounds + 2 for clients in zones}
     create_and_write(topic)
     created = time.monotonic() - began
-    wait_until(lambda: all(clients.rounds >= goal for clients, goal in goals.items()), "a new round")
+    wait_until(lambda: all(clients.rounds >= goal for clients, goal in goals.items()), "a new round", SECONDS_MAX, 0.05)
     print(f"new topic after {created:.1f} s, new round of all clients after {time.monotonic() - began:.1f} s")
 
 
@@ -164,7 +158,7 @@ def main():
         expected |= clients.acknowledged
     reader = Reader(new_consumer("az1", "check"))
     reader.consumer.assign([TopicPartition(topic, 0, 0) for topic in {topic for topic, _ in expected}])
-    wait_until(lambda: reader.has_read(expected), "reading each acknowledged record once and in order")
+    wait_until(lambda: reader.has_read(expected), "reading each acknowledged record once and in order", SECONDS_MAX, 0.05)
     reader.consumer.close()
     print(f"{len(reader.records)} records and {sum(clients.rounds for clients in zones)} transactions, none lost")
 

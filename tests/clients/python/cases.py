@@ -9,6 +9,7 @@ import time
 import traceback
 
 from records import FIRST_TIME, Record, sequence_of, stamped, value
+from waiting import wait_until
 from with_confluent import Refused
 
 RUN = f"{time.time_ns() // 1_000_000}"
@@ -26,10 +27,7 @@ class Cases:
         return name
 
     def until(self, wanted):
-        deadline = time.monotonic() + SECONDS_MAX
-        while not wanted():
-            assert time.monotonic() < deadline, "timed out waiting for metadata"
-            time.sleep(0.05)
+        wait_until(wanted, "metadata", SECONDS_MAX, 0.05)
 
     def refused(self, code, call, *arguments):
         try:
