@@ -1,8 +1,9 @@
 """The requests whose raw responses the tests compare, and those that librdkafka lacks."""
 
-import socket
 import struct
 from typing import NamedTuple
+
+from kafka_wire import Reader, compact, exchange, frame, string
 
 FETCH, LIST_OFFSETS, METADATA, ELECT_LEADERS, ALTER_REASSIGNMENTS = 1, 2, 3, 43, 45
 LATEST, EARLIEST = -1, -2
@@ -41,23 +42,7 @@ class Batch(NamedTuple):
         return self.offset + self.last_delta + 1
 
 
-class Reader:
-    def __init__(self, data):
-        self.data, self.at = data, 4  # after the correlation id
-
-    def take(self, form):
-        values = struct.unpack_from(">" + form, self.data, self.at)
-        self.at += struct.calcsize(">" + form)
-        return values if len(values) > 1 else values[0]
-
-    def sized(self, form):
-        length = max(self.take(form), 0)
-        self.at += length
-        return self.data[self.at - length : self.at]
-
-    def array(self, item):
-        return [item() for _ in range(self.take("i"))]
-
+class Response(Reader):
     def check(self):
         if code := self.take("h"):
             raise BrokerError(code)
@@ -68,21 +53,12 @@ class Reader:
         self.check()
 
 
-def string(text):
-    return struct.pack(">h", len(text)) + text.encode()
-
-
 def one_partition(topic, index):
     return struct.pack(">i", 1) + string(topic) + struct.pack(">ii", 1, index)
 
 
 def send(address, api, version, body):
-    host, port = address.rsplit(":", 1)
-    request = struct.pack(">hhi", api, version, 1) + string("mirror-test") + body
-    with socket.create_connection((host, int(port)), TIMEOUT_SECONDS) as broker, broker.makefile("rb") as response:
-        broker.sendall(struct.pack(">i", len(request)) + request)
-        (length,) = struct.unpack(">i", response.read(4))
-        return Reader(response.read(length))
+    return Response(exchange(address, frame(api, version, body, "mirror-test"), TIMEOUT_SECONDS))
 
 
 def metadata(address, topic):
@@ -135,7 +111,7 @@ def split_batches(data):
 
 def prefer_leader(address, topic, index, replicas):
     """Orders the replicas, and elects the first. The caller checks the result."""
-    compact_topic = bytes([2, len(topic) + 1]) + topic.encode()
+    compact_topic = b"\2" + compact(topic)
     partition = struct.pack(f">BiB{len(replicas)}i", 2, index, len(replicas) + 1, *replicas)
     send(address, ALTER_REASSIGNMENTS, 0, struct.pack(">Bi", 0, 20_000) + compact_topic + partition + b"\0\0\0")
     send(address, ELECT_LEADERS, 1, b"\0" + one_partition(topic, index) + struct.pack(">i", 20_000))

@@ -13,6 +13,7 @@ from urllib.request import urlopen
 from archive_scale import store_requests
 from confluent_kafka import Producer
 from kafka_client import Client
+from kafka_wire import string
 
 BOOTSTRAP, S3, TURNS, SECONDS, IDLE_SECONDS, *METRICS = sys.argv[1:]
 DOLLARS_PER_REQUEST = {"put": 5e-6, "list": 5e-6, "get": 4e-7, "head": 4e-7, "delete": 0}
@@ -29,8 +30,7 @@ def metric(name):
 
 def switch_archive(client, value):
     """IncrementalAlterConfigs for all brokers."""
-    name = b"milepost.archive.enable"
-    body = struct.pack(">ibhih", 1, 4, 0, 1, len(name)) + name + struct.pack(">bh", 0, len(value)) + value.encode() + b"\0"
+    body = struct.pack(">ibhi", 1, 4, 0, 1) + string("milepost.archive.enable") + b"\0" + string(value) + b"\0"
     assert client.call(44, 0, body)[8:10] == b"\0\0"
     time.sleep(2)
 

@@ -14,7 +14,8 @@ import struct
 import sys
 import time
 
-from kafka_client import Client, batch, fetch_body, frame, record
+from kafka_client import Client, batch, fetch_body, record
+from kafka_wire import frame
 
 MIB = 1 << 20
 SOURCES = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
@@ -23,8 +24,7 @@ RECONNECT_SECONDS = 1
 REQUEST = frame(0, 8, bytes(1000))
 REQUEST_OF_100_MIB = struct.pack(">i", 100 * MIB) + REQUEST[4:12]
 # Fetches that wait for 24 days, each with a client id of 30 KB.
-LONG_POLL = struct.pack(">hhih", 1, 4, 7, 30_000) + b"x" * 30_000 + fetch_body(EMPTY_TOPIC, 0, MIB, 2**31 - 1)
-LONG_POLLS = (struct.pack(">i", len(LONG_POLL)) + LONG_POLL) * 2
+LONG_POLLS = frame(1, 4, fetch_body(EMPTY_TOPIC, 0, MIB, 2**31 - 1), client_id="x" * 30_000) * 2
 
 
 def client_hello():

@@ -14,17 +14,15 @@ import sys
 import threading
 import time
 
-from kafka_client import Client, batch, frame, produce_body, record
+from kafka_client import Client, batch, record
+from kafka_wire import Reader, frame, read_response, string
+from waiting import wait_until
 
 MIB = 1 << 20
 ADDRESSES = [f"127.1.{n // 250}.{n % 250 + 1}" for n in range(1000)]
 LARGE_REQUESTS, LARGE_PARTITIONS = 30, 100
 # The broker may close a connection after 5 s. Each address connects at most this often.
 RECONNECT_SECONDS = 1
-
-
-def text(word):
-    return struct.pack(">h", len(word)) + word.encode()
 
 
 class NormalClient:
@@ -39,19 +37,16 @@ class NormalClient:
         wait_for(self.join, "joining a group")
 
     def join(self):
-        self.client.call(10, 0, text(self.group))
-        protocol = struct.pack(">i", 1) + text("range") + struct.pack(">i", 0)
-        body = text(self.group) + struct.pack(">i", 30_000) + text("") + text("consumer") + protocol
-        response = self.client.call(11, 0, body)
-        code, generation = struct.unpack_from(">hi", response)
+        self.client.call(10, 0, string(self.group))
+        protocol = struct.pack(">i", 1) + string("range") + struct.pack(">i", 0)
+        body = string(self.group) + struct.pack(">i", 30_000) + string("") + string("consumer") + protocol
+        response = Reader(self.client.call(11, 0, body))
+        code, generation = response.take("hi")
         if code:
             return code
         # Skip the protocol and the leader; the third string is the member id.
-        at = 6
-        for _ in range(3):
-            length = struct.unpack_from(">h", response, at)[0]
-            member, at = response[at + 2 : at + 2 + length].decode(), at + 2 + length
-        self.membership = text(self.group) + struct.pack(">i", generation) + text(member)
+        _, _, member = response.string(), response.string(), response.string()
+        self.membership = string(self.group) + struct.pack(">i", generation) + string(member)
         return struct.unpack_from(">h", self.client.call(14, 0, self.membership + struct.pack(">i", 0)))[0]
 
     def api_versions(self):
@@ -83,11 +78,7 @@ class NormalClient:
 
 
 def wait_for(request, name, wanted=frozenset({0})):
-    until = time.monotonic() + 60
-    while (code := request()) not in wanted:
-        if time.monotonic() > until:
-            sys.exit(f"{name}: error {code}")
-        time.sleep(0.1)
+    wait_until(request, name, 60, 0.1, accept=lambda code: code in wanted)
 
 
 async def send_parts(address, parts, ends, count):
@@ -141,7 +132,7 @@ def large(address, addresses):
     # One batch for each partition, 100 MiB in total.
     records = batch([record(0, os.urandom(MIB - 200))])
     partitions = b"".join(struct.pack(">ii", n, len(records)) + records for n in range(LARGE_PARTITIONS))
-    body = struct.pack(">hhii", -1, -1, 120_000, 1) + text(topic) + struct.pack(">i", LARGE_PARTITIONS) + partitions
+    body = struct.pack(">hhii", -1, -1, 120_000, 1) + string(topic) + struct.pack(">i", LARGE_PARTITIONS) + partitions
     request, seconds, failed = frame(0, 8, body), [], []
     began = time.monotonic()
 
@@ -149,9 +140,9 @@ def large(address, addresses):
         try:
             client = Client(address, source, timeout=300)
             client.socket.sendall(request)
-            response = client.read(struct.unpack(">i", client.read(4))[0])
+            response = read_response(client.socket)
             # 36 bytes per partition without an error message, starting with its index and the error code.
-            codes = {struct.unpack_from(">h", response, 14 + len(topic) + 36 * n + 4)[0] for n in range(LARGE_PARTITIONS)}
+            codes = {struct.unpack_from(">h", response, 10 + len(topic) + 36 * n + 4)[0] for n in range(LARGE_PARTITIONS)}
             failed.extend(codes - {0})
         except OSError as error:
             failed.append(error)

@@ -5,6 +5,8 @@ import socket
 import struct
 import time
 
+from kafka_wire import frame, read_response, string, varint
+
 GZIP = 1
 POLY = 0x82F63B78
 TABLE = []
@@ -19,13 +21,6 @@ def crc32c(data):
     for byte in data:
         crc = TABLE[(crc ^ byte) & 0xFF] ^ (crc >> 8)
     return crc ^ 0xFFFFFFFF
-
-
-def varint(n):
-    n, out = (n << 1) ^ (n >> 63), b""
-    while n > 0x7F:
-        out, n = out + bytes([n & 0x7F | 0x80]), n >> 7
-    return out + bytes([n])
 
 
 def record(delta, value=b"value", key=b"key", time_delta=0, length=None):
@@ -47,22 +42,14 @@ def batch(records, attributes=0, count=None, last=None, base=None, top=None, pro
     return struct.pack(">qi", first, len(body)) + body
 
 
-def frame(key, version, body):
-    """Returns a request with its size and header."""
-    head = struct.pack(">hhih", key, version, 7, 3) + b"bad"
-    return struct.pack(">i", len(head) + len(body)) + head + body
-
-
 def produce_body(topic, records):
     """Body of Produce version 8 for partition 0 of a topic, with acks=all."""
-    name = topic.encode()
-    return struct.pack(">hhiih", -1, -1, 30_000, 1, len(name)) + name + struct.pack(">iii", 1, 0, len(records)) + records
+    return struct.pack(">hhii", -1, -1, 30_000, 1) + string(topic) + struct.pack(">iii", 1, 0, len(records)) + records
 
 
 def fetch_body(topic, offset, bytes_max, wait_ms):
     """Body of Fetch version 4 for partition 0 of a topic."""
-    name = topic.encode()
-    head = struct.pack(">iiiibi", -1, wait_ms, 1, bytes_max, 0, 1) + struct.pack(">h", len(name)) + name
+    head = struct.pack(">iiiibi", -1, wait_ms, 1, bytes_max, 0, 1) + string(topic)
     return head + struct.pack(">iiqi", 1, 0, offset, bytes_max)
 
 
@@ -73,23 +60,13 @@ class Client:
 
     def call(self, key, version, body):
         self.socket.sendall(frame(key, version, body))
-        length = struct.unpack(">i", self.read(4))[0]
-        return self.read(length)[4:]
-
-    def read(self, count):
-        data = b""
-        while len(data) < count:
-            piece = self.socket.recv(count - len(data))
-            if not piece:
-                raise ConnectionError("closed")
-            data += piece
-        return data
+        return read_response(self.socket)
 
     def create(self, topic, configs, partitions=1, replicas=1):
         name = topic.encode()
-        body = struct.pack(">ih", 1, len(name)) + name + struct.pack(">ihii", partitions, replicas, 0, len(configs))
+        body = struct.pack(">i", 1) + string(topic) + struct.pack(">ihii", partitions, replicas, 0, len(configs))
         for key, value in configs:
-            body += struct.pack(">h", len(key)) + key.encode() + struct.pack(">h", len(value)) + value.encode()
+            body += string(key) + string(value)
         response = self.call(19, 2, body + struct.pack(">i?", 30_000, False))
         return struct.unpack(">h", response[10 + len(name) : 12 + len(name)])[0]
 

@@ -6,12 +6,13 @@ import socket
 import ssl
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from kafka import KafkaProducer  # type: ignore[import-untyped]
+from kafka_wire import frame
+from waiting import wait_until
 
 MILEPOST, TLS_PORT, SASL_PORT = sys.argv[1:]
 LOG = Path("logs/broker-1.log")
@@ -25,7 +26,7 @@ SETTINGS = [
     "--allow-plain-without-tls=true",
     "--initial-credentials-file=users",
 ]
-API_VERSIONS_REQUEST = bytes.fromhex("0000000a 0012 0000 00000001 0000")
+API_VERSIONS_REQUEST = frame(18, 0, b"", client_id="")
 
 
 def run(command: str) -> None:
@@ -57,13 +58,6 @@ def create_files() -> None:
     Path("users").write_text("SCRAM-SHA-256=[name=alice,password=secret]")
 
 
-def wait_until(description: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, description
-        time.sleep(0.1)
-
-
 def is_served(name: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3, server_name: str = "localhost") -> bool:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.maximum_version = version
@@ -82,7 +76,7 @@ def is_served(name: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3, serve
 def check_refused(name: str, reason: str, server_name: str = "localhost") -> None:
     start = len(LOG.read_text())
     assert not is_served(name, server_name=server_name), name
-    wait_until(reason, lambda: reason in LOG.read_text()[start:])
+    wait_until(lambda: reason in LOG.read_text()[start:], reason, 60, 0.1)
 
 
 def settings(keystore: str, truststore: str = "trusted.pem") -> list[str]:
@@ -93,7 +87,7 @@ def settings(keystore: str, truststore: str = "trusted.pem") -> list[str]:
 def broker(name: str) -> Iterator[None]:
     with LOG.open("a") as log, subprocess.Popen([MILEPOST, "serve", *settings(f"{name}.pem")], stderr=log) as process:
         try:
-            wait_until(f"a broker with {name}.pem", lambda: is_served(name))
+            wait_until(lambda: is_served(name), f"a broker with {name}.pem", 60, 0.1)
             yield
         finally:
             process.terminate()

@@ -13,7 +13,7 @@ from urllib.request import urlopen
 from confluent_kafka import Producer
 
 from kafka_client import Client
-from soak_load import string
+from kafka_wire import string
 
 TOPIC, PARTITIONS, ZONES = "latency", 256, 3
 MEASURED_SECONDS = 30

@@ -16,7 +16,8 @@ import struct
 import sys
 import time
 
-from kafka_client import Client, batch, fetch_body, frame, produce_body, record
+from kafka_client import Client, batch, fetch_body, produce_body, record
+from kafka_wire import frame, read_response_async
 
 MIB = 1 << 20
 OFFERERS, PIPELINED = 200, 4
@@ -115,9 +116,9 @@ async def offer(host, port, ends, counts):
             window = asyncio.Semaphore(PIPELINED)
             sender = asyncio.create_task(send(sock, window))
             while time.monotonic() < ends:
-                response = await receive(sock, struct.unpack(">i", await receive(sock, 4))[0])
+                response = await read_response_async(lambda size: receive(sock, size))
                 window.release()
-                code = struct.unpack_from(">h", response, 4 + 4 + 2 + len(TOPICS["load"]) + 8)[0]
+                code = struct.unpack_from(">h", response, 4 + 2 + len(TOPICS["load"]) + 8)[0]
                 counts[f"responses with error code {code}"] = counts.get(f"responses with error code {code}", 0) + 1
             sender.cancel()
             await asyncio.wait([sender])
@@ -132,7 +133,7 @@ async def idle(host, port, ends, counts):
     async def one():
         reader, writer = await asyncio.open_connection(host, port)
         writer.write(request)
-        await reader.readexactly(struct.unpack(">i", await reader.readexactly(4))[0])
+        await read_response_async(reader.readexactly)
         writers.append(writer)
 
     for start in range(0, IDLERS, 200):

@@ -13,15 +13,13 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
 from kafka_client import Client
+from kafka_wire import string
+from waiting import wait_until
 
 MILEPOST, ADDRESS, METRICS, PID = sys.argv[1:5]
 TOPICS, GROUPS, OFFSETS = map(int, sys.argv[5:])
 THREADS, SCRAPERS = 16, 20
 FIND_COORDINATOR, OFFSET_COMMIT = 10, 8
-
-
-def string(text):
-    return struct.pack(">h", len(text)) + text.encode()
 
 
 def try_commit(client_of, number):
@@ -41,10 +39,7 @@ def commit(numbers):
     clients = {}
     client_of = lambda address: clients.get(address) or clients.setdefault(address, Client(address, timeout=120))
     for number in numbers:
-        deadline = time.monotonic() + 60
-        while not try_commit(client_of, number):
-            assert time.monotonic() < deadline, f"the commit of group {number} fails"
-            time.sleep(0.2)
+        wait_until(lambda number=number: try_commit(client_of, number), f"the commit of group {number}", 60, 0.2)
 
 
 def get(path):

@@ -8,6 +8,7 @@ import sys
 import time
 
 from kafka_client import Client, batch, record
+from kafka_wire import Reader, string
 
 NO_ERROR = 0
 RETRYABLE = {3, 5, 6, 7}
@@ -15,16 +16,15 @@ RETRYABLE = {3, 5, 6, 7}
 
 def write(client, topic, partitions, records):
     """Writes the same batch to every partition. Returns the error codes that occurred."""
-    name = topic.encode()
-    body = struct.pack(">hhiih", -1, -1, 30_000, 1, len(name)) + name + struct.pack(">i", partitions)
+    body = struct.pack(">hhii", -1, -1, 30_000, 1) + string(topic) + struct.pack(">i", partitions)
     body += b"".join(struct.pack(">ii", index, len(records)) + records for index in range(partitions))
-    response = client.call(0, 8, body)
-    at, errors = 4 + 2 + len(name) + 4, set()
+    response = Reader(client.call(0, 8, body))
+    response.take("i"), response.string(), response.take("i")
+    errors = set()
     for _ in range(partitions):
-        errors.add(struct.unpack(">h", response[at + 4 : at + 6])[0])
         # Index, error, three offsets and times, an empty list of record errors, and a message.
-        at += 4 + 2 + 8 + 8 + 8 + 4
-        at += 2 + max(0, struct.unpack(">h", response[at : at + 2])[0])
+        errors.add(response.take("ihqqqi")[1])
+        response.string()
     return errors - {NO_ERROR}
 
 

@@ -22,6 +22,7 @@ import sys
 import time
 
 from kafka_client import Client, batch, record
+from kafka_wire import compact, string
 
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 ITERATIONS = 4096
@@ -39,15 +40,6 @@ GROUPS, VALUE_BYTES = 64, 32_000
 def expect(action, code, expected=0):
     if code != expected:
         sys.exit(f"{action}: error {code} instead of {expected}")
-
-
-def string(text):
-    return struct.pack(">h", len(text)) + text.encode()
-
-
-def compact(data):
-    """A string or bytes in a flexible request. At most 126 bytes, so that the length takes one."""
-    return bytes([len(data) + 1]) + data
 
 
 def derive(mechanism, password, salt):

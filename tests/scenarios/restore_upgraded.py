@@ -22,7 +22,8 @@ from confluent_kafka import (
 )
 from confluent_kafka import admin as api
 from kafka_client import Client
-from password_search import ITERATIONS, derive, log_in, set_configs, spellings, string
+from kafka_wire import string
+from password_search import ITERATIONS, derive, log_in, set_configs, spellings
 
 PLAINTEXT, SASL, COMMAND, *ARGUMENTS = sys.argv[1:]
 BOOTSTRAP = {"bootstrap.servers": PLAINTEXT}

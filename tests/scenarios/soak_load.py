@@ -19,6 +19,7 @@ import uuid
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from crc32c import crc32c
+from kafka_wire import Reader, compact, frame, read_response_async, string, varint
 
 INTERVAL_SECONDS = 0.25
 # Partitions and retention time in seconds.
@@ -38,52 +39,16 @@ INIT_PRODUCER_ID, CONSUMER_GROUP_HEARTBEAT = 22, 68
 counts = collections.Counter()
 
 
-def string(text):
-    return struct.pack(">h", len(text)) + text.encode()
-
-
-def compact(text):
-    return bytes([len(text) + 1]) + text.encode()
-
-
-def positive(n):
-    """A varint of a length or offset, which is not negative."""
-    n, out = n * 2, bytearray()
-    while n > 0x7F:
-        out.append(n & 0x7F | 0x80)
-        n >>= 7
-    out.append(n)
-    return bytes(out)
-
-
 def batch(records, producer=(-1, -1, -1)):
     """A record batch of (key, value) pairs."""
     payload = b""
     for delta, (key, value) in enumerate(records):
-        key = b"\x01" if key is None else positive(len(key)) + key
-        body = b"\0\0" + positive(delta) + key + positive(len(value)) + value + b"\0"
-        payload += positive(len(body)) + body
+        key = b"\x01" if key is None else varint(len(key)) + key
+        body = b"\0\0" + varint(delta) + key + varint(len(value)) + value + b"\0"
+        payload += varint(len(body)) + body
     now, count = int(time.time() * 1000), len(records)
     covered = struct.pack(">hiqqqhii", 0, count - 1, now, now, *producer, count) + payload
     return struct.pack(">qiibI", 0, len(covered) + 9, -1, 2, crc32c(covered)) + covered
-
-
-class Response:
-    def __init__(self, data):
-        self.data, self.at = data, 0
-
-    def take(self, form):
-        (value,) = struct.unpack_from(form, self.data, self.at)
-        self.at += struct.calcsize(form)
-        return value
-
-    def string(self, length=None):
-        length = max(self.take(">h"), 0) if length is None else length
-        self.at += length
-        return self.data[self.at - length : self.at].decode()
-
-    def compact(self):
-        return self.string(max(self.take(">B") - 1, 0))
 
 
 class Connection:
@@ -102,19 +67,17 @@ class Connection:
                 self.receiver = asyncio.create_task(self.receive(reader, self.writer, self.waiting))
         response = asyncio.get_running_loop().create_future()
         self.waiting.append(response)
-        request = struct.pack(">hhi", key, version, 1) + string("soak") + (b"\0" if is_flexible else b"") + body
-        self.writer.write(struct.pack(">i", len(request)) + request)
-        return Response(await asyncio.wait_for(response, 60))
+        self.writer.write(frame(key, version, (b"\0" if is_flexible else b"") + body, "soak"))
+        return Reader(await asyncio.wait_for(response, 60))
 
     async def receive(self, reader, writer, waiting):
         """Responses have the order of the requests."""
         try:
             while True:
-                (length,) = struct.unpack(">i", await reader.readexactly(4))
-                data = await reader.readexactly(length)
+                data = await read_response_async(reader.readexactly)
                 response = waiting.popleft()
                 if not response.done():
-                    response.set_result(data[4:])
+                    response.set_result(data)
         except (OSError, asyncio.IncompleteReadError) as error:
             if self.writer is writer:
                 self.writer = None
@@ -136,10 +99,10 @@ async def attempt(kind, work):
 
 async def new_producer(connection):
     response = await connection.call(INIT_PRODUCER_ID, 1, struct.pack(">hi", -1, 60_000))
-    response.take(">i")
-    if error := response.take(">h"):
+    response.take("i")
+    if error := response.take("h"):
         raise ConnectionError(f"InitProducerId returned {error}")
-    return response.take(">q"), response.take(">h")
+    return response.take("q"), response.take("h")
 
 
 async def produce(connection, batches):
@@ -150,14 +113,14 @@ async def produce(connection, batches):
         body += b"".join(struct.pack(">ii", partition, len(data)) + data for partition, data in partitions)
     response = await connection.call(PRODUCE, 8, body)
     first_error = 0
-    for _ in range(response.take(">i")):
+    for _ in range(response.take("i")):
         response.string()
-        for _ in range(response.take(">i")):
-            response.take(">i")
-            error = response.take(">h")
+        for _ in range(response.take("i")):
+            response.take("i")
+            error = response.take("h")
             response.at += 24
-            for _ in range(response.take(">i")):
-                response.take(">i"), response.string()
+            for _ in range(response.take("i")):
+                response.take("i"), response.string()
             response.string()
             counts["batches"] += 1
             first_error = first_error or error
@@ -229,11 +192,11 @@ class Groups:
     async def run(self, number):
         group = f"soak-{number}"
         response = await self.any.call(FIND_COORDINATOR, 1, string(group) + b"\0")
-        response.take(">i")
-        if error := response.take(">h"):
+        response.take("i")
+        if error := response.take("h"):
             return error
-        response.string(), response.take(">i")
-        address = f"{response.string()}:{response.take('>i')}"
+        response.string(), response.take("i")
+        address = f"{response.string()}:{response.take('i')}"
         return await (self.classic if number % 2 else self.consumer)(self.connections[address], group)
 
     async def classic(self, coordinator, group):
@@ -241,26 +204,26 @@ class Groups:
         times = struct.pack(">ii", 10_000, 10_000)
         join = string(group) + times + string("") + string("consumer") + protocol
         response = await coordinator.call(JOIN_GROUP, 3, join)
-        response.take(">i")
-        if error := response.take(">h"):
+        response.take("i")
+        if error := response.take("h"):
             return error
-        generation = response.take(">i")
+        generation = response.take("i")
         response.string(), response.string()
         member = response.string()
         of_member = string(group) + struct.pack(">i", generation) + string(member)
         assignment = struct.pack(">i", 1) + string(member) + struct.pack(">i", 0)
         response = await coordinator.call(SYNC_GROUP, 2, of_member + assignment)
-        response.take(">i")
-        if error := response.take(">h"):
+        response.take("i")
+        if error := response.take("h"):
             return error
         offsets = struct.pack(">i", 1) + string(COMPACTED) + struct.pack(">iiqh", 1, 0, 1, -1)
         response = await coordinator.call(OFFSET_COMMIT, 5, of_member + offsets)
-        response.take(">q"), response.string(), response.take(">q")
-        if error := response.take(">h"):
+        response.take("q"), response.string(), response.take("q")
+        if error := response.take("h"):
             return error
         response = await coordinator.call(LEAVE_GROUP, 2, string(group) + string(member))
-        response.take(">i")
-        return response.take(">h")
+        response.take("i")
+        return response.take("h")
 
     async def consumer(self, coordinator, group):
         member = str(uuid.uuid4())
@@ -269,21 +232,21 @@ class Groups:
         join = struct.pack(">ihi", 0, 0, 10_000) + b"\x02" + compact(COMPACTED) + b"\0\0\x01\0"
         response = await coordinator.call(CONSUMER_GROUP_HEARTBEAT, 1, head + join, True)
         response.at += 5
-        if error := response.take(">h"):
+        if error := response.take("h"):
             return error
-        response.compact(), response.compact()
-        epoch = response.take(">i")
+        response.compact_string(), response.compact_string()
+        epoch = response.take("i")
         offsets = b"\0\x02" + compact(COMPACTED) + b"\x02" + struct.pack(">iqi", 0, 1, -1) + b"\0\0\0\0"
         commit = compact(group) + struct.pack(">i", epoch) + compact(member) + offsets
         response = await coordinator.call(OFFSET_COMMIT, 9, commit, True)
         response.at += 6
-        response.compact(), response.take(">B"), response.take(">i")
-        if error := response.take(">h"):
+        response.compact_string(), response.take("B"), response.take("i")
+        if error := response.take("h"):
             return error
         leave = struct.pack(">ihi", -1, 0, -1) + b"\0\0\0\0\0"
         response = await coordinator.call(CONSUMER_GROUP_HEARTBEAT, 1, head + leave, True)
         response.at += 5
-        return response.take(">h")
+        return response.take("h")
 
 
 async def at_rate(seconds, interval, start):
