@@ -13,6 +13,7 @@ import urllib.error
 import urllib.request
 
 from confluent_kafka import Consumer, Producer, TopicPartition
+from json_fields import fields
 
 BINARY, ADDRESSES, LAST_BROKER_PID, TASK, *FILES = sys.argv[1:]
 CONSOLES = ADDRESSES.split(",")
@@ -79,19 +80,6 @@ def command_line(*command):
     commands = re.search(r"^Commands:\n((?:  .*\n)+)", text, re.MULTILINE)
     for subcommand in re.findall(r"^  (?!help )([\w-]+)", commands[1] if commands else "", re.MULTILINE):
         yield from command_line(*command, subcommand)
-
-
-def fields(path, value):
-    """Any value may be null at times, so only the other types are listed. A trend is null for the first minute."""
-    if isinstance(value, dict):
-        for key, inner in value.items():
-            yield f"{path}.{key}"
-            yield from fields(f"{path}.{key}", inner)
-    elif isinstance(value, list):
-        for inner in value:
-            yield from fields(f"{path}[]", inner)
-    elif value is not None and not path.endswith(".trend"):
-        yield f"{path} is {({str: 'text', bool: 'boolean'}).get(type(value), 'number')}"
 
 
 def json_of(commands):
