@@ -37,7 +37,6 @@
 
 CLUSTER_ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 CLUSTER_TARGET=${CARGO_TARGET_DIR:-$CLUSTER_ROOT/target}
-export PYTHONPATH=$CLUSTER_ROOT/tests/lib${PYTHONPATH:+:$PYTHONPATH}
 CLUSTER_READY_SECONDS_MAX=${CLUSTER_READY_SECONDS_MAX:-60}
 CLUSTER_PIDS=() # by broker number; 0 is the shared S3 server
 CLUSTER_S3_PIDS=() # by zone

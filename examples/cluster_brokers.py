@@ -1,6 +1,6 @@
 """Lists the live brokers of a cluster, and the leaders of topics, as returned by one broker.
 
-usage: PYTHONPATH=tests/lib cluster_brokers.py HOST:PORT [CLIENT_ID [TOPIC]]
+usage: cluster_brokers.py HOST:PORT [CLIENT_ID [TOPIC]]
 
 Prints "broker ID HOST:PORT RACK" for each broker. This uses DescribeCluster, because Metadata includes a broker for
 some seconds after it was killed. With a topic, prints "partition P LEADER_ID" for each of its partitions (Metadata).

@@ -1,6 +1,6 @@
 """Sets the default storage class of a cluster, as `kafka-configs --entity-type brokers --entity-default` does.
 
-usage: PYTHONPATH=tests/lib set_default_class.py CLASS HOST:PORT...
+usage: set_default_class.py CLASS HOST:PORT...
 
 The request goes to each broker, so that all of them have the change at the end.
 """

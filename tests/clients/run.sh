@@ -10,6 +10,7 @@ set -u
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/build.sh"
 . "$HERE/install.sh"
+export PYTHONPATH=$HERE/../lib
 BOOTSTRAP=$1
 shift
 BUILD=$STOCK_BUILD

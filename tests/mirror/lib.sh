@@ -113,7 +113,7 @@ kill_source() { kill -9 "${KAFKA_PIDS[@]}" && { wait "${KAFKA_PIDS[@]}" 2>/dev/n
 run_cases() { # SCRIPT [ARGUMENT…]
     local request
     mkfifo "$TEST_DIR/requests" "$TEST_DIR/responses" || return
-    KAFKA=$KAFKA_BOOTSTRAP MILEPOST=$CLUSTER_BOOTSTRAP PROGRAM=$CLUSTER_BIN/milepost TEST_DIR=$TEST_DIR PYTHONPATH=$MIRROR_DIR \
+    KAFKA=$KAFKA_BOOTSTRAP MILEPOST=$CLUSTER_BOOTSTRAP PROGRAM=$CLUSTER_BIN/milepost TEST_DIR=$TEST_DIR PYTHONPATH=$MIRROR_DIR:$PYTHONPATH \
         HISTORY=$RDKAFKA_HISTORY "$STOCK_BUILD/python/bin/python" -B -u "$@" 3>"$TEST_DIR/requests" 4<"$TEST_DIR/responses" &
     TEST_CHILD=$!
     while read -r -u 3 -a request; do

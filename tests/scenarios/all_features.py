@@ -9,10 +9,12 @@ import signal
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from waiting import wait_until
 
 KAFKA = {"bootstrap.servers": sys.argv[1], "log_level": 0}
 MILEPOST = {"bootstrap.servers": sys.argv[2], "log_level": 0} | dict(text.split("=", 1) for text in sys.argv[3:])
@@ -65,15 +67,30 @@ def write():
             return committed, set(acknowledged), turn
 
 
+def write_bulk(errors):
+    """So that objects are on their way at every fault."""
+    producer = Producer(MILEPOST | {"enable.idempotence": True, "message.timeout.ms": 0, "client.id": "bulk,zone=az1"})
+    while not stopped.wait(0.02):
+        producer.produce("bulk", bytes(10_000), on_delivery=lambda error, _: error and errors.append(error))
+        producer.poll(0)
+    assert producer.flush(120) == 0
+
+
 def main():
     create(KAFKA, "mirrored")
     create(MILEPOST, "early", config={"milepost.acks.early": "true"})
-    committed, acknowledged, offset = write()
-    group, deadline = Consumer(MILEPOST | {"group.id": "mirrored"}), time.monotonic() + 120
+    create(MILEPOST, "bulk", config={"retention.ms": "120000"})
+    errors = []
+    bulk = ThreadPoolExecutor().submit(write_bulk, errors)
+    try:
+        committed, acknowledged, offset = write()
+    finally:
+        stopped.set()
+    bulk.result()
+    assert not errors, errors[0]
+    group = Consumer(MILEPOST | {"group.id": "mirrored"})
     # The offset is copied after the records.
-    while group.committed([TopicPartition("mirrored", 0)], 60)[0].offset != offset:
-        assert time.monotonic() < deadline, "the offset of the group is not copied"
-        time.sleep(1)
+    wait_until(lambda: group.committed([TopicPartition("mirrored", 0)], 60)[0].offset == offset, "the copied offset", 120, 1)
     assert sorted(read("mirrored")) == committed, "the copy has other committed records"
     lost = len(acknowledged - set(read("early")))
     print(f"mirror: {len(committed)} committed records; early acknowledgement: {lost} of {len(acknowledged)} records lost")

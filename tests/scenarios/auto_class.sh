@@ -19,7 +19,7 @@ export CLUSTER_CLASS=auto CLUSTER_S3_ARGS="--put-latency-ms 60 --get-latency-ms 
 install_java '' || fail "installing the Java client"
 for name in "$@"; do
     cluster_start "$TEST_DIR/$name" 3 || fail "starting the cluster"
-    CLASSPATH=$(cat "$STOCK_BUILD/kafka-tools.classpath") PYTHONPATH=$CLUSTER_ROOT/benches/sustained \
+    CLASSPATH=$(cat "$STOCK_BUILD/kafka-tools.classpath") PYTHONPATH=$CLUSTER_ROOT/benches/sustained:$PYTHONPATH \
         python3 -B "$CLUSTER_ROOT/tests/scenarios/auto_class.py" "$name" "${PEAK:-30}" "$CLUSTER_BOOTSTRAP" "$CLUSTER_DIR/logs" ||
         fail "the $name producer"
     check_journal_used

@@ -7,9 +7,10 @@ set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../clients/install.sh"
 
-export PYTHONPATH=$STOCK_BUILD/kafka-python-2.0.6
+OLD_CLIENT=$STOCK_BUILD/kafka-python-2.0.6
+PYTHONPATH=$OLD_CLIENT:$PYTHONPATH
 install_python || fail "installing the Python clients"
-[ -d "$PYTHONPATH" ] || "$STOCK_BUILD/python/bin/pip" install -q --target "$PYTHONPATH" kafka-python==2.0.6 || fail "installing kafka-python"
+[ -d "$OLD_CLIENT" ] || "$STOCK_BUILD/python/bin/pip" install -q --target "$OLD_CLIENT" kafka-python==2.0.6 || fail "installing kafka-python"
 cluster_build || fail "building the broker"
 read -ra ports < <(python3 "$CLUSTER_ROOT/examples/free_ports.py" $((${CLUSTER_PORTS_FROM:-9000} + 501)) $((${CLUSTER_PORTS_FROM:-9000} + 502)) | xargs)
 CLUSTER_DIR=$TEST_DIR
