@@ -45,7 +45,7 @@ copy_docs() ( # DIRECTORY
     cd "$ROOT"
     cp -r --no-preserve=mode docs/*.md docs/images "$1"
     cp --parents --no-preserve=mode {ARCHITECTURE,CHANGELOG,CONTRIBUTING}.md tests/{README.md,steps} \
-        benches/cross_zone/chart.svg packaging/chart/{values,secured}.yaml src/reader/examples/count.rs "$1"
+        packaging/chart/{values,secured}.yaml src/reader/examples/count.rs "$1"
     sed -i 's,](\.\./,](,g; s,](docs/,](,g' "$1"/*.md
     sed -i 's,](\.\./docs/,](../,g' "$1"/*/README.md
 )
