@@ -46,6 +46,7 @@ pub mod controller;
 pub mod cost;
 #[doc(hidden)]
 pub mod dynamic_config;
+mod impairment;
 mod journal;
 #[doc(hidden)]
 pub mod metadata;

@@ -1,14 +1,15 @@
 //! Clock, network and blocking tasks: those of the Raft crate. The simulation replaces them.
 
-use std::time::UNIX_EPOCH;
+pub(crate) mod agreed_clock;
 
 pub use milepost_raft::runtime::*;
 use tokio::task::JoinSet;
 
 /// Milliseconds since the Unix epoch, for timestamps of records and in responses. Not for timeouts, because the system
-/// clock may jump.
+/// clock may jump. While that clock disagrees with most brokers, this is their time.
 pub fn now_ms() -> i64 {
-    now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64)
+    let wall = agreed_clock::wall_ms();
+    agreed_clock::correction(wall).unwrap_or(wall)
 }
 
 /// Runs a future in its own task, which is aborted if the caller is cancelled.

@@ -139,6 +139,14 @@ groups:
           summary: Broker {{ $labels.broker }} is registered, but does not take part in the cluster.
           runbook: docs/runbooks.md#milepostbrokerdown
 
+      - alert: MilepostBrokerImpaired
+        expr: max by (namespace, job, broker, broker_zone, cause) (milepost_broker_impaired) > 0
+        for: 3m
+        labels: {severity: ticket}
+        annotations:
+          summary: Broker {{ $labels.broker }} is impaired ({{ $labels.cause }}). Clients of {{ $labels.broker_zone }} may pay for traffic between zones.
+          runbook: docs/runbooks.md#milepostbrokerimpaired
+
       # The other causes are choices of the operator.
       - alert: MilepostZoneHasMajority
         expr: max by (namespace, job, broker_zone) (milepost_zone_dependent_shards{cause="placement"}) > 0

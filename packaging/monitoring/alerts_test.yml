@@ -682,3 +682,18 @@ tests:
               summary: The source of mirror old deleted 7 records before they were copied.
               runbook: docs/runbooks.md#milepostmirrorskippedrecords
       - {eval_time: 70m, alertname: MilepostMirrorSkippedRecords, exp_alerts: []}
+
+  - name: an impaired broker is named once, also if it cannot report that itself
+    interval: 1m
+    input_series:
+      - {series: 'milepost_broker_impaired{job="m",instance="a",broker="3",broker_zone="az3",cause="link"}', values: 1x5}
+      - {series: 'milepost_broker_impaired{job="m",instance="b",broker="3",broker_zone="az3",cause="link"}', values: 1x5}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MilepostBrokerImpaired, exp_alerts: []}
+      - eval_time: 4m
+        alertname: MilepostBrokerImpaired
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, broker: "3", broker_zone: az3, cause: link}
+            exp_annotations:
+              summary: Broker 3 is impaired (link). Clients of az3 may pay for traffic between zones.
+              runbook: docs/runbooks.md#milepostbrokerimpaired

@@ -41,7 +41,7 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
         // A librdkafka client that only lists offsets keeps its cached leader, even if that is down, until it gets an
         // error. After this one it drops the cached leader, but retries the request here.
         let is_redirected =
-            |topic: &Topic| service.cluster.is_deregistered() && context.connection.is_first_redirect(topic.id);
+            |topic: &Topic| service.cluster.redirects_readers() && context.connection.is_first_redirect(topic.id);
         let found =
             found.and_then(|topic| if is_redirected(&topic) { Err(ErrorCode::LeaderNotAvailable) } else { Ok(topic) });
         let duplicates = duplicates.of(&topic.name);

@@ -11,7 +11,8 @@ use crate::archive::checkpoints::Checkpoints;
 use crate::archive::shard_reader::{ShardReader, ShardReads};
 use crate::archive::{Archive, ArchivedEntry, Manifest, Owner, Segment, commit_list, confirm_leadership};
 use crate::metadata::{
-    ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState, RoundId, SegmentId,
+    ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, IMPAIRED, RootEntry, RootState, RoundId,
+    SegmentId,
 };
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
@@ -248,7 +249,7 @@ impl Archiver {
             end < index || self.archive.needs_checkpoint(log) || self.manifest.key_id != self.archive.keys.id();
         for entry in entries {
             match RootEntry::decode(&entry.1) {
-                Ok(RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS, .. }) => {}
+                Ok(RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS | IMPAIRED, .. }) => {}
                 // Entries that may have secrets are never archived.
                 Ok(
                     RootEntry::AlterConfigs {

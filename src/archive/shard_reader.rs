@@ -99,7 +99,9 @@ impl Archive {
         let zone = view.broker_by_node(own).map(|broker| &broker.zone);
         let members = view.shard(shard).into_iter().flat_map(|shard| shard.members());
         let mut brokers: Vec<_> = members.filter_map(|node| view.broker_by_node(node)).collect();
-        brokers.sort_by_key(|broker| (broker.node != own, !broker.alive, Some(&broker.zone) != zone));
+        brokers.sort_by_key(|broker| {
+            (broker.node != own, !broker.alive, view.is_avoided(broker.id), Some(&broker.zone) != zone)
+        });
         brokers.iter().map(|broker| broker.node).collect()
     }
 

@@ -173,7 +173,7 @@ async fn register(raft: &RaftNode, root: Arc<RootStateMachine>, start: BrokerSta
 fn repair_share(cluster: Cluster) -> impl Fn() -> RepairShare + Send + Sync {
     move || {
         let view = cluster.view();
-        let alive: Vec<_> = view.brokers().filter(|b| b.alive).map(|b| b.id).collect();
+        let alive: Vec<_> = view.brokers().filter(|b| b.alive && !view.is_avoided(b.id)).map(|b| b.id).collect();
         match alive.iter().position(|id| *id == cluster.broker_id()) {
             Some(index) => RepairShare { index, count: alive.len() },
             // Other brokers don't count on a broker that is not alive.

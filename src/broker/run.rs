@@ -32,6 +32,7 @@ use crate::coordinator::transaction::TransactionConfig;
 use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{DirectReads, FetchService, prefetch};
+use crate::impairment::ImpairmentMonitor;
 use crate::journal::{Journal, RunningSegments, Segments};
 use crate::lifecycle::{Repairer, advance_settled_watermarks};
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
@@ -61,6 +62,7 @@ pub(super) struct BrokerContext {
     pub recovery: Recovery,
     pub journal: Arc<Journal>,
     pub early: Arc<EarlyAcks>,
+    pub impairment: Arc<ImpairmentMonitor>,
     pub direct_reads: Option<Arc<DirectReads>>,
     pub served_bytes: Arc<ServedBytes>,
     pub cost: Arc<CostLedger>,
@@ -142,6 +144,7 @@ impl BrokerServer {
         let context = BrokerContext {
             journal: Arc::new(Journal::new(cluster.clone(), paths.clone(), store.clone(), segments.0.clone())),
             early: Arc::new(EarlyAcks::new(cluster.clone())),
+            impairment: Arc::new(ImpairmentMonitor::new(cluster.clone(), shards.clone(), store.clone())),
             direct_reads: DirectReads::new(config.direct_reads, signer, &paths),
             cost: Arc::new(CostLedger::new(&config, store.clone())),
             config,
@@ -172,6 +175,7 @@ impl BrokerServer {
         let (incoming, entries) = mpsc::channel(INCOMING_QUEUE);
         let (stop, stopping) = watch::channel(false);
         let mut background = vec![tokio::spawn(recovery.clone().run(stop.clone(), readiness.clone()))];
+        background.push(tokio::spawn(context.impairment.clone().run()));
         let end = stop_on_error(recovery.begin_shards(&context).await, cluster, &shard_services, &background).await?;
         background.extend(start_shard_tasks(&context, &shard_services, incoming));
         let claiming = claim_bucket(&context, &shard_services, end, writers, &mut background);
@@ -295,7 +299,8 @@ impl BrokerServer {
         if let Some(http) = self.http {
             http.close().await;
         }
-        journal.and(early)
+        let reasons: Vec<String> = [journal, early].into_iter().filter_map(Result::err).collect();
+        if reasons.is_empty() { Ok(()) } else { Err(reasons.join("; ")) }
     }
 }
 
@@ -309,6 +314,7 @@ fn rpc_handlers(
     RpcHandlers {
         archive: recovery.archive.clone(),
         journal: context.journal.clone(),
+        impairment: context.impairment.clone(),
         early: context.early.clone(),
         cluster: cluster.clone(),
         shards: shards.clone(),

@@ -14,6 +14,7 @@ use crate::console::HistoryRecorder;
 use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
 use crate::cost::CostLedger;
+use crate::impairment::{ImpairmentMonitor, VITALS_REQUEST};
 use crate::ingest::PutShare;
 use crate::journal::Journal;
 use crate::lifecycle::{JobRunner, handle_referenced_objects, handle_settled_watermark};
@@ -43,6 +44,7 @@ pub(super) struct RpcHandlers {
     pub archive: Arc<Archive>,
     pub journal: Arc<Journal>,
     pub early: Arc<EarlyAcks>,
+    pub impairment: Arc<ImpairmentMonitor>,
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,
     pub shard_services: ShardServices,
@@ -150,6 +152,9 @@ impl Service for RpcService {
             rpc::PROPOSE_ROOT_ENTRY => {
                 let cluster = handlers.cluster.clone();
                 async move { cluster.handle_root_entry(caller.identity, body).await.encode() }.boxed()
+            }
+            rpc::BROKER_STATUS if body == VITALS_REQUEST => {
+                ready(handlers.impairment.handle_request().encode()).boxed()
             }
             rpc::BROKER_STATUS => {
                 let cache = self.cache.get().map(|cache| cache.metrics());

@@ -98,6 +98,7 @@ impl WritePath {
             strict_memory: StrictMemory::new(config.memory_bytes_max),
             routes: Some(Routes::new(config, cluster.clone(), journal.clone(), chunks)),
             early: Some(early.clone()),
+            store: Some(context.recovery.store.clone()),
         };
         let produce = ProduceService {
             cluster: cluster.clone(),

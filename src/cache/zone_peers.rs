@@ -103,7 +103,7 @@ impl ZonePeers for ClusterZonePeers {
         let view = self.cluster.view();
         let local = view.broker(self.cluster.broker_id())?;
         let is_candidate = |b: &&BrokerRegistration| {
-            b.id == local.id || (is_same_zone(b, local) && b.alive && !self.is_unavailable(b.node))
+            b.id == local.id || (is_same_zone(b, local) && view.is_in_service(b) && !self.is_unavailable(b.node))
         };
         let brokers: Vec<&BrokerRegistration> = view.brokers().map(|b| &**b).filter(is_candidate).collect();
         let owner = select_owner(name, brokers.iter().map(|b| b.id))?;

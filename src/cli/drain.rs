@@ -96,7 +96,7 @@ async fn wait_until_drained(cluster: &ClusterArgs, broker: BrokerId, json: bool)
             );
         }
         let progress = if is_final && leads == 0 && serves == 0 {
-            // The last broker of a zone keeps getting new records, which it stores when it stops.
+            // Until their next Metadata request, clients send new records, which the broker stores when it stops.
             let waited = requested_at.saturating_duration_since(*moved_at.get_or_insert_with(Instant::now));
             let Some(reason) = unstored_records(&status, waited) else {
                 if status.unstored.is_none() {

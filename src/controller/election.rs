@@ -15,7 +15,7 @@ use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::types::{ShardId, varint};
 
 /// A node that has not acknowledged a heartbeat for this long is not elected.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Shorter than the caller's timeout for one attempt.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -110,7 +110,7 @@ pub async fn handle_elect_leader(cluster: &Cluster, shard: &LocalShard, request:
 
 /// Whether the node is a voter that could lead without delay.
 pub(super) fn can_lead(view: &RootState, shard: &LocalShard, node: NodeId) -> bool {
-    view.broker_by_node(node).is_some_and(|b| b.alive)
+    view.broker_by_node(node).is_some_and(|b| view.is_in_service(b))
         && shard.group.voters().contains(&node)
         && shard.group.is_caught_up(node)
         && shard.group.acknowledged_within(SILENCE_MAX).get(&node) == Some(&true)

@@ -165,9 +165,12 @@ async fn maintain_shard(cluster: Cluster, shard: Arc<LocalShard>) {
         catch_up(&cluster, &shard).await;
         let now = *leadership.borrow_and_update();
         if let Some(since) = leadership_timer.since(now, Instant::now()) {
-            update_voters(&cluster, &shard).await;
-            if since.elapsed() > TRANSFER_DELAY {
-                transfer_to_preferred(&cluster, &shard).await;
+            let has_resigned = cluster.is_out_of_service() && resign(&cluster, &shard).await;
+            if !has_resigned {
+                update_voters(&cluster, &shard).await;
+                if since.elapsed() > TRANSFER_DELAY {
+                    transfer_to_preferred(&cluster, &shard).await;
+                }
             }
         }
         if let Some(reason) = shard.group.stop_reason() {
@@ -263,6 +266,18 @@ async fn complete_voter_change(cluster: &Cluster, shard: &LocalShard, metadata: 
             Err(e) => debug!(shard = shard.id.0, error = %e, "completed shard move not reported yet"),
         }
     }
+}
+
+/// Returns whether another voter leads now.
+async fn resign(cluster: &Cluster, shard: &LocalShard) -> bool {
+    let view = cluster.view();
+    let Some(metadata) = view.shard(shard.id) else { return false };
+    let mut candidates = [metadata.preferred_leader].into_iter().chain(metadata.voters.clone());
+    let successor = candidates.find(|node| *node != cluster.node_id() && election::can_lead(&view, shard, *node));
+    let Some(successor) = successor else { return false };
+    let result = shard.group.transfer_leader(successor).await;
+    info!(shard = shard.id.0, to = successor.0, ?result, "transferring leadership: this broker is out of service");
+    result.is_ok()
 }
 
 async fn transfer_to_preferred(cluster: &Cluster, shard: &LocalShard) {

@@ -195,14 +195,14 @@ impl ControllerTerm {
                 result => debug!(?result, "voters of the root shard not changed yet"),
             }
         }
-        if view.is_draining(self.cluster.broker_id()) {
+        if self.cluster.is_out_of_service() {
             let can_lead = |node: &&NodeId| {
-                let broker = view.broker_by_node(**node);
-                broker.is_some_and(|broker| view.is_available(broker)) && root.is_caught_up(**node)
+                let broker = view.broker_by_node(**node).filter(|broker| broker.id != self.cluster.broker_id());
+                broker.is_some_and(|broker| view.is_in_service(broker)) && is_ready(**node)
             };
             if let Some(node) = desired.iter().find(can_lead) {
                 match root.transfer_leader(*node).await {
-                    Ok(()) => info!(node = node.0, "this broker is draining, another one is the controller now"),
+                    Ok(()) => info!(node = node.0, "this broker is out of service, another one is the controller now"),
                     Err(e) => debug!(error = %e, "leadership of the root shard not transferred yet"),
                 }
             }

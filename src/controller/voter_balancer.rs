@@ -30,7 +30,8 @@ pub(super) fn next_move(view: &RootState, is_settled: bool, stalled: &BTreeSet<S
         return drain.map(|change| change.entry());
     }
     let spread = shards().filter_map(|shard| balancer.spread(shard)).max_by_key(|change| change.shard.partition_count);
-    let may_balance = is_settled && stalled.is_empty() && view.brokers().all(|broker| broker.alive);
+    let may_balance =
+        is_settled && stalled.is_empty() && view.brokers().all(|broker| broker.alive && !view.is_avoided(broker.id));
     spread.map(|change| change.entry()).or_else(|| if may_balance { balancer.balance() } else { None })
 }
 

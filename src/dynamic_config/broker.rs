@@ -9,7 +9,8 @@ use crate::dynamic_config::{
     without_broker_default,
 };
 use crate::metadata::{
-    ARCHIVE_CONFIG, Configs, DRAIN_CONFIG, REBALANCE_CONFIG, RESTORE_WINDOW_CONFIG, SERVING_BROKERS_CONFIG,
+    ARCHIVE_CONFIG, AVOID_IMPAIRED_CONFIG, Configs, DRAIN_CONFIG, REBALANCE_CONFIG, RESTORE_WINDOW_CONFIG,
+    SERVING_BROKERS_CONFIG,
 };
 
 /// The definition of a broker config that topics do not inherit.
@@ -166,6 +167,7 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
 /// Further configs. The length of [`BROKER_CONFIGS`] is part of its released type.
 static ADDED_CONFIGS: &[BrokerConfigDef] = &[
     dynamic(ARCHIVE_CONFIG, Boolean, "true", Any, "Write the log archive, from which the cluster can be restored."),
+    dynamic(AVOID_IMPAIRED_CONFIG, Boolean, "true", Any, "Clients and leaders leave an impaired broker."),
     dynamic(RESTORE_WINDOW_CONFIG, Long, "0", AtLeast(0), "How far back a restore can go at least."),
 ];
 

@@ -127,7 +127,7 @@ impl FetchService {
         let deadline = now + Duration::from_millis(params.wait_ms).min(poll_time_max);
         // A reader in another zone must get a preferred read replica as soon as there is one (KIP-392). During a
         // shutdown, idle sessions must get errors too.
-        let can_watch = params.other_zone.is_none() && !self.cluster.is_deregistered();
+        let can_watch = params.other_zone.is_none() && !self.cluster.redirects_readers();
         if let Some(watch) = params.fetch.watch.take().filter(|_| can_watch) {
             let wait_until = if params.bytes_min == 0 { now } else { deadline };
             if RequestTrace::measure_wait(watch.has_no_news(&self.cluster, &self.replicas, visibility, wait_until))

@@ -28,14 +28,14 @@ pub(crate) fn find_topic(
 /// Finds a topic of a Fetch request. A replica needs a permission for the cluster instead of one for each topic.
 ///
 /// # Errors
-/// As for [`find_topic`]; [`ErrorCode::NotLeaderOrFollower`] if this broker is about to stop.
+/// As for [`find_topic`]; [`ErrorCode::NotLeaderOrFollower`] if this broker is about to stop, or impaired.
 pub(super) fn find_fetched_topic(
     cluster: &Cluster,
     topic: &TopicRef,
     is_replica: bool,
     permissions: &Permissions,
 ) -> Result<Arc<Topic>, ErrorCode> {
-    if cluster.is_deregistered() {
+    if cluster.redirects_readers() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     if !is_replica {

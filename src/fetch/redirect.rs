@@ -17,11 +17,14 @@ pub(super) fn preferred_replica(
 ) -> Option<BrokerId> {
     let shard = view.shard(location.shard)?;
     let serving = shard.serving_broker(zone, slice_of(&location.partition)).and_then(|id| view.broker(id));
-    if let Some(serving) = serving.filter(|broker| broker.alive && broker.zone == zone && follows_redirects) {
+    if let Some(serving) =
+        serving.filter(|broker| view.is_in_service(broker) && broker.zone == zone && follows_redirects)
+    {
         return Some(serving.id);
     }
     let voters = shard.voters.iter().filter_map(|node| view.broker_by_node(*node));
-    let candidates: Vec<(BrokerId, bool)> = voters.filter(|b| b.zone == zone).map(|b| (b.id, b.alive)).collect();
+    let candidates: Vec<(BrokerId, bool)> =
+        voters.filter(|b| b.zone == zone).map(|b| (b.id, view.is_in_service(b))).collect();
     zone::pick_broker(&candidates, &location.partition)
 }
 

@@ -1,15 +1,17 @@
 //! Backup selection, and the request handlers of the backup broker.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::journal::{AGE_MAX, Journal};
+use crate::journal::segment::Segment;
+use crate::journal::{AGE_MAX, Journal, wire};
 use crate::metadata::{BrokerRegistration, RootState};
-use crate::rpc::RpcResponse;
+use crate::rpc::{self, RpcResponse};
 use crate::simulated::has_mutant;
 use crate::storage::layout::segment::frame_len;
-use crate::types::{BrokerId, ObjectId};
+use crate::types::{BrokerId, ByteRange, ObjectId};
 
 /// A backup uploads a segment of this age. With the lease of 10 s, that is before a restore lists the bucket.
 const OPEN_TIME: Duration = Duration::from_secs(3);
@@ -25,7 +27,7 @@ pub(super) fn backups(view: &RootState, writer: BrokerId) -> Vec<&BrokerRegistra
     let zone = all[position].zone.as_str();
     let (in_zone, count) = (all.iter().filter(|broker| broker.zone == zone).count(), all.len());
     all.rotate_left((position + in_zone) % count);
-    all.retain(|broker| broker.id != writer && (broker.zone != zone || in_zone == count) && view.is_available(broker));
+    all.retain(|broker| broker.id != writer && (broker.zone != zone || in_zone == count) && view.is_in_service(broker));
     all
 }
 
@@ -35,7 +37,7 @@ impl Journal {
         backups(&view, self.cluster.broker_id()).iter().map(|broker| broker.id).find(|id| !self.has_failed(*id))
     }
 
-    pub(super) async fn handle_append(&self, id: ObjectId, start: u64, frame: &[u8]) -> RpcResponse {
+    pub(super) async fn handle_append(self: &Arc<Self>, id: ObjectId, start: u64, frame: &[u8]) -> RpcResponse {
         if frame_len(start, frame) != Some(frame.len()) {
             return RpcResponse::Rejected("the chunk is damaged".into());
         }
@@ -47,7 +49,7 @@ impl Journal {
             return RpcResponse::Rejected("earlier segments are stuck".into());
         }
         // The first chunk is sent only once, so no segment is opened twice.
-        let create = || (start == 0).then(|| self.segments.create(id, self.paths.key(id), OPEN_TIME));
+        let create = || (start == 0).then(|| self.begin_backup(id));
         // Copy: a slice would keep the buffer of the connection in memory.
         let frame = Bytes::copy_from_slice(frame);
         let Some(segment) = self.segments.get(id).or_else(create).filter(|open| open.push(start, frame.clone())) else {
@@ -58,6 +60,23 @@ impl Journal {
             Ok(false) => CLOSED,
             Err(error) => RpcResponse::Rejected(error.to_string()),
         }
+    }
+
+    /// A writer without the store would keep the segment unsettled, which stops the compaction of its partitions. So it is
+    /// told of an upload that it was too late for.
+    fn begin_backup(self: &Arc<Self>, id: ObjectId) -> Arc<Segment> {
+        let segment = self.segments.create(id, self.paths.key(id), OPEN_TIME);
+        let (this, uploading) = (self.clone(), segment.clone());
+        self.segments.spawn(async move {
+            let len = uploading.stored().await;
+            // A length of 0 is the result without a PUT.
+            if len > 0 && uploading.opened.elapsed() >= OPEN_TIME {
+                drop(uploading);
+                let release = wire::request(id, ByteRange::new(0, len)).into();
+                let _ = this.call(id.broker, rpc::JOURNAL_RELEASE, release, OPEN_TIME).await;
+            }
+        });
+        segment
     }
 
     pub(super) fn handle_release(&self, id: ObjectId, len: u64) -> RpcResponse {

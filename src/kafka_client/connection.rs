@@ -113,7 +113,7 @@ impl Connection {
         }
         Ok(Connection {
             bootstrap: addresses(bootstrap, file)?,
-            client_id: file.get("client.id").unwrap_or("milepost-cli").to_owned(),
+            client_id: file.get("client.id").unwrap_or(super::COMMAND_CLIENT_ID).to_owned(),
             tls: has_tls.then(|| tls(flags, file)).transpose()?,
             login: has_sasl.then(|| login(flags, file, std::env::var(PASSWORD_VARIABLE).ok())).transpose()?,
         })

@@ -21,6 +21,9 @@ pub(crate) use properties::Properties;
 
 use crate::runtime::net::TcpStream;
 
+/// Brokers that are cut off still respond to this client, so that an operator can examine them.
+pub(crate) const COMMAND_CLIENT_ID: &str = "milepost-cli";
+
 /// Uses the simulated network in the simulation.
 struct RuntimeConnector;
 

@@ -97,7 +97,7 @@ impl Workers {
     /// Never empty: this broker is the last resort, and the only one at format level 1.
     pub fn available(&self, view: &RootState) -> Vec<BrokerId> {
         let is_paused = |id| self.workers.get(&id).is_some_and(|worker| Instant::now() < worker.paused_until);
-        let brokers = view.brokers().filter(|broker| view.is_available(broker) && !is_paused(broker.id));
+        let brokers = view.brokers().filter(|broker| view.is_in_service(broker) && !is_paused(broker.id));
         let brokers: Vec<BrokerId> = brokers.map(|broker| broker.id).collect();
         if brokers.is_empty() || view.format_level() < FormatLevel::SECOND { vec![self.local] } else { brokers }
     }

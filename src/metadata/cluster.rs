@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use milepost_raft::{NodeId, PeerIdentity, ProposeError, RaftGroup, RaftNode};
+use tokio::sync::watch;
 
 use crate::metadata::Incarnation;
 use crate::metadata::addresses::AddressBook;
@@ -37,6 +38,16 @@ pub enum MetadataError {
     OutcomeUnknown,
 }
 
+/// How this broker treats its clients. `impairment` sets it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Serving,
+    /// Produce and Fetch get errors that make clients look for other leaders.
+    Impaired,
+    /// Its metadata may be outdated, so clients are disconnected.
+    CutOff,
+}
+
 /// This broker's handle to the cluster metadata. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster {
@@ -50,6 +61,7 @@ struct Inner {
     broker_id: BrokerId,
     epoch: BrokerEpoch,
     is_deregistered: AtomicBool,
+    standing: watch::Sender<Standing>,
     /// The unused part of the latest block of producer ids.
     producer_ids: Mutex<Range<i64>>,
     /// Held while a new block of producer ids is allocated.
@@ -72,6 +84,7 @@ impl Cluster {
             broker_id,
             epoch,
             is_deregistered: AtomicBool::new(false),
+            standing: watch::Sender::new(Standing::Serving),
             producer_ids: Mutex::new(0..0),
             refill: tokio::sync::Mutex::new(()),
             round_requests: RoundRequests::default(),
@@ -115,6 +128,29 @@ impl Cluster {
     /// Whether this broker is about to stop. Its clients then get errors that make them look for other leaders.
     pub fn is_deregistered(&self) -> bool {
         self.inner.is_deregistered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        *self.inner.standing.borrow()
+    }
+
+    pub(crate) fn watch_standing(&self) -> watch::Receiver<Standing> {
+        self.inner.standing.subscribe()
+    }
+
+    /// Returns whether that was a change.
+    pub(crate) fn set_standing(&self, standing: Standing) -> bool {
+        self.inner.standing.send_if_modified(|current| std::mem::replace(current, standing) != standing)
+    }
+
+    /// Whether readers have to look for other leaders.
+    pub(crate) fn redirects_readers(&self) -> bool {
+        self.is_deregistered() || self.standing() != Standing::Serving
+    }
+
+    /// Whether this broker should give all leadership to others.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        self.standing() != Standing::Serving || self.view().is_draining(self.broker_id())
     }
 
     pub fn cluster_id(&self) -> &str {

@@ -32,6 +32,7 @@ pub(crate) mod sample;
 mod state;
 mod state_machine;
 
+pub(crate) use cluster::Standing;
 pub use cluster::{Cluster, MetadataError};
 pub use entry::{
     ConfigResourceId, Configs, ListenerEndpoint, NewTopic, QuotaEntity, QuotaEntityName, QuotaLimit,
@@ -50,6 +51,7 @@ pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
 pub(crate) use state::deleted::Deletion;
+pub(crate) use state::impaired::{AVOID_IMPAIRED_CONFIG, IMPAIRED, Impairment};
 pub(crate) use state::mirrors::{
     EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, REVOKED_ACL_PREFIX,
 };

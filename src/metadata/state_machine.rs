@@ -6,7 +6,7 @@ use bytes::Bytes;
 use milepost_raft::{LogPosition, StateMachine, StateMachineError, WriteSnapshot};
 
 use crate::metadata::format_level::check_readable;
-use crate::metadata::{RootEntry, RootResponse, RootState};
+use crate::metadata::{CLAIMS, ConfigResourceId, RootEntry, RootResponse, RootState};
 use crate::types::{FormatLevel, FormatVersions};
 
 const SNAPSHOT_VERSIONS: FormatVersions = FormatVersions(&[
@@ -73,19 +73,28 @@ fn check_format_level(state: &RootState) -> Result<(), StateMachineError> {
     check_readable(state.format_level()).map_err(|e| StateMachineError(e.to_string()))
 }
 
+fn may_change_serving_brokers(entry: &RootEntry) -> bool {
+    match entry {
+        RootEntry::AlterConfigs { resource: CLAIMS, .. } => false,
+        // Drains and impairments.
+        RootEntry::AlterConfigs { resource: ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers, .. }
+        | RootEntry::SetServing { .. }
+        | RootEntry::RegisterBroker(_)
+        | RootEntry::SetBrokerReady { .. }
+        | RootEntry::SetBrokerAlive { .. }
+        | RootEntry::DeregisterBroker { .. }
+        | RootEntry::RemoveBroker { .. } => true,
+        _ => false,
+    }
+}
+
 impl StateMachine for RootStateMachine {
     type Response = RootResponse;
 
     fn apply(&self, at: LogPosition, payload: Bytes) -> Result<RootResponse, StateMachineError> {
         let entry = RootEntry::decode(&payload).map_err(|e| StateMachineError(e.to_string()))?;
         let mut state = self.state.write().expect("no writer panics");
-        if let RootEntry::SetServing { .. }
-        | RootEntry::RegisterBroker(_)
-        | RootEntry::SetBrokerReady { .. }
-        | RootEntry::SetBrokerAlive { .. }
-        | RootEntry::DeregisterBroker { .. }
-        | RootEntry::RemoveBroker { .. } = entry
-        {
+        if may_change_serving_brokers(&entry) {
             self.serving_index.store(at.index, Relaxed);
         }
         let response = Arc::make_mut(&mut state).apply(entry);
@@ -118,7 +127,7 @@ impl StateMachine for RootStateMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{ConfigResourceId, Configs, DRAIN_CONFIG};
+    use crate::metadata::{Configs, DRAIN_CONFIG};
     use crate::security::{ClusterSecret, ScramChange, ScramCredential, ScramMechanism};
     use crate::types::BrokerId;
 

@@ -120,7 +120,11 @@ impl Mirrors {
     fn assign(&self, view: &RootState, mirror: &str, metadata: &SourceMetadata) -> BTreeMap<i32, Assignment> {
         let serving = metadata.brokers.iter().map(|(id, broker)| (*id, view.serving_brokers(broker.rack.as_deref())));
         let serving: BTreeMap<i32, _> = serving.collect();
-        let alive: Vec<BrokerId> = view.brokers().filter(|broker| broker.alive).map(|broker| broker.id).collect();
+        let alive: Vec<BrokerId> = view
+            .brokers()
+            .filter(|broker| broker.alive && !view.is_avoided(broker.id))
+            .map(|broker| broker.id)
+            .collect();
         let mut assignments = BTreeMap::new();
         let (mut own, mut all) = (0, 0);
         for (local, copy) in copied_topics(view, mirror) {

@@ -11,6 +11,7 @@ use crate::batch::{ValidBatch, validate};
 use crate::commit::{CommitError, SlotError};
 use crate::dynamic_config::TopicClass;
 use crate::ingest::RELAXED_WAIT_MAX;
+use crate::metadata::Standing;
 use crate::metadata::{Topic, is_internal};
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::failure::ProduceFailure;
@@ -171,6 +172,9 @@ impl ProduceService {
         if self.cluster.is_deregistered() && batches.iter().any(|batch| producer_sequence(batch).is_some()) {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
+        if self.cluster.standing() != Standing::Serving {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
         let partition = Partition { topic: topic.id, index };
         if let Some(error) = config.refusal {
             // The next sequence may arrive after the promotion, and would then be the producer's first.
@@ -179,6 +183,10 @@ impl ProduceService {
                 .filter_map(producer_sequence)
                 .for_each(|sequence| self.failed_sequences.add(partition, sequence));
             return Err(ProduceFailure::read_only(error));
+        }
+        // After each timeout a producer sends its backlog again. All copies that wait would be committed when the store returns.
+        if self.paths().store.as_ref().is_some_and(|store| store.is_unreachable()) {
+            return Err(CommitError::NotStored.into());
         }
         let shard = topic.placement[index as usize];
         let min_insync_replicas = config.min_insync_replicas;

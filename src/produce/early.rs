@@ -29,6 +29,8 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A broker responds after this time that it still has batches.
 const DRAIN_WAIT: Duration = Duration::from_millis(500);
+/// The batches of an impaired broker may never end. Later ones overtake them after this time.
+const IMPAIRED_WAIT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct EarlyAcks {
@@ -127,8 +129,14 @@ impl EarlyAcks {
 
     /// A broker that is stopping does not count as alive, but still responds.
     async fn drain_peer(&self, node: NodeId, shard: ShardId, index: u64) {
+        let started = Instant::now();
         loop {
-            let is_alive = self.cluster.view().broker_by_node(node).is_some_and(|broker| broker.alive);
+            let view = self.cluster.view();
+            let peer = view.broker_by_node(node);
+            if started.elapsed() > IMPAIRED_WAIT && peer.is_some_and(|peer| view.impairment(peer.id).is_some()) {
+                return;
+            }
+            let is_alive = peer.is_some_and(|peer| peer.alive);
             let body = with_shard(shard, &index.to_le_bytes());
             match self.cluster.node().call(node, rpc::DRAIN_EARLY, body, 2 * DRAIN_WAIT).await.map(RpcResponse::decode)
             {

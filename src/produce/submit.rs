@@ -80,7 +80,9 @@ impl ProduceService {
             return None;
         };
         let zone = (client.zone)(&view);
-        let (serving, is_keeping_up) = (view.serving_brokers(zone.as_deref()), early.is_keeping_up(shard));
+        let serving = view.serving_brokers(zone.as_deref());
+        let has_store = self.paths().store.as_ref().is_none_or(|store| store.has_lease());
+        let is_keeping_up = has_store && early.is_keeping_up(shard);
         for checked in partitions {
             let Ok(accepted) = checked else { continue };
             match view.shard(shard).and_then(|shard| serving(shard, slice_of(&accepted.partition))) {

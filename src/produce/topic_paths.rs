@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::produce::{EarlyAcks, ProduceService, Routes, StrictMemory};
+use crate::storage::FencedStore;
 
 /// The request memory that is assumed for a service without the settings of a broker.
 const MEMORY_BYTES_DEFAULT: usize = 256 << 20;
@@ -14,11 +15,13 @@ pub(crate) struct TopicPaths {
     pub routes: Option<Routes>,
     /// Without it, all responses wait for the commit.
     pub early: Option<Arc<EarlyAcks>>,
+    /// Without it, batches wait for their PUT during an outage too.
+    pub store: Option<Arc<FencedStore>>,
 }
 
 impl Default for TopicPaths {
     fn default() -> TopicPaths {
-        TopicPaths { strict_memory: StrictMemory::new(MEMORY_BYTES_DEFAULT), routes: None, early: None }
+        TopicPaths { strict_memory: StrictMemory::new(MEMORY_BYTES_DEFAULT), routes: None, early: None, store: None }
     }
 }
 

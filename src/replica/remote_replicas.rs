@@ -72,7 +72,9 @@ fn candidates(
         let first = broker_id.0 as usize % candidates.len();
         candidates.rotate_left(first);
     }
-    candidates.sort_by_key(|broker| (!broker.alive, is_unresponsive(broker.node), Some(broker.zone.as_str()) != zone));
+    candidates.sort_by_key(|broker| {
+        (!broker.alive, view.is_avoided(broker.id), is_unresponsive(broker.node), Some(broker.zone.as_str()) != zone)
+    });
     candidates.into_iter().map(|broker| broker.node).collect()
 }
 

@@ -74,7 +74,7 @@ fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<Remaining> 
     let registration = root.broker(broker)?;
     let node = registration.node;
     let replicated = || root.shards().filter(|shard| shard.members().any(|member| member == node));
-    // The last broker of a zone keeps the partitions of the clients there until it stops.
+    // The last broker of a zone keeps its assignment there, but Metadata names others.
     let is_last_in_zone = !root.brokers().any(|b| b.zone == registration.zone && root.is_available(b));
     let zones = [ANY_ZONE, &registration.zone];
     let serving_zones = if is_last_in_zone { &zones[..1] } else { &zones[..] };

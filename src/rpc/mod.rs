@@ -83,7 +83,7 @@ request_kinds! {
     DESCRIBE_QUORUM = 12, "describe_quorum", Brokers;
     /// Makes a shard's leader transfer leadership to the preferred replica.
     ELECT_LEADER = 13, "elect_leader", Brokers;
-    /// Returns a broker's shards and its object store request counts. Any broker responds.
+    /// Returns a broker's shards and its object store request counts, or its vitals (`impairment`). Any broker responds.
     BROKER_STATUS = 14, "broker_status", BrokersAndReaders;
     /// Returns the applied state of a topic's partitions in a shard. Any replica responds.
     TOPIC_STATUS = 15, "topic_status", BrokersAndReaders;
@@ -136,7 +136,7 @@ request_kinds! {
     JOURNAL_READ = 39, "journal_read", Brokers, FormatLevel::SECOND;
     /// Makes a writer close a segment. Returns when the bucket has it.
     JOURNAL_FLUSH = 40, "journal_flush", Brokers, FormatLevel::SECOND;
-    /// Tells the backup that the bucket has a segment.
+    /// Tells the broker with the other copy that the bucket has a segment.
     JOURNAL_RELEASE = 41, "journal_release", Brokers, FormatLevel::SECOND;
     /// Returns when the bucket has the segments of an open transaction in a shard.
     STORE_TRANSACTION = 42, "store_transaction", Brokers, FormatLevel::SECOND;

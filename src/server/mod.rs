@@ -321,6 +321,12 @@ pub trait Router: Send + Sync + 'static {
     /// Called when a client could not connect with TLS, for example because of its certificate.
     fn handshake_failed(&self, _connection: &ClientConnection, _reason: &str) {}
 
+    /// Called for each new connection. When the future ends, the connection is closed without its pending responses.
+    #[doc(hidden)]
+    fn eviction(&self, _connection: &ClientConnection) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// Called when a connection has closed for any reason.
     fn connection_closed(&self, _connection: &ClientConnection) {}
 }

@@ -30,6 +30,7 @@ pub(super) async fn run(
     let (mute_sender, muted_until) = watch::channel(None);
     let pipeline = Arc::new(Semaphore::new(limits.pipeline_max));
     let meter = client.meter.clone();
+    let mut eviction = server.router().eviction(&client);
     // Boxed, because it is moved for each request.
     let reader = Box::new(RequestReader {
         server: server.clone(),
@@ -98,6 +99,7 @@ pub(super) async fn run(
                     ended = Some((end, Instant::now() + limits.drain_timeout));
                 }
             },
+            () = &mut eviction, if ended.is_none() => return Err(ConnectionError::Closed("the broker is impaired".into())),
             () = until(drain_at), if drain_at.is_some()
                 && !(writer.is_empty() && pending.is_empty() && waiting.is_none()) =>
             {

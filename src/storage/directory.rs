@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tracing::error;
 use uuid::Uuid;
 
+use crate::runtime::agreed_clock;
 use crate::storage::{
     ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, OBJECT_BYTES_MAX, ObjectKey,
     ObjectMetadata, ObjectStore, PAGE_KEYS_MAX, StorageError,
@@ -278,6 +279,10 @@ impl ObjectStore for DirectoryStore {
             let modified = d
                 .write_temporary(&ChunkedBytes::default())
                 .and_then(|temporary| fs::metadata(&temporary.0)?.modified());
+            // A local file has the date of this machine.
+            if agreed_clock::error_ms().is_some() {
+                return Err(StorageError::retryable("now", "the clock of this machine differs from most brokers"));
+            }
             modified.map_err(|e| StorageError::retryable("now", e))
         })
         .await

@@ -44,6 +44,11 @@ impl StorageError {
         matches!(self, StorageError::Retryable { .. } | StorageError::OutcomeUnknown { .. } | StorageError::Full { .. })
     }
 
+    /// Whether the store could not be used, whatever the object.
+    pub(crate) fn is_failure_of_access(&self) -> bool {
+        self.is_transient() || matches!(self, StorageError::Refused { .. })
+    }
+
     /// Whether the object is missing or has wrong bytes.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, StorageError::NotFound { .. } | StorageError::Corrupt { .. } | StorageError::OutOfRange { .. })

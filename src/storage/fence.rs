@@ -4,13 +4,15 @@
 //! less than [`LEASE`] after the start of a HEAD that found no fence. So the listing has every object that the old cluster
 //! can ever use. Only the rates of the clocks matter.
 
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::runtime;
@@ -24,6 +26,9 @@ use crate::types::ByteRange;
 pub(crate) const FENCE_WAIT: Duration = Duration::from_secs(15);
 const LEASE: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A longer request is a reason to probe the store.
+const USUAL_TIME_MAX: Duration = Duration::from_secs(1);
 const _: () = assert!(2 * CHECK_INTERVAL.as_secs() < LEASE.as_secs() && LEASE.as_secs() < FENCE_WAIT.as_secs());
 
 /// The store of one incarnation of a cluster.
@@ -35,11 +40,21 @@ pub(crate) struct FencedStore {
     /// wall clock may be set back, so the lease ends on either.
     leased: Mutex<Option<(Instant, SystemTime)>>,
     is_fenced: watch::Sender<bool>,
+    has_renewal_failed: AtomicBool,
+    /// When a request last failed or was slow.
+    trouble_at: Mutex<Option<Instant>>,
 }
 
 impl FencedStore {
     pub fn new(store: Arc<dyn ObjectStore>, fence: ObjectKey) -> FencedStore {
-        FencedStore { store, fence, leased: Mutex::default(), is_fenced: watch::Sender::default() }
+        FencedStore {
+            store,
+            fence,
+            leased: Mutex::default(),
+            is_fenced: watch::Sender::default(),
+            has_renewal_failed: AtomicBool::default(),
+            trouble_at: Mutex::default(),
+        }
     }
 
     /// Whether the fence has been seen.
@@ -52,6 +67,33 @@ impl FencedStore {
         self.leased.lock().expect("no holder panics").filter(|_| !self.is_fenced()).map(|(at, _)| at.elapsed())
     }
 
+    pub fn has_lease(&self) -> bool {
+        self.lease_age().is_some_and(|age| age < LEASE)
+    }
+
+    /// Whether no PUT can succeed before the next renewal does.
+    pub fn is_unreachable(&self) -> bool {
+        self.has_renewal_failed.load(Relaxed) && !self.has_lease()
+    }
+
+    pub fn had_trouble_within(&self, time: Duration) -> bool {
+        self.trouble_at.lock().expect("no holder panics").is_some_and(|at| at.elapsed() < time)
+    }
+
+    /// Notes a failure, and each second in which the request hangs.
+    async fn watch<T>(&self, request: impl Future<Output = Result<T, StorageError>>) -> Result<T, StorageError> {
+        let mut request = pin!(request);
+        loop {
+            let result = timeout(USUAL_TIME_MAX, &mut request).await.ok();
+            if result.as_ref().is_none_or(|result| result.as_ref().is_err_and(StorageError::is_failure_of_access)) {
+                *self.trouble_at.lock().expect("no holder panics") = Some(Instant::now());
+            }
+            if let Some(result) = result {
+                return result;
+            }
+        }
+    }
+
     pub async fn fenced(&self) {
         let _ = self.is_fenced.subscribe().wait_for(|is_fenced| *is_fenced).await;
     }
@@ -60,10 +102,9 @@ impl FencedStore {
     pub async fn renew_until_fenced(&self) {
         let renewing = async {
             loop {
-                if let Err(error) = self.renew().await {
-                    debug!(%error, "lease of the bucket not renewed");
-                }
-                sleep(CHECK_INTERVAL).await;
+                let result = self.renew().await.inspect_err(|error| debug!(%error, "lease of the bucket not renewed"));
+                self.has_renewal_failed.store(result.is_err(), Relaxed);
+                sleep(if result.is_ok() { CHECK_INTERVAL } else { RETRY_PAUSE }).await;
             }
         };
         tokio::select! {
@@ -75,7 +116,7 @@ impl FencedStore {
 
     async fn renew(&self) -> Result<(), StorageError> {
         let started = (Instant::now(), runtime::now());
-        if contested::exists(&*self.store, &self.fence).await? && !has_mutant("fence") {
+        if self.watch(contested::exists(&*self.store, &self.fence)).await? && !has_mutant("fence") {
             self.is_fenced.send_replace(true);
         } else {
             let mut leased = self.leased.lock().expect("no holder panics");
@@ -102,7 +143,7 @@ impl FencedStore {
 impl ObjectStore for FencedStore {
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         self.expect_no_fence()?;
-        self.store.put_if_absent(key, bytes).await?;
+        self.watch(self.store.put_if_absent(key, bytes)).await?;
         self.confirm().await
     }
 
@@ -114,23 +155,23 @@ impl ObjectStore for FencedStore {
 
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
         self.expect_no_fence()?;
-        self.store.delete(keys).await
+        self.watch(self.store.delete(keys)).await
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {
-        self.store.get(key).await
+        self.watch(self.store.get(key)).await
     }
 
     async fn get_range(&self, key: &ObjectKey, range: ByteRange) -> Result<Bytes, StorageError> {
-        self.store.get_range(key, range).await
+        self.watch(self.store.get_range(key, range)).await
     }
 
     async fn head(&self, key: &ObjectKey) -> Result<ObjectMetadata, StorageError> {
-        self.store.head(key).await
+        self.watch(self.store.head(key)).await
     }
 
     async fn list(&self, prefix: &KeyPrefix, start: ListStart) -> Result<ListPage, StorageError> {
-        self.store.list(prefix, start).await
+        self.watch(self.store.list(prefix, start)).await
     }
 
     async fn now(&self) -> Result<SystemTime, StorageError> {

@@ -22,7 +22,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::storage::{KEY_BYTES_MAX, StorageError, crc32c};
-use crate::types::{ATTEMPT_MAX, ObjectId, ObjectKind, ShardId, StorageClass};
+use crate::types::{ATTEMPT_MAX, BrokerId, ObjectId, ObjectKind, ShardId, StorageClass};
 
 const REGIONAL: &str = "wal";
 const ZONAL: &str = "zonal";
@@ -319,7 +319,12 @@ pub(super) fn probe_directory(unique: u64) -> ObjectKey {
     ObjectKey(format!("probe/{unique:016x}").into())
 }
 
-pub(super) fn probe_key(directory: &ObjectKey, number: u32) -> ObjectKey {
+/// The directory of the probes of a running broker.
+pub(crate) fn broker_probe_directory(broker: BrokerId) -> ObjectKey {
+    ObjectKey(format!("probe/broker-{broker}").into())
+}
+
+pub(crate) fn probe_key(directory: &ObjectKey, number: u32) -> ObjectKey {
     ObjectKey(format!("{directory}/{number}").into())
 }
 

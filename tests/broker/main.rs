@@ -26,6 +26,7 @@ mod delete_records;
 mod erasure;
 mod fetch_sessions;
 mod garbage_collection;
+mod impaired;
 mod inactive_configs;
 mod internal_tls;
 mod joining;

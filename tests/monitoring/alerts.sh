@@ -14,7 +14,7 @@ set -u
 
 # The last three need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
-    reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
+    frozen_broker reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
     restore_risks failing_mirror lost_bucket missing_objects taken_keys)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
@@ -83,7 +83,7 @@ many_small_writes() {
 
 # Two records of a batch have the same offset.
 undecodable_batch() {
-    PYTHONPATH=$CLUSTER_ROOT/tests/scenarios python3 - "${CLUSTER_BOOTSTRAP%%,*}" <<'END' || fail "writing the batch"
+    PYTHONPATH=$CLUSTER_ROOT/tests/scenarios:$PYTHONPATH python3 - "${CLUSTER_BOOTSTRAP%%,*}" <<'END' || fail "writing the batch"
 import sys
 from kafka_client import Client, batch, record
 client = Client(sys.argv[1])
@@ -91,6 +91,12 @@ assert client.create("table", [("cleanup.policy", "compact"), ("max.compaction.l
 assert client.produce("table", batch([record(0), record(0)])) == 0
 END
     fires MilepostLogCleaningFails
+}
+
+frozen_broker() {
+    kill -STOP "${CLUSTER_PIDS[2]}"
+    fires 'MilepostBrokerImpaired{broker="2",cause="silent"}'
+    kill -CONT "${CLUSTER_PIDS[2]}"
 }
 
 failing_lists() {

@@ -28,7 +28,7 @@ impl AdvertisedBrokers {
         let mut dead_since = self.dead_since.lock().expect("no holder panics");
         dead_since.retain(|id, _| view.broker(*id).is_some());
         let listed = view.brokers().filter(|broker| match dead_since.get_mut(&broker.id) {
-            _ if broker.alive => {
+            _ if broker.alive && !view.is_avoided_for_link(broker.id) => {
                 dead_since.insert(broker.id, None);
                 true
             }

@@ -9,8 +9,8 @@ use crate::api::common::{config_resource, topics};
 use crate::api::{AdminError, AdminService, RequestContext};
 use crate::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS, topic_class};
 use crate::metadata::{
-    ARCHIVE_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError, RESTORE_WINDOW_CONFIG, RootEntry,
-    RootRejection, RootState, TIMESTAMP_TYPE_CONFIG,
+    ARCHIVE_CONFIG, AVOID_IMPAIRED_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError,
+    RESTORE_WINDOW_CONFIG, RootEntry, RootRejection, RootState, TIMESTAMP_TYPE_CONFIG,
 };
 use crate::protocol::StrBytes;
 use crate::security::Operation;
@@ -49,9 +49,10 @@ pub struct ResourceChanges {
 }
 
 impl ResourceChanges {
-    /// A drain does not wait for the log archive: the broker may be the reason why it is stalled.
+    /// Leaving a broker does not wait for the log archive: that broker may be the reason why it is stalled.
     fn is_drain(&self) -> bool {
-        !self.replace_all && matches!(self.changes.as_deref(), Ok([(name, _)]) if name == DRAIN_CONFIG)
+        !self.replace_all
+            && matches!(self.changes.as_deref(), Ok([(name, _)]) if name == DRAIN_CONFIG || name == AVOID_IMPAIRED_CONFIG)
     }
 }
 
@@ -290,7 +291,7 @@ fn validate(
             return Ok(dynamic_config::topic::check_strict(view, was_strict, configs)?);
         }
         ConfigResourceId::Broker(_) => {
-            if let Some(name) = [TIMESTAMP_TYPE_CONFIG, ARCHIVE_CONFIG, RESTORE_WINDOW_CONFIG]
+            if let Some(name) = [TIMESTAMP_TYPE_CONFIG, ARCHIVE_CONFIG, AVOID_IMPAIRED_CONFIG, RESTORE_WINDOW_CONFIG]
                 .iter()
                 .find(|name| configs.contains_key(**name))
             {

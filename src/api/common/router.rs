@@ -8,12 +8,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::task::unconstrained;
 
 use crate::api::common::audit_log::RequestAudit;
 use crate::api::common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
 use crate::api::common::table_entry::Handler;
 use crate::api::find_api;
+use crate::kafka_client::COMMAND_CLIENT_ID;
+use crate::metadata::Standing;
 use crate::protocol::{self, ApiKey};
 use crate::quota::{PollTimer, QuotaType};
 use crate::security::{AuthorizerMode, Permissions};
@@ -39,6 +42,9 @@ impl Router for ApiRouter {
     }
 
     async fn start(&self, connection: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture {
+        if self.0.admin.cluster.standing() == Standing::CutOff && connection.meter.client_id() != COMMAND_CLIENT_ID {
+            return std::future::ready(RequestOutcome::Close("the broker is cut off".into())).boxed();
+        }
         let quotas = self.0.admin.quotas.clone();
         let api = request.api;
         // As in Kafka, connecting is not limited. The principal of a client that authenticates is not known yet.
@@ -96,6 +102,19 @@ impl Router for ApiRouter {
 
     fn handshake_failed(&self, connection: &ClientConnection, reason: &str) {
         self.0.admin.audit_log.log_failed_handshake(connection, reason);
+    }
+
+    /// The requests of a client may wait for the very thing that has failed, and its Metadata request would wait behind them.
+    fn eviction(&self, connection: &ClientConnection) -> BoxFuture<'static, ()> {
+        let mut standing = self.0.admin.cluster.watch_standing();
+        let meter = connection.meter.clone();
+        Box::pin(async move {
+            while standing.changed().await.is_ok() {
+                if *standing.borrow() != Standing::Serving && meter.client_id() != COMMAND_CLIENT_ID {
+                    return;
+                }
+            }
+        })
     }
 
     fn connection_closed(&self, connection: &ClientConnection) {

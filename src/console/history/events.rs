@@ -59,6 +59,11 @@ pub(super) fn metadata_changes(before: &RootState, after: &RootState) -> Vec<Cha
             Some(old) if !old.alive && broker.alive => push(Severity::Ok, "is up"),
             Some(_) => {}
         }
+        match (before.impairment(broker.id), after.impairment(broker.id)) {
+            (None, Some(_)) => push(Severity::Warning, "is impaired"),
+            (Some(_), None) if broker.alive => push(Severity::Ok, "is no longer impaired"),
+            _ => {}
+        }
         match (before.is_draining(broker.id), after.is_draining(broker.id)) {
             (false, true) => push(Severity::Info, "started draining"),
             (true, false) => push(Severity::Info, "stopped draining"),

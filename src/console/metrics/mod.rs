@@ -3,6 +3,7 @@
 mod aliases;
 mod archive;
 mod direct_reads;
+mod impairment;
 mod journal;
 mod mirrors;
 mod process;
@@ -143,6 +144,7 @@ impl Collector for MetricSources {
         self.encode_disks(&mut encoder)?;
         self.encode_buckets(&mut encoder)?;
         self.encode_cluster(&mut encoder)?;
+        self.encode_impairment(&mut encoder)?;
         self.encode_clients(&mut encoder)?;
         self.encode_certificates(&mut encoder)?;
         self.encode_uploads(&mut encoder)?;

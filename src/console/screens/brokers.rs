@@ -35,6 +35,8 @@ struct BrokerRow {
     report: BrokerReport,
     /// Shards that have no majority without it.
     needed_by: Vec<ShardId>,
+    /// Why it is impaired.
+    impairment: Option<String>,
     /// Acknowledged records are overdue in the bucket. `None` if the broker has not reported it.
     has_unstored_records: Option<bool>,
     /// Produced and consumed.
@@ -86,6 +88,7 @@ impl Screen for Brokers {
             let needed_by = shards.iter().filter(|shard| shard.needs(broker.broker));
             BrokerRow {
                 report: broker.clone(),
+                impairment: state.snapshot.root.impairment(broker.broker).map(|found| found.text),
                 needed_by: needed_by.map(|shard| shard.report.shard).collect(),
                 has_unstored_records: history.and_then(|h| Some(h.check.as_ref()?.unstored.is_overdue())),
                 client_bytes_per_second: history
@@ -160,6 +163,7 @@ impl BrokerRow {
         let state = match (broker.alive, broker.responds) {
             (false, _) => badge(Severity::Critical, "Down"),
             (true, false) => badge(Severity::Critical, "No response"),
+            (true, true) if self.impairment.is_some() => badge(Severity::Warning, "Impaired"),
             (true, true) if broker.draining => badge(Severity::Info, "Draining"),
             (true, true) => badge(Severity::Ok, "Up"),
         };

@@ -81,6 +81,7 @@ impl Problems {
         histories: &Histories,
         sees_topic: impl Fn(&str) -> bool,
     ) {
+        self.check_impaired(&snapshot.root, histories);
         self.check_health(histories);
         self.check_journals(histories);
         for Finding { severity, title, mut advice, topics, risk } in findings(snapshot, histories) {

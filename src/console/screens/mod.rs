@@ -8,6 +8,7 @@ mod findings;
 pub(super) mod group;
 pub(super) mod groups;
 pub(super) mod health;
+mod impaired;
 mod journal;
 pub(super) mod latency;
 mod limited_producers;

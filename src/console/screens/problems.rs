@@ -52,8 +52,8 @@ impl Problems {
         let down = brokers(|broker| !broker.alive);
         if !down.is_empty() {
             let title = format!("{} {} down.", named("broker", &down), verb(down.len(), "is", "are"));
-            let advice = "Look at the end of the broker's log, and start it again with its data directory. This \
-                          command shows when it is back.";
+            let advice = "Look at the end of the broker's log. If it has exited, start it again with its data directory. \
+                          This command shows when it is back.";
             self.add(Warning, title, advice, Some("brokers list"));
         }
         let silent = brokers(|broker| broker.alive && !broker.responds);

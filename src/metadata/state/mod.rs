@@ -17,6 +17,7 @@ use crate::types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, 
 mod configs;
 pub(super) mod deleted;
 mod features;
+pub(super) mod impaired;
 pub(super) mod mirrors;
 mod moves;
 pub(super) mod recovery;

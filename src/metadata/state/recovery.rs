@@ -225,6 +225,7 @@ impl RootState {
     /// Removes the users, and the broker configs with these names. Drops the claims, which no other incarnation needs.
     pub(crate) fn take_secrets(&mut self, is_secret: impl Fn(&str) -> bool) -> Secrets {
         self.configs.remove(&CLAIMS);
+        self.configs.remove(&super::impaired::IMPAIRED);
         let mut secrets = Secrets { users: std::mem::take(&mut self.scram_credentials), configs: Vec::new() };
         for (resource, configs) in self.configs.clone() {
             let is_broker = matches!(resource, ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers);

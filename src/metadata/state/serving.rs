@@ -56,19 +56,25 @@ impl Shard {
 }
 
 impl RootState {
-    /// Returns the live broker that serves a slice of a shard to a client in this zone.
+    /// Returns the live broker that serves a slice of a shard to a client in this zone. Draining and impaired brokers
+    /// serve only if there is no other.
     pub(crate) fn serving_brokers<'a>(
         &'a self,
         zone: Option<&'a str>,
     ) -> impl Fn(&Shard, usize) -> Option<BrokerId> + 'a {
-        let in_zone = self.brokers().filter(|broker| broker.alive && zone == Some(broker.zone.as_str()));
+        let has_choice = self.brokers().any(|broker| self.is_in_service(broker));
+        let usable = || self.brokers().filter(|broker| broker.alive && (!has_choice || self.is_in_service(broker)));
+        let in_zone = usable().filter(|broker| zone == Some(broker.zone.as_str()));
         let in_zone: Vec<BrokerId> = in_zone.map(|broker| broker.id).collect();
+        let all: Vec<BrokerId> = usable().map(|broker| broker.id).collect();
+        let passes_over = self.brokers().filter(|broker| broker.alive).count() > all.len();
         move |shard, slice| {
-            let is_alive = |broker: &BrokerId| self.broker(*broker).is_some_and(|broker| broker.alive);
-            let assigned = |zone: &str| shard.serving_broker(zone, slice).filter(is_alive);
-            // The other brokers of the zone replace a broker that is down.
-            let replacement = || in_zone.get(slice.checked_rem(in_zone.len())?).copied();
-            zone.and_then(|zone| assigned(zone).or_else(replacement)).or_else(|| assigned(ANY_ZONE))
+            let assigned = |zone: &str| shard.serving_broker(zone, slice).filter(|id| all.binary_search(id).is_ok());
+            let one_of = |brokers: &[BrokerId]| brokers.get(slice.checked_rem(brokers.len())?).copied();
+            // The other brokers of the zone replace a broker first.
+            let near = zone.and_then(|zone| assigned(zone).or_else(|| one_of(&in_zone)));
+            // Without a result, callers take the Raft leader, which may be out of service.
+            near.or_else(|| assigned(ANY_ZONE)).or_else(|| one_of(&all).filter(|_| passes_over))
         }
     }
 

@@ -1,0 +1,133 @@
+use std::time::Duration;
+
+use proptest::prelude::*;
+use tokio::time::Instant;
+
+use super::judge::Judge;
+use super::symptoms::Observed;
+use super::vitals::{FAILED_MS, Vitals};
+use crate::types::BrokerId;
+
+/// Brokers in three zones. Broker 0 is the controller.
+struct Model {
+    brokers: Vec<Observed>,
+    judge: Judge,
+    now: Instant,
+}
+
+impl Model {
+    fn new(count: i32) -> Model {
+        let broker = |id| Observed {
+            id: BrokerId(id),
+            zone: (id % 3).to_string(),
+            is_alive: true,
+            is_draining: false,
+            is_controller: id == 0,
+            impairment: None,
+            vitals: Some(Vitals { store: Some([40; 5]), ..Vitals::default() }),
+        };
+        Model { brokers: (0..count).map(broker).collect(), judge: Judge::default(), now: Instant::now() }
+    }
+
+    fn vitals(&mut self, broker: usize) -> &mut Vitals {
+        self.brokers[broker].vitals.as_mut().unwrap()
+    }
+
+    /// The impaired brokers with their causes.
+    fn after(&mut self, seconds: u64) -> String {
+        for _ in 0..seconds {
+            self.now += Duration::from_secs(1);
+            let mut impaired = self.judge.impaired(&self.brokers, self.now);
+            self.brokers.iter_mut().for_each(|broker| broker.impairment = impaired.remove(&broker.id));
+        }
+        let describe = |broker: &Observed| Some(format!("{} {}", broker.id, broker.impairment.as_ref()?.cause));
+        Vec::from_iter(self.brokers.iter().filter_map(describe)).join(", ")
+    }
+}
+
+#[test]
+fn each_fault_takes_a_broker_out_after_five_seconds_until_thirty_after_its_end() {
+    let faults = [
+        ("store", Vitals { store: Some([40, 40, 40, 40, FAILED_MS]), ..Vitals::default() }),
+        ("disk", Vitals { sync_ms: 1000, ..Vitals::default() }),
+        ("cpu", Vitals { pause_ms: 800, sync_ms: 800, ..Vitals::default() }),
+        ("clock", Vitals { clock_error_ms: Some(i64::MIN), ..Vitals::default() }),
+        ("link", Vitals { unreachable: vec![BrokerId(1), BrokerId(2)], ..Vitals::default() }),
+    ];
+    for (cause, vitals) in faults {
+        let (mut model, impaired) = (Model::new(3), format!("0 {cause}"));
+        *model.vitals(0) = vitals;
+        assert_eq!([model.after(5), model.after(1)], ["", &impaired]);
+        model.judge = Judge::default();
+        assert_eq!(model.after(1), impaired, "under the next controller");
+        *model.vitals(0) = Vitals::default();
+        assert_eq!([model.after(30), model.after(1)], [&impaired, ""]);
+    }
+}
+
+#[test]
+fn a_fault_counts_only_beside_a_broker_that_is_known_to_be_better() {
+    let mut model = Model::new(3);
+    [model.vitals(0).store, model.vitals(1).store, model.vitals(2).store] =
+        [Some([FAILED_MS; 5]), Some([2000; 5]), None];
+    assert_eq!(model.after(60), "");
+    model.vitals(2).store = Some([40, 40, 40, 40, FAILED_MS]);
+    model.vitals(1).store = Some([FAILED_MS; 5]);
+    assert_eq!(model.after(6), "0 store, 1 store");
+}
+
+#[test]
+fn one_end_of_a_cut_link_leaves_and_never_the_controller() {
+    for (from, to, impaired) in [(1, 2, "2 link"), (2, 1, "2 link"), (0, 1, "1 link")] {
+        let mut model = Model::new(3);
+        model.vitals(from).unreachable.push(BrokerId(to));
+        assert_eq!(model.after(60), impaired);
+    }
+}
+
+#[test]
+fn slowness_does_not_spread_to_a_second_zone() {
+    let mut model = Model::new(6);
+    model.vitals(2).pause_ms = 900;
+    assert_eq!(model.after(6), "2 cpu");
+    [model.vitals(1).pause_ms, model.vitals(2).pause_ms, model.vitals(5).pause_ms] = [900, 0, 900];
+    assert_eq!(model.after(20), "2 cpu, 5 cpu");
+}
+
+#[test]
+fn a_flapping_broker_moves_its_clients_at_most_three_times_in_ten_minutes() {
+    for (is_silence, bad, good) in [(true, 2, 8), (true, 2, 25), (true, 10, 100), (false, 10, 40), (false, 10, 280)] {
+        let mut model = Model::new(3);
+        let (mut moves, mut was_out) = (0, false);
+        for second in 0..600 {
+            let is_bad = second % (bad + good) < bad;
+            model.brokers[1].is_alive = !(is_bad && is_silence);
+            model.vitals(1).sync_ms = FAILED_MS * u32::from(is_bad && !is_silence);
+            let is_out = !model.after(1).is_empty() || !model.brokers[1].is_alive;
+            moves += usize::from(std::mem::replace(&mut was_out, is_out) != is_out);
+        }
+        assert!((1..=3).contains(&moves), "{moves} moves with {bad} bad and {good} good seconds");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_broker_is_impaired_only_while_another_one_serves(steps in prop::collection::vec((0..3usize, 0..8, 1..9u64), 30)) {
+        let mut model = Model::new(3);
+        for (broker, fault, seconds) in steps {
+            match fault {
+                0 => model.brokers[broker].is_alive ^= true,
+                1 => model.brokers[broker].is_draining ^= true,
+                2 => model.vitals(broker).sync_ms = 900,
+                3 => model.vitals(broker).clock_error_ms = Some(90_000),
+                4 => model.vitals(broker).unreachable = vec![BrokerId((broker as i32 + 1) % 3)],
+                _ => *model.vitals(broker) = Vitals::default(),
+            }
+            let impaired = model.after(seconds);
+            let serves = |broker: &Observed| broker.is_alive && !broker.is_draining && broker.impairment.is_none();
+            prop_assert!(impaired.is_empty() || model.brokers.iter().any(serves));
+        }
+    }
+}

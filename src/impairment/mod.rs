@@ -1,0 +1,24 @@
+//! Finds brokers that run but cannot do their work, and takes them out of service until they can.
+//!
+//! - **In**: the vitals of each broker: its store, disk, processor and clock, and the brokers that it cannot call.
+//! - **Out**: the impaired brokers in the cluster metadata; the [`Standing`](crate::metadata::Standing) of this broker; the
+//!   agreed time.
+//! - **Promises**: a broker is impaired only in favour of one that is not. It keeps its votes and its records.
+//! - **Never**: stops a process, moves a replica, or sends a request to a store that works.
+//! - **Limits**: nothing is decided while a live broker has a release without vitals.
+//!
+//! ```text
+//! every broker: store_probe, syncs, timers ─▶ vitals ◀─▶ other brokers ─▶ cut off? agreed time
+//! controller:   all vitals ─▶ symptoms ─▶ judge ─▶ root entry ─▶ clients and leaders leave
+//! ```
+
+mod judge;
+#[cfg(test)]
+mod judge_test;
+mod monitor;
+mod store_probe;
+mod symptoms;
+mod vitals;
+
+pub(crate) use monitor::ImpairmentMonitor;
+pub(crate) use vitals::VITALS_REQUEST;

@@ -1,0 +1,106 @@
+//! Measures each kind of request to the store. The requests of clients could not be compared between brokers: they differ in
+//! size, one object may be damaged, and an impaired broker has none.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use tokio::time::{Instant, timeout};
+
+use crate::impairment::vitals::{FAILED_MS, StoreLatencies};
+use crate::storage::retry::with_retries;
+use crate::storage::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, paths};
+use crate::types::BrokerId;
+
+const TIMEOUT: Duration = Duration::from_millis(FAILED_MS as u64);
+const ATTEMPTS_MAX: u32 = 3;
+/// Several full packets.
+static CONTENT: [u8; 16 << 10] = [0; 16 << 10];
+
+pub(super) struct StoreProbe<'a> {
+    store: &'a dyn ObjectStore,
+    directory: ObjectKey,
+    /// Each probe writes one and deletes the other, because GCS allows one change per second to a key.
+    keys: [ObjectKey; 2],
+    has_objects: bool,
+}
+
+impl<'a> StoreProbe<'a> {
+    pub fn new(store: &'a dyn ObjectStore, broker: BrokerId) -> StoreProbe<'a> {
+        let directory = paths::broker_probe_directory(broker);
+        let keys = [0, 1].map(|number| paths::probe_key(&directory, number));
+        StoreProbe { store, directory, keys, has_objects: false }
+    }
+
+    /// The latencies of the regional bucket, or of a majority of the zones' buckets if those are longer.
+    pub async fn run(&mut self) -> StoreLatencies {
+        self.keys.reverse();
+        self.has_objects = true;
+        let buckets = buckets(self.store);
+        let results = join_all(Vec::from_iter(buckets.iter().map(|bucket| self.run_on(bucket.store)))).await;
+        std::array::from_fn(|operation| {
+            let of_majority = |is_zonal: bool| {
+                let selected = buckets.iter().zip(&results).filter(|(bucket, _)| bucket.zone.is_some() == is_zonal);
+                let mut latencies: Vec<u32> = selected.map(|(_, latencies)| latencies[operation]).collect();
+                latencies.sort_unstable();
+                latencies.get(latencies.len() / 2).copied().unwrap_or(0)
+            };
+            of_majority(false).max(of_majority(true))
+        })
+    }
+
+    async fn run_on(&self, bucket: &dyn ObjectStore) -> StoreLatencies {
+        let marker = paths::marker_key();
+        let prefix = KeyPrefix::below(&self.directory);
+        futures::join!(
+            latency(|| bucket.put_if_absent(&self.keys[0], Bytes::from_static(&CONTENT).into())),
+            latency(|| bucket.get(&marker)),
+            latency(|| bucket.head(&marker)),
+            latency(|| bucket.list(&prefix, ListStart::Beginning)),
+            latency(|| bucket.delete(&self.keys[1..])),
+        )
+        .into()
+    }
+
+    /// What stays is deleted by the next probes.
+    pub async fn clean_up(&mut self) {
+        if std::mem::take(&mut self.has_objects) {
+            let deletes = Vec::from_iter(buckets(self.store).iter().map(|bucket| bucket.store.delete(&self.keys)));
+            let _ = timeout(TIMEOUT, join_all(deletes)).await;
+        }
+    }
+}
+
+async fn latency<T, F: Future<Output = Result<T, StorageError>>>(request: impl FnMut() -> F) -> u32 {
+    let started = Instant::now();
+    match with_retries("probe", ATTEMPTS_MAX, started + TIMEOUT, request).await {
+        Err(error) if error.is_failure_of_access() => FAILED_MS,
+        _ => started.elapsed().min(TIMEOUT).as_millis() as u32,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::storage::InMemoryStore;
+    use crate::storage::fault::StoreOperation::{Delete, Get, Head, List, Put};
+    use crate::storage::fault::{FaultyStore, StoreFault};
+
+    #[tokio::test(start_paused = true)]
+    async fn each_operation_is_judged_alone_and_no_object_stays() {
+        let store = FaultyStore::new(Arc::new(InMemoryStore::default()), 1);
+        let mut probe = StoreProbe::new(&store, BrokerId(1));
+        let operations = [Put, Get, Head, List, Delete];
+        for fault in [StoreFault::Hang, StoreFault::Refused, StoreFault::Retryable] {
+            for failing in operations {
+                store.inject_at_rate(failing, 1.0, fault.clone());
+                assert_eq!(probe.run().await, operations.map(|operation| FAILED_MS * u32::from(operation == failing)));
+                store.clear_faults();
+            }
+        }
+        probe.clean_up().await;
+        assert!(store.list(&KeyPrefix::all(), ListStart::Beginning).await.unwrap().objects.is_empty());
+    }
+}

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Partial failures of real brokers. While a fault lasts, the clients of all zones must work again within 30 s, and `health`
+# must name the cause. Afterwards they must return to their zones. No record may be lost, repeated or reordered.
+#
+#   tests/gray/run.sh [CASE…]      the cases of cases.py; all by default. Each takes about 100 s
+#
+# Faults of the network need root and nft. With both, each case has its own network namespace, without a route out.
+#
+# Settings: JOBS=1 (cases at once; needs root), FAULT_SECONDS=42.
+set -u
+HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+# shellcheck source=../lib/test_cluster.sh
+. "$HERE/../lib/test_cluster.sh"
+# shellcheck source=../clients/install.sh
+. "$HERE/../clients/install.sh"
+
+install_python || fail "installing the client"
+cluster_build || fail "building the broker"
+cc -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$HERE/shim.c" -ldl || fail "building the shim"
+export CLUSTER_BIN TEST_DIR PYTHONDONTWRITEBYTECODE=1 OWN_NETWORK=
+main=("$STOCK_BUILD/python/bin/python" "$HERE/main.py")
+cases=${*:-$("${main[@]}")}
+if { command -v nft && unshare --net ip link set lo up; } >/dev/null 2>&1; then
+    OWN_NETWORK=1 main=(unshare --net "${main[@]}")
+else
+    JOBS=1
+fi
+xargs -P "${JOBS:-1}" -n 1 timeout --foreground 10m "${main[@]}" <<<"$cases" || fail "a case"
