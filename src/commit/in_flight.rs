@@ -96,6 +96,11 @@ impl CommitResultSender {
         (CommitResultSender { result, _in_flight: in_flight.clone(), guard: None, is_early: false }, receiver)
     }
 
+    /// The client has got no response, and will get none.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        !self.is_early && self.result.is_closed()
+    }
+
     pub fn send(self, result: Result<CommitResult, CommitError>) {
         // Fails if the client has disconnected. It retries on another connection.
         let _ = self.result.send(result);

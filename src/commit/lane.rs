@@ -16,6 +16,7 @@ use crate::commit::merge::{MergedBatch, merge_batches};
 use crate::commit::settled_watermark::ObjectInFlight;
 use crate::commit::wire::{decode_commit_response, decode_outcome, with_shard};
 use crate::metadata::Cluster;
+use crate::metadata::Standing;
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, RpcResponse};
 use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
@@ -111,6 +112,10 @@ impl CommitLanes {
     /// shards need.
     pub fn is_stalled(&self, shard: ShardId) -> bool {
         self.lanes_of(shard).iter().any(|lane| lane.stalled.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn has_evicted_clients(&self) -> bool {
+        self.cluster.standing() != Standing::Serving
     }
 
     /// Returns when a shard has fenced this broker because of a newer broker epoch. None of its objects is accepted any

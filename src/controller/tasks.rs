@@ -250,7 +250,7 @@ impl ControllerTerm {
 
     async fn purge_topics(&self) {
         let (view, now) = (self.cluster.view(), now_ms());
-        let topics = view.topics_to_purge(now);
+        let topics = view.topics_to_purge(if self.cluster.doubts_clock() { i64::MIN } else { now });
         if !topics.is_empty() && self.propose(RootEntry::PurgeTopics { topics: topics.clone() }).await {
             for (id, deletion) in topics {
                 let topic = view.topic(id).map(|topic| topic.name.as_str());

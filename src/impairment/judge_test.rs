@@ -73,6 +73,9 @@ fn a_fault_counts_only_beside_a_broker_that_is_known_to_be_better() {
     assert_eq!(model.after(60), "");
     model.vitals(2).store = Some([40, 40, 40, 40, FAILED_MS]);
     model.vitals(1).store = Some([FAILED_MS; 5]);
+    model.vitals(2).is_store_erratic = true;
+    assert_eq!(model.after(60), "");
+    model.vitals(2).is_store_erratic = false;
     assert_eq!(model.after(6), "0 store, 1 store");
 }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use milepost_raft::{RaftGroup, StateMachine};
+use milepost_raft::{LogLimit, RaftGroup, StateMachine};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
 use crate::impairment::judge::{CONFIRM_TIME, Judge};
-use crate::impairment::store_probe::StoreProbe;
+use crate::impairment::store_probe::{RecentProbes, StoreProbe};
 use crate::impairment::symptoms::Observed;
-use crate::impairment::vitals::{Contact, StoreLatencies, VITALS_REQUEST, Vitals, seems_cut_off};
+use crate::impairment::vitals::{Contact, VITALS_REQUEST, Vitals, seems_cut_off};
 use crate::metadata::{BrokerRegistration, Cluster, RootState, Standing};
 use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
@@ -27,8 +27,8 @@ const TICK: Duration = Duration::from_millis(250);
 const ROUND: Duration = Duration::from_secs(2);
 /// Between two probes while they find nothing. Large objects may always be slow.
 const PROBE_PAUSE: Duration = Duration::from_secs(10);
-/// How long a probe, or the trouble that causes one, is reported.
-const PROBE_VALID: Duration = Duration::from_secs(5);
+/// How long a failed or slow request is reported.
+const DOUBT_TIME: Duration = Duration::from_secs(5);
 /// Requests of one round to brokers that respond. The controller sends one to each broker.
 const CALLS_MAX: usize = 12;
 /// With fewer clocks, nobody can tell which one is wrong.
@@ -39,13 +39,14 @@ pub(crate) struct ImpairmentMonitor {
     shards: Arc<LocalShards>,
     store: Arc<FencedStore>,
     state: Mutex<State>,
+    clock_log: LogLimit,
 }
 
 #[derive(Default)]
 struct State {
     /// Of the other brokers, each with the time of its request.
     contacts: BTreeMap<BrokerId, (Instant, Contact)>,
-    probe: Option<(Instant, StoreLatencies)>,
+    probes: RecentProbes,
     /// Of the ticks of one round.
     delays: VecDeque<Duration>,
     cut_off_since: Option<Instant>,
@@ -62,7 +63,8 @@ impl Drop for ClockGuard {
 
 impl ImpairmentMonitor {
     pub fn new(cluster: Cluster, shards: Arc<LocalShards>, store: Arc<FencedStore>) -> ImpairmentMonitor {
-        ImpairmentMonitor { cluster, shards, store, state: Mutex::default() }
+        cluster.set_doubts_clock(true);
+        ImpairmentMonitor { cluster, shards, store, state: Mutex::default(), clock_log: LogLimit::default() }
     }
 
     /// Runs until it is aborted.
@@ -93,8 +95,9 @@ impl ImpairmentMonitor {
             unreachable: failed.filter(|id| is_alive(&view, *id)).collect(),
             sync_ms: millis(self.cluster.node().current_sync_time()),
             pause_ms: state.delays.iter().copied().max().map_or(0, millis),
-            doubts_store: self.store.had_trouble_within(PROBE_VALID),
-            store: state.probe.filter(|(at, _)| at.elapsed() < PROBE_VALID).map(|(_, latencies)| latencies),
+            doubts_store: self.store.had_trouble_within(DOUBT_TIME),
+            store: state.probes.best(),
+            is_store_erratic: state.probes.are_erratic(),
         }
     }
 
@@ -141,7 +144,7 @@ impl ImpairmentMonitor {
             if self.probe_pause().is_some_and(is_due) {
                 last = Some(Instant::now());
                 let latencies = probe.run().await;
-                self.state().probe = Some((Instant::now(), latencies));
+                self.state().probes.add(latencies);
             } else if is_due(PROBE_PAUSE) {
                 probe.clean_up().await;
             }
@@ -172,6 +175,10 @@ impl ImpairmentMonitor {
                 self.decide(&mut judge, leadership.term).await;
             } else {
                 judge = Judge::default();
+                // A controller of an earlier release would never end an impairment.
+                if let Some(entry) = view.set_impaired(&BTreeMap::new()).filter(|_| self.has_earlier_release()) {
+                    let _ = self.cluster.propose(entry, ROUND).await;
+                }
             }
             sleep_until(next).await;
         }
@@ -212,13 +219,28 @@ impl ImpairmentMonitor {
         let reading = |(at, contact): &(Instant, Contact)| {
             Some(contact.vitals()?.wall_ms.max(0).saturating_add(at.elapsed().as_millis() as i64))
         };
-        let readings = self.state().contacts.values().filter_map(reading).chain([agreed_clock::wall_ms()]).collect();
+        let own = agreed_clock::wall_ms();
+        let mut readings: Vec<i64> = self.state().contacts.values().filter_map(reading).collect();
+        let is_confirmed = readings.iter().any(|other| other.abs_diff(own) <= agreed_clock::TOLERANCE_MS);
+        readings.push(own);
         let clocks = view.brokers().count();
-        if clocks < CLOCKS_MIN {
-            agreed_clock::set(None);
-        } else if let Some(now) = agreed_clock::majority(readings, clocks) {
-            agreed_clock::set(Some(now));
+        let agreed = agreed_clock::majority(readings, clocks).filter(|_| clocks >= CLOCKS_MIN);
+        let is_decided = agreed.is_some() || clocks < CLOCKS_MIN;
+        if is_decided {
+            agreed_clock::set(agreed);
         }
+        if is_decided || is_confirmed || self.has_earlier_release() {
+            self.cluster.set_doubts_clock(false);
+        } else if self.cluster.doubts_clock()
+            && self.state().contacts.values().any(|(_, of)| of.vitals().is_some())
+            && self.clock_log.admit().is_some()
+        {
+            warn!("no other broker has the time of this one: retention and purges wait");
+        }
+    }
+
+    fn has_earlier_release(&self) -> bool {
+        self.state().contacts.values().any(|(_, contact)| *contact == Contact::EarlierRelease)
     }
 
     async fn decide(&self, judge: &mut Judge, term: u64) {

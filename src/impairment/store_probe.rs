@@ -7,13 +7,16 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use crate::impairment::vitals::{FAILED_MS, StoreLatencies};
+use crate::impairment::vitals::{FAILED_MS, SLOW_MS, StoreLatencies};
 use crate::storage::retry::with_retries;
 use crate::storage::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, paths};
 use crate::types::BrokerId;
 
 const TIMEOUT: Duration = Duration::from_millis(FAILED_MS as u64);
 const ATTEMPTS_MAX: u32 = 3;
+/// An operation is slow if it was in all probes of this time.
+const BEST_OF: Duration = Duration::from_secs(5);
+const REMEMBERED: Duration = Duration::from_secs(20);
 /// Several full packets.
 static CONTENT: [u8; 16 << 10] = [0; 16 << 10];
 
@@ -79,6 +82,32 @@ async fn latency<T, F: Future<Output = Result<T, StorageError>>>(request: impl F
     }
 }
 
+/// Each with the time of its end.
+#[derive(Default)]
+pub(super) struct RecentProbes(Vec<(Instant, StoreLatencies)>);
+
+impl RecentProbes {
+    pub fn add(&mut self, latencies: StoreLatencies) {
+        self.0.retain(|(at, _)| at.elapsed() < REMEMBERED);
+        self.0.push((Instant::now(), latencies));
+    }
+
+    pub fn best(&self) -> Option<StoreLatencies> {
+        self.combined(BEST_OF, u32::min)
+    }
+
+    pub fn are_erratic(&self) -> bool {
+        let [best, worst] =
+            [self.combined(REMEMBERED, u32::min), self.combined(REMEMBERED, u32::max)].map(Option::unwrap_or_default);
+        best.into_iter().zip(worst).any(|(best, worst)| best < SLOW_MS && worst >= 2 * SLOW_MS)
+    }
+
+    fn combined(&self, age_max: Duration, combine: fn(u32, u32) -> u32) -> Option<StoreLatencies> {
+        let recent = self.0.iter().filter(|(at, _)| at.elapsed() < age_max).map(|(_, latencies)| *latencies);
+        recent.reduce(|a, b| std::array::from_fn(|operation| combine(a[operation], b[operation])))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -87,6 +116,17 @@ mod tests {
     use crate::storage::InMemoryStore;
     use crate::storage::fault::StoreOperation::{Delete, Get, Head, List, Put};
     use crate::storage::fault::{FaultyStore, StoreFault};
+
+    #[tokio::test(start_paused = true)]
+    async fn single_slow_requests_make_a_store_erratic_but_not_slow() {
+        let mut probes = RecentProbes::default();
+        probes.add([FAILED_MS, 1, 1, 1, FAILED_MS]);
+        assert!(!probes.are_erratic());
+        probes.add([1, FAILED_MS, 1, 1, FAILED_MS]);
+        assert_eq!((probes.best(), probes.are_erratic()), (Some([1, 1, 1, 1, FAILED_MS]), true));
+        tokio::time::advance(REMEMBERED).await;
+        assert_eq!((probes.best(), probes.are_erratic()), (None, false));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn each_operation_is_judged_alone_and_no_object_stays() {

@@ -65,7 +65,7 @@ fn own_symptom(own: &Vitals, brokers: &[Observed]) -> Option<Symptom> {
         if_worse(&|of| Some(of.pause_ms)).map(|ms| symptom("cpu", format!("its process pauses for {ms} ms"), true));
     let disk = if_worse(&|of| Some(of.sync_ms)).map(|ms| slow("disk", "syncs of the disk", ms));
     let store = STORE_OPERATIONS.iter().enumerate().filter_map(|(operation, name)| {
-        let ms = if_worse(&|of| Some(of.store?[operation]))?;
+        let ms = if_worse(&|of| Some(of.store.filter(|_| of == own || !of.is_store_erratic)?[operation]))?;
         Some(slow("store", &format!("{name} requests to the object store"), ms))
     });
     // In this order, because each can cause the later ones.

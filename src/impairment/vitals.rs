@@ -40,9 +40,12 @@ pub(super) struct Vitals {
     /// A request to the store has failed or was slow. All brokers then probe it, so that they can be compared.
     #[serde(default, skip_serializing_if = "is_default")]
     pub doubts_store: bool,
-    /// Of a recent probe.
+    /// The best of the last probes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub store: Option<StoreLatencies>,
+    /// Some probes were slow and others not. Such a store can make any broker look worse than this one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_store_erratic: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -51,7 +54,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 impl Vitals {
     pub fn has_slow_store(&self) -> bool {
-        self.store.into_iter().flatten().any(|ms| ms >= SLOW_MS)
+        self.is_store_erratic || self.store.into_iter().flatten().any(|ms| ms >= SLOW_MS)
     }
 }
 
@@ -111,7 +114,7 @@ mod tests {
     fn vitals_keep_their_names_and_differ_from_a_status() {
         let decode = |json: serde_json::Value| rmp_serde::from_slice::<Vitals>(&rmp_serde::to_vec(&json).unwrap()).ok();
         let all = serde_json::json!({"wall_ms": 1, "clock_error_ms": -2, "hears": 3, "leads": true, "unreachable": [4],
-            "sync_ms": 5, "pause_ms": 6, "doubts_store": true, "store": [1, 2, 3, 4, 5]});
+            "sync_ms": 5, "pause_ms": 6, "doubts_store": true, "is_store_erratic": true, "store": [1, 2, 3, 4, 5]});
         assert_eq!(serde_json::to_value(decode(all.clone())).unwrap(), all);
         assert_eq!(decode(serde_json::json!({"wall_ms": 0, "later": 1})), Some(Vitals::default()));
         assert_eq!(decode(serde_json::json!({"broker": 1, "store": null})), None);

@@ -111,12 +111,13 @@ pub(crate) async fn apply_retention_with(
     mut lookups: Option<RetentionLookups>,
 ) {
     let mut clock = StoreClock::default();
-    let mut configs = TopicConfigs::new(cluster, static_configs, RetentionPolicy::of).without(WITHOUT_RETENTION);
+    let mut configs =
+        TopicConfigs::new(cluster.clone(), static_configs, RetentionPolicy::of).without(WITHOUT_RETENTION);
     let mut last_check = Instant::now();
     loop {
         sleep(CHECK_INTERVAL_MIN).await;
         let policies = configs.get();
-        if last_check.elapsed() < check_interval(&policies) {
+        if last_check.elapsed() < check_interval(&policies) || cluster.doubts_clock() {
             continue;
         }
         last_check = Instant::now();

@@ -62,6 +62,7 @@ struct Inner {
     epoch: BrokerEpoch,
     is_deregistered: AtomicBool,
     standing: watch::Sender<Standing>,
+    doubts_clock: AtomicBool,
     /// The unused part of the latest block of producer ids.
     producer_ids: Mutex<Range<i64>>,
     /// Held while a new block of producer ids is allocated.
@@ -85,6 +86,7 @@ impl Cluster {
             epoch,
             is_deregistered: AtomicBool::new(false),
             standing: watch::Sender::new(Standing::Serving),
+            doubts_clock: AtomicBool::new(false),
             producer_ids: Mutex::new(0..0),
             refill: tokio::sync::Mutex::new(()),
             round_requests: RoundRequests::default(),
@@ -141,6 +143,15 @@ impl Cluster {
     /// Returns whether that was a change.
     pub(crate) fn set_standing(&self, standing: Standing) -> bool {
         self.inner.standing.send_if_modified(|current| std::mem::replace(current, standing) != standing)
+    }
+
+    /// No other broker has confirmed the clock since the start. Nothing may expire until one does.
+    pub(crate) fn doubts_clock(&self) -> bool {
+        self.inner.doubts_clock.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_doubts_clock(&self, doubts: bool) {
+        self.inner.doubts_clock.store(doubts, Ordering::Relaxed);
     }
 
     /// Whether readers have to look for other leaders.

@@ -20,6 +20,7 @@ mod cluster;
 pub mod entry;
 mod features;
 mod format_level;
+mod hidden_configs;
 mod identity;
 mod incarnation;
 mod initial_credentials;
@@ -43,6 +44,7 @@ pub use features::{
     TRANSACTION_VERSION,
 };
 pub use format_level::{FORMAT_LEVELS, RELEASE, record_format_level};
+pub(crate) use hidden_configs::{CLAIMS, IMPAIRED, REVOKED_ACLS};
 pub use identity::{DirectoryIdentity, IdentityError};
 pub(crate) use incarnation::Incarnation;
 pub use initial_credentials::{InitialCredentialsError, read_initial_credentials};
@@ -51,13 +53,13 @@ pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
 pub(crate) use state::deleted::Deletion;
-pub(crate) use state::impaired::{AVOID_IMPAIRED_CONFIG, IMPAIRED, Impairment};
+pub(crate) use state::impaired::{AVOID_IMPAIRED_CONFIG, Impairment};
 pub(crate) use state::mirrors::{
     EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, REVOKED_ACL_PREFIX,
 };
 pub(crate) use state::recovery::{
-    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, RESTORE_WINDOW_CONFIG, RoundId, STRICT_CONFIG,
-    Secrets, SegmentId,
+    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, Checkpoint, RESTORE_WINDOW_CONFIG, RoundId, STRICT_CONFIG, Secrets,
+    SegmentId,
 };
 pub use state::{
     ANY_ZONE, BrokerRegistration, DRAIN_CONFIG, REBALANCE_CONFIG, RootState, SERVING_BROKERS_CONFIG, SLICES, Shard,

@@ -13,9 +13,8 @@ use crate::metadata::{
     ConfigResourceId, Configs, MetadataError, Mirror, REVOKED_ACL_PREFIX, RootEntry, RootRejection, RootState,
 };
 use crate::security::{AclBinding, ResourceType};
-use crate::types::BrokerId;
 
-const RESOURCE: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 1));
+const RESOURCE: ConfigResourceId = crate::metadata::REVOKED_ACLS;
 /// Each change has the whole list twice. An item ends when the source no longer has the ACL.
 const BYTES_MAX: usize = 2 << 20;
 /// While others change the list.

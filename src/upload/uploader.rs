@@ -243,6 +243,10 @@ impl Uploader {
             let blocked =
                 batches.remove_blocked(|partition, sequence| self.failed_sequences.is_blocked(partition, sequence));
             send_error(blocked, CommitError::NotStored);
+            // Their producers have continued at another broker. Without a sequence, they would follow newer records.
+            if self.lanes.has_evicted_clients() {
+                batches.remove(|_, batch, sender| batch.sequence.is_none() && sender.is_abandoned());
+            }
             let ShardBatches { parts, result_senders, .. } = batches;
             if parts.is_empty() {
                 continue;

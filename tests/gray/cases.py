@@ -30,6 +30,15 @@ def no_store(cluster, *brokers):
     cluster.drop(brokers, [0], f"tcp dport {STORE}")
 
 
+def slow_store(cluster, victim):
+    cluster.store_delay = lambda address: 3 * (address == host(victim))
+
+
+def erratic_store(cluster, _):
+    rng = random.Random(1)
+    cluster.store_delay = lambda _: 3 * (rng.random() < 0.15)
+
+
 def follow_runbook(cluster, victim):
     """With the automatic move turned off, a drain moves the clients."""
     cluster.must("config set milepost.impaired.avoid=false")
@@ -78,7 +87,8 @@ def elect_on_slow_disks(cluster, victim):
 CASES = {
     "store": Case(no_store, "object store"),
     "key": Case(lambda c, v: c.expire_keys(v), "object store"),
-    "store_slow": Case(lambda c, v: c.store_delays.update({host(v): 3}), "object store", store="relay"),
+    "store_slow": Case(slow_store, "object store", store="relay"),
+    "store_erratic": Case(erratic_store, None, store="relay", seconds_max=30),
     "store_zone": Case(lambda c, v: no_store(c, *[n for n in c.all if zone_of(n) == zone_of(v)]), "object store", brokers=6),
     "store_all": Case(lambda c, _: no_store(c, *c.all), None, seconds_max=None),
     "runbook": Case(follow_runbook, "object store", hits_controller=True),

@@ -49,7 +49,8 @@ class Cluster:
     def __init__(self, directory, case):
         self.directory, self.case = directory, case
         self.all = list(range(1, case.brokers + 1))
-        self.processes, self.store_delays = {}, {}
+        self.processes = {}
+        self.store_delay = lambda _: 0
         self.healed = threading.Event()
         self.witness = 1  # has no fault
         endpoint = f"http://{host(0)}:{RELAY if case.store == 'relay' else STORE}"
@@ -161,13 +162,13 @@ class Cluster:
         http(0, STORE, "/_milepost/settings", {"keys": keys, "expired": [f"k{n}" for n in brokers]})
 
     def relay(self, server):
-        """Delays the responses of the store by `store_delays`, which has seconds by address."""
+        """Delays the responses of the store by `store_delay(address of the broker)` seconds."""
 
         def pump(source, target, address):
             with contextlib.suppress(OSError):
                 while data := source.recv(1 << 20):
                     if data.startswith(b"HTTP/1.1"):
-                        self.healed.wait(self.store_delays.get(address, 0))
+                        self.healed.wait(self.store_delay(address))
                     target.sendall(data)
                 target.shutdown(socket.SHUT_WR)
 

@@ -82,8 +82,9 @@ impl GroupLog {
         }
     }
 
+    /// At most a second, because an idle log keeps the time of a single stall.
     pub(crate) fn latest_sync_time(&self) -> Duration {
-        self.log.stats().sync_timer.latest()
+        self.log.stats().sync_timer.latest().min(Duration::from_secs(1))
     }
 
     /// Notifies `machine` of every appended entry.

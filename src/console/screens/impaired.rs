@@ -29,7 +29,7 @@ impl Problems {
                 "Other zones serve its clients, at the price of traffic between zones.".to_owned()
             };
             let advice = format!(
-                "{clients} It returns by itself after the cause has ended: see the runbook MilepostBrokerImpaired."
+                "{clients} If it runs, it returns by itself after the cause has ended: see the runbook MilepostBrokerImpaired."
             );
             self.add(Warning, title, &advice, None);
         }

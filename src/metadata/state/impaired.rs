@@ -5,10 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::{BrokerRegistration, ConfigResourceId, RootEntry, RootState};
+use crate::metadata::{BrokerRegistration, ConfigResourceId, IMPAIRED, RootEntry, RootState};
 use crate::types::BrokerId;
 
-pub(crate) const IMPAIRED: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 1));
 /// Config of all brokers: clients and leaders leave an impaired broker.
 pub(crate) const AVOID_IMPAIRED_CONFIG: &str = "milepost.impaired.avoid";
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{RootState, Shard, Topic};
 use crate::metadata::cluster::PRODUCER_ID_BASE;
+use crate::metadata::{CLAIMS, IMPAIRED};
 use crate::metadata::{ConfigResourceId, Configs, Deletion, Incarnation, RootResponse, is_internal};
 use crate::security::ScramStore;
 use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestamp, TopicId, arc_map};
@@ -21,9 +22,6 @@ pub(crate) const RESTORE_WINDOW_CONFIG: &str = "milepost.restore.window.ms";
 
 /// Config of a topic: Produce, OffsetCommit and share acknowledgements wait for the log archive.
 pub(crate) const STRICT_CONFIG: &str = "milepost.archive.strict";
-
-/// The configs of this broker, which does not exist, are the claims of the bucket.
-pub(crate) const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN));
 
 /// From the announcement of a class change until all batches with the old class have their results. Far above the timeouts
 /// of the request, of a broker's session and of a commit.
@@ -225,7 +223,7 @@ impl RootState {
     /// Removes the users, and the broker configs with these names. Drops the claims, which no other incarnation needs.
     pub(crate) fn take_secrets(&mut self, is_secret: impl Fn(&str) -> bool) -> Secrets {
         self.configs.remove(&CLAIMS);
-        self.configs.remove(&super::impaired::IMPAIRED);
+        self.configs.remove(&IMPAIRED);
         let mut secrets = Secrets { users: std::mem::take(&mut self.scram_credentials), configs: Vec::new() };
         for (resource, configs) in self.configs.clone() {
             let is_broker = matches!(resource, ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers);

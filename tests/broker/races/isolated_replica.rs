@@ -1,6 +1,6 @@
 //! Race: a replica is isolated from its peers but not from its clients.
 //!
-//! It stops serving after two election timeouts without a leader. Until then it returns committed records only. It
+//! It stops serving when the lease of its leader has ended. Until then it returns committed records only. It
 //! never returns OFFSET_OUT_OF_RANGE for an offset that it has not applied, and no latest offset without a majority. If
 //! the isolated replica is the leader, a batch that it proposed alone and that is retried through another broker has
 //! one offset.
@@ -8,12 +8,15 @@
 //! Why it holds: the latest offset and OFFSET_OUT_OF_RANGE need a read index, which needs a majority. All applied
 //! entries are committed.
 
-use kafka_protocol::messages::{ApiKey, ProduceResponse};
+use kafka_protocol::messages::{ApiKey, MetadataRequest, ProduceResponse};
+use milepost::metadata::{ConfigResourceId, Configs, RootEntry};
 use milepost::protocol::ErrorCode;
 use milepost::rpc::{self, RpcResponse};
 
 use crate::races::three_brokers::ThreeBrokers;
-use crate::support::{TestClient, TestTopic, batches, call_shard, idempotent_options, record_batch, wait_until};
+use crate::support::{
+    TEST_TIMEOUT, TestClient, TestTopic, batches, call_shard, idempotent_options, record_batch, wait_until,
+};
 
 const LATEST: i64 = -1;
 
@@ -31,6 +34,21 @@ async fn an_isolated_leader_stops_serving_and_its_uncommitted_batch_gets_one_off
     let topic = create(&three).await;
     let leader = three.leader();
     isolate_replica(three, topic, leader, (leader + 1) % 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_isolated_broker_disconnects_its_clients_but_not_commands() {
+    let three = ThreeBrokers::start().await;
+    let mut client = three.client(2).await;
+    three.isolate(2);
+    assert!(client.is_closed().await);
+    for (client_id, is_closed) in [("app", true), ("milepost-cli", false)] {
+        let mut client = TestClient::connect_as(&three.brokers[2], client_id).await;
+        client.send(ApiKey::Metadata, 12, &MetadataRequest::default()).await;
+        assert_eq!(client.is_closed().await, is_closed, "{client_id}");
+    }
+    three.reconnect();
+    three.stop().await;
 }
 
 /// Garbage collection would delete objects that only the new leader references.
@@ -53,6 +71,11 @@ async fn create(three: &ThreeBrokers) -> TestTopic {
 }
 
 async fn isolate_replica(three: ThreeBrokers, topic: TestTopic, isolated: usize, other: usize) {
+    // Otherwise the broker would disconnect its clients before the replica has to refuse them.
+    let after = Configs::from([("milepost.impaired.avoid".to_owned(), "false".to_owned())]);
+    let keep_clients =
+        RootEntry::AlterConfigs { resource: ConfigResourceId::AllBrokers, before: Configs::new(), after };
+    three.brokers[isolated].cluster().propose(keep_clients, TEST_TIMEOUT).await.unwrap();
     let mut isolated_client = three.client(isolated).await;
     let mut other_client = three.client(other).await;
     produce(&topic, &mut other_client, 0).await;
