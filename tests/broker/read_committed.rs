@@ -30,6 +30,8 @@ use crate::support::{
 
 /// The id that the test uses as the producer's broker.
 const BROKER: BrokerId = BrokerId(77);
+/// The controller fences the issued epochs of a broker that is not registered.
+const EPOCH: BrokerEpoch = BrokerEpoch(1000);
 
 /// Four brokers, a partition on three of them, and everything needed to write to it.
 struct TransactionTest {
@@ -80,7 +82,7 @@ impl TransactionTest {
         self.sequence += 1;
         let sequence = self.sequence;
         let class = StorageClass::Regional;
-        let id = ObjectId { broker: BROKER, epoch: BrokerEpoch(1), sequence, attempt: 1, class, ..ObjectId::default() };
+        let id = ObjectId { broker: BROKER, epoch: EPOCH, sequence, attempt: 1, class, ..ObjectId::default() };
         let slices: Vec<Bytes> = batches.iter().map(|batch| record_batch(batch.records, &batch.options)).collect();
         let metadata = batches.iter().zip(&slices).map(|(batch, bytes)| {
             let BatchOptions { producer, base_sequence, .. } = batch.options;
