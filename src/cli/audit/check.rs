@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use crate::batch::{BatchHeader, BatchRules, check_crc, offset_gap, validate};
@@ -18,6 +19,8 @@ const FAULTS_PRINTED_MAX: usize = 100;
 
 /// Pointers are collected and sorted by object in passes of about this many, to limit the memory.
 const PASS_POINTERS: u64 = 500_000;
+/// Objects that are read at once, and are in memory.
+const READS_MAX: usize = 8;
 /// By this time after a state was read, its segments should be in the bucket.
 const UPLOAD_TIME: Duration = Duration::from_secs(10);
 
@@ -32,8 +35,6 @@ pub(super) struct AuditChecker {
     copies: BTreeMap<usize, u64>,
     /// Objects that are included in `copies`.
     counted: HashSet<ObjectId>,
-    /// The last object read. Pointers into the same object are checked one after another.
-    object: Option<(ObjectId, Result<Bytes, String>)>,
     /// The replica with the latest state of those that were checked in the current shard.
     reference: Option<(ShardId, ShardState)>,
     uploaded_by: Instant,
@@ -48,6 +49,12 @@ pub(super) struct AuditChecker {
     held_batches: u64,
 }
 
+struct LoadedObject {
+    /// By zone. Empty if the object is regional, or its copies were counted before.
+    copies: BTreeMap<String, CopyState>,
+    bytes: Result<Bytes, String>,
+}
+
 impl AuditChecker {
     pub fn new(store: Arc<dyn ObjectStore>, paths: ObjectPaths, print_copies: bool) -> Self {
         AuditChecker {
@@ -56,7 +63,6 @@ impl AuditChecker {
             print_copies,
             copies: BTreeMap::new(),
             counted: HashSet::new(),
-            object: None,
             reference: None,
             uploaded_by: Instant::now(),
             faults: Vec::new(),
@@ -151,22 +157,39 @@ impl AuditChecker {
             pointers.extend(partition.pointers.iter().filter(is_new).map(|pointer| (partition.id, pointer)));
         }
         pointers.sort_by_key(|(_, pointer)| (pointer.object, pointer.start));
-        for (partition, pointer) in pointers {
-            if let Err(reason) = self.check_pointer(&pointer).await {
-                self.report_fault(format!(
-                    "shard {shard} {partition:?} offsets {}..={}: {reason}",
-                    pointer.base_offset, pointer.last_offset
-                ));
+        for (partition, marker) in pointers.extract_if(.., |(_, pointer)| pointer.control.is_some()) {
+            if marker.base_offset != marker.last_offset || marker.len != u64::from(CONTROL_BATCH_BYTES) {
+                self.report_pointer(shard, partition, &marker, "a transaction marker must have one offset");
+            }
+        }
+        let by_object: Vec<_> = pointers.chunk_by(|(_, a), (_, b)| a.object == b.object).collect();
+        let is_zonal = self.store.class_router().is_some();
+        let ids: Vec<ObjectId> = by_object.iter().map(|pointers| pointers[0].1.object).collect();
+        let wanted: Vec<(ObjectId, bool)> =
+            ids.into_iter().map(|id| (id, is_zonal && self.counted.insert(id))).collect();
+        let (store, paths, uploaded_by) = (self.store.clone(), self.paths.clone(), self.uploaded_by);
+        let load = move |(id, counts_copies): (ObjectId, bool)| {
+            load_object(store.clone(), paths.key(id), id.is_segment().then_some(uploaded_by), counts_copies)
+        };
+        let mut objects = stream::iter(wanted).map(load).buffered(READS_MAX);
+        for pointers in by_object {
+            let LoadedObject { copies, bytes } = objects.next().await.expect("each object is read");
+            self.objects += 1;
+            self.count_copies(&self.paths.key(pointers[0].1.object), &copies);
+            for (partition, pointer) in pointers {
+                if let Err(reason) = bytes.clone().and_then(|object| self.check_pointer(pointer, &object)) {
+                    self.report_pointer(shard, *partition, pointer, &reason);
+                }
             }
         }
     }
 
-    async fn check_pointer(&mut self, pointer: &BatchPointer) -> Result<(), String> {
-        if pointer.control.is_some() {
-            let is_valid = pointer.base_offset == pointer.last_offset && pointer.len == u64::from(CONTROL_BATCH_BYTES);
-            return if is_valid { Ok(()) } else { Err("a transaction marker must have one offset".into()) };
-        }
-        let object = self.load_object(pointer.object).await?;
+    fn report_pointer(&mut self, shard: ShardId, partition: Partition, pointer: &BatchPointer, reason: &str) {
+        let BatchPointer { base_offset, last_offset, .. } = pointer;
+        self.report_fault(format!("shard {shard} {partition:?} offsets {base_offset}..={last_offset}: {reason}"));
+    }
+
+    fn check_pointer(&mut self, pointer: &BatchPointer, object: &Bytes) -> Result<(), String> {
         let start = pointer.start as usize;
         let end = pointer.byte_range().end() as usize;
         if end > object.len() {
@@ -195,27 +218,7 @@ impl AuditChecker {
         Ok(())
     }
 
-    async fn load_object(&mut self, id: ObjectId) -> Result<Bytes, String> {
-        if let Some((read, bytes)) = &self.object
-            && *read == id
-        {
-            return bytes.clone();
-        }
-        let key = self.paths.key(id);
-        if self.store.class_router().is_some() && self.counted.insert(id) {
-            self.count_copies(&key).await;
-        }
-        while id.is_segment() && Instant::now() < self.uploaded_by && self.store.head(&key).await.is_err() {
-            sleep(UPLOAD_TIME / 50).await;
-        }
-        let bytes = read_object(&*self.store, &key, id.is_segment()).await;
-        self.objects += 1;
-        self.object = Some((id, bytes.clone()));
-        bytes
-    }
-
-    async fn count_copies(&mut self, key: &ObjectKey) {
-        let copies = storage::copy_states(&*self.store, key).await;
+    fn count_copies(&mut self, key: &ObjectKey, copies: &BTreeMap<String, CopyState>) {
         if copies.is_empty() {
             return;
         }
@@ -249,6 +252,20 @@ impl AuditChecker {
             Some(first) => bail!("{} faults, the first: {first}", self.faults.len()),
         }
     }
+}
+
+/// `uploaded_by` is set for a journal segment, which may still be on its way.
+async fn load_object(
+    store: Arc<dyn ObjectStore>,
+    key: ObjectKey,
+    uploaded_by: Option<Instant>,
+    counts_copies: bool,
+) -> LoadedObject {
+    let copies = if counts_copies { storage::copy_states(&*store, &key).await } else { BTreeMap::new() };
+    while uploaded_by.is_some_and(|time| Instant::now() < time) && store.head(&key).await.is_err() {
+        sleep(UPLOAD_TIME / 50).await;
+    }
+    LoadedObject { copies, bytes: read_object(&*store, &key, uploaded_by.is_some()).await }
 }
 
 /// Checks all batches of an extent, or of a pointer of a mirror. Their offsets may have gaps. Returns the number of records.
