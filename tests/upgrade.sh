@@ -145,7 +145,8 @@ upgrade_and_finalize() {
     wait_until_ready
     for n in 1 2 3; do wait_for_test_formats "$n" root_entry shard_entry request; done
     expect_error "cannot be lowered" finalize --level "$OLD_LEVEL"
-    expect_error "use the release that the brokers run" "$OLD" cluster --bootstrap "$CLUSTER_BOOTSTRAP"
+    # This command reads snapshots in every release. Since 0.2.0, `cluster` gets its report from a broker.
+    expect_error "use the release that the brokers run" "$OLD" audit --bootstrap "$CLUSTER_BOOTSTRAP"
     restart_broker 1
 }
 
