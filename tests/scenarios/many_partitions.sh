@@ -6,7 +6,8 @@
 #
 # Settings: BATCHES=10 (for each partition), PROFILE=release.
 set -u
-export PROFILE=${PROFILE:-release}
+# The times are those of the brokers alone.
+export PROFILE=${PROFILE:-release} CLUSTER_S3_ARGS=${CLUSTER_S3_ARGS:-}
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 
 TOPICS=${1:-100} PARTITIONS=1000 BATCHES=${BATCHES:-10} SECONDS_MAX=120
