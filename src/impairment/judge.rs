@@ -57,7 +57,7 @@ impl Judge {
         verdicts.retain(|(broker, verdict, _)| {
             *verdict != Verdict::Slow || broker.impairment.is_some() || Some(&broker.zone) == first_zone.as_ref()
         });
-        // Somebody has to serve: first those that have recovered, then the slow ones, then all.
+        // If no broker would serve, those without a symptom return first, then the slow ones, then all.
         for weakest in [Verdict::Recovering, Verdict::Slow, Verdict::Failing] {
             let is_out = |id| verdicts.iter().any(|(broker, ..)| broker.id == id);
             if brokers.iter().all(|broker| !broker.is_alive || broker.is_draining || is_out(broker.id)) {

@@ -4,7 +4,7 @@
 //! - **Out**: the impaired brokers in the cluster metadata; the [`Standing`](crate::metadata::Standing) of this broker; the
 //!   agreed time.
 //! - **Promises**: a broker is impaired only in favour of one that is not. It keeps its votes and its records.
-//! - **Never**: stops a process, moves a replica, or sends a request to a store that works.
+//! - **Never**: stops a process, moves a replica, or probes a store whose requests all succeed quickly.
 //! - **Limits**: nothing is decided while a live broker has a release without vitals.
 //!
 //! ```text

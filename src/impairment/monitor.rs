@@ -31,7 +31,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(10);
 const DOUBT_TIME: Duration = Duration::from_secs(5);
 /// Requests of one round to brokers that respond. The controller sends one to each broker.
 const CALLS_MAX: usize = 12;
-/// With fewer clocks, nobody can tell which one is wrong.
+/// With fewer clocks, no majority identifies the wrong one.
 const CLOCKS_MIN: usize = 3;
 
 pub(crate) struct ImpairmentMonitor {

@@ -65,7 +65,7 @@ impl<'a> StoreProbe<'a> {
         .into()
     }
 
-    /// What stays is deleted by the next probes.
+    /// If this fails, later probes delete the objects.
     pub async fn clean_up(&mut self) {
         if std::mem::take(&mut self.has_objects) {
             let deletes = Vec::from_iter(buckets(self.store).iter().map(|bucket| bucket.store.delete(&self.keys)));

@@ -1,4 +1,4 @@
-//! What brokers tell each other about themselves.
+//! The measurements that brokers exchange.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ pub(super) struct Vitals {
     /// How far that clock is ahead of the agreed time, if they disagree.
     #[serde(default, skip_serializing_if = "is_default")]
     pub clock_error_ms: Option<i64>,
-    /// The controller, if it was heard recently.
+    /// The controller, if it has sent a recent heartbeat.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hears: Option<BrokerId>,
     /// It leads a Raft group of several voters, and a majority responds.

@@ -62,8 +62,8 @@ impl Journal {
         }
     }
 
-    /// A writer without the store would keep the segment unsettled, which stops the compaction of its partitions. So it is
-    /// told of an upload that it was too late for.
+    /// A writer without the store would keep the segment unsettled, which stops the compaction of its partitions. So the
+    /// backup reports its own upload to the writer.
     fn begin_backup(self: &Arc<Self>, id: ObjectId) -> Arc<Segment> {
         let segment = self.segments.create(id, self.paths.key(id), OPEN_TIME);
         let (this, uploading) = (self.clone(), segment.clone());

@@ -1,4 +1,4 @@
-//! What a node measures of its network and its disk.
+//! Counters and timers of the network and the disk of a node.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
