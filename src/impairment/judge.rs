@@ -15,7 +15,7 @@ pub(super) const CONFIRM_TIME: Duration = Duration::from_secs(5);
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
 /// The same, if it was impaired again within this time after its return.
 const RELAPSE_TIME: Duration = Duration::from_secs(300);
-/// A broker that goes silent again within this time is impaired at once.
+/// A broker that goes silent again within this time is impaired immediately.
 const FLAP_TIME: Duration = Duration::from_secs(60);
 
 /// The memory of one controller. The next one starts from the impairments in the metadata.

@@ -260,7 +260,7 @@ impl ImpairmentMonitor {
         }
     }
 
-    /// Empty beside a broker of an earlier release, which would keep sending clients to an impaired one.
+    /// Empty if any broker runs an earlier release, which would keep sending clients to an impaired one.
     fn observe(&self, view: &RootState) -> Vec<Observed> {
         let own = Contact::Reported(self.vitals());
         let state = self.state();

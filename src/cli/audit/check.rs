@@ -19,7 +19,7 @@ const FAULTS_PRINTED_MAX: usize = 100;
 
 /// Pointers are collected and sorted by object in passes of about this many, to limit the memory.
 const PASS_POINTERS: u64 = 500_000;
-/// Objects that are read at once, and are in memory.
+/// Maximum number of objects that are read concurrently and held in memory.
 const READS_MAX: usize = 8;
 /// By this time after a state was read, its segments should be in the bucket.
 const UPLOAD_TIME: Duration = Duration::from_secs(10);
