@@ -148,11 +148,11 @@ impl PeerClient {
                 }
                 Ok(InstallSnapshotResponse::InProgress { .. }) if last_progress.1.elapsed() < timeout => {}
                 Ok(InstallSnapshotResponse::InProgress { bytes }) => {
+                    self.network.snapshot_transfer.avoid_store();
                     return Err(streaming_unreachable(format!("installation makes no progress after {bytes} bytes")));
                 }
                 Err(error) => {
-                    // A stored part may be gone. The next attempt uploads the snapshot again.
-                    self.network.snapshot_transfer.forget_uploaded();
+                    self.network.snapshot_transfer.avoid_store();
                     return Err(streaming_unreachable(error));
                 }
             }

@@ -234,8 +234,8 @@ impl RaftNode {
             latest_snapshot.set(Arc::new(file));
         }
         let has_secrets = machine.snapshot_without_secrets().is_some();
-        let own_address = has_secrets.then(|| self.advertised_address());
-        let snapshot_transfer = Arc::new(SnapshotTransfer::new(inner.snapshot_parts.clone(), own_address));
+        let snapshot_transfer =
+            Arc::new(SnapshotTransfer::new(inner.snapshot_parts.clone(), self.advertised_address(), has_secrets));
         let (progress, applied) = watch::channel(LogPosition::default());
         let applier = Applier::new(group, machine, inner.snapshot_dir.clone(), latest_snapshot.clone(), progress);
         let pending_reads = Arc::new(AtomicUsize::new(0));

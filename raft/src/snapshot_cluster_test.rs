@@ -60,6 +60,21 @@ fn a_transfer_with_a_lost_part_starts_again() {
 }
 
 #[test]
+fn the_leader_sends_the_snapshot_if_the_upload_or_the_download_fails() {
+    for uploaded_parts in [0, LINES] {
+        let mut cluster = RaftTestCluster::start(1, 1, small_parts);
+        let lines = write_lines(cluster.leader());
+        *cluster.store.delay.lock().unwrap() = Duration::from_millis(50);
+        cluster.add(NodeId(2));
+        let leader = cluster.leader();
+        leader.run(leader.group().add_learner(NodeId(2))).expect("committed");
+        eventually(|| cluster.store.len() >= uploaded_parts);
+        cluster.store.failures.store(usize::MAX, Ordering::Relaxed);
+        assert_eq!(cluster.node(NodeId(2)).wait_for_lines(LINES), lines);
+    }
+}
+
+#[test]
 fn a_copy_of_the_state_does_not_change_with_the_state() {
     let cluster = RaftTestCluster::start(1, 1, small_parts);
     let leader = cluster.leader();

@@ -1,5 +1,5 @@
 //! Transfers snapshots to followers in parts. Usually the leader uploads them to a store, and the follower downloads
-//! them into a file. If the state contains secrets, the follower reads the parts from the leader instead.
+//! them into a file. If the state contains secrets, or the store fails, the follower reads the parts from the leader.
 
 use std::collections::HashMap;
 use std::io::{self, Write};
@@ -25,6 +25,9 @@ use crate::{GroupId, NodeId, RaftConfig, SnapshotStore, runtime};
 /// How long an uploaded snapshot can be sent to further followers. After that, garbage collection may have deleted it,
 /// and it is uploaded again.
 const UPLOAD_VALID_FOR: Duration = Duration::from_secs(300);
+
+/// After a failed transfer, the store is not used for this time. Only the follower may lack it.
+const STORE_PAUSE: Duration = Duration::from_secs(60);
 
 /// Parts of one snapshot that are transferred at the same time.
 const PARTS_IN_FLIGHT_MAX: usize = 4;
@@ -188,8 +191,9 @@ pub(crate) struct SnapshotTransfer {
     /// Held during an upload, so that two followers that need a snapshot share its objects.
     uploading: tokio::sync::Mutex<()>,
     uploaded: Mutex<Option<UploadedSnapshot>>,
-    /// The address of this node, if followers read the snapshots from it.
-    own_address: Option<String>,
+    own_address: String,
+    has_secrets: bool,
+    failed_at: Mutex<Option<Instant>>,
     /// The transfers to followers, each with the snapshot that the follower reads from this node.
     active: Mutex<HashMap<u64, Option<Arc<SnapshotRanges>>>>,
 }
@@ -210,13 +214,13 @@ impl ActiveTransfer<'_> {
         file: &Arc<SnapshotFile>,
     ) -> io::Result<InstallSnapshotRequest> {
         let SnapshotTransfer { parts, own_address, active, .. } = self.transfers;
-        let (source, part_bytes) = match own_address {
-            Some(address) => {
-                let opened = open_for_ranges(file).await?;
-                lock(active).insert(self.id, Some(Arc::new(opened)));
-                (SnapshotSource::Leader { address: address.clone(), transfer: self.id }, parts.own_part_bytes)
-            }
-            None => (SnapshotSource::Store { key: self.transfers.upload(group, file).await? }, parts.part_bytes),
+        let (source, part_bytes) = if self.transfers.uses_store() {
+            let key = self.transfers.upload(group, file).await.inspect_err(|_| self.transfers.avoid_store())?;
+            (SnapshotSource::Store { key }, parts.part_bytes)
+        } else {
+            let opened = open_for_ranges(file).await?;
+            lock(active).insert(self.id, Some(Arc::new(opened)));
+            (SnapshotSource::Leader { address: own_address.clone(), transfer: self.id }, parts.own_part_bytes)
         };
         let SnapshotFile { meta, bytes_len, crc, log_checksum, .. } = &**file;
         Ok(InstallSnapshotRequest {
@@ -244,13 +248,14 @@ async fn open_for_ranges(file: &Arc<SnapshotFile>) -> io::Result<SnapshotRanges>
 }
 
 impl SnapshotTransfer {
-    /// With `own_address`, followers read the snapshots from this node, and the store is not used.
-    pub(crate) fn new(parts: SnapshotParts, own_address: Option<String>) -> Self {
+    pub(crate) fn new(parts: SnapshotParts, own_address: String, has_secrets: bool) -> Self {
         SnapshotTransfer {
             parts,
             uploading: tokio::sync::Mutex::default(),
             uploaded: Mutex::default(),
             own_address,
+            has_secrets,
+            failed_at: Mutex::default(),
             active: Mutex::default(),
         }
     }
@@ -278,8 +283,15 @@ impl SnapshotTransfer {
         runtime::spawn_blocking(read).await.map_err(io::Error::other)?
     }
 
-    pub(crate) fn forget_uploaded(&self) {
+    fn uses_store(&self) -> bool {
+        let has_failed = lock(&self.failed_at).is_some_and(|at| at.elapsed() < STORE_PAUSE);
+        !self.has_secrets && !has_failed && self.parts.store.is_available()
+    }
+
+    /// After a failed transfer. A stored part may be gone, so the upload is not used again.
+    pub(crate) fn avoid_store(&self) {
         *lock(&self.uploaded) = None;
+        *lock(&self.failed_at) = Some(Instant::now());
     }
 
     fn uploaded_key(&self, meta: &SnapshotMeta) -> Option<String> {

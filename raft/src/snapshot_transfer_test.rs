@@ -31,7 +31,7 @@ impl TransferTest {
         let identity = Arc::new(NodeIdentity { cluster_id: "test".into(), node_id: NodeId(1) });
         let peers = PeerConnections::new(identity, None, TransportLimits::of(&config), TrafficCounters::default());
         let parts = SnapshotParts::new(Arc::new(store.clone()), peers, &config);
-        let transfer = SnapshotTransfer::new(parts, own_address);
+        let transfer = SnapshotTransfer::new(parts, own_address.clone().unwrap_or_default(), own_address.is_some());
         TransferTest { _temp_dir: temp_dir, dir, store, transfer }
     }
 
@@ -58,7 +58,7 @@ impl TransferTest {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_is_uploaded_once_until_it_is_forgotten() {
     let test = TransferTest::new();
     let file = test.write(3, b"state");
@@ -68,7 +68,8 @@ async fn a_snapshot_is_uploaded_once_until_it_is_forgotten() {
     assert!(test.download(&request).await.is_err(), "the objects are deleted");
     let again = test.upload(&file).await;
     assert!(test.download(&again).await.is_err(), "it is not uploaded again");
-    test.transfer.forget_uploaded();
+    test.transfer.avoid_store();
+    tokio::time::advance(STORE_PAUSE).await;
     let again = test.upload(&file).await;
     assert_eq!(test.download(&again).await.expect("there").0, b"state");
     let forged = InstallSnapshotRequest { crc: again.crc ^ 1, ..again };

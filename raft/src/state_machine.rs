@@ -60,4 +60,9 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// [`io::ErrorKind::NotFound`] and [`io::ErrorKind::InvalidInput`] are final. After any other error the call is
     /// repeated.
     fn get_part(&self, key: &str, part: u32) -> BoxFuture<'_, io::Result<Bytes>>;
+
+    /// While this is false, followers read snapshots from the leader.
+    fn is_available(&self) -> bool {
+        true
+    }
 }
