@@ -13,6 +13,7 @@
 //! The state also contains groups with their committed offsets ([`group`]), transactional ids ([`transaction`]) and the
 //! delivery state of share groups ([`share`]).
 
+mod added_entry;
 mod by_topic;
 mod cleaning;
 mod commit_result;
@@ -56,6 +57,8 @@ mod streams_test;
 #[cfg(test)]
 mod transactions_test;
 
+#[doc(hidden)]
+pub use added_entry::AddedEntry;
 pub use cleaning::{CleaningProgress, CompleteCleaning};
 pub use commit_result::{CommitResult, EntryOutcome, Rejection, ReleasedBatch};
 pub use entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, ShardEntryError};

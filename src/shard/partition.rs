@@ -44,7 +44,7 @@ pub struct PartitionState {
     producers: OrdMap<i64, Arc<ProducerState>>,
     pub transactions: TransactionIndex,
     pub cleaning: CleaningProgress,
-    last_append_time: Timestamp,
+    pub(super) last_append_time: Timestamp,
     /// Revision of the latest change of `log_append_time`.
     #[serde(default)]
     pub(super) timestamp_type_revision: u64,

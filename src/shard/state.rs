@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::added_entry::AddedEntry;
 use crate::commit_result::{CommitResult, EntryOutcome, Rejection, ReleasedBatch};
 use crate::entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, ShardEntryError};
 use crate::erasure::ErasureProgress;
@@ -74,9 +75,19 @@ impl ShardState {
     /// # Errors
     /// This build cannot decode the entry. The replica must stop; it must not skip the entry.
     pub fn apply(&mut self, term: u64, payload: &[u8]) -> Result<ApplyEffect, ShardEntryError> {
-        let mut effect = ApplyEffect::default();
+        let level = self.format_level.max(ShardEntry::min_level(payload).unwrap_or_default());
+        if let Some(entry) = AddedEntry::decode(payload) {
+            self.format_level = level;
+            entry.apply(self);
+            return Ok(ApplyEffect::default());
+        }
         let entry = ShardEntry::decode(payload)?;
-        self.format_level = self.format_level.max(ShardEntry::min_level(payload).unwrap_or_default());
+        self.format_level = level;
+        Ok(self.apply_entry(term, entry))
+    }
+
+    fn apply_entry(&mut self, term: u64, entry: ShardEntry) -> ApplyEffect {
+        let mut effect = ApplyEffect::default();
         match entry {
             ShardEntry::CreatePartitions(create) => self.create_partitions(&create),
             ShardEntry::Append { append_time, append } => self.append(&append, append_time, term, &mut effect),
@@ -154,7 +165,7 @@ impl ShardState {
             let partition = self.partitions.get(slot);
             partition.is_none_or(|partition| invariants::tail_is_valid(partition))
         }));
-        Ok(effect)
+        effect
     }
 
     /// The highest format level of the applied entries. It selects the version of snapshots. Unlike the level of the

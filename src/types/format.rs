@@ -15,8 +15,10 @@ impl FormatLevel {
     pub const FIRST: FormatLevel = FormatLevel(1);
     /// The formats of release 0.2.0.
     pub const SECOND: FormatLevel = FormatLevel(2);
+    /// The formats of release 0.2.1.
+    pub const THIRD: FormatLevel = FormatLevel(3);
     /// The highest level of this release.
-    pub const LATEST: FormatLevel = FormatLevel::SECOND;
+    pub const LATEST: FormatLevel = FormatLevel::THIRD;
     /// Only supported with the cargo feature `test-format-level`, in which it stands for the next release.
     pub const TEST: FormatLevel = FormatLevel(FormatLevel::LATEST.0 + 1);
 

@@ -13,7 +13,8 @@ use crate::shard::group::{GroupChange, GroupEntry};
 use crate::shard::share::SharePartitionUpdate;
 use crate::shard::transaction::{TransactionChange, TransactionEntry};
 use crate::shard::{
-    BatchPointer, BrokerFence, CommitResult, Extent, MirrorEntry, ObjectAppend, ReplacePointers, ShardEntry, ShardState,
+    AddedEntry, BatchPointer, BrokerFence, CommitResult, Extent, MirrorEntry, ObjectAppend, ReplacePointers,
+    ShardEntry, ShardState,
 };
 use crate::storage::ObjectPaths;
 use crate::types::{ROOT_SHARD, Timestamp};
@@ -79,6 +80,9 @@ impl Printer {
             shard.applied = entry.index;
         }
         let is_applied = is_complete && shard.state.apply(entry.term, &entry.payload).is_ok();
+        if let Some(added) = AddedEntry::decode(&entry.payload) {
+            return (added.name(), json!(added));
+        }
         match ShardEntry::decode(&entry.payload) {
             Ok(ShardEntry::Append { append_time, append }) => {
                 ("append", self.append(entry.group, append_time, append, is_applied))
