@@ -9,6 +9,7 @@ use futures::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commit::gap_detector::PREDECESSOR_WAIT_MAX;
+use crate::commit::reused_sequences::reject_reused_sequences;
 use crate::commit::sequencer::Sequencers;
 use crate::commit::wire::encode_outcome;
 use crate::metadata::Cluster;
@@ -39,7 +40,7 @@ impl Sequencers {
             applied.borrow_and_update();
             let results = shard.replica().read(|state| state.commit_results(&append));
             if !results.contains(&CommitResult::Held) {
-                return RpcResponse::Done(encode_outcome(&EntryOutcome::Applied(results)));
+                return results_response(shard, &append, results);
             }
             match timeout_at(deadline, applied.changed()).await {
                 Ok(Ok(())) => {}
@@ -71,7 +72,7 @@ impl Sequencers {
             }
         }
         let results = shard.replica().read(|state| state.commit_results(append));
-        RpcResponse::Done(encode_outcome(&EntryOutcome::Applied(results)))
+        results_response(shard, append, results)
     }
 
     /// Starts a drain round if the gap detector needs one: all brokers finish the produce requests that they have in
@@ -93,6 +94,11 @@ impl Sequencers {
             gap_detector.finish_drain_round(responses.into_iter().all(is_drained));
         });
     }
+}
+
+fn results_response(shard: &LocalShard, append: &ObjectAppend, mut results: Vec<CommitResult>) -> RpcResponse {
+    reject_reused_sequences(shard, append, &mut results);
+    RpcResponse::Done(encode_outcome(&EntryOutcome::Applied(results)))
 }
 
 /// The (slot, producer id) of all batches of the object that are still held.

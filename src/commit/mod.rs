@@ -24,6 +24,7 @@ mod in_flight;
 mod lane;
 mod merge;
 mod producer_expiry;
+mod reused_sequences;
 mod sequencer;
 mod settled_watermark;
 mod slot_resolver;

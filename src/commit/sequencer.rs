@@ -10,13 +10,14 @@ use milepost_raft::{NodeId, ProposeError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::commit::gap_detector::GapDetector;
+use crate::commit::reused_sequences::{has_transactional_batch, reject_reused_sequences};
 use crate::commit::wire::{encode_commit_response, encode_outcome};
 use crate::metadata::RootStateMachine;
 use crate::replica::LocalShard;
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
 use crate::shard::entry::encode_append_entry;
-use crate::shard::{EntryOutcome, MirrorEntry, ObjectAppend, ShardEntry};
+use crate::shard::{AddedEntry, EntryOutcome, MirrorEntry, ObjectAppend, ShardEntry};
 use crate::simulated;
 use crate::types::{BrokerEpoch, BrokerId, ShardId, Stream};
 
@@ -133,8 +134,10 @@ impl Sequencers {
             Ok(ShardEntry::Append { .. }) => {
                 drop(respond_to.send(RpcResponse::Rejected("appends need a commit request".into())))
             }
-            Ok(_) => self.enqueue(shard, SequencerRequest::Entry { payload, respond_to }),
-            Err(e) => drop(respond_to.send(RpcResponse::Rejected(e.to_string()))),
+            Err(e) if AddedEntry::decode(&payload).is_none() => {
+                drop(respond_to.send(RpcResponse::Rejected(e.to_string())))
+            }
+            _ => self.enqueue(shard, SequencerRequest::Entry { payload, respond_to }),
         }
         response
     }
@@ -201,8 +204,10 @@ impl Sequencer {
                     return;
                 }
                 let throttle_time = Duration::from_millis(self.throttle_ms.load(Ordering::Relaxed));
-                if self.propose(encode_append_entry(now_ms(), &encoded_append), throttle_time, respond_to).await {
-                    let is_first = append.previous_sequence < object.stored().position();
+                let is_first = append.previous_sequence < object.stored().position();
+                let payload = encode_append_entry(now_ms(), &encoded_append);
+                let transactional = has_transactional_batch(&append).then_some(append);
+                if self.propose(payload, transactional, throttle_time, respond_to).await {
                     let objects = if object.is_segment() { u64::from(is_first) * OBJECTS_PER_SEGMENT } else { 1 };
                     self.committed_objects.fetch_add(objects, Ordering::Relaxed);
                     let proposed = self.proposed.entry((object.broker, object.stream())).or_default();
@@ -212,7 +217,7 @@ impl Sequencer {
             SequencerRequest::Entry { payload, respond_to } => {
                 let has_object = MirrorEntry::is_append(&payload);
                 let throttle_ms = if has_object { self.throttle_ms.load(Ordering::Relaxed) } else { 0 };
-                let is_proposed = self.propose(payload, Duration::from_millis(throttle_ms), respond_to).await;
+                let is_proposed = self.propose(payload, None, Duration::from_millis(throttle_ms), respond_to).await;
                 self.committed_objects.fetch_add((has_object && is_proposed).into(), Ordering::Relaxed);
             }
         }
@@ -239,7 +244,14 @@ impl Sequencer {
     }
 
     /// Returns whether the entry was proposed. The response is sent when it is applied.
-    async fn propose(&mut self, payload: Bytes, throttle_time: Duration, respond_to: ResponseSender) -> bool {
+    /// `transactional` is the entry's append, if that has transactional batches.
+    async fn propose(
+        &mut self,
+        payload: Bytes,
+        transactional: Option<ObjectAppend>,
+        throttle_time: Duration,
+        respond_to: ResponseSender,
+    ) -> bool {
         let level = ShardEntry::min_level(&payload);
         if !level.is_some_and(|level| level.is_first() || level <= self.root.view().format_level()) {
             // Not final: the sender may have applied a new level before this broker.
@@ -248,8 +260,13 @@ impl Sequencer {
         }
         match self.shard.group.propose(payload, self.term).await {
             Ok(proposal) => {
+                let shard = self.shard.clone();
                 self.in_flight.push(Box::pin(async move {
-                    let result = proposal.await;
+                    let mut result = proposal.await;
+                    if let (Some(append), Ok((_, Some(EntryOutcome::Applied(results))))) = (&transactional, &mut result)
+                    {
+                        reject_reused_sequences(&shard, append, results);
+                    }
                     let is_applied = result.is_ok();
                     // Fails if the sender of the request no longer waits. A retry gets the same results.
                     let _ = respond_to.send(match result {

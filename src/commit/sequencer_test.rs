@@ -10,9 +10,10 @@ use crate::commit::{ProducerLimits, ProducerMetrics, decode_outcome, expire_prod
 use crate::metadata::{Cluster, sample};
 use crate::replica::ShardReplica;
 use crate::shard::{
-    BatchMetadata, CommitResult, CreatePartitions, PartitionBatches, ProducerSequence, Rejection, Slot,
+    BatchMetadata, BatchTransaction, CommitResult, CreatePartitions, PartitionBatches, ProducerSequence, Rejection,
+    Slot, TxnMarkerTarget, WriteTxnMarkers,
 };
-use crate::types::{ObjectId, Producer};
+use crate::types::{LeaderEpoch, ObjectId, Offset, Producer};
 
 /// The leader of a shard with three partitions.
 async fn start_leader() -> (Cluster, Arc<LocalShard>, Sequencers, TempDir) {
@@ -96,6 +97,65 @@ async fn the_held_batches_of_any_number_of_producers_are_released() {
     let RpcResponse::Done(body) = response else { panic!("{response:?}") };
     let retriable = CommitResult::Rejected(Rejection::SequenceGap);
     assert_eq!(decode_outcome(&body).unwrap(), EntryOutcome::Applied(vec![retriable; count]));
+    cluster.node().shutdown().await;
+}
+
+const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
+
+/// The object with this sequence. It has a batch for each (base sequence, offset count), in the transaction `number`.
+fn transactional_append(sequence: u64, number: u64, batches: &[(i32, u32)]) -> Bytes {
+    let transaction = Some(BatchTransaction { number, bumps_epoch: false });
+    let batches = batches.iter().map(|&(base_sequence, offset_count)| {
+        let sequence = Some(ProducerSequence { producer: PRODUCER, base_sequence, transaction });
+        BatchMetadata { len: 100, offset_count, max_timestamp: 0, sequence }
+    });
+    let parts = vec![PartitionBatches { slot: Slot(0), start: 0, batches: batches.collect() }];
+    let object = ObjectId { epoch: BrokerEpoch(1), sequence, ..ObjectId::default() };
+    ObjectAppend { object, previous_sequence: sequence - 1, parts }.encode()
+}
+
+#[tokio::test]
+async fn batches_that_reuse_the_sequences_of_an_aborted_transaction_are_not_acknowledged() {
+    let (cluster, shard, sequencers, _dir) = start_leader().await;
+    sequencers.commit(shard.id, transactional_append(1, 1, &[(0, 2)])).await.unwrap();
+    let abort = WriteTxnMarkers {
+        append_time: 0,
+        producer: PRODUCER,
+        txn_no: 1,
+        commit: false,
+        coordinator_epoch: LeaderEpoch(0),
+        targets: vec![TxnMarkerTarget { slot: Slot(0), has_groups: false }],
+    };
+    sequencers.propose(shard.id, ShardEntry::WriteTxnMarkers(abort).encode()).await.unwrap();
+    let out_of_order = CommitResult::Rejected(Rejection::OutOfOrderSequence);
+    let invalid = CommitResult::Rejected(Rejection::InvalidTxnState);
+    let appended = CommitResult::Appended { base_offset: Offset(3), append_time: None };
+    let duplicate = CommitResult::Duplicate { base_offset: Offset(3), append_time: None };
+    for (append, expected) in [
+        (transactional_append(2, 2, &[(0, 1), (0, 2), (0, 3)]), vec![out_of_order, invalid, out_of_order]),
+        // The second batch opens the transaction, and the third is its retry.
+        (transactional_append(3, 2, &[(0, 2), (2, 1), (2, 1)]), vec![invalid, appended, duplicate]),
+    ] {
+        let first = sequencers.commit(shard.id, append.clone()).await.unwrap();
+        let repeated = sequencers.commit(shard.id, append.clone()).await.unwrap();
+        let awaited = sequencers.wait_for_held(&shard, &cluster, append).await;
+        for response in [first, repeated, awaited] {
+            let RpcResponse::Done(body) = response else { panic!("{response:?}") };
+            assert_eq!(decode_outcome(&body).unwrap(), EntryOutcome::Applied(expected.clone()));
+        }
+    }
+    cluster.node().shutdown().await;
+}
+
+#[tokio::test]
+async fn a_retry_that_six_batches_of_its_transaction_have_overtaken_is_a_duplicate() {
+    let (cluster, shard, sequencers, _dir) = start_leader().await;
+    let batches = Vec::from_iter((0..7).map(|sequence| (sequence, 1)));
+    sequencers.commit(shard.id, transactional_append(1, 1, &batches)).await.unwrap();
+    let response = sequencers.commit(shard.id, transactional_append(2, 1, &batches[..1])).await.unwrap();
+    let RpcResponse::Done(body) = response else { panic!("{response:?}") };
+    let duplicate = CommitResult::Rejected(Rejection::DuplicateSequence);
+    assert_eq!(decode_outcome(&body).unwrap(), EntryOutcome::Applied(vec![duplicate]));
     cluster.node().shutdown().await;
 }
 
