@@ -106,6 +106,16 @@ impl TransactionCoordinator {
             && self.cluster.waits_for_archive()
         {
             self.unarchived.insert(id, (respond_to, response));
+        } else if is_refusal(&response) {
+            // Produce may have begun a transaction at the next coordinator, while the producer still uses this one.
+            let shard = self.shard.clone();
+            let term = self.term;
+            tokio::spawn(async move {
+                let still_leads =
+                    shard.group.read_index().await.is_ok() && shard.group.leadership().borrow().term == term;
+                let moved = TransactionResponse::Failed(ErrorCode::NotCoordinator);
+                let _ = respond_to.send(if still_leads { response } else { moved });
+            });
         } else {
             let _ = respond_to.send(response);
         }
@@ -157,6 +167,18 @@ impl TransactionCoordinator {
     fn now(&self) -> CoordinatorTime {
         let at = Instant::now();
         CoordinatorTime { at, clock_ms: self.clock.ms_at(at), wall_ms: now_ms() }
+    }
+}
+
+/// Whether the response ends a producer or its transaction, because of the state that this coordinator has applied.
+fn is_refusal(response: &TransactionResponse) -> bool {
+    use ErrorCode::{InvalidProducerIdMapping, InvalidTxnState, ProducerFenced};
+    match response {
+        TransactionResponse::Failed(error) => {
+            [InvalidTxnState, ProducerFenced, InvalidProducerIdMapping].contains(error)
+        }
+        TransactionResponse::Verified(results) => results.iter().any(Result::is_err),
+        _ => false,
     }
 }
 
