@@ -185,7 +185,7 @@ impl ProduceService {
             return Err(ProduceFailure::read_only(error));
         }
         // After each timeout a producer sends its backlog again. All copies that wait would be committed when the store returns.
-        if self.paths().store.as_ref().is_some_and(|store| store.is_unreachable()) {
+        if self.lacks_store() {
             return Err(CommitError::NotStored.into());
         }
         let shard = topic.placement[index as usize];

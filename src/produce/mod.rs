@@ -56,6 +56,8 @@ pub use verify::VerifyTransaction;
 /// The longest wait for commit results. Applies if the timeout of the request is longer, so that a disconnected client
 /// does not occupy memory for long.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(15);
+const REFUSAL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Accepts Produce requests of this broker's clients.
 pub struct ProduceService {
@@ -91,6 +93,19 @@ pub enum ProduceOutcome {
 }
 
 impl ProduceService {
+    fn lacks_store(&self) -> bool {
+        self.paths().store.as_ref().is_some_and(|store| store.is_unreachable())
+    }
+
+    /// Until a retry may succeed. Some clients give up after a few retries. In librdkafka 2.16 the backoff overflows with the
+    /// 26th, which ends an idempotent producer when its first record times out.
+    async fn delay_refusal(&self, timeout: Duration) {
+        let end = Instant::now() + REFUSAL_DELAY_MAX.min(timeout / 2);
+        while self.lacks_store() && !self.cluster.redirects_readers() && Instant::now() < end {
+            tokio::time::sleep(REFUSAL_CHECK_INTERVAL).await;
+        }
+    }
+
     /// Accepts the batches of the request. The returned future waits for their commit results.
     ///
     /// # Errors
@@ -118,6 +133,7 @@ impl ProduceService {
         let in_window = client.meter.window.enter(&request);
         let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).clamp(accept::TIMEOUT_MIN, TIMEOUT_MAX);
         let memory = frame.memory.clone();
+        let is_refused = self.lacks_store();
         let accepted = self.accept_request(version, request, frame, client).await;
         let this = self.clone();
         Ok(Box::pin(async move {
@@ -127,6 +143,9 @@ impl ProduceService {
             // Other producers need this memory while the archive is stalled.
             drop(memory);
             if acks != 0 {
+                if is_refused && response::first_error(&topics) == Some(ErrorCode::NotEnoughReplicas) {
+                    this.delay_refusal(timeout).await;
+                }
                 if topics.iter().any(|topic| topic.strict.is_some()) {
                     let waiting =
                         strict::wait_for_archive(&this.cluster, &this.paths().strict_memory, topics, deadline);
