@@ -5,15 +5,45 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+
+use tokio::runtime::{Handle, Id};
 
 use crate::log::disk_memory::MemoryDisk;
 use crate::sync::lock;
 
 /// Duration of a log sync.
-pub(crate) const SYNC_TIME: Duration = Duration::from_millis(4);
+const SYNC_TIME: Duration = Duration::from_millis(4);
+
+/// The disk and the clock of one simulated process.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Machine {
+    /// Added to each sync, and to all work on blocking threads.
+    pub disk_delay_ms: AtomicU64,
+    pub clock_error_ms: AtomicI64,
+    /// In place of a static variable of the broker.
+    pub agreed_clock: AtomicI64,
+}
+
+static MACHINES: Mutex<Vec<(Id, Arc<Machine>)>> = Mutex::new(Vec::new());
+
+/// That of the caller. Each simulated process has its own runtime.
+pub fn machine() -> Arc<Machine> {
+    let Ok(id) = Handle::try_current().map(|runtime| runtime.id()) else { return Arc::default() };
+    let mut machines = lock(&MACHINES);
+    let position = machines.iter().rposition(|(known, _)| *known == id).unwrap_or_else(|| {
+        machines.push((id, Arc::default()));
+        machines.len() - 1
+    });
+    machines[position].1.clone()
+}
+
+pub(crate) fn sync_time() -> Duration {
+    SYNC_TIME + Duration::from_millis(machine().disk_delay_ms.load(Ordering::Relaxed))
+}
 
 static DISK_DELAY_MS: AtomicU64 = AtomicU64::new(0);
 
@@ -23,7 +53,7 @@ pub fn set_disk_delay(delay: Duration) {
 }
 
 pub(crate) async fn wait_for_disk_delay() {
-    let delay_ms = DISK_DELAY_MS.load(Ordering::Relaxed);
+    let delay_ms = DISK_DELAY_MS.load(Ordering::Relaxed) + machine().disk_delay_ms.load(Ordering::Relaxed);
     if delay_ms > 0 {
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
     }

@@ -3,34 +3,72 @@
 //! The time on which most brokers agree is tied to the monotonic clock. So a jump of the wall clock has no effect, not even
 //! before the next comparison with other brokers.
 
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::time::{Instant, UNIX_EPOCH};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::UNIX_EPOCH;
+
+pub(crate) use process::wall_ms;
+use process::{monotonic_ms, with_offset};
 
 /// Clocks that differ by more disagree.
 pub(crate) const TOLERANCE_MS: u64 = 30_000;
-const UNKNOWN: i64 = i64::MIN;
+const UNKNOWN: i64 = 0;
 
-static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-/// The agreed time at `START`.
-static START_MS: AtomicI64 = AtomicI64::new(UNKNOWN);
+#[cfg(not(feature = "simulation"))]
+mod process {
+    use std::sync::LazyLock;
+    use std::sync::atomic::AtomicI64;
+    use std::time::Instant;
 
-/// The clock of this machine, in milliseconds since the Unix epoch.
-pub(crate) fn wall_ms() -> i64 {
+    /// The clock of this machine, in milliseconds since the Unix epoch.
+    pub fn wall_ms() -> i64 {
+        super::system_ms()
+    }
+
+    pub fn monotonic_ms() -> i64 {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed().as_millis() as i64
+    }
+
+    /// The offset is the agreed time at which the monotonic clock was 0.
+    pub fn with_offset<T>(access: impl FnOnce(&AtomicI64) -> T) -> T {
+        static OFFSET_MS: AtomicI64 = AtomicI64::new(super::UNKNOWN);
+        access(&OFFSET_MS)
+    }
+}
+
+#[cfg(feature = "simulation")]
+mod process {
+    use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+    use milepost_raft::simulation::machine;
+
+    pub fn wall_ms() -> i64 {
+        super::system_ms() + machine().clock_error_ms.load(Relaxed)
+    }
+
+    /// From an arbitrary origin.
+    pub fn monotonic_ms() -> i64 {
+        super::system_ms() - (1 << 40)
+    }
+
+    pub fn with_offset<T>(access: impl FnOnce(&AtomicI64) -> T) -> T {
+        access(&machine().agreed_clock)
+    }
+}
+
+fn system_ms() -> i64 {
     super::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
 /// Sets the agreed time. With `None`, the wall clock is used as it is.
 pub(crate) fn set(now_ms: Option<i64>) {
-    // Simulated time does not follow the monotonic clock of the process.
-    let now_ms = now_ms.filter(|_| !cfg!(feature = "simulation"));
-    START_MS.store(now_ms.map_or(UNKNOWN, |now| now - START.elapsed().as_millis() as i64), Relaxed);
+    with_offset(|offset| offset.store(now_ms.map_or(UNKNOWN, |now| now - monotonic_ms()), Relaxed));
 }
 
 /// The agreed time, if this reading of a clock disagrees with it.
 pub(crate) fn correction(reading_ms: i64) -> Option<i64> {
-    let start = Some(START_MS.load(Relaxed)).filter(|start| *start != UNKNOWN)?;
-    let agreed = start.saturating_add(START.elapsed().as_millis() as i64);
+    let offset = Some(with_offset(|offset| offset.load(Relaxed))).filter(|offset| *offset != UNKNOWN)?;
+    let agreed = offset.saturating_add(monotonic_ms());
     (agreed.abs_diff(reading_ms) > TOLERANCE_MS).then_some(agreed)
 }
 

@@ -224,7 +224,7 @@ fn start_writer(
         {
             let batch = WriteBatch::collect(first, &mut inbox);
             writer.append(&batch);
-            tokio::time::sleep(crate::simulation::SYNC_TIME).await;
+            tokio::time::sleep(crate::simulation::sync_time()).await;
             closed = writer.complete(batch);
         }
         drop(dir_lock);
