@@ -26,7 +26,7 @@ use crate::archive::rollback::ArchiveEnd;
 use crate::metadata::{Cluster, MetadataError, RootEntry, RootRejection, SegmentId};
 use crate::simulated::has_mutant;
 use crate::storage::store_requests::{list_with_retries, retried};
-use crate::storage::{ObjectPaths, ObjectStore, StorageError, buckets, put_idempotent};
+use crate::storage::{FencedStore, ObjectPaths, ObjectStore, StorageError, buckets, put_idempotent};
 use crate::types::{BrokerEpoch, FormatLevel, with_causes};
 
 const CLAIM_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -58,6 +58,10 @@ impl Owner {
     /// For objects with records and snapshots. Their keys differ between two copies of a cluster.
     pub fn store(&self) -> Arc<dyn ObjectStore> {
         self.store.clone()
+    }
+
+    pub fn copy_conflict_from(&self, other: &Owner) {
+        self.has_conflict.store(other.has_conflict.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     pub(super) fn expect_no_conflict(&self) -> Result<(), StorageError> {
@@ -156,6 +160,12 @@ impl BucketOwnership {
 
     fn owner(&self, has_conflict: bool) -> Owner {
         Owner { store: self.store.clone(), has_conflict: Arc::new(has_conflict.into()) }
+    }
+
+    /// For a store that refuses all writes until the claim has succeeded.
+    pub(crate) fn future_owner(store: Arc<FencedStore>) -> Owner {
+        assert!(store.is_unclaimed());
+        Owner { store, has_conflict: Arc::default() }
     }
 
     /// `None`, except with the deliberate bug of the simulation.

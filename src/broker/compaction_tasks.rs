@@ -85,12 +85,14 @@ pub(super) fn start_compaction(
     let (sequencers, metrics) = (services.sequencers.clone(), services.lifecycle_metrics.retention.clone());
     let retention =
         apply_retention_with(cluster.clone(), shards.clone(), sequencers, store.clone(), configs, metrics, lookups);
-    background.push(tokio::spawn(retention));
+    background.push(cluster.spawn_with_confirmed_clock(retention));
     let erasure_metrics = services.lifecycle_metrics.garbage_collection.erasure.clone();
     let runner = Arc::new(JobRunner::new(compactor));
     rpc.set_job_runner(&runner);
     background.push(tokio::spawn(run_compaction(runner, config.erase_interval, erasure_metrics)));
-    background.push(tokio::spawn(cleaner.run_with(config.cleaner_map_bytes, config.compaction_delay_max)));
+    background.push(
+        cluster.spawn_with_confirmed_clock(cleaner.run_with(config.cleaner_map_bytes, config.compaction_delay_max)),
+    );
     background.push(tokio::spawn(expire_damage_reports(cache.damaged().clone(), shards.clone())));
     Repairer { shards: shards.clone(), publisher, catch_up_cache: cache.for_catch_up(), turn: Default::default() }
 }

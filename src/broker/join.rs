@@ -3,12 +3,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use milepost_raft::{NodeError, NodeIdentity, RaftConfig, RaftNode};
-use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::archive::{ArchiveBucket, ArchiveKeys, Owner};
+use crate::archive::{ArchiveBucket, ArchiveKeys};
 use crate::broker::StartError;
 use crate::broker::incarnation::{resolve_identity, unless_superseded};
+use crate::broker::late_store::{LateStore, StoreState};
 use crate::broker::listeners::{ClientListeners, resolve};
 use crate::broker::seeding::seed_root;
 use crate::broker::service::RpcService;
@@ -19,7 +19,7 @@ use crate::metadata::{
     ReportWait, RootStateMachine, raft_dir,
 };
 use crate::simulated::limit;
-use crate::storage::zonal::{CopyRepair, RepairShare};
+use crate::storage::marker::INCARNATION_FIRST;
 use crate::storage::{FencedStore, ObjectPaths, ObjectStore};
 use crate::tls::monitored_internal_tls;
 use crate::types::ROOT_SHARD;
@@ -35,18 +35,10 @@ pub(super) struct JoinedCluster {
     pub writers: BucketWriters,
 }
 
-/// The writers that exist before the bucket is claimed.
+/// What waits for the claim of the bucket.
 pub(super) struct BucketWriters {
-    snapshots: Arc<ObjectSnapshotStore>,
-    /// Repairs missing copies of objects, if each zone has its own bucket.
-    repair: Option<CopyRepair>,
-}
-
-impl BucketWriters {
-    pub fn start(self, owner: &Owner, cluster: &Cluster) -> Option<JoinHandle<()>> {
-        self.snapshots.owner.get_or_init(|| owner.clone());
-        self.repair.map(|repair| tokio::spawn(repair.run(repair_share(cluster.clone()))))
-    }
+    pub snapshots: Arc<ObjectSnapshotStore>,
+    pub store_state: StoreState,
 }
 
 /// Creates the cluster or joins it, starts the Raft node and registers this start of the broker.
@@ -56,6 +48,7 @@ impl BucketWriters {
 pub(super) async fn join_cluster(
     config: &Config,
     store: &Arc<dyn ObjectStore>,
+    late: Option<LateStore>,
     clients: &ClientListeners,
     keys: &ArchiveKeys,
     report_wait: ReportWait<'_>,
@@ -81,24 +74,27 @@ pub(super) async fn join_cluster(
         report_wait,
     };
     report_wait("looking for the cluster in the object store and at the seeds".to_owned());
-    let (mut identity, marker) = Box::pin(resolve_identity(&bootstrap, store, config)).await?;
     let mut seeds = seeds.clone();
-    // A seed may not have joined yet.
-    if !seeds.contains(&marker.address) {
-        seeds.push(marker.address.clone());
-    }
-    let incarnation = Incarnation(identity.incarnation);
-    let marker = match incarnation {
-        Incarnation::FIRST => marker,
-        _ => bootstrap.read_marker().await?.ok_or(JoinError::NoMarker { found: marker.cluster_id })?,
+    let (mut identity, store_state) = match late {
+        Some(late) => (late.identity.clone(), StoreState::Late(late)),
+        None => {
+            let (identity, marker) = Box::pin(resolve_identity(&bootstrap, store, config)).await?;
+            // A seed may not have joined yet.
+            if !seeds.contains(&marker.address) {
+                seeds.push(marker.address.clone());
+            }
+            let marker = match Incarnation(identity.incarnation) {
+                Incarnation::FIRST => marker,
+                _ => bootstrap.read_marker().await?.ok_or(JoinError::NoMarker { found: marker.cluster_id })?,
+            };
+            (identity, StoreState::Checked(marker))
+        }
     };
-    let paths = marker.paths()?;
+    let incarnation = Incarnation(identity.incarnation);
+    let paths = ObjectPaths::new(&identity.cluster_id, INCARNATION_FIRST)?;
     let store = Arc::new(FencedStore::new(store.clone(), paths.of_incarnation(incarnation.0).fence_key()));
+    store.set_unclaimed(matches!(store_state, StoreState::Late(_)));
     let archive = ArchiveBucket::new(store.clone(), &paths, incarnation);
-    let repair = store.class_router().map(|classes| {
-        CopyRepair::new(classes.clone(), paths.clone(), marker, config.store_compare_every)
-            .with_archive(archive.paths.archive_prefix())
-    });
     let root = Arc::new(RootStateMachine::default());
     let rpc = Arc::new(RpcService::new(root.clone(), incarnation, store.clone()));
     let snapshots =
@@ -132,7 +128,7 @@ pub(super) async fn join_cluster(
         }
     };
     info!(node = identity.node_id.0, epoch = cluster.epoch().0, cluster = identity.cluster_id, "broker registered");
-    Ok(JoinedCluster { cluster, rpc, paths, store, archive, writers: BucketWriters { snapshots, repair } })
+    Ok(JoinedCluster { cluster, rpc, paths, store, archive, writers: BucketWriters { snapshots, store_state } })
 }
 
 fn raft_config(
@@ -166,18 +162,5 @@ async fn register(raft: &RaftNode, root: Arc<RootStateMachine>, start: BrokerSta
     tokio::select! {
         cluster = Cluster::register(raft.clone(), root, start) => Ok(cluster?),
         reason = raft.wait_for_failure() => Err(StartError::from(NodeError::Stopped(reason))),
-    }
-}
-
-/// Divides the repair work among the live brokers without coordination: each takes every n-th object.
-fn repair_share(cluster: Cluster) -> impl Fn() -> RepairShare + Send + Sync {
-    move || {
-        let view = cluster.view();
-        let alive: Vec<_> = view.brokers().filter(|b| b.alive && !view.is_avoided(b.id)).map(|b| b.id).collect();
-        match alive.iter().position(|id| *id == cluster.broker_id()) {
-            Some(index) => RepairShare { index, count: alive.len() },
-            // Other brokers don't count on a broker that is not alive.
-            None => RepairShare { index: 0, count: 0 },
-        }
     }
 }

@@ -11,6 +11,7 @@
 //! | `run.rs` | the order in which everything starts and stops |
 //! | `join.rs` | creates or joins the cluster, and registers this start of the broker |
 //! | `incarnation.rs`, `seeding.rs` | joins a restored cluster, and begins its Raft groups with their checkpoints |
+//! | `late_store.rs` | starts during an outage of the store, and claims the bucket afterwards |
 //! | `recovery.rs` | log archive and restore handling in a running broker |
 //! | `controlled_shutdown.rs` | moves leadership and clients to other brokers before a shutdown |
 //! | `service.rs` | passes the requests of other brokers to their handlers |
@@ -27,6 +28,7 @@ mod controlled_shutdown;
 mod error;
 mod incarnation;
 mod join;
+mod late_store;
 mod listeners;
 mod log_format;
 mod recovery;

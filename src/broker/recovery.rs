@@ -10,6 +10,7 @@ use tracing::{error, info};
 use crate::archive::{Archive, ArchiveEnd, ArchiveKeys};
 use crate::broker::StartError;
 use crate::broker::incarnation::{SUPERSEDED, superseded, unless_superseded};
+use crate::broker::late_store::StoreState;
 use crate::broker::run::BrokerContext;
 use crate::broker::seeding::seed_shards;
 use crate::config::Config;
@@ -24,6 +25,8 @@ const LAST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Recovery {
     pub archive: Arc<Archive>,
     pub store: Arc<FencedStore>,
+    /// Why a broker that has started without the store may not use it.
+    pub refusal: watch::Sender<Option<String>>,
 }
 
 impl Recovery {
@@ -46,6 +49,11 @@ impl Recovery {
         SUPERSEDED
     }
 
+    pub async fn refused(&self) -> String {
+        let mut refusal = self.refusal.subscribe();
+        refusal.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()).expect("this is a sender")
+    }
+
     pub async fn unless_superseded<T>(
         &self,
         step: impl Future<Output = Result<T, StartError>>,
@@ -54,12 +62,23 @@ impl Recovery {
     }
 
     /// Before shards are opened. Waits for the other brokers at the first start after a restore.
-    pub async fn begin_shards(&self, context: &BrokerContext) -> Result<ArchiveEnd, StartError> {
+    pub async fn begin_shards(
+        &self,
+        context: &BrokerContext,
+        state: &mut StoreState,
+    ) -> Result<ArchiveEnd, StartError> {
         let report_wait = |reason| context.readiness.set(ReadinessState::Joining(reason));
         self.unless_superseded(async {
+            if let StoreState::Late(late) = state {
+                report_wait("waiting for the object store, or for a running broker that lacks it too".to_owned());
+                *state = Box::pin(late.clone().check_or_find_witnesses(&context.cluster, &self.store)).await?;
+            }
             place_restored_shards(&context.cluster, &report_wait).await;
             seed_shards(&context.cluster, &self.archive.bucket).await?;
-            Ok(Box::pin(self.archive.compare_with_disk()).await)
+            Ok(match state {
+                StoreState::Checked(_) => Box::pin(self.archive.compare_with_disk()).await,
+                StoreState::Late(_) => ArchiveEnd::default(),
+            })
         })
         .await
     }

@@ -16,6 +16,7 @@ use crate::broker::compaction_tasks::start_compaction;
 use crate::broker::console_tasks::start_console;
 use crate::broker::controlled_shutdown::move_leadership_and_clients;
 use crate::broker::join::{BucketWriters, JoinedCluster, join_cluster};
+use crate::broker::late_store::probe_store;
 use crate::broker::listeners::{ClientListeners, open_http};
 use crate::broker::recovery::Recovery;
 use crate::broker::service::{RpcHandlers, RpcService};
@@ -46,7 +47,6 @@ use crate::tls::CertificateExpiry;
 use crate::types::ShardId;
 use crate::zone::ZoneMapping;
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two updates of the settled watermarks.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -121,7 +121,7 @@ impl BrokerServer {
         readiness: Readiness,
     ) -> Result<BrokerServer, StartError> {
         // Before the probe, which writes to the store: that may be a part of a data directory that must stay as it is.
-        DirectoryIdentity::load(&config.data_dir).map_err(JoinError::from)?;
+        let identity = DirectoryIdentity::load(&config.data_dir).map_err(JoinError::from)?;
         let keys = Recovery::read_keys(&config)?;
         let certificates = CertificateExpiry::default();
         let http = open_http(&config, &readiness, &certificates).await?;
@@ -131,14 +131,13 @@ impl BrokerServer {
             Some(store) => store,
             None => storage::open_cluster_store(&config.store, config.zone.as_deref()).await?,
         };
-        storage::probe_at_start(&*store, Instant::now() + PROBE_TIMEOUT).await?;
-        let signer = storage::RangeSigner::probe(&store, &config).await?;
+        let (signer, late) = probe_store(&store, &config, identity).await?;
         // Before joining, so that a start changes nothing in the cluster if another process listens at an address.
         let clients = ClientListeners::bind(&config, certificates).await?;
         let segments = Segments::start(store.clone(), config.journal_dir.clone(), config.journal_bytes).await;
         let _reporting = crate::restore::report_while_starting(&store, &config);
         let JoinedCluster { cluster, rpc, paths, store, archive, writers } =
-            join_cluster(&config, &store, &clients, &keys, &report_wait).await?;
+            join_cluster(&config, &store, late, &clients, &keys, &report_wait).await?;
         let shards: Arc<LocalShards> = Arc::default();
         let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));
         let context = BrokerContext {
@@ -150,7 +149,7 @@ impl BrokerServer {
             config,
             cluster,
             shards,
-            recovery: Recovery { archive, store },
+            recovery: Recovery { archive, store, refusal: watch::Sender::default() },
             paths,
             served_bytes: Arc::default(),
             readiness,
@@ -162,7 +161,7 @@ impl BrokerServer {
     async fn start_services(
         context: BrokerContext,
         rpc: &RpcService,
-        writers: BucketWriters,
+        mut writers: BucketWriters,
         segments: RunningSegments,
         clients: ClientListeners,
         http: Option<HttpServer>,
@@ -176,7 +175,8 @@ impl BrokerServer {
         let (stop, stopping) = watch::channel(false);
         let mut background = vec![tokio::spawn(recovery.clone().run(stop.clone(), readiness.clone()))];
         background.push(tokio::spawn(context.impairment.clone().run()));
-        let end = stop_on_error(recovery.begin_shards(&context).await, cluster, &shard_services, &background).await?;
+        let begun = recovery.begin_shards(&context, &mut writers.store_state).await;
+        let end = stop_on_error(begun, cluster, &shard_services, &background).await?;
         background.extend(start_shard_tasks(&context, &shard_services, incoming));
         let claiming = claim_bucket(&context, &shard_services, end, writers, &mut background);
         let claimed = recovery.unless_superseded(claiming).await;
@@ -254,6 +254,7 @@ impl BrokerServer {
         tokio::select! {
             reason = self.cluster.node().wait_for_failure() => format!("a replica has failed: {reason}"),
             reason = self.recovery.superseded() => reason.to_owned(),
+            reason = self.recovery.refused() => reason,
             () = self.lanes.fenced() => "fenced by a newer epoch of this broker: it was replaced".to_owned(),
         }
     }
@@ -355,7 +356,7 @@ fn start_shard_tasks(
             services.sequencers.clone(),
         )),
         tokio::spawn(crate::controller::remove_former_replicas(cluster.clone())),
-        tokio::spawn(expire_idle_producers(
+        cluster.spawn_with_confirmed_clock(expire_idle_producers(
             shards.clone(),
             services.sequencers.clone(),
             services.producer_metrics.clone(),
@@ -385,6 +386,7 @@ async fn open_cache(context: &BrokerContext) -> Result<Arc<Cache>, StartError> {
     let zone_peers = Arc::new(ClusterZonePeers::new(cluster.clone()));
     let cache = Arc::new(Cache::open(store.clone(), paths.clone(), zone_peers, CacheConfig::from(config)).await?);
     cache.connect_journal(&context.journal);
+    cache.connect_other_zones(cluster.clone(), store.clone());
     Ok(cache)
 }
 

@@ -14,7 +14,7 @@ use crate::console::HistoryRecorder;
 use crate::controller::{PUT_SHARE_VALID, ServedBytes, assigned_put_share};
 use crate::coordinator::transaction::handle_verify;
 use crate::cost::CostLedger;
-use crate::impairment::{ImpairmentMonitor, VITALS_REQUEST};
+use crate::impairment::{ImpairmentMonitor, VITALS_REQUEST, WITNESS_REQUEST};
 use crate::ingest::PutShare;
 use crate::journal::Journal;
 use crate::lifecycle::{JobRunner, handle_referenced_objects, handle_settled_watermark};
@@ -153,15 +153,7 @@ impl Service for RpcService {
                 let cluster = handlers.cluster.clone();
                 async move { cluster.handle_root_entry(caller.identity, body).await.encode() }.boxed()
             }
-            rpc::BROKER_STATUS if body == VITALS_REQUEST => {
-                ready(handlers.impairment.handle_request().encode()).boxed()
-            }
-            rpc::BROKER_STATUS => {
-                let cache = self.cache.get().map(|cache| cache.metrics());
-                let lifecycle = &handlers.shard_services.lifecycle_metrics;
-                let status = status::handle_broker_status(&handlers.cluster, &handlers.shards, cache, lifecycle);
-                ready(status.encode()).boxed()
-            }
+            rpc::BROKER_STATUS => ready(handlers.status(caller, &body, self.cache.get()).encode()).boxed(),
             rpc::BROKER_SETTINGS => ready(status::encode_response(&handlers.settings).encode()).boxed(),
             rpc::COST_REPORT => {
                 // Waits while the ledger reads the counters of all sockets.
@@ -214,6 +206,17 @@ impl Service for RpcService {
 }
 
 impl RpcHandlers {
+    fn status(&self, caller: Caller, body: &[u8], cache: Option<&Arc<Cache>>) -> RpcResponse {
+        let lifecycle = &self.shard_services.lifecycle_metrics;
+        match body {
+            VITALS_REQUEST => self.impairment.handle_request(),
+            WITNESS_REQUEST => self.impairment.handle_witness_request(caller.node),
+            _ => {
+                status::handle_broker_status(&self.cluster, &self.shards, cache.map(|cache| cache.metrics()), lifecycle)
+            }
+        }
+    }
+
     fn call_shard(&self, kind: u8, id: ShardId, body: Bytes) -> BoxFuture<'static, Bytes> {
         if (kind, id) == (rpc::REPLICA_SNAPSHOT, ROOT_SHARD) {
             let (copies, root) = (self.state_copies.clone(), self.cluster.root().clone());

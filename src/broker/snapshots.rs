@@ -9,7 +9,7 @@ use milepost_raft::{GroupId, LogPosition, SnapshotStore};
 use tokio::time::Instant;
 
 use crate::archive::Owner;
-use crate::storage::{ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent};
+use crate::storage::{FencedStore, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent};
 use crate::types::ROOT_SHARD;
 
 /// Limit for one part, including retries.
@@ -18,7 +18,7 @@ const PUT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Stores the parts of Raft snapshots as objects under `snap/`. The key of a snapshot is that of its first part.
 /// Snapshots of the root shard contain credentials and are refused.
 pub(super) struct ObjectSnapshotStore {
-    pub store: Arc<dyn ObjectStore>,
+    pub store: Arc<FencedStore>,
     pub paths: ObjectPaths,
     /// Until it is set, uploads fail, and Raft repeats them.
     pub owner: OnceLock<Owner>,
@@ -37,6 +37,10 @@ impl ObjectSnapshotStore {
 }
 
 impl SnapshotStore for ObjectSnapshotStore {
+    fn is_available(&self) -> bool {
+        !self.store.is_unreachable()
+    }
+
     fn new_key(&self, group: GroupId, at: LogPosition) -> String {
         let name = ObjectName::Snapshot { shard: group, log_index: at.index, unique: rand::random(), part: 0 };
         self.paths.key(name).as_str().to_owned()
@@ -71,8 +75,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_key_of_each_part_contains_shard_and_log_index() {
-        let store = Arc::new(InMemoryStore::default());
         let paths = ObjectPaths::new("cluster", 1).unwrap();
+        let store = Arc::new(FencedStore::new(Arc::new(InMemoryStore::default()), paths.fence_key()));
         let snapshots = ObjectSnapshotStore { store: store.clone(), paths: paths.clone(), owner: OnceLock::new() };
         let key = snapshots.new_key(GroupId(3), LogPosition { index: 900, term: 7 });
         assert!(snapshots.put_part(&key, 0, Bytes::new()).await.is_err(), "before the claim");

@@ -84,7 +84,7 @@ impl Cache {
         range: ByteRange,
         is_intact: impl FnOnce(&Bytes) -> bool,
     ) -> Result<Option<ChunkedBytes>, CacheError> {
-        let slices = match self.slices_of_range(object.into(), range).await {
+        let slices = match self.slices_from_any_zone(object, range).await {
             Err(CacheError::OutOfRange { .. }) => return Ok(None),
             slices => slices?,
         };
@@ -141,7 +141,9 @@ impl Cache {
         }
         match in_journal {
             Ok(Some(bytes)) if is_intact(&bytes) => return Ok(StoredCopies::Intact(bytes)),
-            Err(error) if copies.is_empty() => failure = Some(CacheError::Unavailable(error)),
+            Err(error) if copies.iter().all(|copy| (copy.len() as u64) < range.len) => {
+                failure = Some(CacheError::Unavailable(error))
+            }
             _ => {}
         }
         failure.map_or(Ok(StoredCopies::Damaged(copies)), Err)

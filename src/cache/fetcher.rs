@@ -9,6 +9,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::cache::checked::CachedBytes;
+use crate::cache::other_zones::OtherZones;
 use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
 use crate::journal::Journal;
@@ -37,6 +38,7 @@ pub(super) struct FetchSource {
     pub paths: ObjectPaths,
     pub zone_peers: Arc<dyn ZonePeers>,
     pub journal: OnceLock<Weak<Journal>>,
+    pub other_zones: OnceLock<OtherZones>,
     pub get_timeout: Duration,
     store_hedger: Hedger,
     /// Its GETs are longer, and would delay the hedging of the others.
@@ -72,6 +74,7 @@ impl FetchSource {
             paths,
             zone_peers,
             journal: OnceLock::new(),
+            other_zones: OnceLock::new(),
             get_timeout: config.get_timeout,
             store_hedger,
             catch_up_hedger,

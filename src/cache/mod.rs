@@ -15,8 +15,8 @@
 //! - **In**: the name of an object and a byte range, or an object that was just written.
 //! - **Out**: slices of the cached buffers.
 //! - **Promises**: concurrent readers of a part cause one fetch, which continues if the reader that started it is
-//!   dropped. Record bytes are sent only to brokers of the same zone. Readers that catch up and other brokers have
-//!   separate budgets, so they do not delay readers at the end of a partition.
+//!   dropped. While the store works, record bytes are sent only within a zone. Readers that catch up and other brokers
+//!   have separate budgets, so they do not delay readers at the end of a partition.
 //! - **Never**: writes to the store, caches errors, patches or parses record batches.
 //! - **Limits**: `capacity_bytes` of entries in memory. In addition those in transfer (at most `gets_max` heads, and
 //!   the bytes of another `catch_up_gets_max`; half of both again for other brokers), and the bytes that readers still hold;
@@ -48,6 +48,7 @@ mod damaged_objects;
 mod error;
 mod fetcher;
 mod metrics;
+mod other_zones;
 mod pages;
 mod part_cache;
 mod part_key;

@@ -52,12 +52,19 @@ impl Cache {
             }
         }
         let (stored, fetcher) = (self.slices_of_parts(name, range).await, self.fetcher.clone());
-        let Err(CacheError::NotFound { .. } | CacheError::Unavailable(_)) = stored else { return stored };
+        // If the stored segment is too short, a journal may have kept the longer copy.
+        let Err(CacheError::NotFound { .. } | CacheError::Unavailable(_) | CacheError::OutOfRange { .. }) = stored
+        else {
+            return stored;
+        };
         let search = async move {
             match journal.search(id, range).await? {
                 Some(bytes) => Ok(bytes),
                 // Journals keep a segment until it is stored, so the bucket is read last.
-                None => fetcher.read_range(None, name, range).await,
+                None => match fetcher.read_range(None, name, range).await? {
+                    bytes if bytes.len() as u64 == range.len => Ok(bytes),
+                    _ => Err(StorageError::OutOfRange { key: fetcher.source.paths.key(name), start: range.start }),
+                },
             }
         };
         self.load_range(name, range, search).await

@@ -14,7 +14,10 @@ impl Cache {
     pub async fn handle_read(&self, from: NodeId, request: Bytes) -> Bytes {
         let rejected = |reason: &str| RpcResponse::Rejected(reason.to_owned()).encode();
         if !self.fetcher.source.zone_peers.is_in_same_zone(from) {
-            return rejected("record bytes are only sent within a zone");
+            return match self.read_for_other_zone(&request) {
+                Some(slices) => RpcResponse::encode_done(&slices),
+                None => rejected("record bytes are only sent within a zone"),
+            };
         }
         let Ok(PartReadRequest { name, range, catch_up }) = PartReadRequest::decode(&request) else {
             return rejected("malformed");

@@ -12,6 +12,7 @@ use milepost_raft::NodeId;
 use tokio::time::Instant;
 
 use crate::cache::part_key::{decode_object_name, encode_object_name};
+use crate::journal::backups;
 use crate::metadata::{BrokerRegistration, Cluster};
 use crate::rpc::{self, RpcResponse};
 use crate::storage::{ObjectName, StorageError, crc32c};
@@ -66,7 +67,7 @@ pub trait ZonePeers: fmt::Debug + Send + Sync {
     /// part: read from the store.
     fn read(&self, owner: NodeId, request: PartReadRequest) -> BoxFuture<'_, Result<Bytes, StorageError>>;
 
-    /// Whether the node is in this zone. Record bytes are not sent to other zones.
+    /// Whether the node is in this zone. Record bytes are sent to other zones only while the store fails.
     fn is_in_same_zone(&self, node: NodeId) -> bool;
 }
 
@@ -79,6 +80,14 @@ pub struct ClusterZonePeers {
 impl ClusterZonePeers {
     pub fn new(cluster: Cluster) -> ClusterZonePeers {
         ClusterZonePeers { cluster, unavailable: Mutex::default() }
+    }
+
+    /// The brokers outside this zone that most likely have an object in memory: its writer, and the first two backups.
+    pub(super) fn holders_in_other_zones(&self, writer: BrokerId) -> Vec<NodeId> {
+        let view = self.cluster.view();
+        let backups = backups(&view, writer).into_iter().take(2).map(|backup| backup.node);
+        let holders = view.broker(writer).map(|writer| writer.node).into_iter().chain(backups);
+        holders.filter(|node| !self.is_in_same_zone(*node) && !self.is_unavailable(*node)).collect()
     }
 
     fn is_unavailable(&self, node: NodeId) -> bool {

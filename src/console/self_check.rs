@@ -130,7 +130,8 @@ impl SelfChecker {
     fn silent_store(&self) -> Option<Finding> {
         let title = format!("Requests to the object store fail on {BROKERS}.");
         let advice = "`milepost config check --probe-store` with the settings of the broker shows the reason.";
-        (self.store.lease_age()? > STORE_SILENCE_MAX).then(|| Finding::new(Critical, title, advice))
+        (self.store.is_unclaimed() || self.store.lease_age()? > STORE_SILENCE_MAX)
+            .then(|| Finding::new(Critical, title, advice))
     }
 
     fn expiration_rule(&self) -> Option<Finding> {

@@ -7,14 +7,15 @@ use super::unchanged;
 use crate::commit;
 use crate::coordinator::share_partition::{self, ShareLeaderRequest, ShareLeaderResponse, ShareOperation};
 use crate::coordinator::transaction;
+use crate::impairment::{Vitals, Witness};
 use crate::metadata::{RegistrationRequest, RootEntry, RootState, RootStateMachine};
 use crate::rpc::RpcResponse;
 use crate::shard::group::{GroupExpiration, GroupExpirationBatch};
 use crate::shard::share::{DeliveryRange, SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
 use crate::shard::transaction::{TransactionChange, TransactionEntry};
 use crate::shard::{
-    BatchMetadata, BatchTransaction, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, ProducerSequence,
-    Rejection, ShardEntry, ShardState, TxnMarkerTarget, WriteTxnMarkers,
+    AddedEntry, BatchMetadata, BatchTransaction, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches,
+    ProducerSequence, Rejection, ShardEntry, ShardState, TxnMarkerTarget, WriteTxnMarkers,
 };
 use crate::storage::{ObjectKey, layout, paths};
 use crate::types::{
@@ -153,6 +154,8 @@ fn decoding_shard_entries_allocates_in_proportion_to_their_size() {
     fuzz.run("shard entry", &entries.map(|entry| entry.encode().to_vec()), VARINT_FORMAT, unchanged, |bytes| {
         let _ = ShardEntry::decode(&bytes);
     });
+    let added = AddedEntry::LimitAppendTimes { time: 1 << 40 }.encode().to_vec();
+    fuzz.run("added entry", &[added], VARINT_FORMAT, unchanged, |bytes| _ = AddedEntry::decode(&bytes));
     fuzz.run("shard snapshot", &[ShardState::default().to_snapshot().to_vec()], MESSAGE_PACK, unchanged, |bytes| {
         let _ = ShardState::from_snapshot(&bytes);
     });
@@ -270,4 +273,17 @@ fn decoding_stored_objects_allocates_in_proportion_to_their_size() {
         let _ = key.map(|key| paths::parse_key(&key));
     });
     fuzz.finish("objects in the store");
+}
+
+#[test]
+fn vitals_and_witnesses() {
+    let mut fuzz = Fuzzer::new(6);
+    let vitals = Vitals { unreachable: vec![BrokerId(2)], store: Some([1; 5]), ..Vitals::default() };
+    let witness = Witness { caller_epoch: BrokerEpoch(3), lacks_store: true, applied: vec![(ShardId(1), 900)] };
+    let samples = [rmp_serde::to_vec_named(&vitals).unwrap(), rmp_serde::to_vec_named(&witness).unwrap()];
+    fuzz.run("reports", &samples, MESSAGE_PACK, unchanged, |bytes| {
+        let _ = rmp_serde::from_slice::<Vitals>(&bytes);
+        let _ = rmp_serde::from_slice::<Witness>(&bytes);
+    });
+    fuzz.finish("vitals and witnesses");
 }

@@ -325,7 +325,7 @@ impl FetchService {
         let (mut bytes, mut served, deadline) = (0, Vec::new(), Instant::now() + LOAD_WAIT_MAX);
         let waits_for_all = has_only_extents || deferrals.is_overdue;
         while let Some((slot, (partition, read))) = match (bytes >= params.bytes_min.max(1), waits_for_all) {
-            (false, _) => reads.next().await,
+            (false, _) => self.catch_up_cache.unless_store_is_silent(reads.next()).await.flatten(),
             (true, true) => timeout_at(deadline, reads.next()).await.ok().flatten(),
             (true, false) => reads.next().now_or_never().flatten(),
         } {

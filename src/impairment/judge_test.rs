@@ -51,6 +51,7 @@ fn each_fault_takes_a_broker_out_after_five_seconds_until_thirty_after_its_end()
         ("store", Vitals { store: Some([40, 40, 40, 40, FAILED_MS]), ..Vitals::default() }),
         ("disk", Vitals { sync_ms: 1000, ..Vitals::default() }),
         ("cpu", Vitals { pause_ms: 800, sync_ms: 800, ..Vitals::default() }),
+        ("descriptors", Vitals { lacks_descriptors: true, store: Some([FAILED_MS; 5]), ..Vitals::default() }),
         ("clock", Vitals { clock_error_ms: Some(i64::MIN), ..Vitals::default() }),
         ("link", Vitals { unreachable: vec![BrokerId(1), BrokerId(2)], ..Vitals::default() }),
     ];

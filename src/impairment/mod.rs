@@ -19,6 +19,10 @@ mod monitor;
 mod store_probe;
 mod symptoms;
 mod vitals;
+mod witness;
 
 pub(crate) use monitor::ImpairmentMonitor;
 pub(crate) use vitals::VITALS_REQUEST;
+pub(crate) use witness::{WITNESS_REQUEST, witnesses_of_outage};
+#[cfg(test)]
+pub(crate) use {vitals::Vitals, witness::Witness};

@@ -1,19 +1,21 @@
 //! The tasks of each broker: they measure, exchange vitals, and carry out the decisions.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use milepost_raft::{LogLimit, RaftGroup, StateMachine};
+use milepost_raft::{LogLimit, NodeId, RaftGroup, StateMachine};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
 use crate::impairment::judge::{CONFIRM_TIME, Judge};
 use crate::impairment::store_probe::{RecentProbes, StoreProbe};
 use crate::impairment::symptoms::Observed;
-use crate::impairment::vitals::{Contact, VITALS_REQUEST, Vitals, seems_cut_off};
+use crate::impairment::vitals::{Contact, FAILED_MS, VITALS_REQUEST, Vitals, seems_cut_off};
+use crate::impairment::witness::Witness;
 use crate::metadata::{BrokerRegistration, Cluster, RootState, Standing};
 use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
@@ -50,6 +52,8 @@ struct State {
     /// Of the ticks of one round.
     delays: VecDeque<Duration>,
     cut_off_since: Option<Instant>,
+    lacked_descriptors_at: Option<Instant>,
+    is_witness: bool,
 }
 
 /// A program may continue after its broker has stopped.
@@ -78,6 +82,25 @@ impl ImpairmentMonitor {
         RpcResponse::Done(rmp_serde::to_vec_named(&self.vitals()).expect("writing to memory does not fail").into())
     }
 
+    /// When this broker has claimed the bucket, or has a witness itself.
+    pub fn become_witness(&self) {
+        self.state().is_witness = true;
+    }
+
+    /// Handles [`WITNESS_REQUEST`](super::WITNESS_REQUEST).
+    pub fn handle_witness_request(&self, caller: NodeId) -> RpcResponse {
+        let is_witness = self.state().is_witness && !self.store.is_fenced();
+        let caller_epoch = self.cluster.view().broker_by_node(caller).map(|broker| broker.epoch);
+        let Some(caller_epoch) = caller_epoch.filter(|_| is_witness) else {
+            return RpcResponse::NotLeader { leader: None };
+        };
+        // The caller cannot write until all operations work. That must not replace a broker that still can.
+        let has_failed_puts = self.state().probes.best().is_some_and(|[put, ..]| put == FAILED_MS);
+        let applied = self.shards.all().iter().map(|shard| (shard.id, shard.group.applied().borrow().index)).collect();
+        let witness = Witness { caller_epoch, lacks_store: has_failed_puts || self.store.is_unreachable(), applied };
+        RpcResponse::Done(rmp_serde::to_vec_named(&witness).expect("writing to memory does not fail").into())
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder panics")
     }
@@ -98,6 +121,7 @@ impl ImpairmentMonitor {
             doubts_store: self.store.had_trouble_within(DOUBT_TIME),
             store: state.probes.best(),
             is_store_erratic: state.probes.are_erratic(),
+            lacks_descriptors: state.lacked_descriptors_at.is_some_and(|at| at.elapsed() < ROUND),
         }
     }
 
@@ -107,6 +131,9 @@ impl ImpairmentMonitor {
             sleep_until(due).await;
             self.state().delays.push_front(due.elapsed());
             self.state().delays.truncate(ROUND.div_duration_f32(TICK) as usize);
+            if lacks_descriptors() {
+                self.state().lacked_descriptors_at = Some(Instant::now());
+            }
             let standing = self.standing(&self.cluster.view());
             if self.cluster.set_standing(standing) {
                 match standing {
@@ -235,7 +262,7 @@ impl ImpairmentMonitor {
             && self.state().contacts.values().any(|(_, of)| of.vitals().is_some())
             && self.clock_log.admit().is_some()
         {
-            warn!("no other broker has the time of this one: retention and purges wait");
+            warn!("no other broker has the time of this one: nothing expires until one does");
         }
     }
 
@@ -284,6 +311,11 @@ impl ImpairmentMonitor {
         }
         observed
     }
+}
+
+fn lacks_descriptors() -> bool {
+    let errno = File::open("/dev/null").err().and_then(|error| error.raw_os_error());
+    matches!(errno, Some(nix::libc::EMFILE | nix::libc::ENFILE))
 }
 
 fn is_alive(view: &RootState, broker: BrokerId) -> bool {

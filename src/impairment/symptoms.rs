@@ -63,13 +63,16 @@ fn own_symptom(own: &Vitals, brokers: &[Observed]) -> Option<Symptom> {
     });
     let cpu =
         if_worse(&|of| Some(of.pause_ms)).map(|ms| symptom("cpu", format!("its process pauses for {ms} ms"), true));
+    // Like overload, this may move with the clients.
+    let descriptors = if_worse(&|of| Some(FAILED_MS * u32::from(of.lacks_descriptors)))
+        .map(|_| symptom("descriptors", "it has no free file descriptor".to_owned(), true));
     let disk = if_worse(&|of| Some(of.sync_ms)).map(|ms| slow("disk", "syncs of the disk", ms));
     let store = STORE_OPERATIONS.iter().enumerate().filter_map(|(operation, name)| {
         let ms = if_worse(&|of| Some(of.store.filter(|_| of == own || !of.is_store_erratic)?[operation]))?;
         Some(slow("store", &format!("{name} requests to the object store"), ms))
     });
     // In this order, because each can cause the later ones.
-    [clock, cpu, disk].into_iter().flatten().chain(store).min_by_key(|found| found.is_slowness)
+    descriptors.or([clock, cpu, disk].into_iter().flatten().chain(store).min_by_key(|found| found.is_slowness))
 }
 
 /// The end of the most failed links between brokers without a symptom, and one of its peers.

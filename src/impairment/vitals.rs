@@ -19,7 +19,7 @@ pub(super) type StoreLatencies = [u32; 5];
 
 /// Sent with the names of its fields, so it may grow. Defaults are left out, because idle brokers send it across zones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Vitals {
+pub(crate) struct Vitals {
     pub wall_ms: i64,
     /// How far that clock is ahead of the agreed time, if they disagree.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -46,6 +46,9 @@ pub(super) struct Vitals {
     /// Some probes were slow and others not. Such a store can make any broker look worse than this one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_store_erratic: bool,
+    /// It has recently failed to open a file, because too many are open.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lacks_descriptors: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -114,7 +117,8 @@ mod tests {
     fn vitals_keep_their_names_and_differ_from_a_status() {
         let decode = |json: serde_json::Value| rmp_serde::from_slice::<Vitals>(&rmp_serde::to_vec(&json).unwrap()).ok();
         let all = serde_json::json!({"wall_ms": 1, "clock_error_ms": -2, "hears": 3, "leads": true, "unreachable": [4],
-            "sync_ms": 5, "pause_ms": 6, "doubts_store": true, "is_store_erratic": true, "store": [1, 2, 3, 4, 5]});
+            "sync_ms": 5, "pause_ms": 6, "doubts_store": true, "is_store_erratic": true, "store": [1, 2, 3, 4, 5],
+            "lacks_descriptors": true});
         assert_eq!(serde_json::to_value(decode(all.clone())).unwrap(), all);
         assert_eq!(decode(serde_json::json!({"wall_ms": 0, "later": 1})), Some(Vitals::default()));
         assert_eq!(decode(serde_json::json!({"broker": 1, "store": null})), None);

@@ -20,7 +20,7 @@ pub(super) const CLOSED: RpcResponse = RpcResponse::NotLeader { leader: None };
 
 /// The available backups of a writer, the preferred one first: the broker with its rank in the next zone. Brokers of its own
 /// zone count only if no other zone is registered.
-pub(super) fn backups(view: &RootState, writer: BrokerId) -> Vec<&BrokerRegistration> {
+pub(crate) fn backups(view: &RootState, writer: BrokerId) -> Vec<&BrokerRegistration> {
     let mut all: Vec<&BrokerRegistration> = view.brokers().map(|broker| &**broker).collect();
     all.sort_by_key(|broker| (broker.zone.as_str(), broker.id));
     let Some(position) = all.iter().position(|broker| broker.id == writer) else { return Vec::new() };
@@ -40,6 +40,10 @@ impl Journal {
     pub(super) async fn handle_append(self: &Arc<Self>, id: ObjectId, start: u64, frame: &[u8]) -> RpcResponse {
         if frame_len(start, frame) != Some(frame.len()) {
             return RpcResponse::Rejected("the chunk is damaged".into());
+        }
+        // After an upload to a wrong bucket, both brokers would delete their files.
+        if self.store.is_unclaimed() {
+            return RpcResponse::Rejected("the bucket is not checked yet".into());
         }
         if self.segments.bytes() + frame.len() as u64 > self.segments.bytes_max {
             return RpcResponse::Rejected("journal_bytes is reached".into());

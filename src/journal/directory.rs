@@ -27,6 +27,10 @@ pub(super) fn create_and_lock(dir: &Path) -> io::Result<File> {
     Ok(lock)
 }
 
+pub(super) fn name_of(key: &ObjectKey) -> String {
+    key.as_str().replace('/', "+")
+}
+
 pub(super) fn key_of(name: &str) -> Option<ObjectKey> {
     ObjectKey::parse(&name.replace('+', "/")).ok().filter(|key| paths::parse_key(key).is_some())
 }
@@ -45,7 +49,7 @@ enum FileState {
 
 impl SegmentFile {
     pub fn new(key: &ObjectKey) -> SegmentFile {
-        SegmentFile { name: key.as_str().replace('/', "+"), state: Mutex::new(FileState::Unopened) }
+        SegmentFile { name: name_of(key), state: Mutex::new(FileState::Unopened) }
     }
 
     /// Returns false if the file has ended. Only the simulation's deliberate bugs leave out the sync.

@@ -18,6 +18,7 @@ mod backup;
 mod directory;
 #[cfg(test)]
 mod golden_test;
+mod kept_files;
 mod read;
 mod segment;
 mod segments;
@@ -35,6 +36,7 @@ use milepost_raft::NodeId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+pub(crate) use backup::backups;
 pub(crate) use segments::{RunningSegments, Segments};
 #[cfg(test)]
 pub(crate) use wire::split_request;
@@ -85,6 +87,7 @@ struct Peers {
 
 impl Journal {
     pub fn new(cluster: Cluster, paths: ObjectPaths, store: Arc<FencedStore>, segments: Arc<Segments>) -> Journal {
+        segments.set_cluster(paths.clone());
         let reads = Semaphore::new(limit("journal_reads", READS_MAX, 1..=4));
         Journal {
             cluster,
@@ -118,7 +121,7 @@ impl Journal {
         };
         match kind {
             rpc::JOURNAL_APPEND => self.handle_append(id, range.start, &frame).await,
-            rpc::JOURNAL_READ => self.handle_read(from, id, range),
+            rpc::JOURNAL_READ => self.handle_read(from, id, range).await,
             rpc::JOURNAL_FLUSH => self.handle_flush(id).await,
             _ => self.handle_release(id, range.len),
         }

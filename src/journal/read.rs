@@ -84,9 +84,15 @@ impl Journal {
 
     /// The response has the sequence below which the writer has stored all segments (0 from other brokers), and the bytes
     /// if this broker has them.
-    pub(super) fn handle_read(&self, from: NodeId, id: ObjectId, range: ByteRange) -> RpcResponse {
+    pub(super) async fn handle_read(&self, from: NodeId, id: ObjectId, range: ByteRange) -> RpcResponse {
         let has_unread_files = self.segments.has_unread_files();
-        let bytes = self.read_local(id, range).unwrap_or_default();
+        let bytes = match self.read_local(id, range) {
+            Some(bytes) => bytes,
+            None => match self.segments.read_kept(&self.paths.key(id), range).await {
+                Ok(kept) => kept.map(ChunkedBytes::from).unwrap_or_default(),
+                Err(_) => return RpcResponse::OutcomeUnknown,
+            },
+        };
         if bytes.is_empty() && has_unread_files && !self.is_own(&id) {
             return RpcResponse::OutcomeUnknown;
         }

@@ -1,12 +1,14 @@
 //! Opens the directory of the journal, and takes over the files of earlier processes.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use milepost_raft::{LogDisk, open_disk};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -16,9 +18,10 @@ use super::{Segments, blocking};
 use crate::journal::directory::{DAMAGED, LONGER, create_and_lock, key_of};
 use crate::journal::segment::Segment;
 use crate::storage::layout::segment::{Rest, frames};
-use crate::storage::{ObjectName, marker};
+use crate::storage::{ObjectName, ObjectPaths, marker};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const MARKER_PAUSE: Duration = Duration::from_secs(1);
 /// A file with a doubtful end leaves the other copy this time to win.
 pub(super) const DOUBT_WAIT: Duration = Duration::from_secs(60);
 /// Files with the suffix [`LONGER`] are removed when this process has known them for so long.
@@ -35,6 +38,7 @@ impl Segments {
             })
             .await?;
             *self.lock.lock().expect("no holder panics") = Some(lock);
+            names.iter().for_each(|name| self.kept.add(name));
             self.unread
                 .send_replace(Some(names.iter().filter_map(|name| Some((name.clone(), key_of(name)?))).collect()));
             Ok(disk)
@@ -79,10 +83,27 @@ impl Segments {
         Ok(())
     }
 
+    /// Retries until the bucket has a marker.
+    async fn paths_of_bucket(&self) -> ObjectPaths {
+        loop {
+            let marker = marker::read(&*self.store, Instant::now() + CHECK_INTERVAL).await;
+            match marker.and_then(|marker| marker.paths()) {
+                Ok(paths) => return paths,
+                Err(error) => _ = self.failure_log.admit().map(|_| warn!(%error, "journal files wait for the bucket")),
+            }
+            sleep(MARKER_PAUSE).await;
+        }
+    }
+
     /// A file that cannot be read is left for the next check.
     async fn read_files(self: &Arc<Self>, disk: &Arc<dyn LogDisk>, uncopied: &mut Vec<String>) -> io::Result<()> {
-        let marker = marker::read(&*self.store, Instant::now() + CHECK_INTERVAL).await;
-        let paths = marker.and_then(|marker| marker.paths()).map_err(io::Error::other)?;
+        let this = self.clone();
+        let of_bucket = async move { this.paths_of_bucket().await }.boxed().shared();
+        let mut joined = self.joined.subscribe();
+        let paths = tokio::select! {
+            paths = of_bucket.clone() => paths,
+            Ok(paths) = joined.wait_for(Option::is_some) => paths.clone().expect("waited for it"),
+        };
         let (unread, mut failed) = (self.unread.borrow().clone(), BTreeMap::new());
         for (name, key) in unread.into_iter().flatten() {
             let Some(ObjectName::Batches(id)) = paths.object_name(&key) else {
@@ -93,7 +114,14 @@ impl Segments {
             match blocking(move || recover(&*disk, &file, segment)).await {
                 Ok(Some((segment, wait))) => {
                     uncopied.extend(segment.keeps_file.then_some(name));
-                    self.hold(Arc::new(segment), sleep(wait));
+                    let of_bucket = of_bucket.clone();
+                    self.hold(Arc::new(segment), async move {
+                        // The broker exits if it has the wrong bucket. The file must stay.
+                        if of_bucket.await.object_name(&key).is_none() {
+                            pending::<()>().await;
+                        }
+                        sleep(wait).await;
+                    });
                 }
                 Ok(None) => {}
                 Err(error) => {

@@ -19,13 +19,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
-use crate::journal::directory::{DAMAGED, LONGER};
+use crate::journal::directory::{DAMAGED, LONGER, name_of};
+use crate::journal::kept_files::KeptFiles;
 use crate::journal::segment::Segment;
 use crate::runtime::spawn_blocking;
 use crate::simulated::limit;
 use crate::storage::retry::with_deadline;
-use crate::storage::{ObjectKey, ObjectStore, StorageError};
-use crate::types::ObjectId;
+use crate::storage::{ObjectKey, ObjectPaths, ObjectStore, StorageError};
+use crate::types::{ByteRange, ObjectId};
 
 /// How long the start of a broker waits for the upload of its files.
 const START_WAIT: Duration = Duration::from_secs(5);
@@ -46,6 +47,9 @@ pub(crate) struct Segments {
     held: watch::Sender<BTreeMap<ObjectId, Arc<Segment>>>,
     /// The files of earlier processes that are not in `held` yet. `None` until an existing directory is listed.
     unread: watch::Sender<Option<BTreeMap<String, ObjectKey>>>,
+    /// Of the cluster that this broker has joined.
+    joined: watch::Sender<Option<ObjectPaths>>,
+    kept: KeptFiles,
     damaged_files: AtomicUsize,
     is_stopping: AtomicBool,
     has_stopped: watch::Sender<bool>,
@@ -78,6 +82,8 @@ impl Segments {
             disk: OnceCell::new(),
             lock: Mutex::default(),
             held: watch::Sender::default(),
+            joined: watch::Sender::default(),
+            kept: KeptFiles::default(),
             damaged_files: AtomicUsize::default(),
             is_stopping: AtomicBool::default(),
             has_stopped: watch::Sender::default(),
@@ -119,6 +125,16 @@ impl Segments {
 
     pub(super) fn get(&self, id: ObjectId) -> Option<Arc<Segment>> {
         self.held.borrow().get(&id).cloned()
+    }
+
+    /// From now on, the files of earlier processes are readable without the store.
+    pub(super) fn set_cluster(&self, paths: ObjectPaths) {
+        self.joined.send_replace(Some(paths));
+    }
+
+    pub(super) async fn read_kept(&self, key: &ObjectKey, range: ByteRange) -> io::Result<Option<Bytes>> {
+        let Some(disk) = self.disk.get() else { return Ok(None) };
+        self.kept.read(disk.clone(), key, range).await
     }
 
     pub(super) fn first(&self, matches: impl Fn(&ObjectId) -> bool) -> Option<ObjectId> {
@@ -197,6 +213,9 @@ impl Segments {
         }
         segment.set_stored(len);
         let Some(disk) = self.disk.get().filter(|_| !segment.keeps_file).cloned() else { return Ok(()) };
+        if len < segment.acknowledged() {
+            self.kept.add(&name_of(&segment.key));
+        }
         blocking(move || {
             if len < segment.acknowledged() {
                 error!(key = %segment.key, len, "the stored segment lacks acknowledged records: its file is kept");

@@ -6,7 +6,7 @@ use super::recovery::{DOUBT_WAIT, LONGER_KEPT};
 use super::*;
 use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
 use crate::storage::layout::segment::put_frame;
-use crate::storage::{InMemoryStore, ObjectPaths, marker};
+use crate::storage::{InMemoryStore, marker};
 use crate::types::{BrokerEpoch, BrokerId};
 
 const FRAME_BYTES: u64 = 20;
@@ -221,4 +221,38 @@ async fn a_segment_that_is_stored_before_the_directory_is_open_leaves_no_file() 
     running.0.emptied().await;
     assert!(!running.0.sync(segment, frame, true).await.unwrap());
     assert!(files(&dir).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_the_stored_segment_lacks_is_read_from_the_intact_frames_of_a_kept_file() {
+    let read_last = async |holder: &Holder| holder.running.0.read_kept(&key(), ByteRange::new(52, 8)).await.unwrap();
+    for stored in [1, 2] {
+        let store = bucket_of("c").await;
+        Holder::with_frames(&store, stored).await.upload().await;
+        let mut holder = Holder::with_frames(&store, 3).await;
+        for _ in 0..2 {
+            holder = holder.restart(&store, |_| {}).await;
+            assert_eq!(read_last(&holder).await.unwrap(), 2u64.to_be_bytes()[..]);
+        }
+        assert_eq!(holder.running.0.damaged_files(), 1);
+        holder = holder.restart(&store, |file| file[55] ^= 1).await;
+        assert_eq!(read_last(&holder).await, None);
+        std::fs::remove_file(&files(holder.dir.path())[0]).unwrap();
+        assert_eq!(read_last(&holder).await, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_store_files_are_readable_and_later_only_their_own_bucket_gets_them() {
+    for (cluster, stored) in [("c", 2), ("other", 0)] {
+        let store = Arc::new(FaultyStore::new(bucket_of(cluster).await, 1));
+        store.inject_at_rate(StoreOperation::Get, 1.0, StoreFault::Hang);
+        let holder = Holder::with_frames(&bucket_of("c").await, 2).await.restart(&(store.clone() as _), |_| {}).await;
+        holder.running.0.set_cluster(ObjectPaths::new("c", 1).unwrap());
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!((holder.running.0.bytes(), holder.running.0.damaged_files()), (2 * FRAME_BYTES, 0));
+        store.clear_faults();
+        sleep(DOUBT_WAIT).await;
+        assert_eq!((stored_frames(&*store).await, files(holder.dir.path()).is_empty()), (stored, stored > 0));
+    }
 }

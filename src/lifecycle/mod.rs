@@ -29,6 +29,7 @@ mod cost_budget;
 mod eraser;
 mod erasure_plan;
 mod extent_builder;
+mod future_times;
 mod garbage_collector;
 #[cfg(test)]
 mod golden_test;

@@ -10,6 +10,7 @@ use tracing::debug;
 
 use crate::commit::Sequencers;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs, split_list};
+use crate::lifecycle::future_times::limit_append_times;
 use crate::lifecycle::metrics::RetentionMetrics;
 use crate::lifecycle::retention_lookups::RetentionLookups;
 use crate::lifecycle::store_clock::StoreClock;
@@ -21,7 +22,7 @@ use crate::runtime::spawn_blocking;
 use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
 use crate::simulated;
 use crate::storage::ObjectStore;
-use crate::types::{Offset, ShardId, Timestamp, TopicId};
+use crate::types::{FormatLevel, Offset, ShardId, Timestamp, TopicId};
 
 /// The most partitions of one log entry.
 pub const PARTITIONS_MAX: usize = 1024;
@@ -117,7 +118,7 @@ pub(crate) async fn apply_retention_with(
     loop {
         sleep(CHECK_INTERVAL_MIN).await;
         let policies = configs.get();
-        if last_check.elapsed() < check_interval(&policies) || cluster.doubts_clock() {
+        if last_check.elapsed() < check_interval(&policies) {
             continue;
         }
         last_check = Instant::now();
@@ -125,6 +126,9 @@ pub(crate) async fn apply_retention_with(
             Ok(Some(now)) => {
                 for shard in shards.all() {
                     check_shard(&shard, &sequencers, &policies, now, &metrics).await;
+                    if cluster.format_level() >= FormatLevel::THIRD {
+                        limit_append_times(&shard, &sequencers, now).await;
+                    }
                 }
                 let Some(lookups) = &mut lookups else { continue };
                 for (shard, expired) in lookups.find_expired(&shards, &policies, now).await {

@@ -1,5 +1,6 @@
 //! Retention that needs more than the pointers, at the start of a log:
 //! - Records without timestamps are as old as their object. Kafka uses the modification time of their segment.
+//! - So are records and transaction markers that a broker has dated in the future.
 //! - If an extent keeps a partition more than `segment.bytes` above `retention.bytes`, its first blocks expire.
 
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use tracing::warn;
 use crate::cache::Cache;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
 use crate::fetch::load_index;
+use crate::lifecycle::future_times::{future_after, newest_create_time};
 use crate::lifecycle::publisher::ObjectPublisher;
 use crate::lifecycle::retention::RetentionPolicies;
 use crate::lifecycle::topic_configs::TopicConfigs;
@@ -33,6 +35,8 @@ pub(crate) struct RetentionLookups {
     cache: Cache,
     segment_bytes: TopicConfigs<u64>,
     write_times: Recent<ObjectId, Timestamp>,
+    /// By object and start of a pointer.
+    create_times: Recent<(ObjectId, u64), Timestamp>,
     /// By object and start of an extent: for each block, the bytes of the extent up to its end, and the next offset.
     block_ends: Recent<(ObjectId, u64), Vec<(u64, Offset)>>,
     deadline: Instant,
@@ -42,7 +46,7 @@ pub(crate) struct RetentionLookups {
 struct Candidate {
     partition: Arc<PartitionState>,
     first: BatchPointer,
-    /// Set if the first pointer has no timestamp.
+    /// Set if the first pointer has no timestamp, or one in the future.
     expired_before: Option<Timestamp>,
     /// Set if the first pointer is an extent that should expire in part.
     excess_bytes: Option<u64>,
@@ -56,6 +60,7 @@ impl RetentionLookups {
             cache,
             segment_bytes: TopicConfigs::new(publisher.cluster.clone(), static_configs, segment_bytes),
             write_times: Recent(HashMap::new()),
+            create_times: Recent(HashMap::new()),
             block_ends: Recent(HashMap::new()),
             deadline: Instant::now(),
         }
@@ -86,7 +91,7 @@ impl RetentionLookups {
                 }
                 while let Some(before) = expired_before
                     && let Some(pointer) = settled_pointer(&state, &partition, start)
-                    && self.newest_time(&pointer).await.is_some_and(|time| time < before)
+                    && self.is_expired(&pointer, before, future_after(now)).await
                 {
                     start = pointer.last_offset + 1;
                 }
@@ -95,15 +100,29 @@ impl RetentionLookups {
             by_shard.push((shard.id, expired));
         }
         self.write_times.remove_unused();
+        self.create_times.remove_unused();
         self.block_ends.remove_unused();
         by_shard
     }
 
-    /// The largest timestamp, or else the time when the object was written.
-    async fn newest_time(&mut self, pointer: &BatchPointer) -> Option<Timestamp> {
-        if pointer.max_timestamp >= 0 {
-            return Some(pointer.max_timestamp);
+    async fn is_expired(&mut self, pointer: &BatchPointer, before: Timestamp, future: Timestamp) -> bool {
+        if (0..=future).contains(&pointer.max_timestamp) {
+            return pointer.max_timestamp < before;
         }
+        // A marker has no object, and the records of its transaction have expired.
+        if pointer.control.is_some() {
+            return true;
+        }
+        let is_old = self.write_time(pointer).await.is_some_and(|time| time < before);
+        if !is_old || pointer.max_timestamp < 0 {
+            return is_old;
+        }
+        let load = async { timeout(CHECK_TIME, newest_create_time(&self.cache, pointer, future)).await.ok()? };
+        let created = self.create_times.get((pointer.object, pointer.start), self.deadline, load).await;
+        created.is_some_and(|time| *time < before)
+    }
+
+    async fn write_time(&mut self, pointer: &BatchPointer) -> Option<Timestamp> {
         let load = async {
             let key = self.paths.key(pointer.object);
             let head = retry::with_deadline("head", Instant::now() + REQUEST_TIMEOUT, self.store.head(&key)).await;
@@ -146,10 +165,14 @@ fn candidates(
     segment_bytes: &HashMap<TopicId, u64>,
     now: Timestamp,
 ) -> Vec<Candidate> {
+    let usable_times = 0..=future_after(now);
     let candidate = |partition: &Arc<PartitionState>| {
         let (policy, segment_bytes) = (policies.get(&partition.id.topic)?, segment_bytes.get(&partition.id.topic)?);
         let first = settled_pointer(state, partition, partition.log_start_offset)?;
-        let expired_before = policy.time_ms.filter(|_| first.max_timestamp < 0).map(|time| now.saturating_sub(time));
+        let expired_before = policy
+            .time_ms
+            .filter(|_| !usable_times.contains(&first.max_timestamp))
+            .map(|time| now.saturating_sub(time));
         let excess_bytes =
             Some(policy.excess_bytes(partition)).filter(|bytes| first.level > 0 && bytes > segment_bytes);
         let needs_lookup = expired_before.is_some() || excess_bytes.is_some();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use milepost_raft::{NodeId, PeerIdentity, ProposeError, RaftGroup, RaftNode};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use crate::metadata::Incarnation;
 use crate::metadata::addresses::AddressBook;
@@ -62,7 +63,7 @@ struct Inner {
     epoch: BrokerEpoch,
     is_deregistered: AtomicBool,
     standing: watch::Sender<Standing>,
-    doubts_clock: AtomicBool,
+    doubts_clock: watch::Sender<bool>,
     /// The unused part of the latest block of producer ids.
     producer_ids: Mutex<Range<i64>>,
     /// Held while a new block of producer ids is allocated.
@@ -86,7 +87,7 @@ impl Cluster {
             epoch,
             is_deregistered: AtomicBool::new(false),
             standing: watch::Sender::new(Standing::Serving),
-            doubts_clock: AtomicBool::new(false),
+            doubts_clock: watch::Sender::new(false),
             producer_ids: Mutex::new(0..0),
             refill: tokio::sync::Mutex::new(()),
             round_requests: RoundRequests::default(),
@@ -147,11 +148,22 @@ impl Cluster {
 
     /// No other broker has confirmed the clock since the start. Nothing may expire until one does.
     pub(crate) fn doubts_clock(&self) -> bool {
-        self.inner.doubts_clock.load(Ordering::Relaxed)
+        *self.inner.doubts_clock.borrow()
     }
 
     pub(crate) fn set_doubts_clock(&self, doubts: bool) {
-        self.inner.doubts_clock.store(doubts, Ordering::Relaxed);
+        self.inner.doubts_clock.send_replace(doubts);
+    }
+
+    /// For work that deletes by time. It begins when [`Cluster::doubts_clock`] is false.
+    pub(crate) fn spawn_with_confirmed_clock(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        let mut doubts = self.inner.doubts_clock.subscribe();
+        let work = Box::pin(work);
+        tokio::spawn(async move {
+            if doubts.wait_for(|doubts| !doubts).await.is_ok() {
+                work.await;
+            }
+        })
     }
 
     /// Whether readers have to look for other leaders.

@@ -1,4 +1,5 @@
 use crate::storage::ObjectKey;
+use crate::storage::http::is_denied;
 
 /// Errors of the object store. Each variant implies how the caller should react.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,6 +48,11 @@ impl StorageError {
     /// Whether the store could not be used, whatever the object.
     pub(crate) fn is_failure_of_access(&self) -> bool {
         self.is_transient() || matches!(self, StorageError::Refused { .. })
+    }
+
+    /// Whether the store does not respond or is failing, so that waiting may help.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, StorageError::Retryable { .. } | StorageError::OutcomeUnknown { .. }) && !is_denied(self)
     }
 
     /// Whether the object is missing or has wrong bytes.

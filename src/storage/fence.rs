@@ -41,6 +41,7 @@ pub(crate) struct FencedStore {
     leased: Mutex<Option<(Instant, SystemTime)>>,
     is_fenced: watch::Sender<bool>,
     has_renewal_failed: AtomicBool,
+    is_unclaimed: AtomicBool,
     /// When a request last failed or was slow.
     trouble_at: Mutex<Option<Instant>>,
 }
@@ -53,8 +54,18 @@ impl FencedStore {
             leased: Mutex::default(),
             is_fenced: watch::Sender::default(),
             has_renewal_failed: AtomicBool::default(),
+            is_unclaimed: AtomicBool::default(),
             trouble_at: Mutex::default(),
         }
+    }
+
+    /// While this is set, nothing is written or deleted: the keys of this broker epoch may belong to a copy of the cluster.
+    pub fn set_unclaimed(&self, is_unclaimed: bool) {
+        self.is_unclaimed.store(is_unclaimed, Relaxed);
+    }
+
+    pub fn is_unclaimed(&self) -> bool {
+        self.is_unclaimed.load(Relaxed)
     }
 
     /// Whether the fence has been seen.
@@ -68,12 +79,17 @@ impl FencedStore {
     }
 
     pub fn has_lease(&self) -> bool {
-        self.lease_age().is_some_and(|age| age < LEASE)
+        self.lease_age().is_some_and(|age| age < LEASE) && !self.is_unclaimed()
     }
 
-    /// Whether no PUT can succeed before the next renewal does.
+    /// Whether no PUT can succeed before the next renewal, or the claim, does.
     pub fn is_unreachable(&self) -> bool {
-        self.has_renewal_failed.load(Relaxed) && !self.has_lease()
+        self.is_unclaimed() || self.has_renewal_failed.load(Relaxed) && !self.has_lease()
+    }
+
+    /// Whether a renewal of the lease is overdue. That is the first sign of an outage.
+    pub fn is_silent(&self) -> bool {
+        self.lease_age().is_none_or(|age| age > CHECK_INTERVAL + 2 * USUAL_TIME_MAX)
     }
 
     pub fn had_trouble_within(&self, time: Duration) -> bool {
@@ -129,8 +145,16 @@ impl FencedStore {
         if self.is_fenced() { Err(StorageError::refused("write", "a restore has fenced this cluster")) } else { Ok(()) }
     }
 
+    fn expect_claim(&self) -> Result<(), StorageError> {
+        if self.is_unclaimed() {
+            return Err(StorageError::retryable("write", "this broker has not reached the store since its start"));
+        }
+        Ok(())
+    }
+
     /// Succeeds if any restore will list the objects that exist now.
     pub(super) async fn confirm(&self) -> Result<(), StorageError> {
+        self.expect_claim()?;
         let is_valid = |(at, wall): (Instant, SystemTime)| at.elapsed() < LEASE && runtime::now() < wall + LEASE;
         if self.leased.lock().expect("no holder panics").is_some_and(is_valid) {
             return Ok(());
@@ -142,7 +166,7 @@ impl FencedStore {
 #[async_trait]
 impl ObjectStore for FencedStore {
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
-        self.expect_no_fence()?;
+        self.expect_no_fence().and(self.expect_claim())?;
         self.watch(self.store.put_if_absent(key, bytes)).await?;
         self.confirm().await
     }
@@ -154,7 +178,7 @@ impl ObjectStore for FencedStore {
     }
 
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
-        self.expect_no_fence()?;
+        self.expect_no_fence().and(self.expect_claim())?;
         self.watch(self.store.delete(keys)).await
     }
 
