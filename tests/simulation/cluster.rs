@@ -1,5 +1,7 @@
 //! The simulated hosts: brokers in three zones, each with its own data directory, and a client host per zone.
 
+mod mutant;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -18,12 +20,14 @@ use milepost::protocol::ErrorCode;
 use milepost::replica::{LocalShard, LocalShards};
 use milepost::storage::ObjectStore;
 use milepost::types::{BrokerId, NodeId, ROOT_SHARD};
+use milepost_raft::simulation::{Machine, machine};
 use rand::Rng;
 use rand::seq::IteratorRandom;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use turmoil::Sim;
 
+pub use self::mutant::Mutant;
 use crate::classes::{self, Class};
 use crate::connection::SimulatedConnection;
 use crate::history::ClientHistory;
@@ -43,7 +47,7 @@ pub const RETENTION_MS: i64 = 6_000;
 const LATE_TOPIC: &str = "t1";
 pub const TOPIC_PARTITIONS: i32 = 2;
 pub const CLIENT_PORT: u16 = 9092;
-const INTERNAL_PORT: u16 = 9192;
+pub const INTERNAL_PORT: u16 = 9192;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn host(broker: i32) -> String {
@@ -107,63 +111,6 @@ impl Setup {
     }
 }
 
-/// A deliberate bug, which the simulation has to detect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mutant {
-    /// The store loses one in twenty acknowledged objects.
-    Store,
-    /// Producers retry without sequence numbers.
-    Producer,
-    /// Garbage collection ignores the references of one shard.
-    Gc,
-    /// Log cleaning forgets the aborted transactions after the end of a pass.
-    Cleaner,
-    /// Voters do not move to gain a zone.
-    Zones,
-    /// The last objects of an unregistered broker are never settled.
-    Unregistered,
-    /// PUTs ignore the fence.
-    Fence,
-    /// Commits do not wait for the archive.
-    CommitWait,
-    /// Garbage collection ignores the archive.
-    Horizon,
-    /// The archiver does not wait for the claim of the bucket.
-    Unclaimed,
-    /// The writer of a segment does not sync it.
-    WriterSync,
-    /// The backup of a segment does not sync it.
-    BackupSync,
-    /// A segment accepts chunks after its PUT has begun.
-    Closing,
-    /// Commits do not wait until their segments are stored.
-    CommitSegments,
-}
-
-impl Mutant {
-    /// Adds the bug of this name to the process.
-    pub fn enable(name: &str) -> Option<Mutant> {
-        milepost::simulated::enable_mutant(name);
-        match name {
-            "store" => Some(Mutant::Store),
-            "producer" => Some(Mutant::Producer),
-            "gc" => Some(Mutant::Gc),
-            "cleaner" => Some(Mutant::Cleaner),
-            "zones" => Some(Mutant::Zones),
-            "unregistered" => Some(Mutant::Unregistered),
-            "fence" => Some(Mutant::Fence),
-            "commit_wait" => Some(Mutant::CommitWait),
-            "horizon" => Some(Mutant::Horizon),
-            "unclaimed" => Some(Mutant::Unclaimed),
-            "writer_sync" => Some(Mutant::WriterSync),
-            "backup_sync" => Some(Mutant::BackupSync),
-            "closing" => Some(Mutant::Closing),
-            "commit_segments" => Some(Mutant::CommitSegments),
-            _ => None,
-        }
-    }
-}
-
 /// State that is shared by all simulated processes and by the driver of the simulation.
 pub struct SimulatedCluster {
     pub setup: Setup,
@@ -202,6 +149,7 @@ pub struct RunningBroker {
     pub shards: Arc<LocalShards>,
     /// Set to hide the fence from this process.
     pub misses_fence: Arc<AtomicBool>,
+    pub machine: Arc<Machine>,
 }
 
 impl SimulatedCluster {
@@ -333,8 +281,12 @@ impl SimulatedCluster {
         let published = self.store.incarnation();
         match BrokerServer::start_with_store(self.open_store(&config, &misses_fence), config).await {
             Ok(server) => {
-                let broker =
-                    RunningBroker { cluster: server.cluster().clone(), shards: server.shards().clone(), misses_fence };
+                let broker = RunningBroker {
+                    cluster: server.cluster().clone(),
+                    shards: server.shards().clone(),
+                    misses_fence,
+                    machine: machine(),
+                };
                 let incarnation = broker.incarnation();
                 if incarnation < published {
                     self.history
@@ -412,7 +364,7 @@ impl SimulatedCluster {
     }
 
     /// Retries until the topics exist.
-    async fn create(&self, names: &[&'static str]) {
+    pub async fn create(&self, names: &[&'static str]) {
         let topic = |name: &&'static str| {
             let name = *name;
             let configs = match name {

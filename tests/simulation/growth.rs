@@ -20,7 +20,7 @@ use turmoil::Sim;
 use crate::cluster::{CLIENT_PORT, Mutant, Setup, SimulatedCluster, ZONES, client_host, host};
 use crate::invariants::InvariantChecker;
 use crate::producer::{ProducerStats, SimulatedProducer};
-use crate::reader::BrokerReader;
+use crate::reader::{BrokerReader, ZoneReader};
 use crate::{PANICKED, cpu_seconds, layout, new_sim, trace};
 
 const SETUP: Setup = Setup {
@@ -196,7 +196,8 @@ async fn run_clients(cluster: Rc<SimulatedCluster>, zone: i32, stats: Rc<RefCell
             produce("producer-zoneless".to_owned()).await;
         }
     };
-    let reading = BrokerReader::follow_leaders(cluster.clone(), format!("reader,zone=az{zone}"), FETCH_PAUSE);
+    let mut reader = ZoneReader::new(cluster.clone(), zone);
+    let reading = reader.tail(FETCH_PAUSE);
     tokio::join!(produce(format!("producer,zone=az{zone}")), without_zone, reading);
     cluster.producing_zones.set(cluster.producing_zones.get() - 1);
     while cluster.producing_zones.get() > 0 {

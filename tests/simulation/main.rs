@@ -3,7 +3,7 @@
 //!
 //!     cargo run --features simulation --example simulation -- SEED [--seconds N] [--trace FILE] [--mutant KIND]
 //!     cargo run --features simulation --example simulation -- SEED --growth [--trace FILE]
-//!     cargo run --features simulation --example simulation -- SEED --restore [--trace FILE] [--mutant KIND]
+//!     cargo run --features simulation --example simulation -- SEED --restore|--lasting [--trace FILE] [--mutant KIND]
 //!
 //! The same seed produces the same trace, byte for byte. `tests/simulation/run.sh` runs many seeds. `--mutant` adds a
 //! bug that the simulation must detect ([`Mutant`]), and leaves out the faults that are not needed for that.
@@ -22,6 +22,8 @@
 //! With `--growth` there are no faults. The cluster grows from 3 to 12 brokers and shrinks back ([`growth`]).
 //!
 //! With `--restore` the cluster loses its disks and is restored from its bucket ([`restore`]).
+//!
+//! With `--lasting` a minority of the brokers has faults that never end, and all work must continue ([`lasting`]).
 //!
 //! # Decisions
 //! **The simulation replaces the environment, not the code.** Complete brokers, listeners included, run on
@@ -44,6 +46,7 @@ mod growth;
 mod history;
 mod invariants;
 mod journals;
+mod lasting;
 mod layout;
 mod leaders;
 mod operator;
@@ -100,6 +103,7 @@ struct SimulationArgs {
     class: Option<Class>,
     is_growth: bool,
     is_restore: bool,
+    is_lasting: bool,
 }
 
 fn parse_args() -> Option<SimulationArgs> {
@@ -112,6 +116,7 @@ fn parse_args() -> Option<SimulationArgs> {
         class: None,
         is_growth: false,
         is_restore: false,
+        is_lasting: false,
     };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
@@ -121,6 +126,7 @@ fn parse_args() -> Option<SimulationArgs> {
             "--class" => parsed.class = Some(Class::from_name(&args.next()?)?),
             "--growth" => parsed.is_growth = true,
             "--restore" => parsed.is_restore = true,
+            "--lasting" => parsed.is_lasting = true,
             "--trace" => parsed.trace = args.next()?.into(),
             seed => parsed.seed = seed.parse().ok()?,
         }
@@ -130,12 +136,16 @@ fn parse_args() -> Option<SimulationArgs> {
 
 fn main() -> ExitCode {
     let Some(args) = parse_args() else {
-        eprintln!("usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore]");
+        eprintln!(
+            "usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore | --lasting]"
+        );
         eprintln!("       except with --growth: [--class journal|auto]");
         eprintln!(
             "KIND: store, producer, gc, cleaner, zones or unregistered; with --restore: fence, commit_wait, horizon or unclaimed"
         );
-        eprintln!("      with --class: writer_sync, backup_sync or closing; with both: commit_segments");
+        eprintln!(
+            "      with --class: writer_sync, backup_sync or closing; with both: commit_segments; with --lasting: impaired"
+        );
         return ExitCode::from(2);
     };
     entropy::seed(args.seed);
@@ -152,6 +162,8 @@ fn main() -> ExitCode {
     let started = Instant::now();
     let exit_code = if args.is_growth {
         growth::run(args.seed, args.mutant)
+    } else if args.is_lasting {
+        lasting::run(args.seed, args.mutant, args.class, started)
     } else if args.is_restore {
         restore::run(args.seed, args.mutant, args.class, started)
     } else {

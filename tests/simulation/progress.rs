@@ -53,7 +53,7 @@ fn unerased_extent(state: &ShardState) -> Option<BatchPointer> {
     extents().find(|extent| extent.start > 0 && !ends.contains(&(extent.object, extent.start)))
 }
 
-fn shards_in_few_zones(metadata: &Cluster) -> Vec<String> {
+pub fn shards_in_few_zones(metadata: &Cluster) -> Vec<String> {
     let view = metadata.view();
     let all_zones: BTreeSet<&String> = view.brokers().map(|broker| &broker.zone).collect();
     let automatic = view.shards().filter(|shard| !shard.moved_by_operator);

@@ -1,6 +1,7 @@
 //! Consumers that each read from one broker only, and a client that requests end offsets.
 
 mod slow;
+mod zone;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,9 +22,9 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::zone::ZoneReader;
 use crate::cluster::{RETENTION_MS, Setup, SimulatedCluster};
 use crate::connection::{ConnectionLost, SimulatedConnection};
-use crate::leaders::PartitionLeaders;
 use crate::store::SimulatedStoreFault;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
@@ -63,25 +64,6 @@ impl BrokerReader {
             } else if reader.fetch().await.is_err() {
                 sleep(BACKOFF).await;
             }
-        }
-    }
-
-    /// Fetches each partition from its leader until production has ended. Reads from the beginning at a new leader.
-    pub async fn follow_leaders(cluster: Rc<SimulatedCluster>, client_id: String, pause: Duration) {
-        let mut leaders = PartitionLeaders::new(cluster.setup, client_id);
-        let mut readers = BTreeMap::new();
-        cluster.wait_for_topics().await;
-        while cluster.is_producing.get() {
-            leaders.refresh_if_due().await;
-            for (broker, partitions) in leaders.partitions_by_broker() {
-                let reader = readers.entry(broker).or_insert_with(|| BrokerReader::new(cluster.clone(), broker));
-                reader.partitions = partitions;
-                reader.connection = leaders.connect(broker).await.ok();
-                if reader.connection.is_none() || reader.fetch().await.is_err() {
-                    leaders.request_refresh();
-                }
-            }
-            sleep(pause).await;
         }
     }
 

@@ -5,9 +5,10 @@
 #   tests/simulation/run.sh [SEEDS] [FIRST]      default: 20 seeds from 1 on; SECONDS_OF_FAULTS=45, JOBS=2
 #   tests/simulation/run.sh --growth [SEED]      instead, one cluster that grows from 3 to 12 brokers and shrinks back
 #   tests/simulation/run.sh --restore [SEEDS] [FIRST]    instead, clusters that lose their disks and are restored
+#   tests/simulation/run.sh --lasting [SEEDS] [FIRST]    instead, clusters that must work while some brokers keep a fault
 #
-# CLASS=journal or CLASS=auto sets the default storage class, also for --restore. These runs have more faults, and their
-# own mutants.
+# CLASS=journal or CLASS=auto sets the default storage class, also for --restore and --lasting. Except for the latter, these
+# runs have more faults, and their own mutants.
 #
 # Before the seeds, each deliberate bug of MUTANTS (default: all; may be empty) must cause the violation that is expected
 # of it. SIMULATION_PREBUILT is the absolute path of a binary to use instead of building one.
@@ -22,6 +23,10 @@ if [ -n "${CLASS:-}" ]; then
     mutants='writer_sync backup_sync closing' known_seeds=/dev/null
     [ -n "$mode" ] && mutants=commit_segments
 fi
+if [ "${1:-}" = --lasting ]; then
+    mode=$1 mutants=impaired known_seeds=/dev/null
+    shift
+fi
 seeds=${1:-20} first=${2:-1}
 out=$(mktemp -d)
 began=$SECONDS
@@ -29,7 +34,7 @@ trap 'rm -rf "$out"' EXIT
 
 # Most of the time is spent in Raft: with optimisation a seed takes two thirds of the time.
 binary=${SIMULATION_PREBUILT:-}
-[ -n "$binary" ] || binary=$(cargo build --quiet --config profile.dev.package.milepost-raft.opt-level=1 --features simulation \
+[ -n "$binary" ] || binary=$(cargo build --quiet --config profile.dev.package.milepost-raft.opt-level=2 --features simulation \
     --example simulation --message-format=json-render-diagnostics | sed -n 's/.*"name":"simulation".*"executable":"\([^"]*\)".*/\1/p')
 [ -x "$binary" ] || { echo "the simulation was not built" >&2; exit 1; }
 echo "built after $((SECONDS - began)) s"
@@ -81,6 +86,7 @@ declare -A expected=(
     [backup_sync]='J1: no backup'
     [closing]='J[23]: '
     [commit_segments]='R6: '
+    [impaired]='L[1-4]: '
 )
 
 # Most seeds find a mutant, because it runs with the faults that it needs. The first one that fails decides.
@@ -124,8 +130,8 @@ fi
 seeds_for_all_faults=10
 [ -n "${CLASS:-}" ] && seeds_for_all_faults=100
 if [ -n "$mode" ]; then
-    echo "restores over all seeds:"
-    total restore | tee "$out/restores"
+    echo "cases of $mode over all seeds:"
+    total "${mode#--}" | tee "$out/restores"
     total rare
     [ "$seeds" -ge 25 ] && sed -n 's/^ *0  */the simulation is blind: no /p' "$out/restores" >>"$out/failed"
 elif [ "$seeds" -ge "$seeds_for_all_faults" ]; then

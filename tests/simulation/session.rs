@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use crate::cluster::SimulatedCluster;
 use crate::connection::call;
+use crate::leaders::PartitionLeaders;
 use crate::producer::{BACKOFF, RETRIABLE, produce_request};
 
 /// Some faults last longer.
@@ -64,13 +65,24 @@ pub struct Session<'a> {
     coordinators: BTreeMap<i8, i32>,
     /// Whether a request with the current epoch may still be on its way.
     pub has_lost_request: bool,
+    /// With it, requests for any broker go to the leader of the first partition, and not to a random one.
+    pub leaders: Option<PartitionLeaders>,
 }
 
 impl Session<'_> {
     pub fn new(cluster: &SimulatedCluster, name: String, protocol: Protocol) -> Session<'_> {
         let (sequences, coordinators, has_lost_request) = Default::default();
         let name = StrBytes::from_string(name);
-        Session { cluster, name, protocol, producer: NO_PRODUCER, sequences, coordinators, has_lost_request }
+        Session {
+            cluster,
+            name,
+            protocol,
+            producer: NO_PRODUCER,
+            sequences,
+            coordinators,
+            has_lost_request,
+            leaders: None,
+        }
     }
 
     pub async fn init(&mut self) -> Result<(), NeedsInit> {
@@ -147,7 +159,7 @@ impl Session<'_> {
     ) -> Result<R::Response, NeedsInit> {
         loop {
             let broker = match target {
-                Target::AnyBroker => self.cluster.random_broker(),
+                Target::AnyBroker => self.any_broker().await,
                 Target::Coordinator => self.find_coordinator(TRANSACTION_KEY_TYPE).await,
                 Target::GroupCoordinator => self.find_coordinator(GROUP_KEY_TYPE).await,
             };
@@ -169,8 +181,19 @@ impl Session<'_> {
                 }
             }
             self.coordinators.clear();
-            sleep(BACKOFF).await;
+            self.back_off().await;
         }
+    }
+
+    async fn any_broker(&mut self) -> i32 {
+        let Some(leaders) = &mut self.leaders else { return self.cluster.random_broker() };
+        leaders.refresh_if_due().await;
+        leaders.leader(0).unwrap_or_else(|| self.cluster.random_broker())
+    }
+
+    async fn back_off(&mut self) {
+        self.leaders.iter_mut().for_each(PartitionLeaders::request_refresh);
+        sleep(BACKOFF).await;
     }
 
     async fn find_coordinator(&mut self, key_type: i8) -> i32 {
@@ -179,9 +202,9 @@ impl Session<'_> {
             if let Some(&coordinator) = self.coordinators.get(&key_type) {
                 return coordinator;
             }
-            match call(self.cluster.random_broker(), 3, &request).await {
+            match call(self.any_broker().await, 3, &request).await {
                 Ok(response) if response.error_code == 0 => _ = self.coordinators.insert(key_type, response.node_id.0),
-                _ => sleep(BACKOFF).await,
+                _ => self.back_off().await,
             }
         }
     }

@@ -1,6 +1,8 @@
 //! The object store of all simulated brokers, with injected faults. It is not restarted with the brokers, so a delayed
 //! write takes effect even if the broker that sent it has crashed.
 
+mod faults;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,125 +20,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
+pub use self::faults::{BrokerStoreFault, Effect, SimulatedStoreFault, StoreRequest};
 use crate::trace;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SimulatedStoreFault {
-    /// Status 503; the request has no effect.
-    SlowDown,
-    /// Status 500, after which the outcome is unknown to the caller; the request has no effect.
-    InternalError,
-    /// The request never returns and has no effect.
-    Hang,
-    /// The PUT takes effect, but the response is lost.
-    LostResponse,
-    /// The response is lost, and the PUT takes effect up to 40 seconds later.
-    DelayedPut,
-    /// The PUT takes effect, but the response is 412, as after a repeated request.
-    PutRejectedAfterEffect,
-    /// The PUT succeeds, and is repeated up to 40 seconds later. The object may have been deleted by then.
-    RepeatedPut,
-    /// A GET takes seconds.
-    SlowGet,
-    /// A listing omits a third of the objects, and returns others twice.
-    IncompleteList,
-    /// Status 503 for one page of a listing.
-    FailedList,
-    /// A DELETE fails for half of its keys.
-    FailedDelete,
-    /// The outcome of a DELETE is unknown, and it takes effect up to 40 seconds later.
-    DelayedDelete,
-    /// A DELETE takes effect at once, and again up to 40 seconds later.
-    RepeatedDelete,
-    /// A DELETE succeeds without an effect.
-    LostDelete,
-    /// The collector pauses for several cycles before its DELETE.
-    PausedCollector,
-    /// The date is wrong by an hour.
-    WrongDate,
-}
-
-impl SimulatedStoreFault {
-    pub const ALL: [SimulatedStoreFault; 16] = [
-        SimulatedStoreFault::SlowDown,
-        SimulatedStoreFault::InternalError,
-        SimulatedStoreFault::Hang,
-        SimulatedStoreFault::LostResponse,
-        SimulatedStoreFault::DelayedPut,
-        SimulatedStoreFault::PutRejectedAfterEffect,
-        SimulatedStoreFault::RepeatedPut,
-        SimulatedStoreFault::SlowGet,
-        SimulatedStoreFault::IncompleteList,
-        SimulatedStoreFault::FailedList,
-        SimulatedStoreFault::FailedDelete,
-        SimulatedStoreFault::DelayedDelete,
-        SimulatedStoreFault::RepeatedDelete,
-        SimulatedStoreFault::LostDelete,
-        SimulatedStoreFault::PausedCollector,
-        SimulatedStoreFault::WrongDate,
-    ];
-
-    /// Faults of rare requests. They are active during the whole phase with faults.
-    pub const LIFECYCLE: [SimulatedStoreFault; 8] = [
-        SimulatedStoreFault::IncompleteList,
-        SimulatedStoreFault::FailedList,
-        SimulatedStoreFault::FailedDelete,
-        SimulatedStoreFault::DelayedDelete,
-        SimulatedStoreFault::RepeatedDelete,
-        SimulatedStoreFault::LostDelete,
-        SimulatedStoreFault::PausedCollector,
-        SimulatedStoreFault::WrongDate,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            SimulatedStoreFault::SlowDown => "store returned 503",
-            SimulatedStoreFault::InternalError => "store returned 500",
-            SimulatedStoreFault::Hang => "store request hung",
-            SimulatedStoreFault::LostResponse => "PUT response lost",
-            SimulatedStoreFault::DelayedPut => "PUT delayed",
-            SimulatedStoreFault::PutRejectedAfterEffect => "PUT returned 412 after taking effect",
-            SimulatedStoreFault::RepeatedPut => "PUT repeated",
-            SimulatedStoreFault::SlowGet => "slow GET",
-            SimulatedStoreFault::IncompleteList => "incomplete listing",
-            SimulatedStoreFault::FailedList => "LIST failed",
-            SimulatedStoreFault::FailedDelete => "DELETE failed in part",
-            SimulatedStoreFault::DelayedDelete => "DELETE delayed",
-            SimulatedStoreFault::RepeatedDelete => "DELETE repeated",
-            SimulatedStoreFault::LostDelete => "DELETE lost",
-            SimulatedStoreFault::PausedCollector => "collector paused before DELETE",
-            SimulatedStoreFault::WrongDate => "date of the store wrong by an hour",
-        }
-    }
-
-    fn applies_to(self, request: StoreRequest) -> bool {
-        match self {
-            SimulatedStoreFault::SlowDown | SimulatedStoreFault::InternalError | SimulatedStoreFault::Hang => true,
-            SimulatedStoreFault::LostResponse
-            | SimulatedStoreFault::DelayedPut
-            | SimulatedStoreFault::RepeatedPut
-            | SimulatedStoreFault::PutRejectedAfterEffect => request == StoreRequest::Put,
-            SimulatedStoreFault::SlowGet => request == StoreRequest::Get,
-            SimulatedStoreFault::IncompleteList | SimulatedStoreFault::FailedList => request == StoreRequest::List,
-            SimulatedStoreFault::DelayedDelete
-            | SimulatedStoreFault::RepeatedDelete
-            | SimulatedStoreFault::FailedDelete
-            | SimulatedStoreFault::LostDelete
-            | SimulatedStoreFault::PausedCollector => request == StoreRequest::Delete,
-            SimulatedStoreFault::WrongDate => request == StoreRequest::Now,
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum StoreRequest {
-    Put,
-    Get,
-    Head,
-    List,
-    Delete,
-    Now,
-}
 
 /// The steps of a compaction job that the store can observe.
 #[derive(Debug, Clone, Copy)]
@@ -178,6 +63,7 @@ pub struct SimulatedStore {
 struct SimulatedStoreState {
     rng: StdRng,
     fault_rates: BTreeMap<SimulatedStoreFault, f64>,
+    broker_faults: BTreeMap<BrokerId, BrokerStoreFault>,
     counts: BTreeMap<SimulatedStoreFault, u64>,
     delayed_puts: Vec<(Duration, usize, BrokerId, ObjectKey, ChunkedBytes)>,
     delayed_deletes: Vec<(Duration, usize, Vec<ObjectKey>)>,
@@ -200,6 +86,7 @@ impl SimulatedStore {
         let state = SimulatedStoreState {
             rng: StdRng::seed_from_u64(seed ^ 0x5704_e000),
             fault_rates: BTreeMap::new(),
+            broker_faults: BTreeMap::new(),
             counts: BTreeMap::new(),
             delayed_puts: Vec::new(),
             delayed_deletes: Vec::new(),
@@ -257,6 +144,10 @@ impl SimulatedStore {
 
     pub fn set_fault_rate(&self, fault: SimulatedStoreFault, rate: f64) {
         self.with_state(|state| state.fault_rates.insert(fault, rate));
+    }
+
+    pub fn set_broker_fault(&self, broker: i32, fault: BrokerStoreFault) {
+        self.with_state(|state| state.broker_faults.insert(BrokerId(broker), fault));
     }
 
     /// Delayed requests take effect ten times sooner, so that the run does not end before them.
@@ -376,6 +267,16 @@ impl SimulatedStore {
     /// Simulates the latency and most faults of a request. Returns a fault that the caller has to simulate.
     async fn start_request(&self, request: StoreRequest) -> Result<Option<SimulatedStoreFault>, StorageError> {
         self.apply_delayed_requests().await;
+        let of_broker = self.with_state(|state| state.broker_faults.get(&self.broker).copied());
+        if let Some(fault) = of_broker.filter(|fault| fault.request.is_none_or(|kind| kind == request)) {
+            sleep(Duration::from_millis(20)).await;
+            match fault.effect {
+                Effect::Slow => sleep(Duration::from_secs(3)).await,
+                Effect::Hang => std::future::pending().await,
+                Effect::Error => return Err(StorageError::Retryable { operation: "any", reason: "503".into() }),
+                Effect::Refusal => return Err(StorageError::Refused { operation: "any", reason: "403".into() }),
+            }
+        }
         let (latency_ms, fault) = self.with_state(|state| {
             let latency_ms = state.rng.random_range(3..40);
             let random: f64 = state.rng.random();

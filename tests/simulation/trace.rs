@@ -38,6 +38,7 @@ impl FormatTime for SimulatedClock {
     }
 }
 
+pub const GC_CYCLES: &str = "garbage collection cycles";
 const TOPIC_CHANGES: &str = "class changes of topics";
 const AUTO_CHANGES: &str = "changes by the class auto";
 
@@ -50,7 +51,7 @@ const COUNTED_MESSAGES: [(&str, &str); 10] = [
     ("compaction jobs that failed there", "compaction job failed at a worker"),
     ("cleaning passes", "partition cleaned"),
     ("retention entries", "expired records removed"),
-    ("garbage collection cycles", "garbage collection complete"),
+    (GC_CYCLES, "garbage collection complete"),
     (TOPIC_CHANGES, "class of a topic changed"),
     (AUTO_CHANGES, "storage class auto changed"),
 ];
