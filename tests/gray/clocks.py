@@ -48,3 +48,39 @@ def wrong_clock(error_seconds):
         assert abs(time.time() - point) < 30, "the restore point is not recent"
 
     return fault
+
+
+def recover_from_future_times(cluster):
+    """A single broker cannot notice its wrong clock. Records that a producer has dated in the future must stay."""
+    configs = {"stamped": "message.timestamp.type=LogAppendTime", "marked": "cleanup.policy=delete"}
+    configs["dated"] = f"message.timestamp.after.max.ms={1 << 50}"
+    for prefix, config in configs.items():
+        cluster.must(f"topics create {prefix}1 --partitions 1 --config {config} --config retention.ms=-1")
+    plain = Producer(cluster.client("az1"))
+    transactional = Producer(cluster.client("az1", transactional_id="clock"))
+    transactional.init_transactions(20)
+    plain.produce("dated1", b"x", timestamp=int(time.time() + 86400) * 1000)
+
+    def write_with_wrong_clock():
+        cluster.shim(1, clock_seconds=600)
+        write(cluster, plain, "stamped")
+        transactional.begin_transaction()
+        write(cluster, transactional, "marked")
+        transactional.commit_transaction(20)
+        time.sleep(1)  # for the marker
+        cluster.shim(1)
+        write(cluster, plain, "marked")
+
+    def is_compacted(prefix):
+        return json.loads(cluster.must(f"topics describe {prefix}1 --json"))["partitions"][0]["levels"][0] == 0
+
+    write_with_wrong_clock()
+    wait_until(lambda: all(map(is_compacted, configs)), "extents", 150, pause=3)
+    write_with_wrong_clock()
+    for prefix in configs:
+        cluster.must(f"topics alter {prefix}1 --config retention.ms=8000")
+    wait_until(lambda: not cluster.read("az1", [("stamped1", 0), ("marked1", 0)]), "retention", 60, pause=2)
+    write(cluster, plain, "stamped")
+    (record,) = cluster.read("az1", [("stamped1", 0)])
+    assert abs(time.time() - record.timestamp()[1] / 1000) < 30
+    assert cluster.read("az1", [("dated1", 0)])

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import re
+import signal
 import socket
 import struct
 import subprocess
@@ -34,9 +35,9 @@ def zone_of(n):
     return ZONES[(n - 1) % 3]
 
 
-def http(n, port, path, body=None):
+def http(n, port, path, body=None, method="GET"):
     data = body and json.dumps(body).encode()
-    request = urllib.request.Request(f"http://{host(n)}:{port}{path}", data, method="PUT" if body else "GET")
+    request = urllib.request.Request(f"http://{host(n)}:{port}{path}", data, method=method)
     return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5).read().decode()
 
 
@@ -51,6 +52,7 @@ class Cluster:
         self.all = list(range(1, case.brokers + 1))
         self.processes = {}
         self.store_delay = lambda _: 0
+        self.is_relay_down = False
         self.healed = threading.Event()
         self.witness = 1  # has no fault
         endpoint = f"http://{host(0)}:{RELAY if case.store == 'relay' else STORE}"
@@ -63,19 +65,42 @@ class Cluster:
         self.processes[0] = subprocess.Popen([f"{BIN}/examples/s3_server", *arguments.split()], stdout=subprocess.DEVNULL)
         wait_until(self.expire_keys, "the store", 60, accept=lambda _: True, retry_on=OSError)
         spawn(self.relay, socket.create_server((host(0), RELAY)))
-        for n in self.all:
+        for n in 0, *self.all:
             (self.directory / f"shim-{n}").write_bytes(bytes(16))
+        for n in self.all:
             self.start_broker(n)
-        wait_until(lambda: all(http(n, HTTP, "/ready") for n in self.all), "ready brokers", 90, retry_on=OSError)
+        self.wait_for_ready(*self.all)
 
-    def start_broker(self, n):
-        arguments = f"""--broker-id {n} --zone {zone_of(n)} --listen {host(n)}:{KAFKA} --internal-listen {host(n)}:{PEER}
-            --metrics-listen {host(n)}:{HTTP} --seeds {",".join(f"{host(seed)}:{PEER}" for seed in (1, 2, 3))}
+    def wait_for_ready(self, *brokers):
+        def is_ready(n):
+            assert self.processes[n].poll() is None, f"broker {n} has exited"
+            return http(n, HTTP, "/ready")
+
+        wait_until(lambda: all(map(is_ready, brokers)), f"brokers {brokers} to be ready", 90, retry_on=OSError, pause=0.5)
+
+    def stop_brokers(self, *brokers, how=signal.SIGKILL):
+        for n in brokers:
+            self.processes[n].send_signal(how)
+        for n in brokers:
+            self.processes[n].wait(60)
+
+    def restart(self, *brokers, how=signal.SIGKILL):
+        self.stop_brokers(*brokers, how=how)
+        for n in brokers:
+            self.start_broker(n)
+        self.wait_for_ready(*brokers)
+
+    def peer(self, n):
+        return f"peer-{n}:{PEER}" if self.case.has_names else f"{host(n)}:{PEER}"
+
+    def start_broker(self, n, peer_address=None, store=None):
+        (self.directory / f"peer-{n}").write_text(peer_address or host(n))
+        arguments = f"""--broker-id {n} --zone {zone_of(n)} --listen {host(n)}:{KAFKA} --internal-listen {self.peer(n)}
+            --metrics-listen {host(n)}:{HTTP} --seeds {",".join(map(self.peer, (1, 2, 3)))}
             --data-dir broker-{n} --gc-interval 15s --compaction-delay-max 30s --group-initial-rebalance-delay 0s"""
-        shim = {"LD_PRELOAD": "../shim.so", "SHIM_FILE": f"shim-{n}", "SHIM_ADDRESS": host(n)}
         with (self.directory / f"broker-{n}.log").open("a") as log:
-            command = [f"{BIN}/milepost", "serve", "--store", self.store, *arguments.split()]
-            self.processes[n] = subprocess.Popen(command, env=self.env(n) | shim, cwd=self.directory, stdout=log, stderr=log)
+            command = [f"{BIN}/milepost", "serve", "--store", store or self.store, *arguments.split()]
+            self.processes[n] = subprocess.Popen(command, env=self.env(n), cwd=self.directory, stdout=log, stderr=log)
 
     def stop(self):
         for process in self.processes.values():
@@ -86,12 +111,14 @@ class Cluster:
         return [n for n in self.all if n not in some]
 
     def env(self, n):
-        return {"AWS_ACCESS_KEY_ID": f"k{n}", "AWS_SECRET_ACCESS_KEY": "s", "AWS_EC2_METADATA_DISABLED": "true"}
+        shim = {"LD_PRELOAD": "../shim.so", "SHIM_FILE": f"shim-{n}", "SHIM_ADDRESS": host(n)}
+        return shim | {"AWS_ACCESS_KEY_ID": f"k{n}", "AWS_SECRET_ACCESS_KEY": "s", "AWS_EC2_METADATA_DISABLED": "true"}
 
     def command(self, words, via=None, seconds=30):
         env = self.env(0) | {"MILEPOST_BOOTSTRAP": f"{host(via or self.witness)}:{KAFKA}"}
+        command = [f"{BIN}/milepost", *words.split()]
         try:
-            return subprocess.run([f"{BIN}/milepost", *words.split()], env=env, text=True, capture_output=True, timeout=seconds, check=False)
+            return subprocess.run(command, env=env, cwd=self.directory, text=True, capture_output=True, timeout=seconds, check=False)
         except subprocess.TimeoutExpired:
             return subprocess.CompletedProcess(words, 124, "", "timed out")
 
@@ -121,8 +148,11 @@ class Cluster:
         return config | {name.replace("_", "."): value for name, value in more.items()}
 
     def leader_zones(self, zone):
+        return set(map(zone_of, self.leaders(zone)))
+
+    def leaders(self, zone):
         topics = Producer(self.client(zone)).list_topics(timeout=20).topics
-        return {zone_of(p.leader) for n in self.all for p in topics[f"regional{n}"].partitions.values()}
+        return {p.leader for n in self.all for p in topics[f"regional{n}"].partitions.values()}
 
     def read(self, zone, partitions):
         consumer = Consumer(self.client(zone, group_id="check", enable_partition_eof=True, enable_auto_commit=False))
@@ -159,14 +189,14 @@ class Cluster:
 
     def expire_keys(self, *brokers):
         keys = {f"k{n}": "s" for n in [0, *self.others(*brokers)]}
-        http(0, STORE, "/_milepost/settings", {"keys": keys, "expired": [f"k{n}" for n in brokers]})
+        http(0, STORE, "/_milepost/settings", {"keys": keys, "expired": [f"k{n}" for n in brokers]}, "PUT")
 
     def relay(self, server):
-        """Delays the responses of the store by `store_delay(address of the broker)` seconds."""
+        """Delays the responses of the store by `store_delay(address of the broker)` seconds. While it is down, it closes connections."""
 
         def pump(source, target, address):
             with contextlib.suppress(OSError):
-                while data := source.recv(1 << 20):
+                while (data := source.recv(1 << 20)) and not self.is_relay_down:
                     if data.startswith(b"HTTP/1.1"):
                         self.healed.wait(self.store_delay(address))
                     target.sendall(data)
@@ -180,6 +210,7 @@ class Cluster:
                 spawn(pump, source, target, address)
 
     def heal(self):
+        self.is_relay_down = False
         self.reconnect()
         self.expire_keys()
         for n in self.all:

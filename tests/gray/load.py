@@ -3,12 +3,21 @@
 import collections
 import itertools
 import math
+import os
+import subprocess
 import threading
 from dataclasses import dataclass
+from pathlib import Path
 from time import monotonic
 
 from cluster import KAFKA, ZONES, host, spawn
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
 
 CLASSES = ["regional", "journal"]
 
@@ -33,7 +42,7 @@ class Load:
         self.cluster, self.stop = cluster, threading.Event()
         self.operations, self.errors = collections.defaultdict(list), []
         self.acknowledged, self.committed, self.aborted = {}, set(), set()
-        self.seen = {zone: {} for zone in ZONES}
+        self.seen = {client + zone: {} for zone in ZONES for client in ["", "java-"][: 1 + cluster.case.has_java]}
         self.partitions = {}
         # A topic has one shard, and there is a shard for each broker.
         for kind in [*CLASSES, "txn"]:
@@ -41,9 +50,36 @@ class Load:
                 cluster.must(f"topics create {kind}{n} --partitions 2" + " --config milepost.storage.class=journal" * (kind == "journal"))
             self.partitions[kind] = [(f"{kind}{n}", index) for index in (0, 1) for n in cluster.all]
         self.writers = [spawn(self.guard, self.produce, zone, kind) for zone in ZONES for kind in CLASSES]
-        self.writers += [spawn(self.guard, self.transact, zone) for zone in ZONES]
+        self.writers += [spawn(self.guard, self.keep_transacting, zone) for zone in ZONES]
         for zone in ZONES:
             spawn(self.guard, self.consume, zone)
+        if cluster.case.has_java:
+            self.writers.append(spawn(self.run_java))
+
+    def has_started(self):
+        kinds = 7 if self.cluster.case.has_java else 4
+        return len(self.operations) == kinds * len(ZONES) and self.committed and not self.unfinished(monotonic() - 2)
+
+    def run_java(self):
+        arguments = [Path(__file__).with_name("Clients.java"), self.cluster.client(None)["bootstrap.servers"], str(len(self.cluster.all))]
+        command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", Path(os.environ["CLASSPATH_FILE"]).read_text(), *arguments]
+        java = self.cluster.processes["java"] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        spawn(lambda: self.stop.wait() and java.stdin.close())
+        begun = {}
+        for line in java.stdout:
+            match line.strip().split(b" ", 1):
+                case b"begin", value:
+                    begun[value] = self.begin(*value.decode().split()[:2])
+                case b"acknowledged", value:
+                    begun[value].end = self.acknowledged[value] = monotonic()
+                case b"committed", value:
+                    begun[value].end = monotonic()
+                    self.committed.add(value)
+                case b"read", rest:
+                    reader, value = rest.split(b" ", 1)
+                    self.seen[reader.decode()].setdefault(value, monotonic())
+                case b"error", text:
+                    self.errors.append(text)
 
     def add_new_clients(self):
         spawn(self.repeat, "all", "create", self.create_topic)
@@ -67,10 +103,10 @@ class Load:
 
             def delivered(error, message, operation=operation):
                 operation.end = monotonic()
-                if error:
-                    self.errors.append(f"{zone} {kind}: {error}")
-                else:
+                if not error:
                     self.acknowledged[message.value()] = operation.end
+                elif error.code() != KafkaError._MSG_TIMED_OUT or self.cluster.case.seconds_max:
+                    self.errors.append(f"{zone} {kind}: {error}")
 
             producer.produce(topic, f"{zone} {kind} {number}", partition=partition, on_delivery=delivered)
             while (left := operation.start + 0.5 - monotonic()) > 0.002:
@@ -78,12 +114,24 @@ class Load:
             if self.stop.is_set():
                 return producer.flush(90)
 
-    def transact(self, zone):
+    def keep_transacting(self, zone):
+        """As in Kafka, a producer is fenced if its transaction times out."""
+        numbers = itertools.count()
+        while True:
+            try:
+                return self.transact(zone, numbers)
+            except KafkaException as error:
+                if error.args[0].code() != KafkaError._FENCED or self.cluster.case.seconds_max:
+                    raise
+                self.operations[zone, "txn"][-1].end = monotonic()
+
+    def transact(self, zone, numbers):
         producer = Producer(self.cluster.client(zone, transactional_id=f"t-{zone}"))
         retried(producer.init_transactions)
         partitions = itertools.cycle(self.partitions["txn"])
 
-        def attempt(_, number):
+        def attempt(*_):
+            number = next(numbers)
             values = [f"{zone} txn{nth} {number}".encode() for nth in (0, 1)]
             try:
                 producer.begin_transaction()
@@ -146,7 +194,7 @@ class Load:
     def with_reads(self):
         """A read lasts from the acknowledgement of a record to its arrival."""
         records = list(self.acknowledged.items())
-        reads = {(zone, "read"): [Operation(at, self.seen[zone].get(value, math.inf)) for value, at in records] for zone in ZONES}
+        reads = {(zone, "read"): [Operation(at, self.seen[zone].get(value, math.inf)) for value, at in records] for zone in self.seen}
         return dict(self.operations) | reads
 
     def unfinished(self, before):

@@ -1,4 +1,4 @@
-"""Runs one case of cases.py. Without an argument, prints their names."""
+"""Runs one case of cases.py. Without an argument, prints the names of the short ones."""
 
 import os
 import re
@@ -14,9 +14,7 @@ from cluster import ZONES, Cluster, zone_of
 from load import Load
 from waiting import wait_until
 
-FAULT_SECONDS = int(os.environ.get("FAULT_SECONDS", "42"))
 RECOVERY_SECONDS = 30
-TERMS_MAX = 9
 
 
 def choose_victim(cluster, shards):
@@ -35,25 +33,29 @@ def check_recovery(case, load, began, ended, notes):
     limit = RECOVERY_SECONDS + (0 if case.seconds_max else ended - began)
     late = {name: end for name, end in slow.items() if end > limit}
     assert not late, f"slow until: {late}"
+    if not case.seconds_max:
+        longest = {kind: max(of.end - of.start for name, of in operations if name[1] == kind) for kind in ("commit", "read")}
+        notes.append(", ".join(f"longest {kind} {seconds:.1f} s" for kind, seconds in longest.items()))
+        assert max(longest.values()) < RECOVERY_SECONDS, "groups have stopped"
 
 
 def run(case, cluster, notes):
-    cluster.start()
     load = Load(cluster)
-    wait_until(lambda: len(load.operations) == 4 * len(ZONES) and load.committed and not load.unfinished(monotonic() - 2), "clients", 90)
+    wait_until(load.has_started, "clients", 90)
     before = cluster.shards()
     victim = choose_victim(cluster, before)
     notes.append(f"victim {victim}, leaders {[shard['leader'] for shard in before]}")
+    leaders = cluster.leaders(zone_of(victim))
     load.add_new_clients()
 
     began = monotonic()
     fault = ThreadPoolExecutor().submit(case.fault, cluster, victim)
     sleep(RECOVERY_SECONDS)
     problems = cluster.problems()
-    sleep(max(0, began + FAULT_SECONDS - monotonic()))
+    sleep(max(0, began + int(os.environ.get("FAULT_SECONDS", case.seconds)) - monotonic()))
     cluster.healed.set()
     ended = monotonic()
-    fault.result()
+    notes += filter(None, [fault.result()])
     cluster.heal()
     notes.append(f"health: {problems}")
 
@@ -62,13 +64,15 @@ def run(case, cluster, notes):
     notes.append(f"{terms} new terms")
     assert not load.errors, load.errors
     check_recovery(case, load, began, ended, notes)
-    assert terms <= TERMS_MAX
+    assert terms <= case.terms_max
     if case.cause:
         assert re.search(f"is impaired: [^.]*({case.cause})", problems), "health does not name the cause"
     impaired = {zone_of(int(broker)) for broker in cluster.logged(r"broker impaired.*peer=(\d+)")}
-    assert len(impaired) == bool(case.cause), f"brokers were impaired in {impaired}"
+    assert case.cause == "" or len(impaired) == bool(case.cause), f"brokers were impaired in {impaired}"
 
     wait_until(lambda: all(cluster.leader_zones(zone) == {zone} for zone in ZONES), "leaders in each zone", 70, pause=2)
+    wait_until(lambda: "impaired" not in cluster.problems(), "the return of the broker", 70, pause=2)
+    wait_until(lambda: cluster.leaders(zone_of(victim)) >= leaders, "the former leaders", 30, pause=2)
     load.stop.set()
     for writer in load.writers:
         writer.join(100)
@@ -85,7 +89,11 @@ def main(name):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     cluster, notes = Cluster(directory, CASES[name]), []
     try:
-        run(CASES[name], cluster, notes)
+        cluster.start()
+        if cluster.case.has_load:
+            run(cluster.case, cluster, notes)
+        else:
+            cluster.case.fault(cluster)
     finally:
         has_failed = sys.exception() is not None
         print(f"{'FAILED' if has_failed else 'passed'}: {name}: {'; '.join(notes)}", flush=True)
@@ -98,4 +106,4 @@ def main(name):
 
 if len(sys.argv) > 1:
     main(sys.argv[1])
-print(*CASES)
+print(*(name for name, case in CASES.items() if case.seconds < 600))

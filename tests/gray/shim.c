@@ -1,11 +1,14 @@
 /* Preloaded into a broker. The file $SHIM_FILE has two int64: the delay of a sync in ms, and the error of the wall clock in s.
- * Its connections come from $SHIM_ADDRESS, so that a packet filter can tell brokers on loopback apart. */
+ * Its connections come from $SHIM_ADDRESS, so that a packet filter can tell brokers on loopback apart.
+ * The name peer-N has the address in the file of that name. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <netdb.h>
 #include <stdint.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -27,6 +30,18 @@ __attribute__((constructor)) static void start(void) {
 int connect(int fd, const struct sockaddr *to, socklen_t len) {
     if (to->sa_family == AF_INET && bind(fd, (struct sockaddr *)&source, sizeof source)) return -1;
     return syscall(SYS_connect, fd, to, len);
+}
+
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
+    char address[16] = "";
+    if (name && !strncmp(name, "peer-", 5)) {
+        int fd = open(name, O_RDONLY);
+        ssize_t len = read(fd, address, sizeof address - 1);
+        close(fd);
+        if (len <= 0) return EAI_AGAIN;
+        name = address;
+    }
+    return ((typeof(getaddrinfo) *)dlsym(RTLD_NEXT, "getaddrinfo"))(name, service, hints, found);
 }
 
 int clock_gettime(clockid_t id, struct timespec *time) {

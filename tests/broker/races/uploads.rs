@@ -176,13 +176,14 @@ async fn no_shard_holds_batches_that_follow_a_panicked_upload() {
     let mut broker = UploadTestBroker::start().await;
     let id = allocate_producer_id(&mut broker.client).await;
     let topic = TestTopic::create(&mut broker.client, 1, &[]).await;
-    let before = broker.state().await.digest();
+    let before = broker.state().await;
     broker.store.inject_put(StoreFault::Panic);
     broker.send(&topic, id, 0).await;
     assert_eq!(broker.receive_result().await, (ErrorCode::RequestTimedOut.code(), -1));
     broker.send(&topic, id, 1).await;
     assert_eq!(broker.receive_result().await, RETRIABLE);
-    assert_eq!(broker.state().await.digest(), before);
+    // The rest of the state has the settled watermark, which may advance while the backtrace is printed.
+    assert!(broker.state().await.partitions().eq(before.partitions()));
     for sequence in 0..2 {
         broker.send(&topic, id, sequence).await;
         assert_eq!(broker.receive_result().await, (0, i64::from(sequence)));
