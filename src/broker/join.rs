@@ -35,7 +35,7 @@ pub(super) struct JoinedCluster {
     pub writers: BucketWriters,
 }
 
-/// What waits for the claim of the bucket.
+/// The snapshot writer and the state of the store, until the bucket is claimed.
 pub(super) struct BucketWriters {
     pub snapshots: Arc<ObjectSnapshotStore>,
     pub store_state: StoreState,

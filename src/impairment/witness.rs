@@ -1,4 +1,4 @@
-//! What a running broker reports to one that starts without the store. See `broker/late_store.rs`.
+//! The report of a running broker to one that starts without the store. See `broker/late_store.rs`.
 
 use std::time::Duration;
 

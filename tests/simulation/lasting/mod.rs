@@ -46,7 +46,7 @@ struct Run {
     producers: RefCell<ProducerStats>,
     commits: Cell<u64>,
     has_recovered: Cell<bool>,
-    /// What the clients are waiting for.
+    /// The names of the pending client operations.
     unfinished: RefCell<BTreeSet<String>>,
 }
 
