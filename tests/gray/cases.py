@@ -206,7 +206,7 @@ for name in "store", "key", "store_slow", "isolated", "no_network", "disk_hangs"
     CASES[f"{name}_controller"] = replace(CASES[name], hits_controller=True)
 for name in "store", "isolated", "link", "link_to_controller":
     CASES[f"{name}_six"] = replace(CASES[name], brokers=6)
-for name in "store", "store_controller", "key", "store_slow_controller", "isolated", "isolated_controller":
+for name in "store", "store_controller", "key", "store_slow_controller", "isolated", "isolated_controller", "no_outbound":
     CASES[f"{name}_java"] = replace(CASES[name], has_java=True, seconds=130)
 CASES["long_flap"] = replace(CASES["flap"], seconds=600)
 for steps in outages.SCENARIOS:

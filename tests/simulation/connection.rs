@@ -34,6 +34,7 @@ pub struct SimulatedConnection {
 struct PipelineState {
     in_flight: RefCell<VecDeque<oneshot::Sender<Bytes>>>,
     is_closed: Cell<bool>,
+    has_responded: Cell<bool>,
     close_signal: Notify,
 }
 
@@ -74,6 +75,11 @@ impl SimulatedConnection {
         self.state.is_closed.get()
     }
 
+    /// Stock clients use a connection only after the response to ApiVersions, which a broker that is cut off does not send.
+    pub fn is_ready(&self) -> bool {
+        self.state.has_responded.get() && !self.is_closed()
+    }
+
     /// Sends a request. It is queued before this function returns, so that requests keep their order. The future
     /// returns the response.
     pub fn send_request<Req, Resp>(
@@ -103,6 +109,7 @@ impl SimulatedConnection {
                 return Err(ConnectionLost);
             };
             let frame = received.map_err(|_| ConnectionLost)?;
+            state.has_responded.set(true);
             let mut response = id.response_body(frame).expect("responses arrive in order");
             Ok(Resp::decode(&mut response, version).expect("the broker sends valid responses"))
         }

@@ -87,8 +87,8 @@ impl PartitionLeaders {
         let names = self.setup.topics.iter().copied().map(StrBytes::from_static_str);
         let topics = names.map(|name| MetadataRequestTopic::default().with_name(Some(name.into()))).collect();
         let request = MetadataRequest::default().with_topics(Some(topics)).with_allow_auto_topic_creation(false);
-        // Like stock clients, prefer an open connection.
-        let connected = self.connections.iter().filter(|(_, connection)| !connection.is_closed());
+        // Like stock clients, prefer a ready connection.
+        let connected = self.connections.iter().filter(|(_, connection)| connection.is_ready());
         let connected: Vec<i32> = connected.map(|(broker, _)| *broker).collect();
         let candidates = if connected.is_empty() { &self.brokers } else { &connected };
         let broker = *candidates.choose(&mut rand::rng()).expect("Metadata responses list a broker");
