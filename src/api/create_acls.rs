@@ -44,7 +44,9 @@ async fn create(
         let message = format!("Cannot create more than {ACLS_PER_REQUEST_MAX} acls in a single operation.");
         return Err(AdminError::InvalidRequest(message));
     }
-    let bindings: Vec<Result<AclBinding, AdminError>> = creations.iter().map(acls::binding).collect();
+    let level = context.services.admin.cluster.view().format_level();
+    let bindings: Vec<Result<AclBinding, AdminError>> =
+        creations.iter().map(|creation| acls::require_level(acls::binding(creation)?, level)).collect();
     let created: Vec<AclBinding> = bindings.iter().filter_map(|binding| binding.as_ref().ok().cloned()).collect();
     let (admin, deadline) = (&context.services.admin, default_deadline());
     if !created.is_empty() {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum, value_parser};
+use ipnet::IpNet;
 
 use super::command_values::{key_and_value, name, path, sasl_mechanism};
 use super::{ByteSize, ChangeArgs};
@@ -90,7 +91,7 @@ pub(crate) struct AclArgs {
     /// The names of the resources are prefixes
     #[arg(long)]
     pub prefixed: bool,
-    /// The IP address of the client, or * for all [default for create: *]
+    /// The IP address of the client, a network such as 192.0.2.0/24, or * for all [default for create: *]
     #[arg(long, value_parser = host)]
     pub host: Option<String>,
     /// ACLs that allow [default for create]
@@ -169,8 +170,19 @@ fn user(text: &str) -> Result<String, &'static str> {
 fn host(text: &str) -> Result<String, &'static str> {
     match input::trim(text) {
         WILDCARD => Ok(WILDCARD.to_owned()),
-        text => text.parse().map(|ip: IpAddr| ip.to_canonical().to_string()).map_err(|_| "expected an IP address or *"),
+        // It keeps its notation, because filters compare the text.
+        text if is_acl_network(text) => Ok(text.to_owned()),
+        text => {
+            let address: IpAddr =
+                text.parse().map_err(|_| "expected an IP address, a network such as 192.0.2.0/24, or *")?;
+            Ok(address.to_canonical().to_string())
+        }
     }
+}
+
+/// Whether an ACL can have this network as its host. One like `::ffff:192.0.2.0/120` would apply to no client.
+pub(crate) fn is_acl_network(host: &str) -> bool {
+    host.parse().is_ok_and(|network: IpNet| network.addr() == network.addr().to_canonical())
 }
 
 fn scram_mechanism(text: &str) -> Result<ScramMechanism, &'static str> {
@@ -199,4 +211,20 @@ fn quota(text: &str) -> Result<(String, f64), &'static str> {
     let size = value.parse().ok().filter(|_| key.ends_with("byte_rate")).map(|ByteSize(bytes)| bytes as f64);
     let value = value.parse().ok().or(size).filter(|value| value.is_finite() && *value > 0.0);
     Ok((key, value.ok_or("expected a number above 0, or for a byte rate a size such as 10MB")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_of_an_acl_can_be_a_valid_network() {
+        for network in ["192.0.2.7/24", "0.0.0.0/0", "2001:0DB8::/32", "::1/128"] {
+            assert_eq!(host(&format!(" {network} ")).as_deref(), Ok(network));
+        }
+        for invalid in ["192.0.2.0/33", "192.0.2/24", "192.0.2.0/", "::/129", "::ffff:192.0.2.0/120", "kafka/8", "*/0"]
+        {
+            assert!(host(invalid).is_err(), "{invalid}");
+        }
+    }
 }

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 
 use super::acl_scope::{Acls, Resources, Scope, implies, named};
 use super::ownership::Owner;
+use crate::config::access_args::is_acl_network;
 use crate::security::PermissionType::{Allow, Deny};
 use crate::security::{AclBinding, Operation, Principal, ResourceType, WILDCARD};
+use crate::types::FormatLevel;
 
 /// Of each kind, in one entry.
 const CHANGES_MAX: usize = 10_000;
@@ -18,6 +20,7 @@ pub(super) struct AclState {
     pub copied: Acls,
     /// Those that a client has deleted here.
     pub revoked: Acls,
+    pub level: FormatLevel,
 }
 
 #[derive(Default)]
@@ -115,10 +118,10 @@ impl<'a> Planner<'a> {
 
     /// Returns why the ACL must not be created.
     fn check(&self, acl: &AclBinding) -> Result<(), String> {
+        check_host(&acl.host, self.state.level)?;
         let resources = Resources::of(acl);
         let reason = match (self.scope.owner(resources), acl.permission) {
             _ if blocks_source(acl) => "it is meant to keep producers from the source",
-            _ if has_network(acl) => "the host of an ACL cannot be a network here",
             _ if self.is_revoked(acl) => "it was deleted here",
             _ if !self.scope.selects(resources) && !self.outside_denials.contains(acl) => {
                 "it reaches beyond the mirror's topics and groups"
@@ -147,18 +150,19 @@ impl<'a> Planner<'a> {
         limited_part(deny, acl).is_some_and(|part| {
             let needed = part.with(deny);
             let is_withheld = self.scope.owner(part) != Owner::Source || self.is_revoked(&needed);
-            has_network(deny) || is_withheld && !implies(&self.state.local, &needed)
+            check_host(&deny.host, self.state.level).is_err() || is_withheld && !implies(&self.state.local, &needed)
         })
     }
 
     fn delete(&self, plan: &mut AclPlan) {
-        let networks: Vec<_> = self.denials.iter().filter(|deny| has_network(deny)).collect();
+        let unusable: Vec<_> =
+            self.denials.iter().filter(|deny| check_host(&deny.host, self.state.level).is_err()).collect();
         let mut acls = Vec::from_iter(&self.state.copied);
         acls.sort_by_key(|acl| acl.permission == Deny);
         let mut kept: Vec<&'a AclBinding> = Vec::new();
         for acl in acls {
             let (resources, exists) = (Resources::of(acl), self.state.local.contains(acl));
-            let lacks_denial = exists && networks.iter().any(|deny| limited_part(deny, acl).is_some());
+            let lacks_denial = exists && unusable.iter().any(|deny| limited_part(deny, acl).is_some());
             if implies(&self.state.source, acl) && !lacks_denial {
                 if exists && !self.scope.selects(resources) {
                     plan.notes
@@ -186,7 +190,7 @@ fn limited_part<'a>(deny: &'a AclBinding, acl: &'a AclBinding) -> Option<Resourc
         (denied, allowed) => denied == allowed,
     };
     let shares_user = deny.principal == acl.principal || deny.principal.is_wildcard() || acl.principal.is_wildcard();
-    // An address of IPv6 has several notations.
+    // An address of IPv6 has several notations, and networks may overlap.
     let shares_host =
         deny.host == acl.host || [deny, acl].iter().any(|of| of.host == WILDCARD || of.host.contains([':', '/']));
     let is_limited = acl.permission == Allow && shares_operation && shares_user && shares_host;
@@ -208,8 +212,15 @@ pub(super) fn is_for_any(acl: &AclBinding, users: &BTreeSet<&Principal>) -> bool
     users.iter().any(|user| **user == acl.principal || user.is_wildcard() || acl.principal.is_wildcard())
 }
 
-fn has_network(acl: &AclBinding) -> bool {
-    acl.host.contains('/')
+/// Returns why some brokers would ignore an ACL with this host.
+fn check_host(host: &str, level: FormatLevel) -> Result<(), &'static str> {
+    if !host.contains('/') {
+        Ok(())
+    } else if level < FormatLevel::THIRD {
+        Err("a network as its host needs format level 3")
+    } else {
+        is_acl_network(host).then_some(()).ok_or("its host is no valid network")
+    }
 }
 
 /// Operators add it at the source for a promotion.
@@ -217,4 +228,16 @@ fn blocks_source(acl: &AclBinding) -> bool {
     (acl.resource_type, acl.permission, acl.operation) == (ResourceType::Topic, Deny, Operation::Write)
         && acl.principal.is_wildcard()
         && acl.host == WILDCARD
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_valid_networks_are_copied_and_only_from_the_third_level_on() {
+        let copied = |level| ["192.0.2.1", "192.0.2.0/24", "192.0.2.0/33"].map(|host| check_host(host, level).is_ok());
+        assert_eq!(copied(FormatLevel::SECOND), [true, false, false]);
+        assert_eq!(copied(FormatLevel::THIRD), [true, true, false]);
+    }
 }

@@ -88,7 +88,7 @@ impl Mirrors {
         let scope = Scope::new(&view, (&source.name, mirror), &topics, groups)?;
         let local: Acls = view.acls().iter().cloned().collect();
         let revoked = revoked(&view, (&source.name, mirror), &local);
-        let state = AclState { source: acls, local, copied: mirror.acls.clone(), revoked };
+        let state = AclState { source: acls, local, copied: mirror.acls.clone(), revoked, level: view.format_level() };
         let mut plan = plan(&state, &scope);
         let unenforced = self.unenforced_acls().filter(|_| !state.source.is_empty());
         plan.notes = limited(unenforced.into_iter().chain(invalid).chain(plan.notes));

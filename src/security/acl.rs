@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::Principal;
@@ -127,7 +128,7 @@ pub struct AclBinding {
     pub pattern_type: PatternType,
     pub resource_name: String,
     pub principal: Principal,
-    /// An IP address, or [`WILDCARD`].
+    /// An IP address, a network such as `192.0.2.0/24`, or [`WILDCARD`].
     pub host: String,
     pub operation: Operation,
     pub permission: PermissionType,
@@ -137,7 +138,10 @@ impl AclBinding {
     /// Whether the ACL applies to this principal and host.
     pub(crate) fn is_for(&self, principal: &Principal, host: &str) -> bool {
         (self.principal.is_wildcard() || self.principal == *principal)
-            && (self.host == WILDCARD || self.host == host || is_same_ipv6(&self.host, host))
+            && (self.host == WILDCARD
+                || self.host == host
+                || is_same_ipv6(&self.host, host)
+                || is_network_of(&self.host, host))
     }
 
     /// Whether the ACL applies to the operation. An ALLOW of some operations includes Describe or DescribeConfigs; a DENY
@@ -159,4 +163,10 @@ impl AclBinding {
 fn is_same_ipv6(acl_host: &str, host: &str) -> bool {
     let parse = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_canonical());
     acl_host.contains(':') && parse(acl_host).is_some_and(|address| parse(host) == Some(address))
+}
+
+/// As in Kafka's `CidrUtils`, no network of IPv6 contains an address of IPv4, and bits after the prefix are ignored.
+fn is_network_of(acl_host: &str, host: &str) -> bool {
+    let has_host = |network: IpNet| host.parse().is_ok_and(|address: IpAddr| network.contains(&address.to_canonical()));
+    acl_host.contains('/') && acl_host.parse().is_ok_and(has_host)
 }

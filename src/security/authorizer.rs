@@ -228,4 +228,24 @@ mod tests {
         assert!(on_any(&[acl(Allow, Write, "*"), acl(Deny, Write, "t..")]));
         assert!(!on_any(&[acl(Allow, Write, "*"), acl(Deny, Write, "*")]));
     }
+
+    #[test]
+    fn an_acl_for_a_network_applies_from_its_first_to_its_last_address() {
+        for (network, inside, outside) in [
+            ("192.0.2.0/24", ["192.0.2.0", "192.0.2.255"], ["192.0.1.255", "192.0.3.0"]),
+            ("192.0.2.77/25", ["192.0.2.0", "192.0.2.127"], ["192.0.2.128", ""]),
+            ("192.0.2.1/32", ["192.0.2.1", "::ffff:192.0.2.1"], ["192.0.2.0", "192.0.2.2"]),
+            ("0.0.0.0/0", ["0.0.0.1", "255.255.255.255"], ["::1", "h"]),
+            ("2001:0DB8:0:0:0:0:0:0/32", ["2001:db8::", "2001:db8:ffff::1"], ["2001:db9::", "32.1.13.184"]),
+            ("::/0", ["::1", "2001:db8::1"], ["192.0.2.1", "::ffff:192.0.2.1"]),
+        ] {
+            let for_network = |permission| AclBinding { host: network.into(), ..acl(permission, Read, "t") };
+            let allowing = store([for_network(Allow)]);
+            let denying = store([for_network(Deny), acl(Allow, All, "*")]);
+            for host in inside.iter().chain(&outside) {
+                assert_eq!(allows(&allowing, "a", host, Read, "t"), inside.contains(host), "{host} in {network}");
+                assert_eq!(allows(&denying, "a", host, Read, "t"), outside.contains(host), "{host} in {network}");
+            }
+        }
+    }
 }

@@ -5,11 +5,13 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 
 use crate::api::{AdminError, RequestContext};
+use crate::config::access_args::is_acl_network;
 use crate::protocol::StrBytes;
 use crate::security::{
     AclBinding, AclFilter, AuthorizerMode, CLUSTER_NAME, Operation, PatternFilter, PatternType, PermissionType,
     ResourceType,
 };
+use crate::types::FormatLevel;
 
 /// The most ACLs that one request creates or deletes, as in Kafka.
 pub const ACLS_PER_REQUEST_MAX: usize = 10_000;
@@ -62,9 +64,9 @@ pub fn binding(creation: &AclCreation) -> Result<AclBinding, AdminError> {
     if creation.host.is_empty() {
         return Err(invalid("Host pattern cannot be null or empty".into()));
     }
-    if creation.host.contains('/') {
-        let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
-        return Err(AdminError::UnsupportedVersion(message.into()));
+    let host = creation.host.as_str();
+    if host.contains('/') && !is_acl_network(host) {
+        return Err(invalid(format!("The host {host:?} is no network such as 192.0.2.0/24 or 2001:db8::/32.")));
     }
     Ok(AclBinding {
         resource_type,
@@ -75,6 +77,17 @@ pub fn binding(creation: &AclCreation) -> Result<AclBinding, AdminError> {
         operation,
         permission,
     })
+}
+
+/// # Errors
+/// The host is a network, and the level admits brokers of release 0.2.0. They would ignore the ACL, also a Deny.
+pub(crate) fn require_level(acl: AclBinding, level: FormatLevel) -> Result<AclBinding, AdminError> {
+    if acl.host.contains('/') && level < FormatLevel::THIRD {
+        return Err(AdminError::UnsupportedVersion(format!(
+            "An ACL for a network needs format level 3, but the cluster has {level}. See `milepost finalize-upgrade`."
+        )));
+    }
+    Ok(acl)
 }
 
 /// The fields of a filter, which two APIs have under the same names.
@@ -182,12 +195,21 @@ mod tests {
             creation().with_resource_name(StrBytes::from_string("t".repeat(NAME_BYTES_MAX + 1))),
             creation().with_principal(text("a")),
             creation().with_host(text("")),
+            creation().with_host(text("10.0.0.0/33")),
         ];
         for creation in invalid {
             assert_eq!(binding(&creation).unwrap_err().code(), ErrorCode::InvalidRequest, "{creation:?}");
         }
-        let range = creation().with_host(text("10.0.0.0/8"));
-        assert_eq!(binding(&range).unwrap_err().code(), ErrorCode::UnsupportedVersion);
+    }
+
+    #[test]
+    fn only_an_acl_for_a_network_needs_the_third_level() {
+        assert!(require_level(binding(&creation()).unwrap(), FormatLevel::FIRST).is_ok());
+        let acl = binding(&creation().with_host(StrBytes::from_static_str("10.0.0.0/8"))).unwrap();
+        assert!(require_level(acl.clone(), FormatLevel::THIRD).is_ok());
+        let error = require_level(acl, FormatLevel::SECOND).unwrap_err();
+        assert_eq!(error.code(), ErrorCode::UnsupportedVersion);
+        assert!(error.to_string().contains("format level 3"), "{error}");
     }
 
     #[test]

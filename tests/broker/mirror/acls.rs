@@ -104,18 +104,30 @@ async fn wide_acls_apply_only_to_the_selected_topics_and_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_allow_is_not_copied_without_the_denial_for_a_network() {
+async fn acls_for_networks_are_copied_and_deleted() {
+    let (source, mut target) = start_pair().await;
+    ok(&source, "acls create --user a --operation read --topic t --host 2001:db8::/32").await;
+    ok(&source, "acls create --user a --deny --operation read --topic t --host 192.0.2.0/24").await;
+    start_mirror(&mut target, "--topics t --acls").await;
+    says(&target, "acls list", &["2001:db8::/32", "192.0.2.0/24"]).await;
+    ok(&source, "acls delete --user a --host 192.0.2.0/24 --execute").await;
+    wait_until("the deletion", async || resources(&target, "a") == ["t"]).await;
+    tokio::join!(source.stop(), target.stop());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_allow_is_not_copied_without_the_denial_for_an_invalid_network() {
     let (read, allow, deny) = (Operation::Read.code(), PermissionType::Allow.code(), PermissionType::Deny.code());
     let source = ScriptedSource::start().await;
     source.state().create(TOPIC, 1, &[]);
     source.state().acls =
-        vec![("t", "User:a", read, allow), ("t", "User:a@192.0.2.0/24", read, deny), ("t", "User:b", read, allow)];
+        vec![("t", "User:a", read, allow), ("t", "User:a@192.0.2.0/33", read, deny), ("t", "User:b", read, allow)];
     let target = mirror_of(&source, &[]).await;
     wait_until("an ACL", async || resources(&target, "b") == ["t"]).await;
     assert!(resources(&target, "a").is_empty());
-    let warnings = ["would apply without the ACL Deny Read for User:a from 192.0.2.0/24", "this cluster enforces none"];
+    let warnings = ["would apply without the ACL Deny Read for User:a from 192.0.2.0/33", "this cluster enforces none"];
     says(&target, "mirror create old --topics .* --groups .* --acls --dry-run", &warnings).await;
-    source.state().acls.push(("*", "User:*@192.0.2.0/24", Operation::All.code(), deny));
+    source.state().acls.push(("*", "User:*@192.0.2.0/33", Operation::All.code(), deny));
     wait_until("its deletion", async || resources(&target, "b").is_empty()).await;
     target.stop().await;
 }
