@@ -28,7 +28,7 @@ impl ClientListeners {
     pub async fn bind(config: &Config, certificates: CertificateExpiry) -> Result<ClientListeners, StartError> {
         let mut bound = ClientListeners { listeners: Vec::new(), addresses: Vec::new(), certificates };
         for settings in &config.client_listeners {
-            let security = security(settings, &bound.certificates).await?;
+            let security = security(config, settings, &bound.certificates).await?;
             let address = &settings.listen;
             let listener = ClientSocket::bind(address, config.socket_buffer_bytes).await;
             let listener = listener.map_err(|e| listen_error("listener", address, e))?;
@@ -104,8 +104,17 @@ fn warn_about_authorizer(config: &Config) {
 ///
 /// # Errors
 /// The files with its certificates or keys cannot be used.
-async fn security(listener: &ListenerConfig, certificates: &CertificateExpiry) -> Result<ListenerSecurity, StartError> {
-    let tls = listener.tls.clone().map(|tls| ListenerTls::open(tls, &listener.name, certificates)).transpose();
+async fn security(
+    config: &Config,
+    listener: &ListenerConfig,
+    certificates: &CertificateExpiry,
+) -> Result<ListenerSecurity, StartError> {
+    let passwords = config.password_files(Some(&listener.name));
+    let tls = listener
+        .tls
+        .clone()
+        .map(|tls| ListenerTls::with_passwords(tls, passwords, &listener.name, certificates))
+        .transpose();
     let tls = tls.map_err(|cause| StartError::Tls { listener: listener.name.clone(), cause })?;
     let jwks = match listener.sasl.as_ref().and_then(|sasl| sasl.tokens.clone()) {
         Some(tokens) => Some(Jwks::open(tokens).await),

@@ -2,11 +2,11 @@
 
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use super::Cli;
 use super::access_args::{AclsCommand, QuotasCommand, UsersCommand};
 use super::maintenance_args::{BrokerRemoval, DynamicConfigCommand, GroupDeletion, TopicTrim, TransactionsCommand};
 use super::mirror_args::MirrorCommand;
 use super::record_args::{ReadArgs, WriteArgs};
+use super::{Cli, password_files};
 use crate::types::input;
 
 // Doc comments on this enum and on those of its skipped variants would replace the help text of the parent command.
@@ -69,7 +69,7 @@ impl CommandFactory for Cli {
             "config" => DynamicConfigCommand::augment_subcommands(parent),
             _ => parent,
         });
-        with_input_rules(AddedCommand::augment_subcommands(command))
+        with_input_rules(AddedCommand::augment_subcommands(password_files::with_flags(command)))
     }
 
     fn command_for_update<'b>() -> Command {

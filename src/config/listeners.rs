@@ -32,7 +32,7 @@ pub struct ListenerConfig {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerTlsConfig {
-    /// PEM file with the private key and the certificate chain.
+    /// PEM, PKCS#12 or JKS file with the private key and the certificate chain.
     pub keystore: PathBuf,
     /// `None` if clients do not need a certificate.
     pub client_certificates: Option<ClientCertificates>,
@@ -48,7 +48,7 @@ pub struct ListenerTlsConfig {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientCertificates {
-    /// PEM file with the CAs.
+    /// PEM, PKCS#12 or JKS file with the CAs.
     pub truststore: PathBuf,
     /// If false, clients can connect without a certificate.
     pub are_required: bool,

@@ -27,6 +27,7 @@ pub(crate) mod maintenance_args;
 mod memory;
 pub(crate) mod mirror_args;
 mod parse;
+pub(crate) mod password_files;
 mod prices;
 pub(crate) mod record_args;
 mod reference;
@@ -233,14 +234,17 @@ impl Config {
         environment: impl IntoIterator<Item = (String, String)>,
         machine: MachineLimits,
     ) -> Result<Config, ConfigError> {
+        let mut environment = Vec::from_iter(environment);
+        let added_variables = password_files::take_variables(&mut environment);
         let (from_environment, ignored_environment) = sources::from_environment(environment)?;
         let path = args.config.or(from_environment.config).map(Setting::trimmed);
-        let from_file = path.map_or_else(|| Ok(PartialConfig::default()), |path| sources::from_file(&path))?;
+        let (from_file, added_keys) = path.as_deref().map(sources::from_file).transpose()?.unwrap_or_default();
         let [flags, variables, file] =
             [args.settings, from_environment.settings, from_file].map(PartialConfig::trimmed);
         let sources = SettingSources { flags, variables, file };
         let mut config = check::resolve(sources.merged(), machine)?;
         config.settings = sources.effective(&config, machine);
+        config.settings.extend(password_files::effective(added_keys, added_variables));
         config.ignored_environment = ignored_environment;
         Ok(config)
     }

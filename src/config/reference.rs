@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::{Arg, Args, Command, CommandFactory};
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
-use super::{Cli, ENVIRONMENT_PREFIX, ListenerSettings, PartialConfig};
+use super::{Cli, ENVIRONMENT_PREFIX, ListenerSettings, PartialConfig, password_files};
 
 /// The text before the settings in docs/configuration.md.
 const INTRODUCTION: &str = include_str!("reference_introduction.md");
@@ -63,7 +63,14 @@ impl Declaration {
 }
 
 pub(super) fn declarations() -> Vec<Declaration> {
-    PartialConfig::augment_args(Command::new("settings")).get_arguments().map(Declaration::new).collect()
+    let mut declarations = Vec::new();
+    for flag in PartialConfig::augment_args(Command::new("settings")).get_arguments() {
+        declarations.push(Declaration::new(flag));
+        if flag.get_id() == "ssl_truststore_location" {
+            declarations.extend(password_files::flags().iter().map(Declaration::new));
+        }
+    }
+    declarations
 }
 
 fn help(argument: &Arg) -> String {
@@ -78,14 +85,15 @@ fn possible_values(argument: &Arg) -> Vec<String> {
 
 /// The content of docs/configuration.md.
 pub fn markdown_reference() -> String {
-    let of_listeners = ListenerSettings::default().texts();
+    let of_listeners = ListenerSettings::default().texts().into_iter().map(|(name, _)| name);
+    let of_listeners: Vec<&str> = of_listeners.chain(password_files::NAMES).collect();
     let mut page = INTRODUCTION.to_owned();
     for setting in declarations() {
         if let Some(title) = setting.section() {
             let _ = write!(page, "\n## {title}\n\n| setting | default | meaning |\n|---|---|---|\n");
         }
         let name = &setting.name;
-        let mark = if of_listeners.iter().any(|(own, _)| own == name) { " †" } else { "" };
+        let mark = if of_listeners.contains(&name.as_str()) { " †" } else { "" };
         let default = setting.default_value().map_or_else(|| markdown(&setting.default), |value| format!("`{value}`"));
         let mut meaning = markdown(&setting.description);
         if !setting.possible_values.is_empty() {

@@ -87,10 +87,10 @@ settings! {
     listener_security_protocol_map: Vec<ListenerValue<SecurityProtocol>>,
     /// Zones of listeners that have the clients of one zone, as AZ1:az1 [default: none]
     listener_zones: Vec<ListenerValue<String>>,
-    /// PEM file with the private key and the certificate chain that clients see. It is read again when it changes
-    /// [default: none]
+    /// PEM, PKCS#12 or JKS file with the private key and the certificate chain that clients see. It is read again when
+    /// it changes [default: none]
     ssl_keystore_location: PathBuf,
-    /// PEM file with the CAs of the clients' certificates [default: none]
+    /// PEM, PKCS#12 or JKS file with the CAs of the clients' certificates [default: none]
     ssl_truststore_location: PathBuf,
     /// Whether clients need a certificate. For a SASL listener only its own setting counts [default: none]
     ssl_client_auth: SslClientAuth,
@@ -295,7 +295,7 @@ settings! {
     /// Serve the console and its API on `metrics_listen`. Without console_login, they show everybody the names of topics,
     /// groups and clients, and the records of a cluster without security [default: true]
     console: bool,
-    /// PEM file with a private key and a certificate chain. The console then requires HTTPS, while probes and metrics
+    /// Keystore with a private key and a certificate chain. The console then requires HTTPS, while probes and metrics
     /// also accept HTTP. It is read again when it changes [default: none]
     console_keystore: PathBuf,
     /// Require the password of a user for the console, and show only what the ACLs allow [default: false]

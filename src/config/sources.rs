@@ -4,8 +4,10 @@ use std::error::Error;
 use std::path::Path;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
+use serde::Deserialize;
+use toml::de::{DeTable, Deserializer};
 
-use super::{ConfigError, ENVIRONMENT_PREFIX, PartialConfig, ServeArgs};
+use super::{ConfigError, ENVIRONMENT_PREFIX, EffectiveSetting, PartialConfig, ServeArgs, password_files};
 use crate::types::input;
 
 /// An empty zone means none. An empty issuer or audience must not disable the check of tokens.
@@ -114,11 +116,13 @@ pub(super) fn from_values<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) 
     parsed.fold(PartialConfig::default(), PartialConfig::or)
 }
 
-/// Reads the settings of a TOML file.
-pub(super) fn from_file(path: &Path) -> Result<PartialConfig, ConfigError> {
+/// Reads the settings of a TOML file. The list has those that [`PartialConfig`] lacks.
+pub(super) fn from_file(path: &Path) -> Result<(PartialConfig, Vec<EffectiveSetting>), ConfigError> {
     let text = input::read_text(path).map_err(|cause| ConfigError::Unreadable { path: path.to_owned(), cause })?;
-    toml::from_str(&text)
-        .map_err(|error| ConfigError::File { path: path.to_owned(), reason: file_error(&text, &error) })
+    let invalid = |error| ConfigError::File { path: path.to_owned(), reason: file_error(&text, &error) };
+    let mut table = DeTable::parse(&text).map_err(invalid)?;
+    let added = password_files::take_keys(table.get_mut())?;
+    Ok((PartialConfig::deserialize(Deserializer::from(table)).map_err(invalid)?, added))
 }
 
 /// Line, key and reason. Unlike the parser's message it does not quote the line, which may contain a secret.
@@ -153,5 +157,6 @@ fn similar_setting(key: &str) -> Option<&'static str> {
     let key = key.trim_start_matches(ENVIRONMENT_PREFIX).to_lowercase().replace(['.', '-'], "_");
     let key =
         ["_ms", "_minutes", "_enable"].into_iter().fold(key.trim_matches('_'), |key, end| key.trim_end_matches(end));
-    PartialConfig::default().texts().into_iter().map(|(name, _)| name).find(|name| *name == key)
+    let mut names = PartialConfig::default().texts().into_iter().map(|(name, _)| name).chain(password_files::NAMES);
+    names.find(|name| *name == key || name.strip_suffix("_file") == Some(key))
 }

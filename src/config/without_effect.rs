@@ -4,8 +4,14 @@ use super::{Config, ListenerConfig, SettingSource};
 use crate::security::AuthorizerMode;
 
 /// The console has no settings of its own for these.
-const SHARED_WITH_CONSOLE: [&str; 4] =
-    ["ssl_enabled_protocols", "ssl_cipher_suites", "ssl_allow_dn_changes", "ssl_allow_san_changes"];
+const SHARED_WITH_CONSOLE: [&str; 6] = [
+    "ssl_enabled_protocols",
+    "ssl_cipher_suites",
+    "ssl_allow_dn_changes",
+    "ssl_allow_san_changes",
+    "ssl_keystore_password_file",
+    "ssl_key_password_file",
+];
 
 pub(super) fn warnings(config: &Config) -> Vec<String> {
     let set = config.settings.iter().filter(|setting| setting.source != SettingSource::Default);
@@ -61,7 +67,7 @@ fn of_listeners(name: &str, config: &Config) -> Option<String> {
     }
     let (uses_it, needed): (fn(&ListenerConfig) -> bool, _) = match key {
         _ if SHARED_WITH_CONSOLE.contains(&name) && config.console_tls.is_some() => return None,
-        "ssl_truststore_location" => (checks_certificates, "TLS and ssl_client_auth"),
+        "ssl_truststore_location" | "ssl_truststore_password_file" => (checks_certificates, "TLS and ssl_client_auth"),
         "ssl_principal_mapping_rules" => {
             (|own| checks_certificates(own) && own.sasl.is_none(), "the protocol SSL and ssl_client_auth")
         }

@@ -8,6 +8,7 @@ mod console;
 mod extents;
 mod internal_bytes;
 mod journal;
+mod keystores;
 mod mirror;
 mod reader;
 

@@ -8,14 +8,12 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use milepost_client::Login;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::properties::Properties;
 use crate::config::command_values::{broker_address, sasl_mechanism};
 use crate::config::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort};
 use crate::security::SaslMechanism;
-use crate::tls::{client_config, read_certificates, read_private_key, system_cas, with_advice};
+use crate::tls::{Keystore, Passwords, client_config, read_certificates, system_cas, with_advice};
 use crate::types::input;
 
 /// The default of the setting `listen`.
@@ -171,33 +169,41 @@ fn tls(flags: &ClientSecurityArgs, file: &Properties) -> anyhow::Result<Arc<rust
     }
     // The second names are those of librdkafka.
     let path = |key| file.get(key).map(Path::new);
+    let password = |key| file.get(key).unwrap_or_default().to_owned();
+    let of_truststore = Passwords { store: password("ssl.truststore.password"), ..Passwords::default() };
+    let passwords = Passwords { store: password("ssl.keystore.password"), key: password("ssl.key.password") };
     let cas = match flags.client_tls_ca.as_deref().or(path("ssl.truststore.location")).or(path("ssl.ca.location")) {
-        Some(path) => read_certificates(path)?,
-        None if file.get("ssl.truststore.certificates").is_some() => inline_pem(file, "ssl.truststore.certificates")?,
+        Some(path) => Keystore::read(path, of_truststore)?.trusted()?,
+        None if file.get("ssl.truststore.certificates").is_some() => {
+            inline_pem(file, "ssl.truststore.certificates", of_truststore).trusted()?
+        }
         None => system_cas(|problem| eprintln!("warning: {problem}")),
     };
     let (certificate, key) = match &flags.client_tls_certificate {
         Some(certificate) => (Some(certificate.as_path()), flags.client_tls_key.as_deref()),
         None => (path("ssl.keystore.location").or(path("ssl.certificate.location")), path("ssl.key.location")),
     };
-    let identity = match certificate {
-        Some(certificate) => Some((read_certificates(certificate)?, read_private_key(key.unwrap_or(certificate))?)),
-        None if file.get("ssl.keystore.key").is_some() => {
-            let chain: Vec<CertificateDer> = inline_pem(file, "ssl.keystore.certificate.chain")?;
-            Some((chain, inline_pem::<PrivateKeyDer>(file, "ssl.keystore.key")?.remove(0)))
+    let identity = match (certificate, key) {
+        (Some(keystore), None) => Some(Keystore::read(keystore, passwords)?.identity()?),
+        (Some(chain), Some(key)) => Some((read_certificates(chain)?, Keystore::read(key, passwords)?.pem_key()?)),
+        (None, _) if file.get("ssl.keystore.key").is_some() => {
+            let chain = inline_pem(file, "ssl.keystore.certificate.chain", Passwords::default()).trusted()?;
+            Some((chain, inline_pem(file, "ssl.keystore.key", passwords).pem_key()?))
         }
-        None => None,
+        (None, _) => None,
     };
     Ok(Arc::new(client_config(cas, identity).map_err(|e| anyhow!("TLS: {}", with_advice(&e)))?))
 }
 
-/// At least one item. Continued lines have lost their line ends, which the parser of PEM needs.
-fn inline_pem<T: PemObject>(file: &Properties, key: &str) -> anyhow::Result<Vec<T>> {
-    let lines = file.get(key).unwrap_or_default().split("-----").enumerate().map(|(position, part)| {
-        if position % 2 == 1 { format!("\n-----{part}-----\n") } else { part.split_whitespace().collect() }
-    });
-    let items: Result<Vec<T>, _> = T::pem_slice_iter(lines.collect::<String>().as_bytes()).collect();
-    items.ok().filter(|items| !items.is_empty()).with_context(|| format!("{key} must be PEM without encryption"))
+/// Continued lines have lost their line ends, which the parser of PEM needs.
+fn inline_pem(file: &Properties, key: &str, passwords: Passwords) -> Keystore {
+    let lines = file
+        .get(key)
+        .unwrap_or_default()
+        .split("-----")
+        .enumerate()
+        .map(|(position, part)| if position % 2 == 1 { format!("\n-----{part}-----\n") } else { part.to_owned() });
+    Keystore::new(key, lines.collect::<String>().into_bytes(), passwords)
 }
 
 fn sasl_mechanism_of(file: &Properties) -> Result<SaslMechanism, &'static str> {
@@ -240,4 +246,35 @@ pub(crate) fn read_password(path: &Path) -> io::Result<String> {
 pub(crate) fn without_line_ends(text: &str) -> String {
     let (visible, blank) = text.split_at(text.trim_end().len());
     visible.to_owned() + blank.split(['\r', '\n']).next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tls::fixtures::{KEY, STORE, bytes, path};
+
+    #[test]
+    fn the_properties_of_java_and_librdkafka_open_keys_with_passwords() {
+        let [trust, jks, pkcs12, pem] = ["openssl-trust.p12", "keytool.jks", "two-passwords.p12", "pkcs8.pem"]
+            .map(|name| path(name).display().to_string());
+        let inline = |line_end| {
+            let text = String::from_utf8(bytes("pkcs8.pem")).unwrap().replace('\n', line_end);
+            format!("ssl.keystore.key={text}\nssl.keystore.certificate.chain={text}")
+        };
+        for own in [
+            format!("ssl.keystore.location={jks}\nssl.keystore.password={STORE}"),
+            format!("ssl.keystore.location={pkcs12}\nssl.keystore.password={STORE}\nssl.keystore.type=JKS"),
+            format!("ssl.certificate.location={pem}\nssl.key.location={pem}"),
+            inline(" \\\n  "),
+            inline("\\\n"),
+        ] {
+            let load = |key: &str| {
+                let trusted = format!("ssl.truststore.location={trust}\nssl.truststore.password={STORE}");
+                let file = Properties::parse(&format!("{trusted}\nssl.key.password={key}\n{own}")).unwrap();
+                tls(&ClientSecurityArgs::default(), &file)
+            };
+            assert!(load(KEY).unwrap().client_auth_cert_resolver.has_certs());
+            assert!(load("other").unwrap_err().to_string().ends_with("the password of the key is wrong"));
+        }
+    }
 }

@@ -16,20 +16,22 @@ use tracing::{info, warn};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
+use crate::config::password_files::PasswordFiles;
 use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
 use crate::runtime::spawn_blocking;
 use crate::security::{Principal, PrincipalMapper};
 use crate::tls::expiry::ExpiryMonitor;
 use crate::tls::identity::identity;
+use crate::tls::listener_files::ListenerFiles;
 use crate::tls::subject::format_subject;
 use crate::tls::truststore::Truststore;
 use crate::tls::verifier::PeerVerifier;
-use crate::tls::{CertificateExpiry, read_certificates, read_private_key, with_advice};
+use crate::tls::{CertificateExpiry, Keystore, with_advice};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-const KEYSTORE: &str = "ssl_keystore_location";
-const TRUSTSTORE: &str = "ssl_truststore_location";
+pub(super) const KEYSTORE: &str = "ssl_keystore_location";
+pub(super) const TRUSTSTORE: &str = "ssl_truststore_location";
 
 /// A setting for TLS cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +41,7 @@ pub struct ListenerTlsError {
     pub reason: String,
 }
 
-fn unusable(setting: &'static str, reason: impl Display) -> ListenerTlsError {
+pub(super) fn unusable(setting: &'static str, reason: impl Display) -> ListenerTlsError {
     ListenerTlsError { setting, reason: reason.to_string() }
 }
 
@@ -61,12 +63,22 @@ impl ListenerTls {
         listener: &str,
         expiry: &CertificateExpiry,
     ) -> Result<ListenerTls, ListenerTlsError> {
+        ListenerTls::with_passwords(settings, PasswordFiles::default(), listener, expiry)
+    }
+
+    /// As [`ListenerTls::open`]. The passwords are read again too.
+    pub(crate) fn with_passwords(
+        settings: ListenerTlsConfig,
+        passwords: PasswordFiles,
+        listener: &str,
+        expiry: &CertificateExpiry,
+    ) -> Result<ListenerTls, ListenerTlsError> {
         let principals = settings.principal_mapping_rules.parse::<PrincipalMapper>();
         let principals = principals.map_err(|reason| unusable("ssl_principal_mapping_rules", reason))?;
-        let current = Credentials::read(&settings)?;
+        let current = Credentials::decrypt(ListenerFiles::read(&settings, &passwords)?)?;
         let (configs, latest) = watch::channel(Arc::new(current.server_config(&settings)?));
         let monitor = expiry.monitor(listener, &settings.keystore);
-        tokio::spawn(CertificateReloader { settings, current, configs, monitor }.run());
+        tokio::spawn(CertificateReloader { settings, passwords, current, configs, monitor }.run());
         Ok(ListenerTls { configs: latest, principals })
     }
 
@@ -90,6 +102,7 @@ impl ListenerTls {
 /// Replaces the configuration of a listener when its files have changed.
 struct CertificateReloader {
     settings: ListenerTlsConfig,
+    passwords: PasswordFiles,
     current: Credentials,
     configs: watch::Sender<Arc<ServerConfig>>,
     monitor: ExpiryMonitor,
@@ -104,12 +117,7 @@ impl CertificateReloader {
                 () = self.configs.closed() => return,
                 () = sleep(RELOAD_INTERVAL) => {}
             }
-            let settings = self.settings.clone();
-            let replaced = match spawn_blocking(move || Credentials::read(&settings)).await {
-                Ok(latest) => latest.and_then(|latest| self.replace(latest)),
-                Err(error) => Err(unusable(KEYSTORE, error)),
-            };
-            match replaced {
+            match self.reload().await {
                 Ok(false) => {}
                 Ok(true) => info!(file, "new connections of clients use the renewed certificates"),
                 Err(error) => warn!(%error, "the old certificates for clients stay in use"),
@@ -118,15 +126,25 @@ impl CertificateReloader {
     }
 
     /// Returns false if nothing has changed.
-    fn replace(&mut self, latest: Credentials) -> Result<bool, ListenerTlsError> {
-        if latest == self.current {
+    async fn reload(&mut self) -> Result<bool, ListenerTlsError> {
+        let settings = self.settings.clone();
+        let passwords = self.passwords.clone();
+        let files = spawn_blocking(move || ListenerFiles::read(&settings, &passwords)).await;
+        let files = files.map_err(|error| unusable(KEYSTORE, error))??;
+        if files == self.current.files {
             return Ok(false);
         }
+        let latest = spawn_blocking(move || Credentials::decrypt(files)).await;
+        self.replace(latest.map_err(|error| unusable(KEYSTORE, error))??)?;
+        Ok(true)
+    }
+
+    fn replace(&mut self, latest: Credentials) -> Result<(), ListenerTlsError> {
         let config = latest.server_config(&self.settings)?;
         check_names(&self.current.certificate()?, &latest.certificate()?, &self.settings)?;
         self.configs.send_replace(Arc::new(config));
         self.current = latest;
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -159,8 +177,8 @@ fn alternative_names<'c, 'a>(certificate: &'c X509Certificate<'a>) -> &'c [Gener
 }
 
 /// The content of the files.
-#[derive(PartialEq)]
 struct Credentials {
+    files: ListenerFiles,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     /// Empty if clients do not need a certificate.
@@ -168,14 +186,11 @@ struct Credentials {
 }
 
 impl Credentials {
-    fn read(settings: &ListenerTlsConfig) -> Result<Credentials, ListenerTlsError> {
-        let truststore = settings.client_certificates.as_ref().map(|clients| &clients.truststore);
-        let client_cas = truststore.map(|path| read_certificates(path)).transpose();
-        Ok(Credentials {
-            chain: read_certificates(&settings.keystore).map_err(|error| unusable(KEYSTORE, error))?,
-            key: read_private_key(&settings.keystore).map_err(|error| unusable(KEYSTORE, error))?,
-            client_cas: client_cas.map_err(|error| unusable(TRUSTSTORE, error))?.unwrap_or_default(),
-        })
+    fn decrypt(files: ListenerFiles) -> Result<Credentials, ListenerTlsError> {
+        let (chain, key) = files.keystore.identity().map_err(|error| unusable(KEYSTORE, error))?;
+        let client_cas = files.truststore.as_ref().map(Keystore::trusted).transpose();
+        let client_cas = client_cas.map_err(|error| unusable(TRUSTSTORE, error))?.unwrap_or_default();
+        Ok(Credentials { files, chain, key, client_cas })
     }
 
     fn certificate(&self) -> Result<X509Certificate<'_>, ListenerTlsError> {
@@ -245,6 +260,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
+    use crate::tls::fixtures;
 
     fn params(host: &str) -> CertificateParams {
         CertificateParams::new([host.to_owned()]).unwrap()
@@ -308,13 +324,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(&dir);
         write_keystore(&settings.keystore, &params("a"), true);
-        let current = Credentials::read(&settings).unwrap();
+        let passwords = PasswordFiles::default();
+        let read = || Credentials::decrypt(ListenerFiles::read(&settings, &passwords).unwrap()).unwrap();
+        let current = read();
         let (configs, mut latest) = watch::channel(Arc::new(current.server_config(&settings).unwrap()));
         let monitor = CertificateExpiry::default().monitor("SSL", &settings.keystore);
-        let mut reloader = CertificateReloader { settings: settings.clone(), current, configs, monitor };
+        let mut reloader =
+            CertificateReloader { settings: settings.clone(), passwords: passwords.clone(), current, configs, monitor };
         let mut reload = |params: &CertificateParams, is_matching| {
             write_keystore(&settings.keystore, params, is_matching);
-            let replaced = reloader.replace(Credentials::read(&settings).unwrap());
+            let replaced = reloader.replace(read());
             assert_eq!(latest.has_changed().unwrap(), replaced.is_ok());
             latest.mark_unchanged();
             replaced.is_ok()
@@ -340,5 +359,24 @@ mod tests {
         write_keystore(&settings.keystore, &renewed, true);
         tls.configs.changed().await.unwrap();
         assert_eq!(expiry.periods()["SSL"].end, renewed.not_after.unix_timestamp());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_keystore_with_a_new_password_is_used_when_both_files_are_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = settings(&dir);
+        let password = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&password, fixtures::KEY).unwrap();
+        fs::write(&settings.keystore, fixtures::bytes("pkcs8.pem")).unwrap();
+        let files = PasswordFiles { keystore: Some(password.path().into()), ..PasswordFiles::default() };
+        let mut tls =
+            ListenerTls::with_passwords(settings.clone(), files, "SSL", &CertificateExpiry::default()).unwrap();
+        let mut is_renewed =
+            async || tokio::time::timeout(5 * RELOAD_INTERVAL / 2, tls.configs.changed()).await.is_ok();
+        fs::write(&settings.keystore, fixtures::bytes("openssl.p12")).unwrap();
+        assert!(!is_renewed().await);
+        fs::write(&password, fixtures::STORE).unwrap();
+        assert!(is_renewed().await);
+        assert!(!is_renewed().await, "nothing has changed");
     }
 }

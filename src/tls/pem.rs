@@ -42,7 +42,12 @@ pub enum PemError {
 /// # Errors
 /// The file is unreadable, has another format, or contains none.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let text = read(path)?;
+    certificates(path, &read(path)?)
+}
+
+pub(super) fn certificates(path: &Path, text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
+    // The library would take the header for Base64.
+    let text = TRADITIONAL_HEADER.replace_all(text, "");
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let certificates = certificates.map_err(|e| malformed(path, &e))?;
     if certificates.is_empty() {
@@ -63,9 +68,17 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, PemError>
     if is_readable_by_others(path) {
         return Err(PemError::ReadableKey { path: path.to_owned() });
     }
-    if ENCRYPTED_KEYS.iter().any(|marker| text.contains(marker)) {
+    if has_encrypted_key(&text) {
         return Err(PemError::EncryptedKey { path: path.to_owned() });
     }
+    private_key(path, &text)
+}
+
+pub(super) fn has_encrypted_key(text: &str) -> bool {
+    ENCRYPTED_KEYS.iter().any(|marker| text.contains(marker))
+}
+
+pub(super) fn private_key(path: &Path, text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
         Ok(key) => Ok(key),
         Err(pem::Error::NoItemsFound) => Err(PemError::NoKey { path: path.to_owned() }),
@@ -80,11 +93,22 @@ const OTHER_CERTIFICATES: [(&str, &str); 2] = [("PKCS7", "pkcs7 -print_certs"), 
 static BOUNDARY: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("-----(BEGIN|END) [A-Z0-9 ]+-----").expect("the expression is valid"));
 
+/// Precedes an encrypted key in OpenSSL's traditional format (RFC 1421).
+pub(super) static TRADITIONAL_HEADER: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"Proc-Type: 4,ENCRYPTED\s+DEK-Info: (?<cipher>[A-Z0-9-]+),(?<iv>[0-9A-Fa-f]+)")
+        .expect("the expression is valid")
+});
+
 fn read(path: &Path) -> Result<String, PemError> {
     let bytes = std::fs::read(path).map_err(|cause| PemError::Unreadable { path: path.to_owned(), cause })?;
-    reject_binary(path, &bytes)?;
+    decode(path, &bytes)
+}
+
+/// The text of a file, with each boundary in a line of its own.
+pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<String, PemError> {
+    reject_binary(path, bytes)?;
     // Text between the sections may have any encoding.
-    let text = input::decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
+    let text = input::decode(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
     let text = text.replace('\r', "\n");
     // Files that were joined without a line end, or a value of Kafka's properties, have several boundaries in a line.
     let lines = input::lines(&text)
@@ -92,7 +116,7 @@ fn read(path: &Path) -> Result<String, PemError> {
     Ok(lines.collect::<Vec<_>>().join("\n"))
 }
 
-fn reject_binary(path: &Path, bytes: &[u8]) -> Result<(), PemError> {
+pub(super) fn reject_binary(path: &Path, bytes: &[u8]) -> Result<(), PemError> {
     // The first item of a DER sequence, behind a length of 1 to 4 bytes. A short sequence could also be text.
     let first = match bytes {
         [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {

@@ -101,7 +101,7 @@ def config_error(keystore: str, truststore: str = "trusted.pem") -> str:
 
 def check_conversions() -> None:
     assert "openssl req -newkey" in config_error("p521.pem")
-    assert "openssl pkcs12" in config_error("k.p12")
+    assert "no password is set" in config_error("k.p12")
     pkcs7 = "crl2pkcs7 -nocrl -certfile ca.pem"
     for writer in ["x509 -in ca.pem -outform DER", "x509 -in ca.pem -trustout", pkcs7, f"{pkcs7} -outform DER"]:
         run(f"rm -f FILE && openssl {writer} -out 'our ca'")
