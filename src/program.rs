@@ -46,7 +46,7 @@ pub fn run_program() -> ExitCode {
 
 async fn run(command: CliCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     match command {
-        CliCommand::Serve(args) => serve(Config::load(*args)?).await,
+        CliCommand::Serve(args) => serve(Config::load(*args)?.with_added_flags(matches)).await,
         CliCommand::Inspect(command) => cli::inspect::run(command).await,
         CliCommand::Cluster { cluster, json } => cli::cluster::cluster(cluster, json).await,
         CliCommand::Health(args) => cli::health::run(&args).await,
@@ -63,7 +63,7 @@ async fn run(command: CliCommand, matches: &ArgMatches) -> anyhow::Result<()> {
         CliCommand::Repair { topic, accept_loss, args } => cli::repair::run(topic, accept_loss, args).await,
         CliCommand::Restore(args) => cli::restore::run(*args).await,
         CliCommand::Certificate(command) => cli::certificate::run(command),
-        CliCommand::Config(command) => cli::config::run(command).await,
+        CliCommand::Config(command) => cli::config::run_with(matches, command).await,
         CliCommand::Completions { shell } => cli::config::completions(shell),
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::CommandFactory;
+use clap::{ArgMatches, CommandFactory};
 use clap_complete::Shell;
 use nix::unistd::{AccessFlags, access};
 use serde::Serialize;
@@ -17,6 +17,7 @@ use crate::cli::report_client::read_report;
 use crate::cli::table::{print_report, table};
 use crate::config::{
     Cli, ClusterArgs, Config, ConfigCommand, ListenerConfig, ReferenceFormat, ServeArgs, man_page, markdown_reference,
+    password_files,
 };
 use crate::kafka_client::has_command_config_flag;
 use crate::metadata::{DirectoryIdentity, IdentityError, read_initial_credentials};
@@ -32,15 +33,21 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// # Errors
 /// The configuration is invalid, or the cluster cannot be reached.
 pub async fn run(command: ConfigCommand) -> anyhow::Result<()> {
+    run_with(&ArgMatches::default(), command).await
+}
+
+/// `matches` is the whole command line.
+pub(crate) async fn run_with(matches: &ArgMatches, command: ConfigCommand) -> anyhow::Result<()> {
     match command {
-        ConfigCommand::Check { probe_store, json, args } => check(*args, probe_store, json).await,
+        ConfigCommand::Check { probe_store, json, args } => check(*args, matches, probe_store, json).await,
         ConfigCommand::Show { json, cluster, args }
             if cluster.bootstrap.is_empty() && cluster.internal.is_empty() && !has_command_config_flag() =>
         {
-            show_local(*args, json)
+            show_local(*args, matches, json)
         }
         ConfigCommand::Show { json, cluster, args } => {
-            ensure!(*args == ServeArgs::default(), "settings and --config cannot be combined with a cluster's address");
+            let has_settings = *args != ServeArgs::default() || !password_files::from_flags(matches).is_empty();
+            ensure!(!has_settings, "settings and --config cannot be combined with a cluster's address");
             show_cluster(&cluster, json).await
         }
         ConfigCommand::Reference { format: ReferenceFormat::Markdown } => print(markdown_reference()),
@@ -74,10 +81,10 @@ struct CheckReport {
     store_problems: Vec<String>,
 }
 
-async fn check(args: ServeArgs, probe_store: bool, json: bool) -> anyhow::Result<()> {
+async fn check(args: ServeArgs, matches: &ArgMatches, probe_store: bool, json: bool) -> anyhow::Result<()> {
     let (mut warnings, mut store_problems) = (Vec::new(), Vec::new());
     let checking = async {
-        let config = Config::load(args)?;
+        let config = Config::load(args)?.with_added_flags(matches);
         warnings.extend(config.ignored_environment.iter().map(|name| format!("{name}: there is no such setting")));
         warnings.extend(config.warnings());
         check_files(&config, &mut warnings).await?;
@@ -109,7 +116,7 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
         storage::check_store_url(url).map_err(anyhow::Error::msg).context("store")?;
     }
     for listener in &config.client_listeners {
-        check_listener(listener).await.with_context(|| format!("listener {}", listener.name))?;
+        check_listener(config, listener).await.with_context(|| format!("listener {}", listener.name))?;
     }
     crate::console::open_tls(config, &CertificateExpiry::default())?;
     if let Some(files) = config.internal_tls.clone() {
@@ -153,9 +160,10 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
     Ok(())
 }
 
-async fn check_listener(listener: &ListenerConfig) -> anyhow::Result<()> {
+async fn check_listener(config: &Config, listener: &ListenerConfig) -> anyhow::Result<()> {
     if let Some(tls) = listener.tls.clone() {
-        ListenerTls::open(tls, &listener.name, &CertificateExpiry::default())?;
+        let passwords = config.password_files(Some(&listener.name));
+        ListenerTls::with_passwords(tls, passwords, &listener.name, &CertificateExpiry::default())?;
     }
     // A broker also starts if a server with the keys does not respond.
     let tokens = listener.sasl.as_ref().and_then(|sasl| sasl.tokens.clone());
@@ -184,8 +192,8 @@ fn check_writable(path: &Path) -> anyhow::Result<()> {
     result.with_context(|| format!("cannot write to {}", path.display()))
 }
 
-fn show_local(args: ServeArgs, json: bool) -> anyhow::Result<()> {
-    print_report(&Config::load(args)?.settings, json, |settings| {
+fn show_local(args: ServeArgs, matches: &ArgMatches, json: bool) -> anyhow::Result<()> {
+    print_report(&Config::load(args)?.with_added_flags(matches).settings, json, |settings| {
         let rows =
             settings.iter().map(|own| vec![own.name.clone(), own.source.to_string(), value_text(own.value.as_deref())]);
         table(&["SETTING", "SOURCE", "VALUE"], &rows.collect::<Vec<_>>())

@@ -24,7 +24,9 @@ const HANDSHAKE_RECORD: u8 = 22;
 
 /// Reads `console_keystore`, if it is set, and follows its changes.
 pub(crate) fn open_tls(config: &Config, expiry: &CertificateExpiry) -> Result<Option<ListenerTls>, ListenerTlsError> {
-    let tls = config.console_tls.clone().map(|settings| ListenerTls::open(settings, LISTENER, expiry));
+    let passwords = config.password_files(None);
+    let tls =
+        config.console_tls.clone().map(|settings| ListenerTls::with_passwords(settings, passwords, LISTENER, expiry));
     tls.transpose().map_err(|error| match error.setting {
         "ssl_keystore_location" => ListenerTlsError { setting: "console_keystore", ..error },
         _ => error,

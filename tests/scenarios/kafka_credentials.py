@@ -24,6 +24,7 @@ SETTINGS = [
     "--ssl-client-auth=required",
     "--sasl-enabled-mechanisms=PLAIN,SCRAM-SHA-256",
     "--allow-plain-without-tls=true",
+    "--ssl-keystore-password-file=password",
     "--initial-credentials-file=users",
 ]
 API_VERSIONS_REQUEST = frame(18, 0, b"", client_id="")
@@ -55,6 +56,7 @@ def create_files() -> None:
     run("keytool -genkeypair -keyalg EC -groupname secp256r1 -dname CN=localhost -keystore k.p12 -storepass secret")
     run("openssl pkcs12 -in k.p12 -passin pass:secret -nodes -out keytool.pem")
     run("for name in ca self-signed keytool; do openssl x509 -in $name.pem; done >trusted.pem")
+    Path("password").write_text("secret\n")
     Path("users").write_text("SCRAM-SHA-256=[name=alice,password=secret]")
 
 
@@ -85,9 +87,10 @@ def settings(keystore: str, truststore: str = "trusted.pem") -> list[str]:
 
 @contextmanager
 def broker(name: str) -> Iterator[None]:
-    with LOG.open("a") as log, subprocess.Popen([MILEPOST, "serve", *settings(f"{name}.pem")], stderr=log) as process:
+    keystore = "k.p12" if name == "keytool" else f"{name}.pem"
+    with LOG.open("a") as log, subprocess.Popen([MILEPOST, "serve", *settings(keystore)], stderr=log) as process:
         try:
-            wait_until(lambda: is_served(name), f"a broker with {name}.pem", 60, 0.1)
+            wait_until(lambda: is_served(name), f"a broker with {keystore}", 60, 0.1)
             yield
         finally:
             process.terminate()
@@ -101,7 +104,7 @@ def config_error(keystore: str, truststore: str = "trusted.pem") -> str:
 
 def check_conversions() -> None:
     assert "openssl req -newkey" in config_error("p521.pem")
-    assert "no password is set" in config_error("k.p12")
+    assert not config_error("k.p12")
     pkcs7 = "crl2pkcs7 -nocrl -certfile ca.pem"
     for writer in ["x509 -in ca.pem -outform DER", "x509 -in ca.pem -trustout", pkcs7, f"{pkcs7} -outform DER"]:
         run(f"rm -f FILE && openssl {writer} -out 'our ca'")
