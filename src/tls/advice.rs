@@ -2,7 +2,7 @@
 
 use rustls::{CertificateError, Error, PeerMisbehaved};
 use webpki::Error::{
-    CaUsedAsEndEntity, UnsupportedCertVersion, UnsupportedSignatureAlgorithmContext,
+    CaUsedAsEndEntity, UnsupportedCertVersion, UnsupportedCriticalExtension, UnsupportedSignatureAlgorithmContext,
     UnsupportedSignatureAlgorithmForPublicKeyContext,
 };
 
@@ -40,6 +40,9 @@ pub(crate) fn with_advice(error: &Error) -> String {
             }
             Some(CaUsedAsEndEntity) => {
                 format!("{error}: issue it with `openssl req -addext basicConstraints=critical,CA:FALSE`")
+            }
+            Some(UnsupportedCriticalExtension) => {
+                format!("{error}: issue it without `critical` there; if an intermediate CA has it, trust that CA")
             }
             Some(UnsupportedCertVersion) => {
                 format!("{error}: issue an intermediate CA with `openssl req -addext basicConstraints=CA:TRUE`")

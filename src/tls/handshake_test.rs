@@ -209,3 +209,54 @@ fn an_ec_key_without_its_public_part_fits_only_its_own_certificate() {
         }
     }
 }
+
+/// Adds the policy 1.2.3.4.
+fn add_critical_policy(params: &mut CertificateParams, qualifiers: &[u8]) {
+    let policies = der::sequence(&[der::sequence(&[&[6, 3, 42, 3, 4][..], qualifiers])]);
+    params.custom_extensions.push(CustomExtension::from_oid_content(&[2, 5, 29, 32], policies));
+    params.custom_extensions[0].set_criticality(true);
+}
+
+#[tokio::test]
+async fn critical_policies_are_accepted_without_qualifiers_and_in_trusted_cas() {
+    let [ca, same_name] = ["ca"; 2].map(|name| Party::new(name, None, |_| ()));
+    let plain: Change = |params| add_critical_policy(params, &[]);
+    let qualified: Change =
+        |params| add_critical_policy(params, b"\x30\x0f\x30\x0d\x06\x08\x2b\x06\x01\x05\x05\x07\x02\x01\x16\x01a");
+    let both = Party::new(HOST, Some(&ca), plain);
+    let below = Party::new("a", Some(&both), |_| ());
+    connect(both.trusting(&ca), &both, &ca).await.unwrap();
+    connect(below.trusting(&ca), &both, &both).await.unwrap();
+    for (client, reason) in [
+        (Party::new("a", Some(&same_name), plain), "BadSignature"),
+        (Party::new("a", Some(&ca), qualified), "UnsupportedCriticalExtension"),
+        (below, "UnsupportedCriticalExtension"),
+    ] {
+        let error = connect(client.trusting(&ca), &both, &ca).await.unwrap_err();
+        assert!(error.contains(reason), "{reason}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_trusted_certificate_needs_no_ca_but_passes_all_other_checks() {
+    let ca = Party::new("ca", None, |_| ());
+    let without_ca = |name, change: Change| {
+        let mut party = Party::new(name, Some(&ca), change);
+        party.chain.truncate(1);
+        party
+    };
+    let both = without_ca(HOST, |params| params.is_ca = IsCa::ExplicitNoCa);
+    connect(both.trusting(&both), &both, &both).await.unwrap();
+    for other in [Party::new(HOST, Some(&ca), |_| ()), Party::new("a", Some(&both), |_| ())] {
+        assert!(connect(other.trusting(&both), &both, &both).await.is_err());
+    }
+    for (client, reason) in [
+        (without_ca("a", |params| params.not_after = date_time_ymd(2000, 1, 1)), "expired"),
+        (without_ca("a", |params| params.extended_key_usages = vec![ServerAuth]), "InvalidPurpose"),
+        (without_ca("a", |params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign]), "CaUsedAs"),
+    ] {
+        assert!(connect(client.trusting(&both), &both, &client).await.unwrap_err().contains(reason), "{reason}");
+    }
+    let renamed = without_ca("other", |_| ());
+    assert!(connect(both.trusting(&renamed), &renamed, &both).await.unwrap_err().contains("not valid for name"));
+}

@@ -8,6 +8,7 @@ use x509_parser::x509::X509Version;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Truststore {
+    certificates: Vec<CertificateDer<'static>>,
     issuers: Vec<TrustAnchor<'static>>,
     /// Each is valid only for itself.
     pinned: Vec<(CertificateDer<'static>, TrustAnchor<'static>)>,
@@ -26,6 +27,7 @@ impl Truststore {
     pub fn add(&mut self, certificate: &CertificateDer<'static>) -> Result<(), Error> {
         let mut parsed = RootCertStore::empty();
         parsed.add(certificate.clone())?;
+        self.certificates.push(certificate.clone());
         self.subjects.extend(parsed.subjects());
         if may_sign_others(certificate) {
             self.issuers.extend(parsed.roots);
@@ -33,6 +35,10 @@ impl Truststore {
             self.pinned.extend(parsed.roots.into_iter().map(|anchor| (certificate.clone(), anchor)));
         }
         Ok(())
+    }
+
+    pub fn contains(&self, peer: &CertificateDer<'_>) -> bool {
+        self.certificates.iter().any(|trusted| trusted[..] == peer[..])
     }
 
     /// The anchors at which the path of a peer's certificate may end.

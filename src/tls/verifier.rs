@@ -2,6 +2,7 @@
 //!
 //! webpki makes all decisions: path, signatures, validity, purpose, constraints and host name. It gets the [`WebForm`] of
 //! a certificate that it would refuse for its form. The issuer's signature is then checked against the original bytes.
+//! A certificate that is itself in the truststore needs no path, as in Java.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ impl PeerVerifier {
         PeerVerifier { is_required: false, ..self }
     }
 
-    /// Accepts only the form that webpki requires.
+    /// Accepts only the form that webpki requires, and only with a path.
     pub(super) fn strict(self) -> PeerVerifier {
         PeerVerifier { adapts_form: false, ..self }
     }
@@ -51,6 +52,7 @@ impl PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<CertificateDer<'a>, Error> {
+        let is_trusted = self.adapts_form && self.trusted.contains(certificate);
         let anchors = self.trusted.anchors_for(certificate);
         let form = WebForm::of(certificate, peer).filter(|_| self.adapts_form);
         let form = form.as_ref();
@@ -61,10 +63,13 @@ impl PeerVerifier {
             Peer::Client => KeyUsage::client_auth(),
             Peer::Server => KeyUsage::server_auth(),
         };
-        EndEntityCert::try_from(&certificate)
-            .map_err(certificate_error)?
-            .verify_for_usage(&algorithms, &anchors, intermediates, now, usage, None, None)
-            .map_err(certificate_error)?;
+        let (anchors, intermediates) = if is_trusted { (&[][..], &[][..]) } else { (&anchors[..], intermediates) };
+        let parsed = EndEntityCert::try_from(&certificate).map_err(certificate_error)?;
+        match parsed.verify_for_usage(&algorithms, anchors, intermediates, now, usage, None, None).map(drop) {
+            // webpki looks for an issuer only after it has checked validity, purpose and constraints.
+            Err(webpki::Error::UnknownIssuer) if is_trusted => {}
+            result => result.map_err(certificate_error)?,
+        }
         Ok(certificate)
     }
 }

@@ -6,11 +6,14 @@
 //! |---|---|
 //! | X.509 version 1 | version 3 |
 //! | `CA:TRUE`, with a key that may sign handshakes | no basic constraints |
+//! | critical certificate policies without qualifiers | no policies: a verifier that requires none accepts any (RFC 5280, section 6.1) |
 //! | a server without alternative names | its common name as a DNS name (RFC 2818, section 3.1) |
 //!
 //! All other fields and extensions keep their bytes. Certificates of issuers are never changed.
 
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::oid_registry::OID_X509_EXT_CERTIFICATE_POLICIES;
 use x509_parser::x509::X509Version;
 use yasna::Tag;
 
@@ -21,9 +24,10 @@ const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];
 const REQUIRED_FIELDS: usize = 7;
 const EXTENSIONS_TAG: u64 = 3;
 const DNS_NAME_TAG: u64 = 2;
-/// The encoded object identifiers 2.5.29.19 and 2.5.29.17.
+/// The encoded object identifiers 2.5.29.19, 2.5.29.17 and 2.5.29.32.
 const BASIC_CONSTRAINTS: &[u8] = &[6, 3, 0x55, 29, 19];
 const ALTERNATIVE_NAMES: &[u8] = &[6, 3, 0x55, 29, 17];
+const POLICIES: &[u8] = &[6, 3, 0x55, 29, 32];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peer {
@@ -49,7 +53,8 @@ impl WebForm {
         let may_sign = parsed.key_usage().ok()?.is_none_or(|usage| usage.value.digital_signature());
         let is_signing_ca = parsed.is_ca() && may_sign;
         let host = host_extension(&parsed).filter(|_| peer == Peer::Server);
-        if !is_version_1 && !is_signing_ca && host.is_none() {
+        let has_policies = has_plain_critical_policies(&parsed);
+        if !is_version_1 && !is_signing_ca && !has_policies && host.is_none() {
             return None;
         }
         let [signed_body, algorithm, signature] = der::items(certificate)?.try_into().ok()?;
@@ -62,10 +67,11 @@ impl WebForm {
             [extensions] if !is_version_1 => der::items(&der::untagged(EXTENSIONS_TAG, extensions)?)?,
             _ => return None,
         };
-        if is_signing_ca {
-            let id = |extension: &[u8]| der::items(extension)?.into_iter().next();
-            extensions.retain(|extension| id(extension).as_deref() != Some(BASIC_CONSTRAINTS));
-        }
+        extensions.retain(|extension| match der::items(extension).unwrap_or_default().first().map(Vec::as_slice) {
+            Some(BASIC_CONSTRAINTS) => !is_signing_ca,
+            Some(POLICIES) => !has_policies,
+            _ => true,
+        });
         extensions.extend(host);
         fields.truncate(REQUIRED_FIELDS);
         if !extensions.is_empty() {
@@ -74,6 +80,15 @@ impl WebForm {
         let body = der::sequence(&fields);
         Some(WebForm { certificate: der::sequence(&[&body, &algorithm, &signature]), body, signed_body })
     }
+}
+
+/// Java too refuses critical policies with qualifiers, such as a notice for the user.
+fn has_plain_critical_policies(certificate: &X509Certificate<'_>) -> bool {
+    let Ok(Some(extension)) = certificate.get_extension_unique(&OID_X509_EXT_CERTIFICATE_POLICIES) else {
+        return false;
+    };
+    let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension() else { return false };
+    extension.critical && policies.iter().all(|policy| policy.policy_qualifiers.is_none())
 }
 
 /// The most specific common name as an alternative name, so that the name constraints of CAs apply to it.
