@@ -5,12 +5,13 @@
 //! - **Out**: the [`Principal`] of a connection; a decision for each operation on a resource ([`Permissions`]).
 //! - **Promises**: decisions are those of Kafka's StandardAuthorizer. Secrets are compared in constant time, and are part
 //!   of no error and no `Debug` output.
-//! - **Never**: async code, clocks, I/O. Cryptography comes from `ring`, the parser of tokens from `jsonwebtoken`.
+//! - **Never**: async code, clocks, I/O. Cryptography comes from `ring` and `p521`, the parser of tokens from `jsonwebtoken`.
 
 mod acl;
 mod acl_filter;
 mod acl_store;
 mod authorizer;
+mod es512;
 mod oauth;
 mod oauth_token;
 mod permissions;

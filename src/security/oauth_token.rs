@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::AuthenticatedUser;
+use crate::es512::{Es512Header, Es512Key};
 
 /// Tolerance for the time from which on a token is valid (Kafka's default for `sasl.oauthbearer.clock.skew.seconds`).
 const CLOCK_SKEW: Duration = Duration::from_secs(30);
@@ -39,8 +40,6 @@ pub struct TokenRules {
 pub(crate) enum TokenError {
     #[error("the issuer has no key for the token")]
     UnknownKey,
-    #[error("ES512 is not supported: set the issuer to sign with ES256, ES384 or RS256")]
-    Es512,
     #[error("the token has expired")]
     Expired,
     #[error("the token is not valid yet")]
@@ -69,7 +68,7 @@ impl TokenError {
 pub enum InvalidJwks {
     #[error("not a JSON Web Key Set: {0}")]
     Malformed(serde_json::Error),
-    #[error("the JSON Web Key Set has no key for signatures with RSA, ES256, ES384 or EdDSA")]
+    #[error("the JSON Web Key Set has no key for signatures with RSA, ES256, ES384, ES512 or EdDSA")]
     NoKeys,
 }
 
@@ -84,6 +83,7 @@ impl From<serde_json::Error> for InvalidJwks {
 pub struct TokenVerifier {
     rules: TokenRules,
     keys: Vec<TokenKey>,
+    es512_keys: Vec<Es512Key>,
 }
 
 #[derive(Debug, Clone)]
@@ -99,7 +99,7 @@ impl TokenVerifier {
     pub fn new(rules: TokenRules) -> TokenVerifier {
         // Fails if it is installed already.
         let _ = RING.install_default();
-        TokenVerifier { rules, keys: Vec::new() }
+        TokenVerifier { rules, keys: Vec::new(), es512_keys: Vec::new() }
     }
 
     /// A verifier with the same rules and the keys of a JSON Web Key Set (RFC 7517). Keys for other purposes are
@@ -113,27 +113,26 @@ impl TokenVerifier {
             keys: Vec<Value>,
         }
 
-        let keys: Vec<TokenKey> =
-            serde_json::from_slice::<JwkSet>(document)?.keys.into_iter().filter_map(TokenKey::parse).collect();
-        if keys.is_empty() {
+        let mut jwks = serde_json::from_slice::<JwkSet>(document)?.keys;
+        jwks.retain_mut(|jwk| normalize_numbers(jwk).is_some());
+        let (on_p521, others): (Vec<_>, Vec<_>) = jwks.into_iter().partition(|jwk| jwk["crv"] == "P-521");
+        let es512_keys: Vec<Es512Key> = on_p521.iter().filter_map(Es512Key::parse).collect();
+        let keys: Vec<TokenKey> = others.into_iter().filter_map(TokenKey::parse).collect();
+        if keys.is_empty() && es512_keys.is_empty() {
             return Err(InvalidJwks::NoKeys);
         }
-        Ok(TokenVerifier { rules: self.rules.clone(), keys })
+        Ok(TokenVerifier { rules: self.rules.clone(), keys, es512_keys })
     }
 
     /// Whether a key for this token is missing. False if the token is malformed.
     pub(crate) fn lacks_key_for(&self, token: &str) -> bool {
         decode_header(token).is_ok_and(|header| self.find_key(&header).is_none())
+            || Es512Header::of(token).is_some_and(|header| header.find_key(&self.es512_keys).is_none())
     }
 
     /// Returns the user of a valid token.
     pub(crate) fn verify(&self, token: &str, now: SystemTime) -> Result<AuthenticatedUser, TokenError> {
-        let header = decode_header(token).map_err(|cause| match algorithm_name(token).as_deref() {
-            Some("ES512") => TokenError::Es512,
-            _ => cause.into(),
-        })?;
-        let key = self.find_key(&header).ok_or(TokenError::UnknownKey)?;
-        let claims = decode::<Map<String, Value>>(token, &key.key, &self.validation(header.alg))?.claims;
+        let claims = self.signed_claims(token)?;
         let lifetime = time(&claims, "exp")?.duration_since(now).unwrap_or_default();
         if lifetime.is_zero() {
             return Err(TokenError::Expired);
@@ -150,6 +149,16 @@ impl TokenVerifier {
         let name = claims.get(subject_claim).and_then(Value::as_str).map(str::trim).filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| TokenError::Claim(subject_claim.clone()))?;
         Ok(AuthenticatedUser { name: name.to_owned(), lifetime: Some(lifetime) })
+    }
+
+    /// Checks signature, issuer and audience.
+    fn signed_claims(&self, token: &str) -> Result<Map<String, Value>, TokenError> {
+        if let Some(header) = Es512Header::of(token) {
+            return Ok(header.find_key(&self.es512_keys).ok_or(TokenError::UnknownKey)?.verify(token, &self.rules)?);
+        }
+        let header = decode_header(token)?;
+        let key = self.find_key(&header).ok_or(TokenError::UnknownKey)?;
+        Ok(decode(token, &key.key, &self.validation(header.alg))?.claims)
     }
 
     /// The key that a token names, or without a name the first one for its algorithm.
@@ -180,8 +189,7 @@ impl TokenVerifier {
 
 impl TokenKey {
     /// Returns `None` for a key that is not public, has another purpose, or is of an unknown kind.
-    fn parse(mut jwk: Value) -> Option<TokenKey> {
-        normalize_numbers(&mut jwk)?;
+    fn parse(jwk: Value) -> Option<TokenKey> {
         let jwk: Jwk = serde_json::from_value(jwk).ok()?;
         let key = DecodingKey::from_jwk(&jwk).ok()?;
         let algorithm = jwk.common.key_algorithm.map(Algorithm::try_from).transpose().ok()?;
@@ -202,6 +210,7 @@ fn normalize_numbers(jwk: &mut Value) -> Option<()> {
         ("RSA", _) => (["n", "e"], 0_usize),
         ("EC", Some("P-256")) => (["x", "y"], 32),
         ("EC", Some("P-384")) => (["x", "y"], 48),
+        ("EC", Some("P-521")) => (["x", "y"], 66),
         _ => return Some(()),
     };
     for name in names {
@@ -210,11 +219,6 @@ fn normalize_numbers(jwk: &mut Value) -> Option<()> {
         jwk[name] = BASE64.encode([vec![0; bytes_min.saturating_sub(digits.len())], digits].concat()).into();
     }
     Some(())
-}
-
-fn algorithm_name(token: &str) -> Option<String> {
-    let header: Value = serde_json::from_slice(&BASE64.decode(token.split('.').next()?).ok()?).ok()?;
-    header["alg"].as_str().map(str::to_owned)
 }
 
 fn time(claims: &Map<String, Value>, name: &str) -> Result<SystemTime, TokenError> {

@@ -1,7 +1,9 @@
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
+use p521::ecdsa::signature::Signer;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -96,6 +98,8 @@ fn tokens_with_a_wrong_claim_are_rejected() {
         json!({ "iss": null }),
         json!({ "aud": "other" }),
         json!({ "aud": null }),
+        json!({ "aud": [] }),
+        json!({ "aud": ["kafka", 1] }),
         json!({ "exp": NOW }),
         json!({ "exp": null }),
         json!({ "exp": "tomorrow" }),
@@ -107,6 +111,8 @@ fn tokens_with_a_wrong_claim_are_rejected() {
         json!({ "scope": ["a", "a"] }),
     ] {
         assert!(verifier().verify(&token(changes.clone()), now()).is_err(), "{changes}");
+        let token = es512_token(json!({ "alg": "ES512" }), changes.clone());
+        assert!(with_key(rules(), es512_jwk()).unwrap().verify(&token, now()).is_err(), "ES512: {changes}");
     }
 }
 
@@ -225,8 +231,49 @@ fn coordinates_may_have_more_or_fewer_leading_zeros() {
     assert_eq!(with_key(rules(), jwk).unwrap().verify(&token, now()).unwrap().name, "alice");
 }
 
+static ES512_KEY: LazyLock<p521::ecdsa::SigningKey> =
+    LazyLock::new(|| p521::ecdsa::SigningKey::from_slice(&[1; 66]).unwrap());
+
+fn es512_jwk() -> Value {
+    let point = ES512_KEY.verifying_key().to_sec1_point(false);
+    let (x, y) = point.as_bytes()[1..].split_at(66);
+    json!({ "kty": "EC", "crv": "P-521", "kid": "ec", "x": BASE64.encode(x), "y": BASE64.encode([&[0], y].concat()) })
+}
+
+fn es512_token(header: Value, changes: Value) -> String {
+    let signed = signed_part(&header.to_string(), &claims(changes).to_string());
+    let signature: p521::ecdsa::Signature = ES512_KEY.sign(signed.as_bytes());
+    format!("{signed}.{}", BASE64.encode(signature.to_bytes()))
+}
+
 #[test]
-fn the_reason_for_es512_names_the_alternatives() {
-    let reason = verifier().verify(&sign(json!({ "alg": "ES512" }), claims(json!({}))), now()).unwrap_err().reason();
-    assert!(reason.contains("sign with ES256"), "{reason}");
+fn a_token_with_es512_needs_the_signature_of_its_key_and_no_extension() {
+    let verifier = with_key(rules(), es512_jwk()).unwrap();
+    let named = es512_token(json!({ "alg": "ES512", "kid": "ec" }), json!({}));
+    let unnamed = es512_token(json!({ "alg": "ES512" }), json!({ "aud": ["x", "logs"] }));
+    for valid in [&named, &unnamed] {
+        assert_eq!(verifier.verify(valid, now()).unwrap().name, "alice");
+    }
+    let unknown = es512_token(json!({ "alg": "ES512", "kid": "new" }), json!({}));
+    assert!(verifier.lacks_key_for(&unknown) && !verifier.lacks_key_for(&named));
+    let signed = named.rsplit_once('.').unwrap().0;
+    for invalid in [
+        unknown,
+        es512_token(json!({ "alg": "ES384" }), json!({})),
+        es512_token(json!({ "alg": "ES512", "crit": ["x"] }), json!({})),
+        format!("{signed}.{}", unnamed.rsplit_once('.').unwrap().1),
+        format!("{signed}.{}", BASE64.encode([0; 132])),
+        format!("{signed}."),
+    ] {
+        assert!(verifier.verify(&invalid, now()).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn a_key_for_es512_is_for_signatures_and_on_its_curve() {
+    for (name, value) in [("alg", "ES512"), ("use", "enc"), ("alg", "ECDH-ES"), ("x", "AQ")] {
+        let mut jwk = es512_jwk();
+        jwk[name] = value.into();
+        assert_eq!(with_key(rules(), jwk).is_ok(), value == "ES512", "{value}");
+    }
 }

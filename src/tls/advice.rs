@@ -6,7 +6,7 @@ use webpki::Error::{
     UnsupportedSignatureAlgorithmForPublicKeyContext,
 };
 
-pub(super) const NEW_KEY: &str = "replace a key on P-521, for DSA or with few bits by \
+pub(super) const NEW_KEY: &str = "replace a key for DSA, on a rare curve or with few bits by \
     `openssl req -newkey rsa:2048 -nodes -keyout KEY -out REQUEST`";
 
 /// The text of an error, with the fix if it is known.
@@ -35,7 +35,7 @@ pub(crate) fn with_advice(error: &Error) -> String {
             Some(UnsupportedSignatureAlgorithmContext(_) | UnsupportedSignatureAlgorithmForPublicKeyContext(_)) => {
                 "the signature of a certificate has an unsupported algorithm: sign its request again with \
                  `openssl x509 -req -sha256 -in REQUEST -CA CA -CAkey KEY -days 365 -out NEW` and the former -extfile, \
-                 by a CA with RSA, P-256 or P-384"
+                 by a CA with RSA, P-256, P-384 or P-521"
                     .to_owned()
             }
             Some(CaUsedAsEndEntity) => {

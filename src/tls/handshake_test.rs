@@ -1,6 +1,7 @@
 //! Handshakes between a listener and a command. tests/scenarios/kafka_credentials.sh uses files of OpenSSL and keytool.
 
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -20,7 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::identity::identity;
 use super::truststore::Truststore;
 use super::verifier::PeerVerifier;
-use super::{CertificateExpiry, ListenerTls, client_config, der};
+use super::{CertificateExpiry, ListenerTls, client_config, der, fixtures};
 use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
 
 const HOST: &str = "kafka.example";
@@ -79,12 +80,15 @@ impl Party {
 
 /// The principal of the client, or the first error. Both versions of TLS must agree.
 async fn connect(client: ClientConfig, broker: &Party, trusted: &Party) -> Result<String, String> {
-    let (keystore, truststore) = (broker.file(), trusted.file());
+    connect_to(client, broker.file().path(), trusted.file().path()).await
+}
+
+async fn connect_to(client: ClientConfig, keystore: &Path, truststore: &Path) -> Result<String, String> {
     let connector = TlsConnector::from(Arc::new(client));
     let handshake = async |version| {
         let settings = ListenerTlsConfig {
-            keystore: keystore.path().into(),
-            client_certificates: Some(ClientCertificates { truststore: truststore.path().into(), are_required: true }),
+            keystore: keystore.into(),
+            client_certificates: Some(ClientCertificates { truststore: truststore.into(), are_required: true }),
             versions: vec![version],
             cipher_suites: None,
             principal_mapping_rules: "DEFAULT".to_owned(),
@@ -259,4 +263,28 @@ async fn a_trusted_certificate_needs_no_ca_but_passes_all_other_checks() {
     }
     let renamed = without_ca("other", |_| ());
     assert!(connect(both.trusting(&renamed), &renamed, &both).await.unwrap_err().contains("not valid for name"));
+}
+
+#[tokio::test]
+async fn clients_and_brokers_can_have_a_key_on_p521() {
+    let keystore = NamedTempFile::new().unwrap();
+    fs::write(&keystore, fixtures::bytes("p521.pem")).unwrap();
+    let cas = fixtures::open("issuers.pem", "", "").trusted().unwrap();
+    let (chain, key) = fixtures::open("p521.pem", "", "").identity().unwrap();
+    assert!(identity(&cas, &key).is_err());
+    let client = client_config(cas, Some((chain, key))).unwrap();
+    assert_eq!(connect_to(client, keystore.path(), &fixtures::path("issuers.pem")).await.unwrap(), "User:CN=p521");
+}
+
+#[test]
+fn signatures_on_p521_or_with_sha512_are_verified() {
+    let certificates = |name| fixtures::open(name, "", "").trusted().unwrap();
+    let verifier = PeerVerifier::new(Truststore::new(&certificates("issuers.pem")).unwrap());
+    let verify = |bytes: &[u8]| verifier.verify_client_cert(&bytes.into(), &[], UnixTime::now());
+    for name in ["p521.pem", "p521-sha256.pem", "p521-sha384.pem", "p384-sha512.pem", "p256-sha512.pem"] {
+        let mut certificate = certificates(name)[0].to_vec();
+        verify(&certificate).expect(name);
+        *certificate.last_mut().unwrap() ^= 1;
+        assert!(verify(&certificate).unwrap_err().to_string().contains("BadSignature"), "{name}");
+    }
 }

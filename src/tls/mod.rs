@@ -10,6 +10,7 @@ mod advice;
 mod client_listener;
 mod connector;
 mod der;
+mod ecdsa;
 mod expiry;
 #[cfg(test)]
 pub(crate) mod fixtures;

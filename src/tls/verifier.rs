@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm, UnixTime,
 };
@@ -17,6 +17,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
 use webpki::{EndEntityCert, KeyUsage};
 
+use crate::tls::ecdsa::ALGORITHMS;
 use crate::tls::truststore::Truststore;
 use crate::tls::web_form::{Peer, WebForm};
 
@@ -30,8 +31,7 @@ pub(super) struct PeerVerifier {
 
 impl PeerVerifier {
     pub(super) fn new(trusted: Truststore) -> PeerVerifier {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
-        PeerVerifier { trusted, algorithms, is_required: true, adapts_form: true }
+        PeerVerifier { trusted, algorithms: *ALGORITHMS, is_required: true, adapts_form: true }
     }
 
     /// Also accepts clients that send no certificate.

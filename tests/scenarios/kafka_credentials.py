@@ -49,6 +49,7 @@ def create_files() -> None:
     issue("foreign", ca="other-ca")
     issue("sha1", options="-sha1")
     issue("p521", key="-newkey ec -pkeyopt ec_paramgen_curve:P-521")
+    issue("ed448", key="-newkey ed448")
     Path("extensions").write_text("extendedKeyUsage=serverAuth")
     issue("server-only", options="-extfile extensions")
     issue("ec", key="-newkey ec -pkeyopt ec_paramgen_curve:P-256")
@@ -103,7 +104,7 @@ def config_error(keystore: str, truststore: str = "trusted.pem") -> str:
 
 
 def check_conversions() -> None:
-    assert "openssl req -newkey" in config_error("p521.pem")
+    assert "openssl req -newkey" in config_error("ed448.pem")
     assert not config_error("k.p12")
     pkcs7 = "crl2pkcs7 -nocrl -certfile ca.pem"
     for writer in ["x509 -in ca.pem -outform DER", "x509 -in ca.pem -trustout", pkcs7, f"{pkcs7} -outform DER"]:
@@ -113,13 +114,13 @@ def check_conversions() -> None:
 
 
 def check_clients() -> None:
-    for name in ["plain", "self-signed", "keytool", "no-public"]:
+    for name in ["plain", "self-signed", "keytool", "no-public", "p521"]:
         assert is_served(name) and is_served(name, ssl.TLSVersion.TLSv1_2), name
     check_refused("expired", "expired")
     check_refused("foreign", "is not trusted")
     check_refused("server-only", "clientAuth")
     check_refused("sha1", "-sha256")
-    check_refused("p521", "P-521")
+    check_refused("ed448", "rare curve")
     check_refused("plain", "SNI", server_name="kafka.1")
     run("cp sha1.csr REQUEST && cp ca.pem CA && cp ca.pem KEY")
     run(re.findall("`(openssl x509 -req .*?)`", LOG.read_text())[0])
@@ -154,7 +155,7 @@ def check_system_cas() -> None:
 os.umask(0o077)
 create_files()
 check_conversions()
-for own in ["plain", "keytool", "no-public"]:
+for own in ["plain", "keytool", "no-public", "p521"]:
     with broker(own):
         tls = f"--client-tls-ca trusted.pem --client-tls-certificate {own}.pem"
         subprocess.run([MILEPOST, "topics", "create", own, f"--bootstrap=localhost:{TLS_PORT}", *tls.split()], check=True)
