@@ -9,13 +9,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{Level, error, info, warn};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::{EnvFilter, Registry, fmt};
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::broker::{BrokerServer, WithBrokerId, notify_systemd, open_audit_file};
 use crate::cli;
 use crate::config::command_line::AddedCommand;
 use crate::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat};
 use crate::console::Readiness;
+use crate::dynamic_config::loggers;
 use crate::types::with_causes;
 
 /// Log filters of operators name this target, not the module.
@@ -131,6 +132,8 @@ async fn serve(config: Config) -> anyhow::Result<()> {
 
 fn start_logging(config: &Config) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&config.log_filter)?;
+    let (filter, handle) = reload::Layer::new(filter);
+    loggers::enable(config.log_filter.clone(), move |filter| drop(handle.reload(EnvFilter::new(filter))));
     let broker = config.broker_id;
     let has_colors = std::io::stderr().is_terminal();
     let stderr = fmt::layer::<Registry>().with_writer(std::io::stderr).with_ansi(has_colors);

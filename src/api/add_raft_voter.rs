@@ -1,10 +1,10 @@
 use bytes::Bytes;
-use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use kafka_latest::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::protocol::{decode, encode};
+use crate::protocol::latest::{decode, encode, text};
 use crate::security::Operation;
 use crate::types::BrokerId;
 
@@ -16,7 +16,10 @@ use crate::types::BrokerId;
 pub async fn add_raft_voter(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let request: AddRaftVoterRequest = decode(version, body)?;
     let (code, message) = code_and_message(&reject(context, &request));
-    encode(version, &AddRaftVoterResponse::default().with_error_code(code).with_error_message(message))
+    encode(
+        version,
+        &AddRaftVoterResponse::default().with_error_code(code).with_error_message(message.as_deref().map(text)),
+    )
 }
 
 fn reject(context: &RequestContext, request: &AddRaftVoterRequest) -> Result<(), AdminError> {

@@ -1,13 +1,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
-use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kafka_latest::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
+use kafka_latest::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tracing::debug;
 
-use crate::api::{APIS, Api, ApiResult, RequestContext, find_api};
+use crate::api::{Api, ApiResult, RequestContext, all_apis};
 use crate::metadata::{FeatureLevel, Features};
-use crate::protocol::{ApiKey, ErrorCode, StrBytes, decode, encode};
+use crate::protocol::latest::{StrBytes, decode, encode};
+use crate::protocol::{ApiKey, ErrorCode};
 use crate::server::UNSUPPORTED_VERSION;
 
 /// Requests contain the name and version of the client library since this version (KIP-511).
@@ -31,6 +32,17 @@ pub async fn api_versions(context: &RequestContext, version: i16, body: Bytes) -
     if version >= SOFTWARE_SINCE && ![&name, &software_version].iter().all(|text| is_valid_software_name(text)) {
         return encode(version, &ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code()));
     }
+    // KIP-1242: an address may now belong to another broker or cluster.
+    let cluster = &context.services.admin.cluster;
+    let error = match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => ErrorCode::None,
+        (None, _) | (_, -1) => ErrorCode::InvalidRequest,
+        (Some(id), node) if id == cluster.cluster_id() && node == cluster.broker_id().0 => ErrorCode::None,
+        _ => ErrorCode::RebootstrapRequired,
+    };
+    if error != ErrorCode::None {
+        return encode(version, &ApiVersionsResponse::default().with_error_code(error.code()));
+    }
     debug!(
         client = %context.connection,
         client_id = context.client.client_id.as_deref(),
@@ -51,16 +63,14 @@ fn software(request: &ApiVersionsRequest) -> (String, String) {
 
 /// `version` is `None` for a request of a version that is not served.
 fn response(version: Option<i16>, features: &Features) -> ApiVersionsResponse {
-    let (error, listed): (_, &[Api]) = match version {
-        Some(_) => (ErrorCode::None, APIS),
-        // Only the versions of ApiVersions itself: the client needs them to retry.
-        None => (ErrorCode::UnsupportedVersion, find_api(ApiKey::ApiVersions as i16).map_or(&[], std::slice::from_ref)),
-    };
+    let error = if version.is_some() { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
+    // With the error, only the versions of ApiVersions itself: the client needs them to retry.
+    let listed = all_apis().filter(|api| version.is_some() || api.key == ApiKey::ApiVersions);
     let is_advertised = |api: &&Api| {
         features.telemetry || !matches!(api.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
     };
-    let keys = listed.iter().filter(is_advertised).map(|api| {
-        let key = ApiVersion::default().with_api_key(api.key as i16);
+    let keys = listed.filter(is_advertised).map(|api| {
+        let key = ApiVersion::default().with_api_key(api.number());
         key.with_min_version(api.advertised_min).with_max_version(*api.versions.end())
     });
     let response = ApiVersionsResponse::default().with_error_code(error.code()).with_api_keys(keys.collect());
@@ -105,16 +115,19 @@ mod tests {
 
     #[test]
     fn produce_is_advertised_from_version_zero_and_served_from_three() {
-        assert_eq!(find_api(0).unwrap().versions, 3..=13);
+        assert_eq!(crate::api::find_api(0).unwrap().versions, 3..=13);
         let advertised = |telemetry| encoded(Some(4), &Features { telemetry, ..Features::default() });
         let response = advertised(true);
-        assert_eq!((response.api_keys.len(), advertised(false).api_keys.len()), (APIS.len(), APIS.len() - 2));
+        assert_eq!(
+            (response.api_keys.len(), advertised(false).api_keys.len()),
+            (all_apis().count(), all_apis().count() - 2)
+        );
         assert_eq!((response.api_keys[0].min_version, response.api_keys[0].max_version), (0, 13));
     }
 
     #[test]
     fn responses_use_the_request_version() {
-        for version in 0..=4 {
+        for version in 0..=5 {
             assert_eq!(encoded(Some(version), &Features::default()).error_code, 0);
         }
     }
@@ -139,7 +152,7 @@ mod tests {
         let response = encoded(None, &Features::default());
         assert_eq!(response.error_code, ErrorCode::UnsupportedVersion.code());
         assert_eq!(response.api_keys.len(), 1);
-        assert_eq!((response.api_keys[0].api_key, response.api_keys[0].max_version), (18, 4));
+        assert_eq!((response.api_keys[0].api_key, response.api_keys[0].max_version), (18, 5));
     }
 
     #[test]

@@ -98,7 +98,7 @@ fn encode_member(member: ConsumerMemberDescription, view: &RootState, version: i
         .with_client_id(text(metadata.client_id))
         .with_client_host(text(metadata.client_host))
         .with_subscribed_topic_names(metadata.topics.into_iter().map(|name| text(name).into()).collect())
-        .with_subscribed_topic_regex(metadata.topic_pattern.map(text))
+        .with_subscribed_topic_regex(Some(text(metadata.topic_pattern.unwrap_or_default())))
         .with_assignment(encode_assignment(assigned, view))
         .with_target_assignment(encode_assignment(member.target, view));
     if version >= MEMBER_TYPE_SINCE { encoded.with_member_type(member_type) } else { encoded }

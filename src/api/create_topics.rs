@@ -75,7 +75,7 @@ fn authorize(permissions: &Permissions, name: &str) -> Result<(), AdminError> {
     if is_allowed { Ok(()) } else { Err(AdminError::TopicAuthorizationFailed) }
 }
 
-async fn create(
+pub(super) async fn create(
     context: &RequestContext,
     mutations: &MutationQuota,
     request: &CreatableTopic,

@@ -15,6 +15,7 @@ use crate::api::common::{internal_topics, topic_names, topics};
 use crate::api::deleted_topics::{self, DELETED_TOPIC_TAG};
 use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
 use crate::batch::BufList;
+use crate::dynamic_config::limits;
 use crate::metadata::{Deletion, MetadataError, RootEntry, RootRejection, RootState, Topic};
 use crate::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode};
 use crate::runtime::now_ms;
@@ -23,6 +24,9 @@ use crate::types::FormatLevel;
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
 const QUOTA_EXCEEDED_SINCE: i16 = 5;
+const DISABLED: &str = "Topic deletion is disabled by delete.topic.enable=false.";
+/// Clients support TOPIC_DELETION_DISABLED since this version.
+const DISABLED_SINCE: i16 = 3;
 /// A century, so that its end is a valid date.
 const RETENTION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
@@ -34,10 +38,15 @@ pub async fn delete_topics(context: &RequestContext, version: i16, body: Bytes) 
     let request: DeleteTopicsRequest = decode(version, body)?;
     let deadline = topics::deadline(request.timeout_ms);
     let mutations = MutationQuota::new(context, version >= QUOTA_EXCEEDED_SINCE);
-    let results = match request.unknown_tagged_fields.get(&DELETED_TOPIC_TAG) {
+    let mut results = match request.unknown_tagged_fields.get(&DELETED_TOPIC_TAG) {
         Some(field) => vec![deleted_topics::handle(context, &mutations, field, deadline).await],
         None => delete_all(context, &mutations, request, deadline).await,
     };
+    for result in results.iter_mut().filter(|result| result.error_message.as_deref() == Some(DISABLED)) {
+        let error =
+            if version >= DISABLED_SINCE { ErrorCode::TopicDeletionDisabled } else { ErrorCode::InvalidRequest };
+        result.error_code = error.code();
+    }
     let response = DeleteTopicsResponse::default().with_responses(results);
     let throttle_time = mutations.throttle_time();
     Ok((encode(version, &response.with_throttle_time_ms(throttle_time.as_millis() as i32))?, throttle_time))
@@ -156,6 +165,9 @@ pub(super) async fn delete_without_quota(
     retention: Duration,
     deadline: Instant,
 ) -> Result<(), AdminError> {
+    if !limits::is_on(&admin.cluster.view(), limits::DELETE_TOPICS) {
+        return Err(AdminError::PolicyViolation(DISABLED));
+    }
     let epoch = LeaderEpochs::max_of_topic(admin, &topic).await;
     let entry = if retention.is_zero() || admin.cluster.view().format_level() < FormatLevel::SECOND {
         RootEntry::DeleteTopic { topic: topic.id, epoch }

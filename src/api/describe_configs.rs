@@ -12,8 +12,8 @@ use crate::api::common::error::code_and_message;
 use crate::api::common::topic_names::distinct;
 use crate::api::{AdminConfig, AdminError, ApiResult, RequestContext};
 use crate::dynamic_config::client_metrics::CLIENT_METRICS_CONFIGS;
-use crate::dynamic_config::group::GROUP_CONFIGS;
 use crate::dynamic_config::{ConfigDef, ConfigSource, ConfigType, broker, topic};
+use crate::dynamic_config::{group, loggers};
 use crate::metadata::{ConfigResourceId, Configs, RootState};
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
@@ -87,6 +87,17 @@ fn describe(
     broker_id: BrokerId,
     requested: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedConfig>, AdminError> {
+    if config_resource::is_own_logger(broker_id, requested.resource_type, &requested.resource_name) {
+        let logger = |(name, level): (String, &str)| DescribedConfig {
+            values: vec![(name.clone(), Some(level.to_owned()), ConfigSource::DynamicBroker)],
+            name,
+            kind: ConfigType::String,
+            documentation: "",
+            read_only: false,
+            sensitive: false,
+        };
+        return Ok(loggers::levels().into_iter().map(logger).collect());
+    }
     let resource = config_resource::find(view, broker_id, requested.resource_type, &requested.resource_name)?;
     let none = Configs::new();
     let own = view.configs(&resource).unwrap_or(&none);
@@ -98,7 +109,7 @@ fn describe(
     };
     Ok(match &resource {
         ConfigResourceId::Topic(_) => topic::all().map(inheriting).collect(),
-        ConfigResourceId::Group(_) => GROUP_CONFIGS.iter().map(inheriting).collect(),
+        ConfigResourceId::Group(_) => group::all().map(inheriting).collect(),
         ConfigResourceId::ClientMetrics(_) => CLIENT_METRICS_CONFIGS.iter().map(inheriting).collect(),
         // Only the cluster-wide dynamic configs.
         ConfigResourceId::AllBrokers => {
@@ -287,7 +298,7 @@ mod tests {
         assert_eq!(describe_resource(TOPIC, "a b").err().unwrap().code(), ErrorCode::InvalidTopic);
         assert_eq!(describe_resource(1, "1").err().unwrap().code(), ErrorCode::InvalidRequest);
         // Groups and client metrics subscriptions exist as soon as they are configured.
-        assert_eq!(describe_resource(config_resource::GROUP, "g").unwrap().len(), GROUP_CONFIGS.len());
+        assert_eq!(describe_resource(config_resource::GROUP, "g").unwrap().len(), group::all().count());
         assert_eq!(describe_resource(config_resource::CLIENT_METRICS, "m").unwrap().len(), 3);
     }
 }

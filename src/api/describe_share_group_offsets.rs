@@ -1,16 +1,15 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use kafka_protocol::messages::describe_share_group_offsets_request::{
+use kafka_latest::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
-use kafka_protocol::messages::describe_share_group_offsets_response::{
+use kafka_latest::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 };
-use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use kafka_latest::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
-use crate::api::common::error::error_message;
 use crate::api::common::share_groups::{DENIED_TOPIC_MESSAGE, ShareGroupError, ShareGroupSummary};
 use crate::api::common::topic_names::distinct;
 use crate::api::common::topics::map_concurrently;
@@ -19,9 +18,13 @@ use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::share_partition::offsets::no_offset;
 use crate::coordinator::share_partition::wire::SharePartitionOffset;
 use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
+use crate::protocol::ErrorCode;
+use crate::protocol::latest::{StrBytes, decode, encode, error_message};
 use crate::security::{Operation, Permissions, Resource};
 use crate::types::{Partition, TopicId};
+
+/// KIP-1226.
+const LAG_SINCE: i16 = 1;
 
 /// DescribeShareGroupOffsets (API 90, KIP-932). The coordinator of the group serves it, and gets the offsets from the
 /// leaders of the share partitions.
@@ -34,11 +37,33 @@ pub async fn describe_share_group_offsets(context: &RequestContext, version: i16
     let responses = map_concurrently(groups, async |group| {
         let response = DescribeShareGroupOffsetsResponseGroup::default().with_group_id(group.group_id.clone());
         match describe_group(context, &group).await {
-            Ok(topics) => response.with_topics(topics),
+            Ok(mut topics) => {
+                if version >= LAG_SINCE {
+                    add_lag(&context.services.share, &group.group_id, &mut topics).await;
+                }
+                response.with_topics(topics)
+            }
             Err((error, message)) => response.with_error_code(error.code()).with_error_message(error_message(message)),
         }
     });
     encode(version, &DescribeShareGroupOffsetsResponse::default().with_groups(responses.await))
+}
+
+async fn add_lag(
+    manager: &SharePartitionManager,
+    group_id: &str,
+    topics: &mut [DescribeShareGroupOffsetsResponseTopic],
+) {
+    let started = Vec::from_iter(topics.iter_mut().flat_map(|of| {
+        let topic = of.topic_id.into();
+        let partitions = of.partitions.iter_mut().filter(|partition| partition.start_offset >= 0);
+        partitions.map(move |partition| (Partition { topic, index: partition.partition_index }, partition))
+    }));
+    let shards = started.iter().filter_map(|(partition, _)| manager.shard_of(partition).ok()).collect();
+    let lags = manager.lags(group_id, shards).await;
+    for (partition, response) in started {
+        response.lag = lags.get(&partition).copied().unwrap_or(-1);
+    }
 }
 
 /// A group that does not exist or is not a share group has no offsets, which is not an error (Kafka:

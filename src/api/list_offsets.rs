@@ -7,7 +7,8 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use crate::api::common::topic_names::PartitionsByName;
 use crate::api::{ApiResult, RequestContext};
 use crate::fetch::timestamp_search::{
-    EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP, NO_OFFSET, query_kind,
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, ListedOffset, MAX_TIMESTAMP, NO_OFFSET,
+    query_kind,
 };
 use crate::fetch::{self, FetchService, PartitionLookup, look_up_partitions};
 use crate::metadata::Topic;
@@ -17,6 +18,8 @@ use crate::security::Operation;
 use crate::shard::Writer;
 use crate::types::{LeaderEpoch, Timestamp};
 
+/// Later versions have the same fields.
+const LAST_SCHEMA: i16 = 10;
 /// Kafka's isolation level `read_committed`.
 const READ_COMMITTED: i8 = 1;
 
@@ -32,7 +35,7 @@ const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
 /// The body does not follow the protocol.
 pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let service = &context.services.fetch;
-    let request: ListOffsetsRequest = protocol::decode(version, body)?;
+    let request: ListOffsetsRequest = protocol::decode(version.min(LAST_SCHEMA), body)?;
     let (topics, mut duplicates) = without_duplicates(request.topics);
     let mut lookups = Vec::new();
     for topic in &topics {
@@ -63,6 +66,9 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
     }
     let requested: Vec<(i32, Timestamp)> =
         topics.iter().flat_map(|topic| &topic.partitions).map(|p| (p.partition_index, p.timestamp)).collect();
+    let timestamps = requested.iter().map(|(_, timestamp)| *timestamp);
+    let locations = lookups.iter_mut().map(|lookup| &mut lookup.location).zip(timestamps).collect();
+    let of_groups = service.list_offsets_topic(locations).await;
     let mut results = Vec::with_capacity(lookups.len());
     for (lookups, requested) in lookups.chunks(LOOKUPS_MAX).zip(requested.chunks(LOOKUPS_MAX)) {
         let found = look_up_partitions(&service.replicas, lookups).await;
@@ -71,6 +77,9 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
             .zip(found)
             .map(|((index, timestamp), result)| list_partition(service, version, *index, *timestamp, result));
         results.extend(join_all(listing).await);
+    }
+    for (position, listed) in of_groups {
+        results[position] = partition_response(version, requested[position].0, Ok(listed));
     }
     let (mut results, view) = (results.into_iter(), service.cluster.view());
     let topics = topics.into_iter().map(|topic| {
@@ -81,7 +90,7 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
         }
         ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
     });
-    protocol::encode(version, &ListOffsetsResponse::default().with_topics(topics.collect()))
+    protocol::encode(version.min(LAST_SCHEMA), &ListOffsetsResponse::default().with_topics(topics.collect()))
 }
 
 async fn list_partition(
@@ -95,6 +104,14 @@ async fn list_partition(
         Ok(response) => service.timestamp_searcher.find_offset(timestamp, response).await,
         Err(e) => Err(e),
     };
+    partition_response(version, index, listed)
+}
+
+fn partition_response(
+    version: i16,
+    index: i32,
+    listed: Result<ListedOffset, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
     let (error, listed) = match listed {
         Ok(listed) => (ErrorCode::None, listed),
         Err(ErrorCode::OffsetNotAvailable) if version < OFFSET_NOT_AVAILABLE_SINCE => {
@@ -137,6 +154,7 @@ fn is_supported(version: i16, timestamp: Timestamp) -> bool {
         MAX_TIMESTAMP => version >= 7,
         EARLIEST_LOCAL => version >= 8,
         LATEST_TIERED => version >= 9,
+        EARLIEST_PENDING_UPLOAD => version >= 11,
         _ => false,
     }
 }

@@ -92,6 +92,9 @@ mod share_acknowledge;
 mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
+mod streams_group_describe;
+mod streams_group_heartbeat;
+mod streams_group_topology_description_update;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -100,15 +103,19 @@ mod write_txn_markers;
 
 use std::time::Duration;
 
+use kafka_latest::messages::ApiKey as AddedKey;
+
 pub(crate) use common::acls::binding as acl_binding;
 pub use common::admin::{AdminConfig, AdminService};
 pub(crate) use common::audit_log::{AuditLog, RequestAudit};
 pub use common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
+pub(crate) use common::dead_letters::write_dead_letters;
 pub use common::error::AdminError;
 pub use common::groups::GroupService;
 pub use common::partition_leaders::advertised_replicas;
 pub use common::permission_rules::RequiredPermission;
 pub use common::router::ApiRouter;
+pub(crate) use common::table_entry::all_apis;
 pub use common::table_entry::{Api, find_api};
 pub use common::telemetry::TelemetryCounters;
 pub use common::topic_description::TopicDescriber;
@@ -132,17 +139,17 @@ pub const CONCURRENT_TOPICS_MAX: usize = 32;
 /// Longest time that a request waits, whatever timeout it has.
 pub const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
-/// Every API that brokers serve: its versions (those of Kafka 4.1's stable schemas), the permissions that it checks, the
+/// Every API that [`ApiKey`] has: its versions (those of Kafka 4.4's stable schemas), the permissions that it checks, the
 /// position of the throttle time in its response, and its handler. ApiVersions responses have the same order.
 pub static APIS: &[Api] = &[
     // librdkafka disables compression for brokers that do not advertise Produce 0. As in Kafka 4, versions 0 to 2 are
     // advertised, but not served.
     Api::new(ApiKey::Produce, 3..=13, rules::PRODUCE, Last { since: 1 }, ordered_handler!(produce)).advertised_from(0),
     Api::new(ApiKey::Fetch, 4..=18, rules::FETCH, First { since: 1 }, handler!(fetch)),
-    Api::new(ApiKey::ListOffsets, 1..=10, rules::DESCRIBE_TOPIC, First { since: 2 }, handler!(list_offsets)),
+    Api::new(ApiKey::ListOffsets, 1..=11, rules::DESCRIBE_TOPIC, First { since: 2 }, handler!(list_offsets)),
     Api::new(ApiKey::Metadata, 0..=13, rules::METADATA, First { since: 3 }, handler!(metadata)),
-    Api::new(ApiKey::OffsetCommit, 2..=9, rules::READ_GROUP_AND_TOPIC, First { since: 3 }, handler!(offset_commit)),
-    Api::new(ApiKey::OffsetFetch, 1..=9, rules::DESCRIBE_GROUP_AND_TOPIC, First { since: 3 }, handler!(offset_fetch)),
+    Api::new(ApiKey::OffsetCommit, 2..=10, rules::READ_GROUP_AND_TOPIC, First { since: 3 }, handler!(offset_commit)),
+    Api::new(ApiKey::OffsetFetch, 1..=10, rules::DESCRIBE_GROUP_AND_TOPIC, First { since: 3 }, handler!(offset_fetch)),
     Api::new(ApiKey::FindCoordinator, 0..=6, rules::FIND_COORDINATOR, First { since: 1 }, handler!(find_coordinator)),
     Api::new(ApiKey::JoinGroup, 0..=9, rules::READ_GROUP, First { since: 2 }, handler!(join_group)),
     Api::new(ApiKey::Heartbeat, 0..=4, rules::READ_GROUP, First { since: 1 }, handler!(heartbeat)),
@@ -150,9 +157,9 @@ pub static APIS: &[Api] = &[
     Api::new(ApiKey::SyncGroup, 0..=5, rules::READ_GROUP, First { since: 1 }, handler!(sync_group)),
     Api::new(ApiKey::DescribeGroups, 0..=6, rules::DESCRIBE_GROUP, First { since: 1 }, handler!(describe_groups)),
     Api::new(ApiKey::ListGroups, 0..=5, rules::LIST_GROUPS, First { since: 1 }, handler!(list_groups)),
-    Api::new(ApiKey::DeleteGroups, 0..=2, rules::DELETE_GROUP, First { since: 0 }, handler!(delete_groups)),
+    Api::new(ApiKey::DeleteGroups, 0..=3, rules::DELETE_GROUP, First { since: 0 }, handler!(delete_groups)),
     Api::new(ApiKey::OffsetDelete, 0..=0, rules::DELETE_GROUP_READ_TOPIC, AfterErrorCode, handler!(offset_delete)),
-    Api::new(ApiKey::ApiVersions, 0..=4, rules::NONE, Missing, handler!(api_versions)),
+    Api::new(ApiKey::ApiVersions, 0..=5, rules::NONE, Missing, handler!(api_versions)),
     Api::new(ApiKey::SaslHandshake, 0..=1, rules::NONE, Missing, handler!(sasl_handshake)),
     Api::new(ApiKey::SaslAuthenticate, 0..=2, rules::NONE, Missing, handler!(sasl_authenticate)),
     Api::new(ApiKey::CreateTopics, 2..=7, rules::CREATE_TOPICS, First { since: 2 }, handler!(create_topics)),
@@ -181,8 +188,8 @@ pub static APIS: &[Api] = &[
         handler!(add_offsets_to_txn),
     ),
     Api::new(ApiKey::EndTxn, 0..=5, rules::WRITE_TRANSACTIONAL_ID, First { since: 0 }, handler!(end_txn)),
-    Api::new(ApiKey::WriteTxnMarkers, 1..=1, rules::WRITE_TXN_MARKERS, Missing, handler!(write_txn_markers)),
-    Api::new(ApiKey::TxnOffsetCommit, 0..=5, rules::TXN_OFFSET_COMMIT, First { since: 0 }, handler!(txn_offset_commit)),
+    Api::new(ApiKey::WriteTxnMarkers, 1..=2, rules::WRITE_TXN_MARKERS, Missing, handler!(write_txn_markers)),
+    Api::new(ApiKey::TxnOffsetCommit, 0..=6, rules::TXN_OFFSET_COMMIT, First { since: 0 }, handler!(txn_offset_commit)),
     Api::new(ApiKey::DescribeConfigs, 1..=4, rules::DESCRIBE_CONFIGS, First { since: 0 }, handler!(describe_configs)),
     Api::new(
         ApiKey::AlterReplicaLogDirs,
@@ -191,7 +198,7 @@ pub static APIS: &[Api] = &[
         First { since: 0 },
         handler!(alter_replica_log_dirs),
     ),
-    Api::new(ApiKey::DescribeLogDirs, 1..=4, rules::DESCRIBE_CLUSTER, First { since: 0 }, handler!(describe_log_dirs)),
+    Api::new(ApiKey::DescribeLogDirs, 1..=5, rules::DESCRIBE_CLUSTER, First { since: 0 }, handler!(describe_log_dirs)),
     Api::new(ApiKey::CreatePartitions, 0..=3, rules::ALTER_TOPIC, First { since: 0 }, handler!(create_partitions)),
     Api::new(ApiKey::ElectLeaders, 0..=2, rules::ALTER_CLUSTER, First { since: 0 }, handler!(elect_leaders)),
     Api::new(
@@ -261,7 +268,7 @@ pub static APIS: &[Api] = &[
         First { since: 0 },
         handler!(describe_topic_partitions),
     ),
-    Api::new(ApiKey::AddRaftVoter, 0..=0, rules::ALTER_CLUSTER, First { since: 0 }, handler!(add_raft_voter)),
+    Api::new(ApiKey::AddRaftVoter, 0..=1, rules::ALTER_CLUSTER, First { since: 0 }, handler!(add_raft_voter)),
     Api::new(ApiKey::RemoveRaftVoter, 0..=0, rules::ALTER_CLUSTER, First { since: 0 }, handler!(remove_raft_voter)),
     Api::new(ApiKey::AlterConfigs, 0..=2, rules::ALTER_CONFIGS, First { since: 0 }, handler!(alter_configs)),
     Api::new(
@@ -328,7 +335,7 @@ pub static APIS: &[Api] = &[
     ),
     Api::new(
         ApiKey::DescribeShareGroupOffsets,
-        0..=0,
+        0..=1,
         rules::DESCRIBE_GROUP_AND_TOPIC,
         First { since: 0 },
         handler!(describe_share_group_offsets),
@@ -356,5 +363,27 @@ pub static APIS: &[Api] = &[
         rules::NONE,
         Last { since: 0 },
         handler!(describe_delegation_token),
+    ),
+];
+
+/// The other APIs that brokers serve.
+static ADDED_APIS: &[Api] = &[
+    Api::added(
+        AddedKey::StreamsGroupHeartbeat,
+        0..=1,
+        rules::STREAMS_GROUP_HEARTBEAT,
+        handler!(streams_group_heartbeat),
+    ),
+    Api::added(
+        AddedKey::StreamsGroupDescribe,
+        0..=1,
+        rules::DESCRIBE_GROUP_AND_TOPIC,
+        handler!(streams_group_describe),
+    ),
+    Api::added(
+        AddedKey::StreamsGroupTopologyDescriptionUpdate,
+        0..=0,
+        rules::READ_GROUP,
+        handler!(streams_group_topology_description_update),
     ),
 ];

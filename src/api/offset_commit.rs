@@ -1,17 +1,19 @@
 use bytes::Bytes;
-use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use kafka_latest::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_latest::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use crate::api::common::groups::error_of;
 use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
 use crate::api::{ApiResult, RequestContext};
 use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit};
-use crate::protocol::{ErrorCode, TopicRef, decode, encode};
+use crate::protocol::ErrorCode;
+use crate::protocol::latest::{decode, encode, topic_ref};
 use crate::security::{Operation, Resource};
 use crate::types::{LeaderEpoch, Offset};
 
 /// Clients support GROUP_ID_NOT_FOUND since this version.
 const GROUP_ID_NOT_FOUND_SINCE: i16 = 9;
+const TOPIC_IDS_SINCE: i16 = 10;
 
 /// OffsetCommit (API 8).
 ///
@@ -23,11 +25,15 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
     let view = groups.cluster.view();
     let permissions = &context.permissions;
     let may_read_group = permissions.allows(Operation::Read, Resource::Group(&request.group_id));
-    let mut validated = ValidatedOffsets::default();
+    let mut validated = ValidatedOffsets::with_limits_of(&view);
     let mut has_strict_topic = false;
     for topic in &request.topics {
         let found = if may_read_group {
-            view.authorized_topic(&TopicRef::Name(topic.name.0.clone()), Operation::Read, permissions)
+            view.authorized_topic(
+                &topic_ref(version >= TOPIC_IDS_SINCE, &topic.name, topic.topic_id),
+                Operation::Read,
+                permissions,
+            )
         } else {
             Err(ErrorCode::GroupAuthorizationFailed)
         };
@@ -72,7 +78,10 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
                 .with_error_code(errors.next().unwrap_or(error).code())
         });
         let partitions = partitions.collect();
-        OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+        OffsetCommitResponseTopic::default()
+            .with_name(topic.name)
+            .with_topic_id(topic.topic_id)
+            .with_partitions(partitions)
     });
     encode(version, &OffsetCommitResponse::default().with_topics(topics.collect()))
 }

@@ -1,32 +1,35 @@
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-use kafka_protocol::messages::offset_fetch_response::{
+use kafka_latest::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
-use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
+use kafka_latest::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
-use crate::api::common::topic_names::{PartitionsByName, distinct};
+use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
+use crate::protocol::latest::{StrBytes, decode, encode, text, topic_ref};
+use crate::protocol::{ErrorCode, ProtocolError, TopicRef};
 use crate::security::{Operation, Permissions, Resource};
 use crate::shard::group::CommittedOffset;
-use crate::types::{LeaderEpoch, Offset, Partition};
+use crate::types::{LeaderEpoch, Offset, Partition, TopicId};
 
 /// The response has an error code for the whole group since this version.
 const GROUP_ERROR_SINCE: i16 = 2;
 /// A request contains several groups since this version.
 const BATCHED_SINCE: i16 = 8;
+const TOPIC_IDS_SINCE: i16 = 10;
 /// The member epoch of clients that are not members with the consumer protocol.
 const NO_EPOCH: i32 = -1;
 
 /// Partitions by topic, in the order of the request. `None` requests all partitions with an offset.
-type RequestedPartitions = Option<Vec<(TopicName, Vec<i32>)>>;
+type RequestedPartitions = Option<Vec<(TopicRef, Vec<i32>)>>;
 /// UNSTABLE_OFFSET_COMMIT if an open transaction has committed another offset.
 type OffsetResult = Result<CommittedOffset, ErrorCode>;
-type TopicOffsets = (TopicName, Vec<(i32, OffsetResult)>);
+/// The version decides whether the name or the id is sent.
+type TopicOffsets = ((StrBytes, TopicId), Vec<(i32, OffsetResult)>);
 
 /// OffsetFetch (API 9): committed offsets. Only the coordinator of the group responds with offsets.
 ///
@@ -39,7 +42,10 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
     if version >= BATCHED_SINCE {
         let mut responses = Vec::new();
         for group in distinct(request.groups, |group| group.group_id.clone()) {
-            let topics = group.topics.map(|all| all.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+            let has_ids = version >= TOPIC_IDS_SINCE;
+            let topics = group.topics.map(|all| {
+                all.into_iter().map(|t| (topic_ref(has_ids, &t.name, t.topic_id), t.partition_indexes)).collect()
+            });
             let member_id = group.member_id.as_ref().map(|member| member.to_string());
             let group_id = &group.group_id;
             let offsets = match groups.validate_fetch(permissions, group_id, member_id, group.member_epoch).await {
@@ -54,8 +60,12 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
         }
         return encode(version, &OffsetFetchResponse::default().with_groups(responses));
     }
-    let topics: RequestedPartitions =
-        request.topics.map(|all| all.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+    if version < GROUP_ERROR_SINCE && request.topics.is_none() {
+        return Err(ProtocolError::Invalid("null topics"));
+    }
+    let topics: RequestedPartitions = request.topics.map(|all| {
+        all.into_iter().map(|t| (topic_ref(false, &t.name, Default::default()), t.partition_indexes)).collect()
+    });
     let response = OffsetFetchResponse::default();
     let group_id = &request.group_id;
     let offsets = match groups.validate_fetch(permissions, group_id, None, NO_EPOCH).await {
@@ -68,7 +78,7 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
         Err(error) => {
             let topics = topics.unwrap_or_default().into_iter().map(|(name, indexes)| {
                 let partitions = indexes.into_iter().map(|index| (index, Err(error)));
-                encode_topic_before_batched((name, partitions.collect()))
+                encode_topic_before_batched((name_and_id(&name), partitions.collect()))
             });
             response.with_topics(topics.collect())
         }
@@ -130,33 +140,37 @@ impl GroupService {
             Ok(offsets.and_then(|offsets| offsets.get(partition)).cloned().unwrap_or_else(no_offset))
         };
         let Some(requested) = requested else {
-            let mut topics: BTreeMap<String, Vec<(i32, OffsetResult)>> = BTreeMap::new();
+            let mut topics: BTreeMap<(&str, TopicId), Vec<(i32, OffsetResult)>> = BTreeMap::new();
             for partition in offsets.into_iter().flat_map(|offsets| offsets.keys()) {
                 let Some(topic) = view.active_topic(partition.topic) else { continue };
-                topics.entry(topic.name.clone()).or_default().push((partition.index, offset_of(partition)));
+                topics.entry((&topic.name, topic.id)).or_default().push((partition.index, offset_of(partition)));
             }
-            topics.retain(|name, _| permissions.includes(Operation::Describe, Resource::Topic(name)));
-            let topics = topics.into_iter().map(|(name, offsets)| (StrBytes::from_string(name).into(), offsets));
+            topics.retain(|(name, _), _| permissions.includes(Operation::Describe, Resource::Topic(name)));
+            let topics = topics.into_iter().map(|((name, id), offsets)| ((text(name), id), offsets));
             return Ok(topics.collect());
         };
         // The metadata of an offset can be much larger than its partition in the request, so it is returned only once.
-        let mut seen = PartitionsByName::default();
+        let mut seen: HashMap<TopicRef, HashSet<i32>> = HashMap::new();
         let topics = requested.into_iter().map(|(name, indexes)| {
-            let is_denied = !permissions.allows(Operation::Describe, Resource::Topic(&name));
-            let topic = view.topic_by_name(&name).map(|topic| topic.id);
-            let offset_at = |index: i32| {
-                if is_denied {
-                    return (index, Err(ErrorCode::TopicAuthorizationFailed));
-                }
-                let offset = topic.map(|topic| offset_of(&Partition { topic, index }));
-                (index, offset.unwrap_or_else(|| Ok(no_offset())))
+            let topic = view.authorized_topic(&name, Operation::Describe, permissions);
+            let offset_at = |index: i32| match topic {
+                Ok(topic) => (index, offset_of(&Partition { topic: topic.id, index })),
+                Err(ErrorCode::UnknownTopicOrPartition) => (index, Ok(no_offset())),
+                Err(error) => (index, Err(error)),
             };
-            let seen = seen.of(&name);
+            let seen = seen.entry(name.clone()).or_default();
             let indexes = indexes.into_iter().filter(|index| seen.insert(*index));
             let offsets: Vec<(i32, OffsetResult)> = indexes.map(offset_at).collect();
-            (name, offsets)
+            (name_and_id(&name), offsets)
         });
         Ok(topics.collect())
+    }
+}
+
+fn name_and_id(topic: &TopicRef) -> (StrBytes, TopicId) {
+    match topic {
+        TopicRef::Name(name) => (text(name), TopicId::ZERO),
+        TopicRef::Id(id) => (StrBytes::new(), *id),
     }
 }
 
@@ -169,7 +183,7 @@ fn split_error(offset: OffsetResult) -> (CommittedOffset, ErrorCode) {
     offset.map_or_else(|error| (no_offset(), error), |committed| (committed, ErrorCode::None))
 }
 
-fn encode_topic((name, offsets): TopicOffsets) -> OffsetFetchResponseTopics {
+fn encode_topic(((name, id), offsets): TopicOffsets) -> OffsetFetchResponseTopics {
     let partitions = offsets.into_iter().map(|(index, offset)| {
         let (committed, error) = split_error(offset);
         OffsetFetchResponsePartitions::default()
@@ -179,11 +193,14 @@ fn encode_topic((name, offsets): TopicOffsets) -> OffsetFetchResponseTopics {
             .with_metadata(Some(StrBytes::from_string(committed.metadata)))
             .with_error_code(error.code())
     });
-    OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
+    OffsetFetchResponseTopics::default()
+        .with_name(name.into())
+        .with_topic_id(id.into())
+        .with_partitions(partitions.collect())
 }
 
 /// The same fields in the type that versions before [`BATCHED_SINCE`] have.
-fn encode_topic_before_batched((name, offsets): TopicOffsets) -> OffsetFetchResponseTopic {
+fn encode_topic_before_batched(((name, _), offsets): TopicOffsets) -> OffsetFetchResponseTopic {
     let partitions = offsets.into_iter().map(|(index, offset)| {
         let (committed, error) = split_error(offset);
         OffsetFetchResponsePartition::default()
@@ -193,5 +210,5 @@ fn encode_topic_before_batched((name, offsets): TopicOffsets) -> OffsetFetchResp
             .with_metadata(Some(StrBytes::from_string(committed.metadata)))
             .with_error_code(error.code())
     });
-    OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+    OffsetFetchResponseTopic::default().with_name(name.into()).with_partitions(partitions.collect())
 }

@@ -43,7 +43,6 @@ async fn acknowledge(
     let manager = &context.services.share;
     let permissions = &context.permissions;
     let key = manager.member_key(permissions, request.group_id.as_ref(), request.member_id.as_ref())?;
-    manager.check_renew_allowed(&key.group_id, renews)?;
     let closed_session = match request.share_session_epoch {
         INITIAL_EPOCH => return Err(ErrorCode::InvalidShareSessionEpoch),
         FINAL_EPOCH => Some(manager.sessions.close(&key)?),

@@ -15,10 +15,11 @@ use crate::coordinator::share_partition::request::{ParsedAcks, parse_acks};
 use crate::coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH, MemberKey};
 use crate::coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
 use crate::cost::ObjectAccess;
-use crate::fetch::{LoadError, RESPONSE_BYTES_MAX};
+use crate::dynamic_config::limits;
+use crate::fetch::LoadError;
 use crate::protocol::{self, ErrorCode, encode};
 use crate::security::Permissions;
-use crate::types::{Offset, Partition, ResponseMemory, ShardId, TopicId};
+use crate::types::{FormatLevel, Offset, Partition, ResponseMemory, ShardId, TopicId};
 
 /// Versions 1 and 2 of the response have the same format.
 const RESPONSE_VERSION: i16 = 1;
@@ -41,10 +42,12 @@ type ShareFetchResults = Vec<(Partition, ShareFetchResult)>;
 /// The body does not follow the protocol.
 pub async fn share_fetch(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let manager = &context.services.share;
+    let whole_batches = !protocol::share::has_record_limit(version, body.clone())?
+        && manager.cluster.format_level() >= FormatLevel::THIRD;
     let (request, renews) = protocol::share::decode_share_fetch(version, body)?;
     let lock_timeout_ms = manager.lock_timeout_ms(request.group_id.as_deref().map_or("", |group_id| group_id));
     let response = ShareFetchResponse::default();
-    let results = match handle(context, request, renews).await {
+    let results = match handle(context, request, renews, whole_batches).await {
         Ok(results) => results,
         Err(error) => return encode(RESPONSE_VERSION, &response.with_error_code(error.code())),
     };
@@ -67,13 +70,13 @@ async fn handle(
     context: &RequestContext,
     request: ShareFetchRequest,
     renews: bool,
+    whole_batches: bool,
 ) -> Result<ShareFetchResults, ErrorCode> {
     let manager = &context.services.share;
     let permissions = &context.permissions;
     let max_wait_ms = if request.min_bytes > 0 { request.max_wait_ms.max(0) } else { 0 };
     let deadline = Instant::now() + Duration::from_millis(max_wait_ms as u64).min(context.poll_time_max);
     let key = manager.member_key(permissions, request.group_id.as_ref(), request.member_id.as_ref())?;
-    manager.check_renew_allowed(&key.group_id, renews)?;
     let fetch_parameters = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
     if renews && fetch_parameters.into_iter().any(|value| value != 0) {
         // A request that renews locks must not fetch records: waiting for them would delay the renewal (KIP-1222).
@@ -92,6 +95,9 @@ async fn handle(
     let requested: Vec<(Partition, ParsedAcks)> = requested.collect();
     let has_acks = requested.iter().any(|(_, acks)| acks.as_ref().map_or(true, |acks| !acks.is_empty()));
     let partitions: Vec<Partition> = requested.iter().map(|(partition, _)| *partition).collect();
+    // As in Kafka, the response lists each partition that enters the session.
+    let listed = partitions.iter().filter(|_| request.share_session_epoch != FINAL_EPOCH);
+    let mut acknowledged = Vec::from_iter(listed.map(|partition| (*partition, ErrorCode::None)));
     let mut closed_session = None;
     let partitions = match request.share_session_epoch {
         // A new session has no acquired records to acknowledge.
@@ -112,14 +118,16 @@ async fn handle(
     };
     let limits = AcquireLimits {
         records: u32::try_from(request.max_records).unwrap_or(0),
-        bytes: (request.max_bytes.max(0) as u64).min(RESPONSE_BYTES_MAX as u64),
+        bytes: (request.max_bytes.max(0) as u64)
+            .min(limits::number(&manager.cluster.view(), limits::FETCH_BYTES) as u64),
+        whole_batches,
     };
     // It can be much larger than its frame, and the wait can be long.
     drop(request);
     let object_access = &context.services.object_access;
     let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory, object_access };
     // First, or a late acknowledgement would apply to records that this request has acquired again.
-    let acknowledged = manager.acknowledge_partitions(permissions, &key, requested).await;
+    acknowledged.extend(manager.acknowledge_partitions(permissions, &key, requested).await);
     let mut results = fetch.run(partitions, deadline).await;
     add_acknowledgements(&mut results, acknowledged);
     if let Some(session) = closed_session {

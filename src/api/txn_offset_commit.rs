@@ -1,14 +1,15 @@
 use bytes::Bytes;
-use kafka_protocol::messages::txn_offset_commit_response::{
+use kafka_latest::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use kafka_latest::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use crate::api::common::groups::error_of;
 use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit, ProducerTransaction};
-use crate::protocol::{ErrorCode, TopicRef, decode, encode};
+use crate::protocol::ErrorCode;
+use crate::protocol::latest::{decode, encode, topic_ref};
 use crate::security::{Operation, Permissions, Resource};
 use crate::shard::group::CommittedOffset;
 use crate::types::{LeaderEpoch, Offset, Partition, Producer};
@@ -19,6 +20,8 @@ const ADDS_GROUP_SINCE: i16 = 5;
 const ABORTABLE_SINCE: i16 = 4;
 /// Older producers may crash on COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
 const LOAD_IN_PROGRESS_SINCE: i16 = 2;
+/// Producers also support GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH since this version (KIP-1319).
+const TOPIC_IDS_SINCE: i16 = 6;
 
 /// TxnOffsetCommit (API 28, KIP-98). Commits offsets that become visible when the transaction commits.
 ///
@@ -30,9 +33,9 @@ pub async fn txn_offset_commit(context: &RequestContext, version: i16, body: Byt
     let view = groups.cluster.view();
     let permissions = &context.permissions;
     let authorized = authorize(permissions, &request);
-    let mut validated = ValidatedOffsets::default();
+    let mut validated = ValidatedOffsets::with_limits_of(&view);
     for topic in &request.topics {
-        let name = TopicRef::Name(topic.name.0.clone());
+        let name = topic_ref(version >= TOPIC_IDS_SINCE, &topic.name, topic.topic_id);
         let found = authorized.and_then(|()| view.authorized_topic(&name, Operation::Read, permissions));
         for partition in &topic.partitions {
             let offset = RequestedOffset {
@@ -57,7 +60,10 @@ pub async fn txn_offset_commit(context: &RequestContext, version: i16, body: Byt
                 .with_error_code(errors.next().unwrap_or(error).code())
         });
         let partitions = partitions.collect();
-        TxnOffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+        TxnOffsetCommitResponseTopic::default()
+            .with_name(topic.name)
+            .with_topic_id(topic.topic_id)
+            .with_partitions(partitions)
     });
     encode(version, &TxnOffsetCommitResponse::default().with_topics(topics.collect()))
 }
@@ -100,13 +106,13 @@ impl GroupService {
         let caller = MemberIdentity {
             member_id: request.member_id.to_string(),
             instance_id: request.group_instance_id.as_ref().map(|instance| instance.to_string()),
-            generation: request.generation_id,
+            generation: request.generation_id_or_member_epoch,
         };
         let commit = OffsetCommit {
             caller,
             retention_ms: None,
             offsets,
-            supports_group_id_not_found: false,
+            supports_group_id_not_found: version >= TOPIC_IDS_SINCE,
             transaction: Some(ProducerTransaction { producer, txn_no }),
         };
         error_of(self.call_classic(&request.group_id, ClassicGroupRequest::Commit(commit)).await)

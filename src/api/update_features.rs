@@ -85,10 +85,10 @@ fn validate(view: &RootState, version: i16, updates: &[FeatureUpdateKey]) -> Res
         if requested < 0 {
             return invalid("A feature version cannot be less than 0.");
         }
-        let Some(feature) = Feature::find(name) else {
+        let Some(feature) = Feature::supported(view).find(|feature| feature.name == name) else {
             return invalid("The cluster does not know this feature.");
         };
-        if *feature == FORMAT_FEATURE
+        if feature == FORMAT_FEATURE
             && let Err(rejection) = view.check_format_level(FormatLevel(requested))
         {
             return invalid(&format!("Refused: {rejection}."));

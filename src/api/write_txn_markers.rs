@@ -3,17 +3,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
-use kafka_protocol::messages::write_txn_markers_response::{
+use kafka_latest::messages::write_txn_markers_request::WritableTxnMarker;
+use kafka_latest::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use kafka_latest::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use crate::api::{ApiResult, RequestContext};
 use crate::commit::TxnMarker;
 use crate::fetch::locate_partition;
 use crate::produce::{ProduceService, error_codes};
-use crate::protocol::{self, ErrorCode};
+use crate::protocol::ErrorCode;
+use crate::protocol::latest::{decode, encode};
 use crate::rpc::LeaderError;
 use crate::security::{Operation, Resource};
 use crate::shard::ANY_TRANSACTION;
@@ -32,12 +33,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn write_txn_markers(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let service = &context.services.produce;
     let permissions = &context.permissions;
-    let request: WriteTxnMarkersRequest = protocol::decode(version, body)?;
+    let request: WriteTxnMarkersRequest = decode(version, body)?;
     if !permissions.has(Operation::Alter, Resource::Cluster)
         && !permissions.allows(Operation::ClusterAction, Resource::Cluster)
     {
         let denied = request.markers.into_iter().map(deny_marker).collect();
-        return protocol::encode(version, &WriteTxnMarkersResponse::default().with_markers(denied));
+        return encode(version, &WriteTxnMarkersResponse::default().with_markers(denied));
     }
     let mut results = Vec::with_capacity(request.markers.len());
     // One after another, because two markers may be for the same producer.
@@ -48,7 +49,7 @@ pub async fn write_txn_markers(context: &RequestContext, version: i16, body: Byt
         }
         results.push(write_marker(service, marker).await);
     }
-    protocol::encode(version, &WriteTxnMarkersResponse::default().with_markers(results))
+    encode(version, &WriteTxnMarkersResponse::default().with_markers(results))
 }
 
 /// Returns CLUSTER_AUTHORIZATION_FAILED for all partitions of a marker.

@@ -196,7 +196,9 @@ impl BrokerServer {
         background.push(tokio::spawn(mirrors.clone().run(write_path.for_mirrors)));
         let (admin, fetch) = (services.admin.clone(), services.fetch.clone());
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
-        let server = KafkaServer::new(Arc::new(ApiRouter(Arc::new(services))), ServerLimits::from(config));
+        let services = Arc::new(services);
+        background.push(tokio::spawn(crate::api::write_dead_letters(services.clone())));
+        let server = KafkaServer::new(Arc::new(ApiRouter(services)), ServerLimits::from(config));
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();
         let sources = MetricSources {

@@ -270,6 +270,10 @@ impl RpcHandlers {
                 let leaders = self.shard_services.share_partitions.clone();
                 async move { leaders.handle_request(&shard, body).await.encode() }.boxed()
             }
+            rpc::GROUP_RECORDS => {
+                let groups = self.shard_services.groups.clone();
+                encoded(async move { groups.handle_records_request(&shard, body).await })
+            }
             rpc::QUERY_REPLICA => {
                 let node = self.cluster.node().clone();
                 async move { handle_replica_query(&node, &shard, body).await.encode() }.boxed()

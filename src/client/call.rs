@@ -42,6 +42,7 @@ calls! {
     DescribeClientQuotasRequest 0..=1,
     DescribeClusterRequest 0..=1,
     DescribeConfigsRequest 2..=4,
+    DescribeShareGroupOffsetsRequest 0..=0,
     DescribeTransactionsRequest 0..=0,
     DescribeUserScramCredentialsRequest 0..=0,
     FetchRequest 13..=16,

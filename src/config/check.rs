@@ -379,11 +379,11 @@ fn check_share_groups(config: &Config) -> Result<(), ConfigError> {
         "group_share_delivery_count_limit",
         "must be from 1 to 10",
     )?;
-    let locks = 1..=4000;
+    let locks = 1..=10_000;
     require(
         locks.contains(&config.group_share_partition_max_record_locks),
         "group_share_partition_max_record_locks",
-        "must be from 1 to 4000",
+        "must be from 1 to 10000",
     )
 }
 

@@ -25,6 +25,8 @@ use crate::coordinator::not_coordinator_error;
 use crate::coordinator::proposals::{ProposalResult, Proposals};
 use crate::protocol::ErrorCode;
 use crate::replica::LocalShard;
+use crate::rpc::RpcResponse;
+use crate::shard::AddedEntry;
 use crate::types::ShardId;
 
 const QUEUE_MAX: usize = 1024;
@@ -110,6 +112,11 @@ impl<S: CoordinatorService> CoordinatorRuntime<S> {
 
     pub(super) fn service(&self) -> &S {
         &self.service
+    }
+
+    /// Proposes an entry that no coordinator has to see. Returns whether it is applied.
+    pub(crate) async fn propose(&self, shard: ShardId, entry: &AddedEntry) -> bool {
+        matches!(self.sequencers.propose_when_possible(shard, entry.encode()).await, RpcResponse::Done(_))
     }
 
     /// Starts the task of a newly opened shard. It runs a coordinator in each term in which this broker leads the

@@ -9,6 +9,7 @@ mod extents;
 mod internal_bytes;
 mod journal;
 mod keystores;
+mod latest_codec;
 mod mirror;
 mod reader;
 

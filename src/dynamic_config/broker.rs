@@ -2,8 +2,9 @@
 //! that a broker was started with are read-only.
 
 use crate::dynamic_config::ConfigType::{Boolean, Double, Int, List, Long, String as Text, Unknown};
+use crate::dynamic_config::limits;
 use crate::dynamic_config::read_only::is_read_only;
-use crate::dynamic_config::validator::ConfigValidator::{self, Any, AtLeast, ConnectionsByAddress};
+use crate::dynamic_config::validator::ConfigValidator::{self, Any, AtLeast, Between, ConnectionsByAddress};
 use crate::dynamic_config::{
     ConfigDef, ConfigType, DynamicConfigError, TOPIC_CONFIGS, check_total_size, connection_limits, define,
     without_broker_default,
@@ -59,6 +60,8 @@ const fn dynamic(
     BrokerConfigDef { config: define(name, name, kind, default, validator, documentation), dynamic: true }
 }
 
+const LARGEST: &str = "Largest value that a group can set.";
+const SMALLEST: &str = "Smallest value that a group can set.";
 const INT_MAX: &str = "2147483647";
 const LONG_MAX: &str = "9223372036854775807";
 
@@ -76,37 +79,37 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     read_only("connections.max.reauth.ms", Long, "0", "Clients have to authenticate with SASL again within this time; 0 for never."),
     read_only("controlled.shutdown.enable", Boolean, "true", "A broker transfers its leadership before it stops."),
     read_only("default.replication.factor", Int, "1", "Default replication factor of new topics; -1 means 3, or all brokers if there are fewer."),
-    read_only("delete.topic.enable", Boolean, "true", "Topics can be deleted."),
+    dynamic(limits::DELETE_TOPICS, Boolean, "true", Any, "Topics can be deleted."),
     inactive("follower.replication.throttled.rate", Long, LONG_MAX),
-    read_only("group.consumer.assignment.interval.ms", Int, "1000", "Shortest time between two assignments."),
+    inactive("group.consumer.assignment.interval.ms", Int, "1000"),
     read_only("group.consumer.assignors", List, "uniform,range", "Partition assignors of consumer groups."),
     read_only("group.consumer.heartbeat.interval.ms", Int, "5000", "Heartbeat interval of consumer group members."),
-    read_only("group.consumer.max.heartbeat.interval.ms", Int, "15000", "Largest value that a group can set."),
-    read_only("group.consumer.max.session.timeout.ms", Int, "60000", "Largest value that a group can set."),
+    dynamic("group.consumer.max.heartbeat.interval.ms", Int, "15000", AtLeast(1), LARGEST),
+    dynamic("group.consumer.max.session.timeout.ms", Int, "60000", AtLeast(1), LARGEST),
     read_only("group.consumer.max.size", Int, INT_MAX, "Largest number of members of a group with the consumer protocol."),
     read_only("group.consumer.migration.policy", Text, "bidirectional", "Whether groups can change between the classic and the consumer protocol."),
-    read_only("group.consumer.min.heartbeat.interval.ms", Int, "5000", "Smallest value that a group can set."),
-    read_only("group.consumer.min.session.timeout.ms", Int, "45000", "Smallest value that a group can set."),
+    dynamic("group.consumer.min.heartbeat.interval.ms", Int, "5000", AtLeast(1), SMALLEST),
+    dynamic("group.consumer.min.session.timeout.ms", Int, "45000", AtLeast(1), SMALLEST),
     read_only("group.consumer.session.timeout.ms", Int, "45000", "A member without heartbeats is removed after this time."),
     read_only("group.initial.rebalance.delay.ms", Int, "3000", "How long a new group waits for more members before its first rebalance."),
     read_only("group.max.session.timeout.ms", Int, "1800000", "Longest session timeout of a member."),
     read_only("group.max.size", Int, INT_MAX, "Largest number of members of a classic group."),
     read_only("group.min.session.timeout.ms", Int, "6000", "Shortest session timeout of a member."),
-    read_only("group.share.assignment.interval.ms", Int, "1000", "Shortest time between two assignments."),
+    inactive("group.share.assignment.interval.ms", Int, "1000"),
     read_only("group.share.assignors", List, "simple", "Partition assignors of share groups."),
     read_only("group.share.delivery.count.limit", Int, "5", "Largest number of deliveries of a record."),
     read_only("group.share.heartbeat.interval.ms", Int, "5000", "Heartbeat interval of share group members."),
-    read_only("group.share.max.delivery.count.limit", Int, "10", "Largest value that a group can set."),
-    read_only("group.share.max.heartbeat.interval.ms", Int, "15000", "Largest value that a group can set."),
-    read_only("group.share.max.partition.max.record.locks", Int, "4000", "Largest value that a group can set."),
-    read_only("group.share.max.record.lock.duration.ms", Int, "60000", "Largest value that a group can set."),
-    read_only("group.share.max.session.timeout.ms", Int, "60000", "Largest value that a group can set."),
+    dynamic("group.share.max.delivery.count.limit", Int, "10", Between(5, 25), LARGEST),
+    dynamic("group.share.max.heartbeat.interval.ms", Int, "15000", AtLeast(1), LARGEST),
+    dynamic("group.share.max.partition.max.record.locks", Int, "4000", Between(2000, 10_000), LARGEST),
+    dynamic("group.share.max.record.lock.duration.ms", Int, "60000", Between(30_000, 3_600_000), LARGEST),
+    dynamic("group.share.max.session.timeout.ms", Int, "60000", AtLeast(1), LARGEST),
     read_only("group.share.max.size", Int, "200", "Largest number of members of a share group."),
-    read_only("group.share.min.delivery.count.limit", Int, "2", "Smallest value that a group can set."),
-    read_only("group.share.min.heartbeat.interval.ms", Int, "5000", "Smallest value that a group can set."),
-    read_only("group.share.min.partition.max.record.locks", Int, "100", "Smallest value that a group can set."),
-    read_only("group.share.min.record.lock.duration.ms", Int, "15000", "Smallest value that a group can set."),
-    read_only("group.share.min.session.timeout.ms", Int, "45000", "Smallest value that a group can set."),
+    dynamic("group.share.min.delivery.count.limit", Int, "2", Between(2, 5), SMALLEST),
+    dynamic("group.share.min.heartbeat.interval.ms", Int, "5000", AtLeast(1), SMALLEST),
+    dynamic("group.share.min.partition.max.record.locks", Int, "100", Between(100, 2000), SMALLEST),
+    dynamic("group.share.min.record.lock.duration.ms", Int, "15000", Between(1000, 30_000), SMALLEST),
+    dynamic("group.share.min.session.timeout.ms", Int, "45000", AtLeast(1), SMALLEST),
     read_only("group.share.partition.max.record.locks", Int, "2000", "Largest number of records of a partition that are being delivered."),
     read_only("group.share.record.lock.duration.ms", Int, "30000", "How long a member can hold a record before it is delivered again."),
     read_only("group.share.session.timeout.ms", Int, "45000", "A member without heartbeats is removed after this time."),
@@ -140,7 +143,7 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     read_only("num.partitions", Int, "1", "Default number of partitions of new topics."),
     inactive_from(1, "num.recovery.threads.per.data.dir", Int, "2"),
     inactive_from(1, "num.replica.fetchers", Int, "1"),
-    read_only("offset.metadata.max.bytes", Int, "4096", "Largest metadata of a committed offset."),
+    dynamic(limits::OFFSET_METADATA_BYTES, Int, "4096", Between(0, 32_767), "Largest metadata of a committed offset."),
     read_only("offsets.retention.minutes", Int, "10080", "How long offsets are kept after their group has become empty."),
     read_only("offsets.topic.num.partitions", Int, "50", "Partitions of __consumer_offsets. Applies when the first group is created."),
     without_default("process.roles", List, "Every broker can also be a voter of the root shard."),
@@ -165,7 +168,37 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
 ];
 
 /// Further configs. The length of [`BROKER_CONFIGS`] is part of its released type.
+#[rustfmt::skip]
 static ADDED_CONFIGS: &[BrokerConfigDef] = &[
+    dynamic(limits::DEAD_LETTER_CREATION, Boolean, "false", Any, "Missing dead letter topics are created."),
+    dynamic(limits::DEAD_LETTER_PREFIX, Text, "dlq.", Any, "The beginning of the names of all dead letter topics."),
+    dynamic(limits::FETCH_BYTES, Int, "57671680", Between(1024, 57_671_680), "Most record bytes in a response, unless its first batch is larger."),
+    inactive("group.consumer.assignor.offload.enable", Boolean, "true"),
+    inactive("group.share.assignor.offload.enable", Boolean, "true"),
+    inactive("group.streams.assignor.offload.enable", Boolean, "true"),
+    inactive("group.streams.assignment.interval.ms", Int, "1000"),
+    inactive("group.streams.num.warmup.replicas", Int, "2"),
+    dynamic("group.streams.max.size", Int, INT_MAX, AtLeast(1), "Largest number of members of a Streams group."),
+    dynamic("group.streams.acceptable.recovery.lag", Long, "10000", AtLeast(0), "Sent to members: the lag at which a task has caught up."),
+    dynamic("group.streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), "Heartbeat interval of members."),
+    dynamic("group.streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0), "How long an empty group waits for more members before its first assignment."),
+    dynamic("group.streams.num.standby.replicas", Int, "0", AtLeast(0), "Standby copies of each task with state."),
+    dynamic("group.streams.rack.aware.assignment.tags", List, "", Any, "Members without these client tags get a warning."),
+    dynamic("group.streams.session.timeout.ms", Int, "45000", AtLeast(1), "A member without heartbeats is removed after this time."),
+    dynamic("group.streams.task.offset.interval.ms", Int, "60000", AtLeast(1), "How often members report the offsets of their tasks."),
+    dynamic("group.consumer.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
+    dynamic("group.consumer.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
+    dynamic("group.share.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
+    dynamic("group.share.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
+    dynamic("group.streams.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
+    dynamic("group.streams.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
+    dynamic("group.streams.max.heartbeat.interval.ms", Int, "15000", AtLeast(1), LARGEST),
+    dynamic("group.streams.min.heartbeat.interval.ms", Int, "5000", AtLeast(1), SMALLEST),
+    dynamic("group.streams.max.session.timeout.ms", Int, "60000", AtLeast(1), LARGEST),
+    dynamic("group.streams.min.session.timeout.ms", Int, "45000", AtLeast(1), SMALLEST),
+    dynamic("group.streams.max.standby.replicas", Int, "2", AtLeast(0), LARGEST),
+    dynamic("group.streams.max.warmup.replicas", Int, "20", AtLeast(0), LARGEST),
+    dynamic("group.streams.min.task.offset.interval.ms", Int, "15000", AtLeast(1), SMALLEST),
     dynamic(ARCHIVE_CONFIG, Boolean, "true", Any, "Write the log archive, from which the cluster can be restored."),
     dynamic(AVOID_IMPAIRED_CONFIG, Boolean, "true", Any, "Clients and leaders leave an impaired broker."),
     dynamic(RESTORE_WINDOW_CONFIG, Long, "0", AtLeast(0), "How far back a restore can go at least."),

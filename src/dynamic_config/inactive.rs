@@ -7,7 +7,7 @@ use crate::metadata::{ConfigResourceId, Configs};
 const INACTIVE: &str = "Stored for clients.";
 
 impl ConfigDef {
-    fn is_inactive(&self) -> bool {
+    pub(super) fn is_inactive(&self) -> bool {
         self.documentation.starts_with(INACTIVE)
     }
 }
@@ -42,8 +42,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::dynamic_config::TOPIC_CONFIGS;
-    use crate::dynamic_config::group::GROUP_CONFIGS;
+    use crate::dynamic_config::{TOPIC_CONFIGS, group};
 
     #[test]
     fn the_manual_lists_exactly_the_configs_without_effect() {
@@ -51,8 +50,10 @@ mod tests {
         let section = page.split("\n## ").find(|section| section.starts_with("Configs without effect")).unwrap();
         let rows = section.lines().filter_map(|line| line.split('|').nth(2));
         let listed: BTreeSet<&str> = rows.flat_map(|names| names.split('`').skip(1).step_by(2)).collect();
-        let of_brokers = broker::BROKER_CONFIGS.iter().map(|entry| &entry.config);
-        let all = of_brokers.chain(&TOPIC_CONFIGS).chain(&GROUP_CONFIGS);
+        let of_brokers =
+            broker::BROKER_CONFIGS.iter().map(|entry| &entry.config).filter(|of| !of.name.starts_with("group."));
+        let all =
+            of_brokers.chain(&TOPIC_CONFIGS).chain(group::all()).chain(ConfigDef::of_topic("internal.segment.bytes"));
         let inactive: BTreeSet<&str> = all.filter(|config| config.is_inactive()).map(|config| config.name).collect();
         assert_eq!(&listed ^ &inactive, BTreeSet::new());
     }

@@ -27,7 +27,7 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
     define("compression.type", "compression.type", Text, "producer", OneOf(CODECS), "Codec of stored batches; `producer` keeps the codec of the producer."),
     define("compression.zstd.level", "compression.zstd.level", Int, "3", Between(-131_072, 22), "Level of zstd when the broker compresses batches."),
     define("delete.retention.ms", "log.cleaner.delete.retention.ms", Long, "86400000", AtLeast(0), "How long tombstones of a compacted topic are kept."),
-    define("errors.deadletterqueue.group.enable", "", Boolean, "false", Any, "Stored for clients. There are no dead letter queues."),
+    define("errors.deadletterqueue.group.enable", "", Boolean, "false", Any, "Share groups may write their dead letters to this topic."),
     define("file.delete.delay.ms", "log.segment.delete.delay.ms", Long, "60000", AtLeast(0), "Stored for clients. Garbage collection has its own delay."),
     define("flush.messages", "log.flush.interval.messages", Long, NO_LIMIT, AtLeast(1), "Stored for clients. Every acknowledged record is durable."),
     without_broker_default(define("flush.ms", "log.flush.interval.ms", Long, NO_LIMIT, AtLeast(0), "Stored for clients. Every acknowledged record is durable.")),
@@ -69,6 +69,10 @@ static ADDED_CONFIGS: &[ConfigDef] = &[
     define(STRICT_CONFIG, "", Boolean, "false", Any, "Records and group offsets are acknowledged when the log archive has them, so a restore changes no offset."),
 ];
 
+/// Kafka's own tests set it. As in Kafka, it is not described.
+static INTERNAL_CONFIGS: &[ConfigDef] =
+    &[define("internal.segment.bytes", "", Int, "1073741824", Any, "Stored for clients. There are no segment files.")];
+
 /// All topic configs.
 pub(crate) fn all() -> impl Iterator<Item = &'static ConfigDef> {
     TOPIC_CONFIGS.iter().chain(ADDED_CONFIGS)
@@ -82,7 +86,7 @@ pub(crate) fn is_mirrored(name: &str) -> bool {
 
 impl ConfigDef {
     pub fn of_topic(name: &str) -> Option<&'static ConfigDef> {
-        ConfigDef::find(&TOPIC_CONFIGS, name).or_else(|| ConfigDef::find(ADDED_CONFIGS, name))
+        [&TOPIC_CONFIGS, ADDED_CONFIGS, INTERNAL_CONFIGS].into_iter().find_map(|table| ConfigDef::find(table, name))
     }
 }
 

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,6 +15,7 @@ use crate::batch::BufList;
 use crate::cache::Cache;
 use crate::controller::ServedBytes;
 use crate::cost::ObjectAccess;
+use crate::dynamic_config::limits;
 use crate::fetch::deferral::Deferrals;
 use crate::fetch::direct::{DirectReads, skip_to};
 use crate::fetch::locate::{self, PartitionLocation};
@@ -29,6 +31,8 @@ use crate::fetch::session::{FetchSessions, SessionChanges, SessionFetch};
 use crate::fetch::session_watch::{SessionWatch, Visibility};
 use crate::fetch::timestamp_search::TimestampSearcher;
 use crate::fetch::wait_for_data::{LocationResult, LookupResult, build_query, wait_for_data};
+use crate::fetch::{divergence, offsets_topic};
+use crate::metadata::CONSUMER_OFFSETS;
 use crate::metadata::{Cluster, Topic};
 use crate::metrics::RequestTrace;
 use crate::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
@@ -36,6 +40,7 @@ use crate::protocol::{self, ErrorCode, fetch};
 use crate::replica::{FetchedPointers, QueryKind, QueryResponse, ReplicaReader};
 use crate::security::Permissions;
 use crate::server::{ClientMeter, FetchedEnd};
+use crate::types::FormatLevel;
 use crate::types::ResponseMemory;
 use crate::zone::{self, ZoneMapping};
 
@@ -119,12 +124,13 @@ impl FetchService {
         };
         let mut params = FetchParams::new(&request, fetch, self.other_zone(&request.rack_id));
         let lookup = self.direct_reads.as_ref().and_then(|direct| direct.lookup_of(&request));
+        let last_epochs = divergence::last_epochs(&request);
         // It can be much larger than the memory that is charged during the wait.
         drop(request);
         let visibility =
             Visibility { read_committed: params.read_committed, permissions_version: permissions.version() };
         let now = Instant::now();
-        let deadline = now + Duration::from_millis(params.wait_ms).min(poll_time_max);
+        let mut deadline = now + Duration::from_millis(params.wait_ms).min(poll_time_max);
         // A reader in another zone must get a preferred read replica as soon as there is one (KIP-392). During a
         // shutdown, idle sessions must get errors too.
         let can_watch = params.other_zone.is_none() && !self.cluster.redirects_readers();
@@ -137,24 +143,19 @@ impl FetchService {
                 return self.respond(version, params.fetch, SessionChanges::default(), Vec::new(), &[]);
             }
         }
-        // Each topic is looked up once, but none whose partitions have all been removed from the session.
-        let mut topics: Vec<Option<Result<Arc<Topic>, ErrorCode>>> = vec![None; params.fetch.partitions.topics.len()];
-        let locations: Vec<LocationResult> = params
-            .partitions()
-            .iter()
-            .map(|requested| {
-                let topic = &params.fetch.partitions.topics[requested.topic];
-                let find = || locate::find_fetched_topic(&self.cluster, topic, params.is_replica, permissions);
-                let topic = topics[requested.topic].get_or_insert_with(find).as_ref().map_err(|e| *e)?;
-                locate::check_epoch(topic, requested.client_epoch)?;
-                locate::locate_partition(topic, requested.index)
-            })
-            .collect();
-        topics.iter().flatten().flatten().for_each(|topic| self.offsets_topic_warning.check(topic));
+        params.bytes_max = params.bytes_max.min(limits::number(&self.cluster.view(), limits::FETCH_BYTES));
+        let (topics, mut locations) = self.locate_all(&params, permissions);
+        let mut built = BTreeMap::new();
+        if topics.iter().any(|topic| topic.name == CONSUMER_OFFSETS) {
+            if self.cluster.format_level() < FormatLevel::THIRD {
+                self.offsets_topic_warning.log();
+            }
+            deadline = deadline.min(now + offsets_topic::POLL_INTERVAL);
+            built = Box::pin(self.fetch_offsets_topic(&params, &mut locations)).await;
+        }
         let watch = (can_watch && params.fetch.is_quiet).then(|| {
-            let found = topics.iter().flatten().filter_map(|topic| topic.clone().ok()).collect();
             let located = locations.iter().filter_map(|location| location.ok());
-            SessionWatch::start(&self.replicas, found, located, visibility)
+            SessionWatch::start(&self.replicas, topics, located, visibility)
         });
         let mut lookups =
             RequestTrace::measure_wait(wait_for_data(&self.replicas, &params, &locations, deadline)).await;
@@ -170,6 +171,8 @@ impl FetchService {
             params.bytes_max = memory.acquire(bytes, is_catching_up).await;
         }
         let mut partitions = self.read_partitions(&params, &locations, lookups, client).await;
+        partitions.retain(|(position, _)| !built.contains_key(position));
+        partitions.extend(built);
         if !memory.resize(partitions.iter().map(|(_, p)| p.records.len()).sum()) {
             // The first batch is larger than the acquired memory, and there is no memory for it now. The client
             // retries.
@@ -188,10 +191,32 @@ impl FetchService {
         }
         let mut changes = SessionChanges::default();
         partitions.retain(|(position, partition)| params.fetch.has_news(*position, partition, &mut changes));
+        if !last_epochs.is_empty() {
+            let sent = (&locations[..], &last_epochs);
+            Box::pin(divergence::add_diverging_epochs(&self.replicas, &params, sent, &mut partitions)).await;
+        }
         params.fetch.is_quiet = has_no_data && partitions.is_empty();
         params.fetch.watch = watch.flatten().filter(|_| params.fetch.is_quiet);
         let topics = by_topic(&params.fetch.partitions, partitions);
         self.respond(version, params.fetch, changes, topics, &extents)
+    }
+
+    /// The topics that were found, and the location of each partition.
+    fn locate_all(&self, params: &FetchParams, permissions: &Permissions) -> (Vec<Arc<Topic>>, Vec<LocationResult>) {
+        // Each topic is looked up once, but none whose partitions have all been removed from the session.
+        let mut topics: Vec<Option<Result<Arc<Topic>, ErrorCode>>> = vec![None; params.fetch.partitions.topics.len()];
+        let locations: Vec<LocationResult> = params
+            .partitions()
+            .iter()
+            .map(|requested| {
+                let topic = &params.fetch.partitions.topics[requested.topic];
+                let find = || locate::find_fetched_topic(&self.cluster, topic, params.is_replica, permissions);
+                let topic = topics[requested.topic].get_or_insert_with(find).as_ref().map_err(|e| *e)?;
+                locate::check_epoch(topic, requested.client_epoch)?;
+                locate::locate_partition(topic, requested.index)
+            })
+            .collect();
+        (topics.into_iter().flatten().flatten().collect(), locations)
     }
 
     fn record_served(

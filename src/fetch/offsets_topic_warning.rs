@@ -1,5 +1,5 @@
-//! Monitors such as Burrow read committed offsets from the records of `__consumer_offsets`. It has none, so they would
-//! silently report no group.
+//! Monitors such as Burrow read committed offsets from the records of `__consumer_offsets`. Below format level 3 it
+//! has none, so they would silently report no group.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::metadata::{CONSUMER_OFFSETS, Topic};
+use crate::metadata::CONSUMER_OFFSETS;
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -16,17 +16,14 @@ const INTERVAL: Duration = Duration::from_secs(3600);
 pub(super) struct OffsetsTopicWarning(Mutex<Option<Instant>>);
 
 impl OffsetsTopicWarning {
-    /// Call for each topic that a client fetches. Logs at most one warning per hour.
-    pub fn check(&self, topic: &Topic) {
-        if topic.name != CONSUMER_OFFSETS {
-            return;
-        }
+    /// Logs at most one warning per hour.
+    pub fn log(&self) {
         let mut warned_at = self.0.lock().expect("no holder panics");
         if warned_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
             *warned_at = Some(Instant::now());
             warn!(
-                "a client fetches {CONSUMER_OFFSETS}, which has no records: monitors such as Burrow find no group there. \
-                 Use /metrics/cluster, `milepost groups list`, or a monitor that sends OffsetFetch"
+                "a client fetches {CONSUMER_OFFSETS}, which has no records below format level 3: monitors such as Burrow \
+                 find no group there. Run `milepost finalize-upgrade`"
             );
         }
     }

@@ -24,6 +24,8 @@ pub const EARLIEST: Timestamp = -2;
 pub const MAX_TIMESTAMP: Timestamp = -3;
 pub const EARLIEST_LOCAL: Timestamp = -4;
 pub const LATEST_TIERED: Timestamp = -5;
+/// The first offset that waits for tiered storage (KIP-1023). There is none.
+pub(crate) const EARLIEST_PENDING_UPLOAD: Timestamp = -6;
 
 /// The result if no record matches.
 pub const NO_OFFSET: ListedOffset = ListedOffset { offset: Offset(-1), timestamp: -1, epoch: LeaderEpoch(-1) };
@@ -55,7 +57,9 @@ impl TimestampSearcher {
     /// The error code for the partition.
     pub async fn find_offset(&self, timestamp: Timestamp, response: QueryResponse) -> Result<ListedOffset, ErrorCode> {
         match response {
-            QueryResponse::Offset { .. } if timestamp == LATEST_TIERED => Ok(NO_OFFSET),
+            QueryResponse::Offset { .. } if matches!(timestamp, LATEST_TIERED | EARLIEST_PENDING_UPLOAD) => {
+                Ok(NO_OFFSET)
+            }
             QueryResponse::Offset { epoch, offset } => Ok(ListedOffset { offset, timestamp: -1, epoch }),
             QueryResponse::Pointers { start, pointers } if timestamp == MAX_TIMESTAMP => {
                 self.find_max_timestamp(&pointers, start).await
@@ -215,7 +219,7 @@ impl Search {
 pub fn query_kind(timestamp: Timestamp) -> Option<QueryKind> {
     match timestamp {
         // There is no tiered storage, but the query also checks the leader epoch of the client.
-        LATEST | LATEST_TIERED => Some(QueryKind::LatestOffset),
+        LATEST | LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Some(QueryKind::LatestOffset),
         EARLIEST | EARLIEST_LOCAL => Some(QueryKind::EarliestOffset),
         MAX_TIMESTAMP => Some(QueryKind::MaxTimestamp),
         target if target >= 0 => Some(QueryKind::FromTimestamp(target)),

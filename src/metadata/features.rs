@@ -41,7 +41,7 @@ const fn feature(name: &'static str, min: i16, max: i16, default_level: i16) -> 
 /// Level 1: groups of the consumer protocol (KIP-848). It has only one level, so the protocol cannot be disabled.
 pub const GROUP_VERSION: Feature = feature("group.version", 1, 1, 1);
 
-/// Kafka 4.1's level (`4.1-IV1`), which matches the served APIs. Tools derive the Kafka release from it. It has only
+/// Kafka 4.1's level (`4.1-IV1`), below the third format level. Tools derive the Kafka release from it. It has only
 /// one level, because Milepost's own formats follow [`FORMAT_FEATURE`].
 pub const METADATA_VERSION: Feature = feature("metadata.version", 27, 27, 27);
 
@@ -56,9 +56,19 @@ pub const SHARE_VERSION: Feature = feature("share.version", 0, 1, 1);
 /// (KIP-890). Brokers support both behaviours at every level. The level selects the one that clients use.
 pub const TRANSACTION_VERSION: Feature = feature("transaction.version", 0, 2, 2);
 
-/// All features, sorted by name.
+/// The features of all format levels, sorted by name.
 pub const FEATURES: [Feature; 5] =
     [GROUP_VERSION, METADATA_VERSION, FORMAT_FEATURE, SHARE_VERSION, TRANSACTION_VERSION];
+
+/// Level 1: Streams groups (KIP-1071). They need the third format level.
+pub(crate) const STREAMS_VERSION: Feature = feature("streams.version", 0, 0, 0);
+
+/// What replaces the constants from the third format level on: Kafka's `4.4-IV1`, dead letters (KIP-1191), Streams groups.
+const AT_THIRD_LEVEL: [Feature; 3] = [
+    feature(METADATA_VERSION.name, 32, 32, 32),
+    feature(SHARE_VERSION.name, 0, 2, 2),
+    feature(STREAMS_VERSION.name, 0, 1, 1),
+];
 
 impl Feature {
     pub fn find(name: &str) -> Option<&'static Feature> {
@@ -67,14 +77,26 @@ impl Feature {
 
     /// The finalized level, limited to the supported range.
     pub fn level(&self, view: &RootState) -> i16 {
-        view.feature_level(self.name).unwrap_or(self.default_level).clamp(self.min, self.max)
+        let Feature { name, min, max, default_level } = self.in_cluster(view);
+        view.feature_level(name).unwrap_or(default_level).clamp(min, max)
+    }
+
+    fn in_cluster(self, view: &RootState) -> Feature {
+        let raised = AT_THIRD_LEVEL.into_iter().find(|raised| raised.name == self.name);
+        raised.filter(|_| view.format_level() >= FormatLevel::THIRD).unwrap_or(self)
+    }
+
+    /// All features, with the levels that the cluster's format supports.
+    pub(crate) fn supported(view: &RootState) -> impl Iterator<Item = Feature> {
+        let all = FEATURES.into_iter().chain([STREAMS_VERSION]);
+        all.map(|feature| feature.in_cluster(view)).filter(|feature| feature.max > 0)
     }
 }
 
 impl Features {
     /// The features of the cluster.
     pub fn of(view: &RootState) -> Features {
-        let levels = FEATURES.iter().map(|feature| FeatureLevel {
+        let levels = Feature::supported(view).map(|feature| FeatureLevel {
             name: feature.name,
             min: feature.min,
             max: feature.max,

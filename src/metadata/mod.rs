@@ -39,6 +39,7 @@ pub use entry::{
     ConfigResourceId, Configs, ListenerEndpoint, NewTopic, QuotaEntity, QuotaEntityName, QuotaLimit,
     RegistrationRequest, RootEntry, RootRejection, RootResponse,
 };
+pub(crate) use features::STREAMS_VERSION;
 pub use features::{
     FEATURES, FORMAT_FEATURE, Feature, FeatureLevel, Features, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION,
     TRANSACTION_VERSION,

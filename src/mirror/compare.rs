@@ -110,7 +110,8 @@ impl Mirrors {
         let ids = local_ids(metadata, copies);
         let mut theirs = source.read_groups(metadata, &ids, is_read).await;
         theirs.errors.extend(source.hidden_groups(metadata).await.map(|reason| (None, reason)));
-        let ours = self.local_groups(&ids.values().copied().collect()).await?.context(NOT_UPGRADED)?;
+        let mut ours = self.local_groups(&ids.values().copied().collect()).await?.context(NOT_UPGRADED)?;
+        self.add_share_groups(&mut ours, &theirs).await?;
         let names: BTreeMap<_, _> = ids.iter().map(|(name, id)| (*id, name)).collect();
         let is_selected = group_selection(&mirror.settings)?;
         let mut result = Comparison::default();
@@ -128,7 +129,7 @@ impl Mirrors {
         result
             .differences
             .extend(theirs.active.iter().map(|group| format!("group {group:?} has members at the source")));
-        result.unknown.extend(theirs.errors.into_iter().map(|(_, error)| error).chain(theirs.notices));
+        result.unknown.extend(theirs.errors.into_iter().map(|(_, error)| error));
         Ok(result)
     }
 

@@ -128,6 +128,7 @@ impl Poller<'_> {
                 }
             }
         }
+        self.mirrors.add_share_groups(&mut local, &round.groups).await?;
         for ((group, topic), found) in group_states(&round.groups, &local) {
             self.findings.of(topic).groups.insert(group.clone(), found.state);
         }
@@ -177,12 +178,20 @@ impl Poller<'_> {
             });
         }
         round.groups.offsets.retain(|_, offsets| !offsets.is_empty());
+        let SourceGroups { offsets, share_groups, .. } = &mut round.groups;
+        let shared = Vec::from_iter(offsets.extract_if(.., |id, _| share_groups.contains(id)));
         let id = (self.findings.term, round.number);
         let stored = self.mirrors.store_offsets(&self.source.name, id, &round.groups.offsets, is_last).await;
         stored.context("group offsets are not copied")?;
         for (group, offsets) in round.groups.offsets {
             self.rounds.copied.entry(group).or_default().extend(offsets.into_keys());
         }
+        let mut result = Ok(());
+        for (id, offsets) in shared {
+            let stored = self.mirrors.store_share_offsets(&id, &offsets, is_last).await;
+            result = result.and(stored.with_context(|| format!("the offsets of share group {id:?} are not copied")));
+        }
+        result?;
         if round.groups.errors.is_empty() {
             self.findings.groups_read_at = round.read_at;
         }

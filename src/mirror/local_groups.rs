@@ -46,6 +46,11 @@ pub(super) enum GroupsRequest {
         partitions: BTreeSet<Partition>,
         change: OffsetChange,
     },
+    /// Creates the group if it is missing. Returns whether it has had members.
+    EnsureShareGroup {
+        group: String,
+        coordinator: Partition,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -66,8 +71,8 @@ struct Row {
     has_had_members: bool,
 }
 
-fn has_moved(group: &StoredGroup) -> bool {
-    group.has_members() || !group.offsets.values().all(CommittedOffset::is_copied)
+fn has_local_commits(group: &StoredGroup) -> bool {
+    !group.offsets.values().all(CommittedOffset::is_copied)
 }
 
 impl Mirrors {
@@ -122,6 +127,9 @@ impl Mirrors {
         let state = shard.replica().read(ShardState::clone);
         let rows = match request {
             GroupsRequest::Read { topics, after } => read(&state, &topics, after.as_ref()),
+            GroupsRequest::EnsureShareGroup { group, coordinator } => {
+                return self.ensure_share_group(id, coordinator, &group).await;
+            }
             GroupsRequest::Change { group, coordinator, mut partitions, change } => {
                 let view = self.cluster.view();
                 partitions.retain(|partition| follows_source(&view, partition.topic));
@@ -145,13 +153,14 @@ impl Mirrors {
 fn read(state: &ShardState, topics: &BTreeSet<TopicId>, after: Option<&Position>) -> Vec<Row> {
     let groups = state.groups().all().skip_while(|(slot, id, _)| after.is_some_and(|at| (*slot, *id) < (at.0, &at.1)));
     let rows = groups.flat_map(|(slot, id, group)| {
-        let has_moved = has_moved(group);
+        let has_moved = state.groups().has_members(slot, id) || has_local_commits(group);
+        let has_had_members = group.kind != GroupKind::Simple || state.groups().streams_group(slot, id).is_some();
         let offsets = group.offsets.iter().filter(|(partition, _)| topics.contains(&partition.topic));
         offsets.map(move |(partition, committed)| Row {
             position: (slot, id.clone(), *partition),
             committed: committed.clone(),
             has_moved,
-            has_had_members: group.kind != GroupKind::Simple,
+            has_had_members,
         })
     });
     rows.skip_while(|row| Some(&row.position) <= after).take(OFFSETS_MAX).collect()
@@ -165,7 +174,8 @@ fn changed_offsets(
 ) -> Option<GroupOffsetCommit> {
     let slot = state.slot_of(&coordinator)?;
     let group = state.groups().get(slot, &group_id)?;
-    let is_in_use = if change == OffsetChange::Remove { has_moved(group) } else { group.has_members() };
+    let is_in_use =
+        state.groups().has_members(slot, &group_id) || (change == OffsetChange::Remove && has_local_commits(group));
     let offsets = partitions.iter().filter_map(|id| Some((*id, group.offsets.get(id)?.clone())));
     let offsets: PartitionOffsets = offsets.collect();
     (!is_in_use && !offsets.is_empty()).then_some(GroupOffsetCommit { slot, group_id, retention_ms: None, offsets })

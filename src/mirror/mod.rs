@@ -42,6 +42,7 @@ mod records_test;
 mod report;
 mod requests;
 mod revoked_acls;
+mod share_groups;
 mod source;
 mod source_groups;
 mod stale;

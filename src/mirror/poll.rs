@@ -123,7 +123,7 @@ impl<'a> Poller<'a> {
             self.note(reconciled);
             self.findings.problems.extend(round.groups.errors.iter().map(|(_, error)| error.clone()));
             let hidden = self.source.hidden_groups(&metadata).await;
-            self.findings.notes.splice(..0, hidden.into_iter().chain(round.groups.notices.iter().cloned()));
+            self.findings.notes.splice(..0, hidden);
         }
         self.promote(&mirror.settings, groups.as_ref()).await;
         Ok(())

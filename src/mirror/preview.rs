@@ -135,9 +135,7 @@ async fn survey_groups(
     preview.groups = groups.listed.iter().filter(|id| is_selected(id)).count();
     let others = groups.offsets.keys().filter(|id| !is_selected(id));
     let others = others.map(|id| format!("group {id:?} has offsets in these topics, but --groups does not select it"));
-    preview
-        .warnings
-        .extend(limited(others.chain(groups.errors.into_iter().map(|(_, error)| error)).chain(groups.notices)));
+    preview.warnings.extend(limited(others.chain(groups.errors.into_iter().map(|(_, error)| error))));
     Ok(())
 }
 

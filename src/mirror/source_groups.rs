@@ -36,8 +36,8 @@ pub(super) struct SourceGroups {
     pub active: BTreeSet<String>,
     /// Why a group, or any group, may be missing.
     pub errors: Vec<(Option<String>, String)>,
-    /// Groups that are never copied.
-    pub notices: Vec<String>,
+    /// Their `offsets` are start offsets.
+    pub share_groups: BTreeSet<String>,
 }
 
 impl SourceGroups {
@@ -80,8 +80,7 @@ impl Source {
         let mut found = SourceGroups::default();
         found.errors.extend(errors.into_iter().map(|error| (None, error)));
         found.listed.extend(groups.iter().map(|group| group.id.clone()));
-        let (share_groups, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_share_group);
-        found.notices.extend(share_groups.iter().map(|group| format!("share group {:?} is not copied", group.id)));
+        found.share_groups.extend(groups.iter().filter(|group| group.is_share_group).map(|group| group.id.clone()));
         let requests = groups.into_iter().map(|mut group| async move {
             let mut offsets = self.committed_offsets(&group, ids, !group.has_members).await;
             if offsets.as_ref().is_err_and(is_unstable) {
@@ -171,6 +170,9 @@ impl Source {
         ids: &BTreeMap<String, TopicId>,
         require_stable: bool,
     ) -> anyhow::Result<BTreeMap<Partition, (Offset, String)>> {
+        if group.is_share_group {
+            return self.share_offsets(&group.coordinator, &group.id, ids).await;
+        }
         let request = OffsetFetchRequest::default().with_group_id(StrBytes::from_string(group.id.clone()).into());
         let response =
             self.send(&group.coordinator, &request.with_topics(None).with_require_stable(require_stable)).await?;

@@ -14,6 +14,7 @@
 mod error_code;
 pub mod fetch;
 mod header;
+pub(crate) mod latest;
 pub mod metadata;
 mod nullable_fields;
 pub mod produce;

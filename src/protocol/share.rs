@@ -8,8 +8,7 @@ use super::reader::ProtocolReader;
 use super::{ProtocolError, decode, encode};
 use crate::batch::BufList;
 
-/// Members can renew acquisition locks since this version (KIP-1222). They can also request that a response has no more
-/// than `max_records` records (KIP-1206), which is always the case here.
+/// Members can renew acquisition locks since this version (KIP-1222). They can also choose an acquire mode (KIP-1206).
 const RENEWAL_SINCE: i16 = 2;
 /// The only version of the generated codec.
 const CODEC_VERSION: i16 = 1;
@@ -69,6 +68,11 @@ pub fn encode_share_acknowledge(
     out.put_i32(lock_ms);
     out.put_slice(rest);
     Ok(BufList::from(out))
+}
+
+/// Whether a ShareFetch has the acquire mode `record_limit`. Otherwise it gets whole batches.
+pub(crate) fn has_record_limit(version: i16, body: Bytes) -> Result<bool, ProtocolError> {
+    Ok(version >= RENEWAL_SINCE && split_after_ids(body, FETCH_PREFIX_BYTES)?.1.take(1, "acquire mode")?[0] == 1)
 }
 
 /// Splits a request after its group id, member id and `bytes` more bytes.

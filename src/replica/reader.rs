@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
 use crate::metadata::Cluster;
+use crate::replica::LeaderCandidates;
 use crate::replica::local_shards::ReadableShard;
 use crate::replica::query::{self, PartitionQuery, QueryError, QueryResponses};
 use crate::replica::remote_replicas::{Floors, RemoteReplicas};
@@ -67,6 +68,10 @@ impl ReplicaReader {
             remote,
             waiting: Semaphore::new(WAITING_MAX),
         }
+    }
+
+    pub(crate) fn leader(&self, shard: ShardId) -> LeaderCandidates {
+        LeaderCandidates::new(self.cluster.clone(), self.shards.clone(), shard)
     }
 
     /// Runs linearizable queries on one shard: they see everything committed before the call.

@@ -148,6 +148,8 @@ request_kinds! {
     MIRROR_OFFSETS = 45, "mirror_offsets", Brokers, FormatLevel::SECOND;
     /// Acquires, acknowledges and releases records for members of share groups.
     SHARE_GROUP = 46, "share_group", Brokers;
+    /// Returns records of `__consumer_offsets`, from the group coordinator.
+    GROUP_RECORDS = 47, "group_records", Brokers, FormatLevel::THIRD;
     /// Returns its body.
     #[cfg(feature = "test-format-level")]
     TEST = 27, "test", Brokers, FormatLevel::TEST;

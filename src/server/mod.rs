@@ -305,6 +305,23 @@ pub trait Router: Send + Sync + 'static {
     /// response, which may take longer. It is dropped when the connection closes.
     async fn start(&self, client: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture;
 
+    /// For an API that [`ApiKey`] lacks: one with the same headers and limits, which stands in for it in [`KafkaRequest`].
+    #[doc(hidden)]
+    fn stand_in(&self, _api_key: i16, _version: i16) -> Option<ApiKey> {
+        None
+    }
+
+    /// As [`Router::start`], with the key that the client has sent.
+    #[doc(hidden)]
+    async fn start_with_key(
+        &self,
+        _api_key: i16,
+        client: &Arc<ClientConnection>,
+        request: KafkaRequest,
+    ) -> ResponseFuture {
+        self.start(client, request).await
+    }
+
     /// Called for each new connection. Returns the time for which the listener accepts no other one.
     fn accept_delay(&self) -> Duration {
         Duration::ZERO

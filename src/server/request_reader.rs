@@ -68,6 +68,8 @@ pub(super) struct StartedRequest {
 /// Data for encoding and sending the response to a request.
 pub(super) struct ResponseContext {
     pub(super) api: ApiKey,
+    /// Differs from `api` if that is a stand-in.
+    pub(super) key: i16,
     pub(super) version: i16,
     pub(super) correlation_id: i32,
     /// See [`bare_sasl`].
@@ -147,14 +149,15 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         memory.charge_complete().await?;
         let poll_time_max = memory.poll_time_max();
         let metrics = self.server.metrics();
-        metrics.count_request(api);
+        let key = arriving.prefix.api_key;
+        metrics.count_request(key);
         let response_memory = ResponseMemory::new(self.server.response_pool());
         // No deadlock: a request that waits here already has its whole frame, and a request that is being decoded waits
         // for no other memory.
         let decoding = match api {
             // The decoder of Produce shares the frame and limits its other allocations.
             ApiKey::Produce => None,
-            _ => Some(budget.acquire_decoding(frame.len()).await),
+            _ => Some(budget.acquire_decoding(frame.len() * nesting_factor(key)).await),
         };
         let (memory, displaced) = self.memory_until_processed(api, frame.len(), memory)?;
         let RequestHeader { client_id, body } = match version {
@@ -174,11 +177,12 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             response_memory: response_memory.clone(),
             poll_time_max,
         };
-        let response = trace.scope(self.server.router().start(&self.client, request)).await;
+        let response = trace.scope(self.server.router().start_with_key(key, &self.client, request)).await;
         drop(decoding);
         self.server.active_clients().add(&self.client.meter);
         let context = ResponseContext {
             api,
+            key,
             version: version.max(0),
             correlation_id: arriving.prefix.correlation_id,
             is_bare: self.frames.is_bare,
@@ -256,17 +260,28 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             ApiSupport::Supported(api) => (api, prefix.version),
             ApiSupport::UnsupportedApiVersions => (ApiKey::ApiVersions, UNSUPPORTED_VERSION),
             ApiSupport::Unsupported => {
-                return Err(ConnectionError::Unsupported { key: prefix.api_key, version: prefix.version });
+                let unsupported = ConnectionError::Unsupported { key: prefix.api_key, version: prefix.version };
+                (self.server.router().stand_in(prefix.api_key, prefix.version).ok_or(unsupported)?, prefix.version)
             }
         };
         let max = match api {
             ApiKey::Produce => self.server.limits().request_bytes_max,
+            _ if api as i16 != prefix.api_key => CONTROL_FRAME_BYTES_MAX / nesting_factor(prefix.api_key),
             _ => CONTROL_FRAME_BYTES_MAX,
         };
         if arriving.bytes > max {
             return Err(ConnectionError::FrameTooLarge { api, bytes: arriving.bytes, max });
         }
         Ok((api, version))
+    }
+}
+
+/// Multiplies [`DECODING_EXPANSION`] for requests with nested arrays of large structs, each of which reserves memory.
+pub(crate) fn nesting_factor(key: i16) -> usize {
+    match ApiKey::try_from(key) {
+        Ok(ApiKey::OffsetFetch) => 2,
+        Ok(_) => 1,
+        Err(_) => 4,
     }
 }
 

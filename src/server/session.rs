@@ -163,7 +163,7 @@ fn encode_response(
     context: ResponseContext,
     outcome: RequestOutcome,
 ) -> Result<Option<(BufList, RequestCharge)>, ConnectionError> {
-    metrics.observe_response(context.api, &context.trace, &outcome);
+    metrics.observe_response(context.key, &context.trace, &outcome);
     match outcome {
         RequestOutcome::Response(body) | RequestOutcome::Throttled(Some(body), _) => {
             if context.is_bare {

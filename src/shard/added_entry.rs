@@ -1,12 +1,19 @@
 //! The log entries from format level 3 on. [`ShardEntry`](crate::ShardEntry) is released, and cannot gain variants.
 
-use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes, BytesMut};
 use milepost_types::varint::{self, VarintReader};
-use milepost_types::{Slot, Timestamp};
+use milepost_types::{Offset, Slot, Timestamp, TopicId};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_bytes::ByteBuf;
 
-use crate::{ShardState, entry_kind};
+use crate::group::streams::StreamsChange;
+use crate::share::{DeadRange, SharePartitionEntry};
+use crate::{ApplyEffect, EntryOutcome, ShardEntry, ShardState, entry_kind};
 
+/// `Serialize` gives a summary for operators, not the persistent encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 #[non_exhaustive]
@@ -14,38 +21,133 @@ pub enum AddedEntry {
     /// The append time of a partition never decreases, so one wrong clock would keep it in the future. This sets all later
     /// ones back to `time`. Records keep theirs.
     LimitAppendTimes { time: Timestamp },
+    /// Fenced by the coordinator's term, like a [`GroupEntry`](crate::group::GroupEntry).
+    ChangeStreamsGroup {
+        slot: Slot,
+        term: u64,
+        group: String,
+        #[serde(skip)]
+        change: StreamsChange,
+    },
+    /// For partitions of `__consumer_offsets`: the names of all topics whose committed offsets appear as records.
+    NameTopics {
+        #[serde(skip)]
+        slots: Vec<(Slot, BTreeMap<TopicId, String>)>,
+    },
+    /// Updates share partitions, with the dead letters of each update. So no record ends without its letter.
+    AddDeadLetters {
+        #[serde(skip)]
+        entry: SharePartitionEntry,
+        letters: Vec<Vec<DeadRange>>,
+    },
+    /// The dead letter topic has these ranges of offsets.
+    RemoveDeadLetters { slot: Slot, group: String, written: Vec<(Offset, Offset)> },
 }
 
 impl AddedEntry {
     pub fn name(&self) -> &'static str {
         match self {
             AddedEntry::LimitAppendTimes { .. } => "limit_append_times",
+            AddedEntry::ChangeStreamsGroup { .. } => "change_streams_group",
+            AddedEntry::NameTopics { .. } => "name_topics",
+            AddedEntry::AddDeadLetters { .. } => "add_dead_letters",
+            AddedEntry::RemoveDeadLetters { .. } => "remove_dead_letters",
         }
     }
 
     pub fn encode(&self) -> Bytes {
-        let AddedEntry::LimitAppendTimes { time } = self;
         let mut out = BytesMut::new();
-        entry_kind::put(&mut out, entry_kind::LIMIT_APPEND_TIMES);
-        varint::put_signed(&mut out, *time);
+        match self {
+            AddedEntry::LimitAppendTimes { time } => {
+                entry_kind::put(&mut out, entry_kind::LIMIT_APPEND_TIMES);
+                varint::put_signed(&mut out, *time);
+            }
+            AddedEntry::ChangeStreamsGroup { slot, term, group, change } => {
+                pack(&mut out, entry_kind::CHANGE_STREAMS_GROUP, &(slot, term, group, change));
+            }
+            AddedEntry::NameTopics { slots } => pack(&mut out, entry_kind::NAME_TOPICS, slots),
+            AddedEntry::AddDeadLetters { entry, letters } => {
+                let mut nested = BytesMut::new();
+                entry.put(&mut nested);
+                pack(&mut out, entry_kind::ADD_DEAD_LETTERS, &(ByteBuf::from(nested), letters));
+            }
+            AddedEntry::RemoveDeadLetters { slot, group, written } => {
+                pack(&mut out, entry_kind::REMOVE_DEAD_LETTERS, &(slot, group, written));
+            }
+        }
         out.freeze()
     }
 
     /// `None` for other kinds. Also for malformed bytes, which `ShardEntry::decode` then refuses.
     pub fn decode(bytes: &[u8]) -> Option<AddedEntry> {
-        let [entry_kind::LIMIT_APPEND_TIMES, 1, fields @ ..] = bytes else { return None };
-        let mut r = VarintReader::new(fields);
-        let entry = AddedEntry::LimitAppendTimes { time: r.signed().ok()? };
-        r.finish().ok().map(|()| entry)
-    }
-
-    pub(crate) fn apply(self, state: &mut ShardState) {
-        let AddedEntry::LimitAppendTimes { time } = self;
-        let ahead = state.partitions().filter(|partition| partition.last_append_time > time);
-        for slot in ahead.map(|partition| partition.slot).collect::<Vec<Slot>>() {
-            state.partition_mut(slot).expect("the slot of a partition").last_append_time = time;
+        let [kind, 1, fields @ ..] = bytes else { return None };
+        match *kind {
+            entry_kind::LIMIT_APPEND_TIMES => {
+                let mut r = VarintReader::new(fields);
+                let entry = AddedEntry::LimitAppendTimes { time: r.signed().ok()? };
+                r.finish().ok().map(|()| entry)
+            }
+            entry_kind::CHANGE_STREAMS_GROUP => {
+                let (slot, term, group, change) = unpack(fields)?;
+                Some(AddedEntry::ChangeStreamsGroup { slot, term, group, change })
+            }
+            entry_kind::NAME_TOPICS => Some(AddedEntry::NameTopics { slots: unpack(fields)? }),
+            entry_kind::ADD_DEAD_LETTERS => {
+                let (nested, letters): (ByteBuf, _) = unpack(fields)?;
+                let Ok(ShardEntry::SharePartitions(entry)) = ShardEntry::decode(&nested) else { return None };
+                Some(AddedEntry::AddDeadLetters { entry, letters })
+            }
+            entry_kind::REMOVE_DEAD_LETTERS => {
+                let (slot, group, written) = unpack(fields)?;
+                Some(AddedEntry::RemoveDeadLetters { slot, group, written })
+            }
+            _ => None,
         }
     }
+
+    pub(crate) fn apply(self, log_term: u64, state: &mut ShardState) -> ApplyEffect {
+        let mut effect = ApplyEffect::default();
+        match self {
+            AddedEntry::LimitAppendTimes { time } => {
+                let ahead = state.partitions().filter(|partition| partition.last_append_time > time);
+                for slot in ahead.map(|partition| partition.slot).collect::<Vec<Slot>>() {
+                    state.partition_mut(slot).expect("the slot of a partition").last_append_time = time;
+                }
+            }
+            AddedEntry::ChangeStreamsGroup { slot, term, group, change } => {
+                let is_current = term == log_term && state.partition_in_slot(slot).is_some();
+                if !(is_current && state.groups.change_streams_group(slot, group, change)) {
+                    effect.outcome = Some(EntryOutcome::Fenced);
+                }
+            }
+            AddedEntry::NameTopics { mut slots } => {
+                slots.retain(|(slot, _)| state.partition_in_slot(*slot).is_some());
+                slots.iter().for_each(|(slot, names)| state.groups.name_topics(*slot, names));
+            }
+            AddedEntry::AddDeadLetters { entry, letters } => {
+                let keys = Vec::from_iter(entry.updates.iter().map(|update| (update.slot, update.group_id.clone())));
+                effect = state.apply_entry(log_term, ShardEntry::SharePartitions(entry));
+                if let Some(EntryOutcome::PartitionResults(results)) = &effect.outcome {
+                    let applied = keys.into_iter().zip(letters).zip(results).filter(|(_, result)| result.is_ok());
+                    applied.for_each(|((key, ranges), _)| state.share_partitions.dead_letters.add(key, ranges));
+                }
+            }
+            AddedEntry::RemoveDeadLetters { slot, group, written } => {
+                state.share_partitions.dead_letters.remove(&(slot, group), &written);
+            }
+        }
+        effect
+    }
+}
+
+/// MessagePack with fields by position.
+fn pack(out: &mut BytesMut, kind: u8, fields: &impl Serialize) {
+    entry_kind::put(out, kind);
+    rmp_serde::encode::write(&mut out.writer(), fields).expect("writing to memory does not fail");
+}
+
+fn unpack<T: DeserializeOwned>(mut bytes: &[u8]) -> Option<T> {
+    rmp_serde::from_read(&mut bytes).ok().filter(|_| bytes.is_empty())
 }
 
 impl ShardState {
@@ -61,7 +163,7 @@ mod tests {
     use milepost_types::{BrokerEpoch, FormatLevel, ObjectId};
 
     use super::*;
-    use crate::{BatchMetadata, CreatePartitions, ObjectAppend, PartitionBatches, ShardEntry};
+    use crate::{BatchMetadata, CreatePartitions, ObjectAppend, PartitionBatches};
 
     const LIMIT: AddedEntry = AddedEntry::LimitAppendTimes { time: 20 };
 

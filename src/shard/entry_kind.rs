@@ -38,6 +38,10 @@ pub const APPEND_COPIES: u8 = 54;
 pub const SET_WRITER: u8 = 55;
 pub const COPY_OFFSETS: u8 = 56;
 pub const LIMIT_APPEND_TIMES: u8 = 57;
+pub const CHANGE_STREAMS_GROUP: u8 = 58;
+pub const NAME_TOPICS: u8 = 59;
+pub const ADD_DEAD_LETTERS: u8 = 60;
+pub const REMOVE_DEAD_LETTERS: u8 = 61;
 #[cfg(feature = "test-format-level")]
 pub const TEST: u8 = 255;
 
@@ -85,7 +89,7 @@ pub fn min_level(kind: u8, version: u8) -> Option<FormatLevel> {
         ) => Some(FormatLevel::FIRST),
         (ADVANCE_ERASURE | RAISE_EPOCH_BASE | APPEND_COPIES | SET_WRITER | COPY_OFFSETS, 1)
         | (APPEND, APPEND_TO_OTHER_STREAM) => Some(FormatLevel::SECOND),
-        (LIMIT_APPEND_TIMES, 1) => Some(FormatLevel::THIRD),
+        (LIMIT_APPEND_TIMES..=REMOVE_DEAD_LETTERS, 1) => Some(FormatLevel::THIRD),
         #[cfg(feature = "test-format-level")]
         (TEST, 1) => Some(FormatLevel::TEST),
         _ => None,

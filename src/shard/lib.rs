@@ -41,6 +41,8 @@ mod transaction_index;
 mod txn_markers;
 
 #[cfg(test)]
+mod added_entry_test;
+#[cfg(test)]
 mod golden_test;
 #[cfg(test)]
 mod limits_test;

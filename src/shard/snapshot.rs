@@ -12,6 +12,7 @@ use crate::ShardState;
 const VERSIONS: FormatVersions = FormatVersions(&[
     (6, FormatLevel::FIRST),
     (7, FormatLevel::SECOND),
+    (8, FormatLevel::THIRD),
     #[cfg(feature = "test-format-level")]
     (255, FormatLevel::TEST),
 ]);

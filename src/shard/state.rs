@@ -42,10 +42,10 @@ pub struct ShardState {
     fences: BTreeMap<BrokerId, (BrokerEpoch, u64)>,
     /// Partitions with pointers below their log start offsets. Their objects are not settled yet.
     trimmed: BTreeSet<Slot>,
-    groups: StoredGroups,
+    pub(crate) groups: StoredGroups,
     transactions: TransactionalIds,
     #[serde(default)]
-    share_partitions: SharePartitionStates,
+    pub(crate) share_partitions: SharePartitionStates,
     /// The leader's broker has no memory for more producers.
     rejects_new_producers: bool,
     /// Not in snapshots of the first level. The fields of later levels follow it.
@@ -78,15 +78,14 @@ impl ShardState {
         let level = self.format_level.max(ShardEntry::min_level(payload).unwrap_or_default());
         if let Some(entry) = AddedEntry::decode(payload) {
             self.format_level = level;
-            entry.apply(self);
-            return Ok(ApplyEffect::default());
+            return Ok(entry.apply(term, self));
         }
         let entry = ShardEntry::decode(payload)?;
         self.format_level = level;
         Ok(self.apply_entry(term, entry))
     }
 
-    fn apply_entry(&mut self, term: u64, entry: ShardEntry) -> ApplyEffect {
+    pub(crate) fn apply_entry(&mut self, term: u64, entry: ShardEntry) -> ApplyEffect {
         let mut effect = ApplyEffect::default();
         match entry {
             ShardEntry::CreatePartitions(create) => self.create_partitions(&create),

@@ -37,7 +37,7 @@ pub struct GroupList {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GroupReport {
     pub group: String,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     #[serde(rename = "type")]
     pub group_type: String,
     /// Such as `consumer` or `connect`. Empty for a group that only commits offsets.

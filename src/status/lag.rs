@@ -83,9 +83,7 @@ pub(super) fn read_lag(state: &ShardState, request: &LagRequest, now: Timestamp)
         let partitions = state.share_partitions().of_group(group).filter_map(|(slot, delivery)| {
             let partition = state.partition_in_slot(slot)?;
             let mut lag = lag_of(partition, delivery.start_offset, now);
-            // KIP-1226: acknowledged records after the start offset are no lag.
-            let finished = delivery.ranges.iter().filter(|range| range.is_terminal);
-            lag.records -= finished.map(|range| range.last_offset - range.first_offset + 1).sum::<i64>();
+            lag.records = delivery.lag(partition.high_watermark);
             Some(((partition.id, delivery.start_offset), lag))
         });
         let partitions: Vec<_> = partitions.take(remaining).collect();

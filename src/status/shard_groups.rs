@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::coordinator::group::GroupListing;
 use crate::protocol::decode;
 use crate::shard::ShardState;
+use crate::shard::group::streams::{Role, StoredStreamsGroup};
 use crate::shard::group::{Assignment, GroupKind, StoredGroup};
 use crate::status::lag::{Position, by_topic};
 use crate::types::{Offset, TopicId};
@@ -74,6 +75,7 @@ pub(super) fn read_page(state: &ShardState, mut listings: Vec<GroupListing>, req
     listings.sort_unstable_by(|a, b| a.id.cmp(&b.id));
     let stored: HashMap<&str, &StoredGroup> =
         state.groups().all().map(|(_, id, group)| (id.as_str(), group.as_ref())).collect();
+    let streams: HashMap<_, _> = state.groups().streams_groups().map(|(_, id, group)| (id, group)).collect();
     let not_stored = StoredGroup::default();
     let mut page = GroupsPage::default();
     let mut bytes = 0;
@@ -87,13 +89,15 @@ pub(super) fn read_page(state: &ShardState, mut listings: Vec<GroupListing>, req
         let committed = group.offsets.iter().filter(|(_, committed)| committed.offset >= Offset(0));
         let positions: Vec<Position> = committed.map(|(partition, committed)| (*partition, committed.offset)).collect();
         bytes += GROUP_BYTES + listing.id.len() + listing.protocol_type.len() + positions.len() * OFFSET_BYTES;
+        let streams = streams.get(&listing.id);
+        let members = || streams.map_or_else(|| members(&group.kind), |group| streams_members(group));
         page.groups.push(GroupStatus {
             id: listing.id,
             group_type: listing.group_type.to_owned(),
             protocol_type: listing.protocol_type,
             state: listing.state.to_owned(),
-            member_count: member_count(&group.kind),
-            members: if matches!(request, GroupsRequest::One(_)) { members(&group.kind) } else { Vec::new() },
+            member_count: streams.map_or(member_count(&group.kind), |group| group.members.len()),
+            members: if matches!(request, GroupsRequest::One(_)) { members() } else { Vec::new() },
             offsets: by_topic(&positions),
         });
     }
@@ -149,6 +153,19 @@ fn members(kind: &GroupKind) -> Vec<MemberStatus> {
             members.collect()
         }
     }
+}
+
+fn streams_members(group: &StoredStreamsGroup) -> Vec<MemberStatus> {
+    let members = group.members.iter().map(|(id, member)| MemberStatus {
+        id: id.clone(),
+        instance_id: member.instance_id.clone(),
+        client_id: member.client_id.clone(),
+        host: member.client_host.clone(),
+        rack: member.rack.clone(),
+        assigned_by_name: Vec::from_iter(group.topology.partitions_of(&member.assigned, Role::Active)),
+        ..MemberStatus::default()
+    });
+    members.collect()
 }
 
 /// The bytes begin with a version. All versions have the fields of version 0 first.

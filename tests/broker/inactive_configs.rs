@@ -28,7 +28,7 @@ async fn setting_a_config_without_effect_logs_its_name_once() {
         (TOPIC_RESOURCE, TOPIC, "retention.ms", "5000", false),
         (TOPIC_RESOURCE, TOPIC, "preallocate", "false", false),
         (TOPIC_RESOURCE, TOPIC, "preallocate", "true", true),
-        (GROUP_RESOURCE, "g", "errors.deadletterqueue.topic.name", "failed", true),
+        (GROUP_RESOURCE, "g", "streams.num.warmup.replicas", "3", true),
         (BROKER_RESOURCE, "", "log.flush.interval.messages", "1", true),
         (BROKER_RESOURCE, "0", "num.io.threads", "3", true),
         (BROKER_RESOURCE, "0", "plugin.token", "hidden-value", true),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{ApiKey, ProduceResponse};
 use milepost::protocol::ErrorCode;
 use tokio::time::{sleep, timeout};
 
@@ -12,7 +12,8 @@ use crate::support::share_member::{
 };
 use crate::support::transactional_client::TransactionalClient;
 use crate::support::{
-    TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestCluster, TestTopic, shut_down_all, wait_for_replicas,
+    TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, TestCluster, TestTopic, record_batch, shut_down_all,
+    wait_for_replicas,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,5 +161,28 @@ async fn an_acknowledgement_does_not_apply_to_records_that_its_own_request_acqui
         assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, ErrorCode::InvalidRecordState.code());
         assert_eq!(acquired_offsets(&response), [(offset, offset, 2)]);
     }
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn in_the_default_mode_each_batch_is_sent_once_and_unacknowledged_records_stay_limited() {
+    let (broker, mut client, topic, id, _dir) = start_broker_with_records(0).await;
+    // Pipelined, so that batches share a pointer.
+    let request = topic.produce_request(9, -1, &[record_batch(900, &Default::default())]);
+    for _ in 0..5 {
+        client.send(ApiKey::Produce, 9, &request).await;
+    }
+    for _ in 0..5 {
+        client.receive::<ProduceResponse>(ApiKey::Produce, 9).await;
+    }
+    let mut a = ShareTestMember::new(&broker, "a", id).await;
+    a.takes_whole_batches = true;
+    assert_eq!(a.acquire(50, 10_000).await, [(0, 899, 1)]);
+    assert_eq!(a.acknowledge(100, 899, &[RELEASE]).await, 0);
+    assert_eq!(a.acquire(50, 10_000).await, [(100, 899, 2)]);
+    assert_eq!(a.acquire(901, 10_000).await, [(900, 2699, 1)]);
+    assert_eq!(a.acquire(50, 100).await, [], "the window of 2,000 records is full");
+    assert_eq!(a.acknowledge(0, 2699, &[ACCEPT]).await, 0);
+    assert_eq!(a.acquire(1, 10_000).await, [(2700, 3599, 1)]);
     broker.shut_down().await;
 }

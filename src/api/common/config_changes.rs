@@ -5,9 +5,11 @@ use std::collections::HashSet;
 use tokio::time::Instant;
 
 use crate::api::common::error::code_and_message;
+use crate::api::common::topic_names;
 use crate::api::common::{config_resource, topics};
 use crate::api::{AdminError, AdminService, RequestContext};
 use crate::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS, topic_class};
+use crate::dynamic_config::{dead_letters, limits, loggers};
 use crate::metadata::{
     ARCHIVE_CONFIG, AVOID_IMPAIRED_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError,
     RESTORE_WINDOW_CONFIG, RootEntry, RootRejection, RootState, TIMESTAMP_TYPE_CONFIG,
@@ -87,6 +89,7 @@ pub async fn alter_resources(
     let mut results = results.await;
     let changed =
         results.iter_mut().filter(|(resource, result)| result.is_ok() && !validate_only && !resource.is_drain());
+    let changed = changed.filter(|(resource, _)| resource.resource_type != config_resource::BROKER_LOGGER);
     let changed = changed.map(|(_, result)| result).collect();
     context.services.admin.fail_unless_archived(changed, deadline).await;
     let results = results.into_iter().map(|(resource, result)| {
@@ -141,6 +144,11 @@ async fn alter(
     let changes = requested.changes.as_ref().map_err(AdminError::clone)?;
     config_resource::authorize(&context.permissions, Operation::AlterConfigs, requested.resource_type, name)?;
     let admin = &context.services.admin;
+    if config_resource::is_own_logger(admin.cluster.broker_id(), requested.resource_type, name)
+        && !requested.replace_all
+    {
+        return alter_loggers(changes, validate_only);
+    }
     for _ in 0..ATTEMPTS_MAX {
         let view = admin.cluster.view();
         let resource = find_resource(&view, admin.cluster.broker_id(), requested.resource_type, name, changes)?;
@@ -166,6 +174,15 @@ async fn alter(
         }
     }
     Err(RootRejection::ConfigsChanged.into())
+}
+
+fn alter_loggers(changes: &[(String, ConfigChange)], validate_only: bool) -> Result<(), AdminError> {
+    let levels = changes.iter().map(|(name, change)| match change {
+        ConfigChange::Set(level) => Ok((name.as_str(), Some(level.as_str()))),
+        ConfigChange::Delete => Ok((name.as_str(), None)),
+        _ => Err(AdminError::InvalidRequest("A log level is no list.".into())),
+    });
+    loggers::alter(&levels.collect::<Result<Vec<_>, _>>()?, validate_only).map_err(AdminError::InvalidConfig)
 }
 
 fn reject_copied_configs(
@@ -300,9 +317,13 @@ fn validate(
             dynamic_config::broker::validate(&configs)?;
         }
         ConfigResourceId::AllBrokers => dynamic_config::broker::validate(&configs)?,
-        ConfigResourceId::Group(_) => dynamic_config::group::validate(&configs)?,
+        ConfigResourceId::Group(_) => {
+            dynamic_config::group::validate_in(view, admin.config.static_configs.clone(), &configs)?;
+            check_dead_letter_topic(&configs)?;
+        }
         ConfigResourceId::ClientMetrics(_) => dynamic_config::client_metrics::validate(&configs)?,
     }
+    limits::check_change(view, resource, &configs).map_err(AdminError::InvalidRequest)?;
     topic_class::check_default(view, &admin.config.storage_classes, &configs).map_err(AdminError::InvalidRequest)?;
     if view.configs(resource).is_none() && view.configured_resources().count() >= RESOURCES_MAX {
         return Err(AdminError::InvalidRequest(format!(
@@ -310,6 +331,16 @@ fn validate(
         )));
     }
     Ok(configs)
+}
+
+/// The rest is checked for each letter, because the topic and the configs of the cluster may be set later.
+fn check_dead_letter_topic(configs: &Configs) -> Result<(), AdminError> {
+    let name = configs.get(dead_letters::TOPIC_NAME).map_or("", |name| name.trim());
+    if name.starts_with("__") || (!name.is_empty() && topic_names::validate(name).is_err()) {
+        let message = format!("{} must be a valid topic name that does not begin with __.", dead_letters::TOPIC_NAME);
+        return Err(AdminError::InvalidConfig(message));
+    }
+    Ok(())
 }
 
 fn validate_topic(configs: &Configs) -> Result<Configs, AdminError> {

@@ -11,7 +11,7 @@ use crate::types::BrokerId;
 /// Kafka's `ConfigResource.Type`.
 pub const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
-/// The log levels of a broker. Milepost cannot change them at runtime.
+/// The log levels of a broker.
 pub const BROKER_LOGGER: i8 = 8;
 pub const CLIENT_METRICS: i8 = 16;
 pub const GROUP: i8 = 32;
@@ -58,7 +58,7 @@ pub fn find(
         },
         BROKER_LOGGER => match name.parse::<BrokerId>() {
             Ok(id) if id == broker_id => {
-                Err(AdminError::InvalidRequest("This broker has no loggers with dynamic levels.".into()))
+                Err(AdminError::InvalidRequest("Log levels are changed with IncrementalAlterConfigs.".into()))
             }
             Ok(_) => Err(AdminError::InvalidRequest(format!(
                 "Unexpected broker id, expected {broker_id} but received {name}"
@@ -71,6 +71,11 @@ pub fn find(
         GROUP => check_length(name).map(|name| ConfigResourceId::Group(name.to_owned())),
         other => Err(AdminError::InvalidRequest(format!("Unknown resource type {other}"))),
     }
+}
+
+/// Log levels are not in the cluster metadata, so [`find`] refuses them.
+pub fn is_own_logger(broker_id: BrokerId, resource_type: i8, name: &str) -> bool {
+    resource_type == BROKER_LOGGER && name.parse().is_ok_and(|id: BrokerId| id == broker_id)
 }
 
 /// Limits the name, because it is stored in the cluster metadata.

@@ -34,12 +34,14 @@ mod audited_changes;
 pub mod authorized_operations;
 pub mod config_changes;
 pub mod config_resource;
+pub mod dead_letters;
 pub mod delegation_tokens;
 pub mod error;
 pub mod mutation_quota;
 pub mod offset_validation;
 pub mod quota_entity;
 pub mod sasl;
+pub mod streams_groups;
 pub mod telemetry;
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::coordinator::group::OFFSET_METADATA_BYTES_MAX;
+use crate::dynamic_config::limits;
 use crate::fetch::locate_partition;
+use crate::metadata::RootState;
 use crate::metadata::Topic;
 use crate::protocol::ErrorCode;
 use crate::shard::group::CommittedOffset;
@@ -24,12 +26,20 @@ pub struct ValidatedOffsets {
     offsets: Vec<(Partition, CommittedOffset)>,
     /// One result per requested offset.
     results: Vec<Result<(), ErrorCode>>,
+    metadata_max: Option<usize>,
 }
 
 impl ValidatedOffsets {
+    pub fn with_limits_of(view: &RootState) -> ValidatedOffsets {
+        ValidatedOffsets {
+            metadata_max: Some(limits::number(view, limits::OFFSET_METADATA_BYTES)),
+            ..Default::default()
+        }
+    }
+
     /// `topic` is an error if the client may not commit offsets for the topic, or if it does not exist.
     pub fn add(&mut self, topic: Result<&Arc<Topic>, ErrorCode>, requested: &RequestedOffset) {
-        let validated = validate(topic, requested);
+        let validated = validate(topic, requested, self.metadata_max.unwrap_or(OFFSET_METADATA_BYTES_MAX));
         self.results.push(validated.as_ref().map(drop).map_err(|error| *error));
         self.offsets.extend(validated);
     }
@@ -62,11 +72,12 @@ impl ValidatedOffsets {
 fn validate(
     topic: Result<&Arc<Topic>, ErrorCode>,
     requested: &RequestedOffset,
+    metadata_max: usize,
 ) -> Result<(Partition, CommittedOffset), ErrorCode> {
     let partition = locate_partition(topic?, requested.index)?.partition;
     let metadata = requested.metadata.unwrap_or_default().to_owned();
     // Kafka's limit counts UTF-16 units.
-    if metadata.len() > OFFSET_METADATA_BYTES_MAX && metadata.encode_utf16().count() > OFFSET_METADATA_BYTES_MAX {
+    if metadata.len() > metadata_max && metadata.encode_utf16().count() > metadata_max {
         return Err(ErrorCode::OffsetMetadataTooLarge);
     }
     let RequestedOffset { offset, leader_epoch, .. } = *requested;

@@ -64,6 +64,8 @@ pub const ALTER_CONFIGS: Rule = &[on(Topic, AlterConfigs), on(Group, AlterConfig
 /// One for each type of coordinator: of groups, of transactions, and of share groups.
 pub const FIND_COORDINATOR: Rule = &[on(Group, Describe), on(TransactionalId, Describe), on(Cluster, ClusterAction)];
 pub const LIST_GROUPS: Rule = &[on(Cluster, Describe), on(Group, Describe)];
+pub const STREAMS_GROUP_HEARTBEAT: Rule =
+    &[on(Group, Read), on(Topic, Describe), on(Cluster, Create), on(Topic, Create)];
 pub const READ_GROUP: Rule = &[on(Group, Read)];
 pub const DELETE_GROUP: Rule = &[on(Group, Delete)];
 pub const DESCRIBE_GROUP: Rule = &[on(Group, Describe)];

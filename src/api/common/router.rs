@@ -14,7 +14,7 @@ use tokio::task::unconstrained;
 use crate::api::common::audit_log::RequestAudit;
 use crate::api::common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
 use crate::api::common::table_entry::Handler;
-use crate::api::find_api;
+use crate::api::{ADDED_APIS, all_apis, find_api};
 use crate::kafka_client::COMMAND_CLIENT_ID;
 use crate::metadata::Standing;
 use crate::protocol::{self, ApiKey};
@@ -41,7 +41,20 @@ impl Router for ApiRouter {
         }
     }
 
+    fn stand_in(&self, key: i16, version: i16) -> Option<ApiKey> {
+        ADDED_APIS.iter().find(|api| api.number() == key && api.versions.contains(&version)).map(|api| api.key)
+    }
+
     async fn start(&self, connection: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture {
+        self.start_with_key(request.api as i16, connection, request).await
+    }
+
+    async fn start_with_key(
+        &self,
+        key: i16,
+        connection: &Arc<ClientConnection>,
+        request: KafkaRequest,
+    ) -> ResponseFuture {
         if self.0.admin.cluster.standing() == Standing::CutOff && connection.meter.client_id() != COMMAND_CLIENT_ID {
             return std::future::ready(RequestOutcome::Close("the broker is cut off".into())).boxed();
         }
@@ -50,7 +63,7 @@ impl Router for ApiRouter {
         // As in Kafka, connecting is not limited. The principal of a client that authenticates is not known yet.
         let is_connecting = matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
         if !quotas.is_enabled() || is_connecting {
-            return self.start_handler(connection, request).await;
+            return self.start_handler(key, connection, request).await;
         }
         let version = request.version;
         let request_bytes = request.body.len();
@@ -61,7 +74,7 @@ impl Router for ApiRouter {
                 return self.throttled_fetch(version, request.body, throttle_time);
             }
         }
-        let (pending, start_cpu_time) = PollTimer::new(self.start_handler(connection, request).boxed()).await;
+        let (pending, start_cpu_time) = PollTimer::new(self.start_handler(key, connection, request).boxed()).await;
         async move {
             let (outcome, response_cpu_time) = PollTimer::new(pending).await;
             let body_bytes = match &outcome {
@@ -123,9 +136,16 @@ impl Router for ApiRouter {
 }
 
 impl ApiRouter {
-    async fn start_handler(&self, connection: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture {
+    async fn start_handler(
+        &self,
+        key: i16,
+        connection: &Arc<ClientConnection>,
+        request: KafkaRequest,
+    ) -> ResponseFuture {
         let KafkaRequest { api, version, client_id, body, frame_bytes, memory, response_memory, poll_time_max, .. } =
             request;
+        let entry =
+            all_apis().find(|api| api.number() == key).expect("the server only starts requests of supported APIs");
         let client = ClientInfo {
             client_id,
             address: connection.address,
@@ -140,6 +160,7 @@ impl ApiRouter {
             connection: connection.clone(),
             client_id: client.client_id.clone(),
             api,
+            added_api: entry.added,
         });
         let authorizer = &admin.config.authorizer;
         // Without an authorizer, this takes no lock.
@@ -162,8 +183,7 @@ impl ApiRouter {
             response_memory,
             poll_time_max,
         };
-        let api = find_api(api as i16).expect("the server only starts requests of supported APIs");
-        match api.handler {
+        match entry.handler {
             Handler::Concurrent(handler) => handler(context, version, body),
             Handler::Ordered(handler) => handler(context, version, body).await,
         }

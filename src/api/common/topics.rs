@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use kafka_protocol::messages::TopicName;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -15,6 +15,7 @@ use crate::api::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, P
 use crate::controller::create_missing_shards;
 use crate::dynamic_config::{self, STORAGE_CLASS, topic_class};
 use crate::metadata::{ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
+use crate::shard::group::streams::InternalTopic;
 use crate::types::TopicId;
 
 /// Shortest timeout, also for requests with a timeout of zero.
@@ -54,6 +55,18 @@ pub fn partitions_by_topic(requested: impl Iterator<Item = (TopicName, Vec<i32>)
 /// The error for a topic name that a request contains twice.
 pub fn duplicate_name() -> AdminError {
     AdminError::InvalidRequest("Duplicate topic name.".into())
+}
+
+/// A request for a topic that the broker creates for a group. Numbers below 1 get their defaults.
+pub fn creatable(name: &str, topic: &InternalTopic) -> CreatableTopic {
+    let configs = topic.configs.clone().into_iter();
+    let configs = configs
+        .map(|(name, value)| CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into())));
+    CreatableTopic::default()
+        .with_name(TopicName(name.to_owned().into()))
+        .with_num_partitions(if topic.partitions > 0 { topic.partitions } else { -1 })
+        .with_replication_factor(if topic.replication_factor > 0 { topic.replication_factor } else { -1 })
+        .with_configs(configs.collect())
 }
 
 /// Validates a new topic and replaces missing values by their defaults.

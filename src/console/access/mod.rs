@@ -63,7 +63,13 @@ impl Gate {
     fn audit(&self, peer: Peer, user: Option<&str>) -> RequestAudit {
         let connection = Arc::new(ClientConnection::new(0, peer.address, LISTENER.into()));
         connection.set_principal(user.map_or_else(Principal::anonymous, Principal::user));
-        RequestAudit { log: self.audit_log.clone(), connection, client_id: None, api: ApiKey::SaslAuthenticate }
+        RequestAudit {
+            log: self.audit_log.clone(),
+            connection,
+            client_id: None,
+            api: ApiKey::SaslAuthenticate,
+            added_api: None,
+        }
     }
 
     /// Users and ACLs count too, because other brokers may have security settings that this one lacks.

@@ -8,7 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
-use crate::api::APIS;
+use crate::api::{Api, all_apis};
 use crate::console::metrics::{MetricSources, encode_gauge};
 use crate::metrics::{FetchStage, HistogramSnapshot, ProduceStage};
 use crate::protocol::ApiKey;
@@ -18,17 +18,19 @@ impl MetricSources {
     pub(super) fn encode_requests(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let server = self.server.metrics();
         // Most APIs are rarely used, and have series only from their first request on.
-        let is_exported = |api: &ApiKey| matches!(api, ApiKey::Produce | ApiKey::Fetch) || server.requests(*api) > 0;
-        let apis: Vec<ApiKey> = APIS.iter().map(|api| api.key).filter(is_exported).collect();
+        let is_exported =
+            |api: &&Api| matches!(api.key, ApiKey::Produce | ApiKey::Fetch) || server.requests_of(api.number()) > 0;
+        let apis: Vec<&Api> = all_apis().filter(is_exported).collect();
         let help = "Kafka requests, by the first error in their response";
         let mut metric = encoder.encode_descriptor("requests", help, None, MetricType::Counter)?;
         for api in &apis {
-            for (code, count) in server.results(*api).filter(|(code, count)| *count > 0 || *code == Some(0)) {
-                let labels = [("api", format!("{api:?}")), ("error", error_name(code))];
+            for (code, count) in server.results_of(api.number()).filter(|(code, count)| *count > 0 || *code == Some(0))
+            {
+                let labels = [("api", api.name()), ("error", error_name(code))];
                 ConstCounter::new(count).encode(metric.encode_family(&labels)?)?;
             }
         }
-        let durations = apis.iter().map(|api| ([("api", format!("{api:?}"))], server.durations(*api)));
+        let durations = apis.iter().map(|api| ([("api", api.name())], server.durations_of(api.number())));
         let help = "Duration of Kafka requests, without the time that a Fetch waits for new records";
         encode_histograms(encoder, "request_seconds", help, durations)
     }

@@ -1,3 +1,6 @@
+#[path = "streams_requests.rs"]
+mod streams_requests;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -5,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::coordinator::group::coordinators::{GroupCoordinatorRequest, GroupCoordinatorService};
 use crate::coordinator::group::manager::{GroupCommand, GroupManager, GroupProposal};
+use crate::coordinator::group::streams::StreamsGroups;
 use crate::coordinator::group::{GroupMetrics, GroupRef, GroupRequestContext, GroupResponse, MetadataView};
 use crate::coordinator::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
 use crate::metadata::{Cluster, ConfigResourceId, RootState, Topic};
@@ -13,9 +17,11 @@ use crate::replica::LocalShard;
 use crate::shard::group::{
     GroupChange, GroupEntry, GroupExpiration, GroupExpirationBatch, GroupOffsetCommit, OffsetCommitBatch,
 };
-use crate::shard::{EntryOutcome, Rejection, ShardEntry};
+use crate::shard::{AddedEntry, EntryOutcome, Rejection, ShardEntry};
 use crate::types::{Slot, TopicId};
 
+/// As in Kafka, so the first member gets epoch 2.
+const INITIAL_GROUP_EPOCH: i32 = 1;
 /// Proposals in flight of one coordinator. Must be less than the queue length of a sequencer.
 const PROPOSALS_MAX: usize = 1024;
 /// Pause between searches for expired offsets (Kafka: `offsets.retention.check.interval.ms`).
@@ -37,6 +43,7 @@ pub struct GroupCoordinator {
     cluster: Cluster,
     term: u64,
     manager: GroupManager,
+    streams: StreamsGroups,
     stored_groups_max: usize,
     metadata: ClusterMetadata,
     clock: ShardClock,
@@ -50,25 +57,28 @@ pub struct GroupCoordinator {
 }
 
 /// The changes in one log entry.
+#[derive(Default)]
 pub struct GroupEntryContext {
     changes: Vec<(Slot, String, GroupProposal)>,
     is_commit_batch: bool,
+    streams_group: Option<(Slot, String)>,
 }
 
 impl GroupCoordinator {
     pub fn start(service: &GroupCoordinatorService, shard: &Arc<LocalShard>, term: u64) -> GroupCoordinator {
         let now = Instant::now();
         let metadata = ClusterMetadata { root: service.cluster.view(), version: 1 };
-        let mut manager = GroupManager::new(&service.config);
+        let mut manager = GroupManager::new(&service.config).with_initial_epoch(INITIAL_GROUP_EPOCH);
         let groups = shard.replica().read(|state| state.groups().clone());
         for (slot, id, group) in groups.all().filter(|(_, _, group)| group.has_members()) {
             manager.load(now, &metadata, slot, id, group);
         }
-        GroupCoordinator {
+        let mut coordinator = GroupCoordinator {
             shard: shard.clone(),
             cluster: service.cluster.clone(),
             term,
             manager,
+            streams: StreamsGroups::default(),
             stored_groups_max: service.config.stored_groups_max,
             metadata,
             clock: ShardClock::start(shard),
@@ -77,7 +87,11 @@ impl GroupCoordinator {
             commit_entries_in_flight: 0,
             sweep_position: None,
             metrics: service.metrics.clone(),
+        };
+        for (slot, id, _) in groups.streams_groups() {
+            coordinator.load_streams_group(slot, id);
         }
+        coordinator
     }
 
     /// Proposes an entry with one change. Offset commits are only queued, since several of them share an entry.
@@ -97,7 +111,7 @@ impl GroupCoordinator {
         while !self.commits.is_empty() {
             self.propose_commits(proposals);
         }
-        let context = GroupEntryContext { changes: vec![(slot, group_id.clone(), proposal)], is_commit_batch: false };
+        let context = GroupEntryContext { changes: vec![(slot, group_id.clone(), proposal)], ..Default::default() };
         let entry = GroupEntry { slot, term: self.term, clock_ms: self.clock.now_ms(), group_id, change };
         proposals.propose(&ShardEntry::Group(entry), context);
     }
@@ -115,7 +129,10 @@ impl GroupCoordinator {
         self.metrics.record_commits(commits.len() as u64);
         self.commit_entries_in_flight += 1;
         let entry = OffsetCommitBatch { term: self.term, clock_ms: self.clock.now_ms(), commits };
-        proposals.propose(&ShardEntry::OffsetCommits(entry), GroupEntryContext { changes, is_commit_batch: true });
+        proposals.propose(
+            &ShardEntry::OffsetCommits(entry),
+            GroupEntryContext { changes, is_commit_batch: true, streams_group: None },
+        );
     }
 }
 
@@ -130,7 +147,13 @@ impl Coordinator for GroupCoordinator {
             GroupCoordinatorRequest::Clock { respond_to } => drop(respond_to.send(Some(self.clock.now_ms()))),
             GroupCoordinatorRequest::List { respond_to } => {
                 let groups = self.shard.replica().read(|state| state.groups().clone());
-                let _ = respond_to.send(Ok(self.manager.list(&groups)));
+                let mut listings = self.manager.list(&groups);
+                let streams = groups.streams_groups().map(|(_, id, _)| id).filter(|id| !self.manager.contains(id));
+                self.streams.list(streams, &mut listings);
+                let _ = respond_to.send(Ok(listings));
+            }
+            GroupCoordinatorRequest::Streams { partition, group_id, request } => {
+                self.handle_streams_request(partition, &group_id, request);
             }
             GroupCoordinatorRequest::Group { partition, group_id, request, respond_to } => {
                 let found = self.shard.replica().read(|state| {
@@ -152,9 +175,15 @@ impl Coordinator for GroupCoordinator {
                 };
                 let request_id = self.responses.add(respond_to, ());
                 self.metadata.refresh(self.cluster.view());
+                let is_streams = self.load_streams_group(slot, &group_id);
                 let group = GroupRef { slot, id: &group_id, stored: stored.as_deref() };
                 let context = GroupRequestContext { now: Instant::now(), view: &self.metadata, group, request_id };
-                self.manager.handle_request(context, *request);
+                if is_streams {
+                    let topic_name = |id| self.metadata.root.topic(id).map(|topic| topic.name.as_str());
+                    self.manager.handle_for_streams(context, *request, self.streams.get(&group_id), &topic_name);
+                } else {
+                    self.manager.handle_request(context, *request);
+                }
             }
         }
     }
@@ -163,6 +192,10 @@ impl Coordinator for GroupCoordinator {
         self.metadata.refresh(self.cluster.view());
         self.commit_entries_in_flight -= usize::from(context.is_commit_batch);
         let result = result.and_then(result_from_outcome);
+        if let Some((slot, id)) = context.streams_group {
+            self.streams.complete(&id, result);
+            self.load_streams_group(slot, &id);
+        }
         for (slot, id, proposal) in context.changes {
             // After an error, the group continues from its state in the log.
             let stored =
@@ -181,6 +214,15 @@ impl Coordinator for GroupCoordinator {
                 }
             }
         }
+        for (slot, group, change) in self.streams.take_changes() {
+            // The next owner of a task must find the commits of the previous one.
+            while !self.commits.is_empty() {
+                self.propose_commits(proposals);
+            }
+            let context = GroupEntryContext { streams_group: Some((slot, group.clone())), ..Default::default() };
+            let entry = AddedEntry::ChangeStreamsGroup { slot, term: self.term, group, change };
+            proposals.propose_encoded(entry.encode(), context);
+        }
         while !self.commits.is_empty() && self.commit_entries_in_flight < COMMIT_ENTRIES_MAX {
             self.propose_commits(proposals);
         }
@@ -191,12 +233,13 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        self.manager.deadline()
+        self.manager.deadline().into_iter().chain(self.streams.deadline()).min()
     }
 
     fn handle_timeouts(&mut self, _proposals: &mut Proposals<GroupEntryContext>) {
         self.metadata.refresh(self.cluster.view());
         self.manager.tick(Instant::now(), &self.metadata);
+        self.streams.tick(Instant::now());
     }
 
     /// Removes expired offsets and unused groups.
@@ -218,6 +261,15 @@ impl Coordinator for GroupCoordinator {
         let mut bytes = 0;
         for (slot, id, group) in groups {
             let expiration = self.manager.expired_offsets(clock_ms, (slot, &id, &group), &topic_name);
+            let expiration = expiration.map(|mut expiration| {
+                if let Some(streams) = self.streams.get(&id) {
+                    expiration
+                        .partitions
+                        .retain(|of| !topic_name(of.topic).is_some_and(|of| streams.is_subscribed_to(of)));
+                    expiration.removes_group = false;
+                }
+                expiration
+            });
             if let Some(expiration) = expiration.and_then(|expiration| without_retained_topics(expiration, root)) {
                 bytes += id.len() + 2 * expiration.partitions.len();
                 expired.push(expiration);
@@ -229,7 +281,7 @@ impl Coordinator for GroupCoordinator {
         }
         if !expired.is_empty() {
             let entry = GroupExpirationBatch { term: self.term, clock_ms, groups: expired };
-            let context = GroupEntryContext { changes: Vec::new(), is_commit_batch: false };
+            let context = GroupEntryContext::default();
             proposals.propose_when_possible(&ShardEntry::ExpireGroups(entry), context);
         }
         true

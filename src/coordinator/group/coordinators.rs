@@ -4,7 +4,9 @@ use milepost_raft::NodeId;
 use tokio::sync::oneshot;
 
 use crate::commit::Sequencers;
+use crate::coordinator::group::GroupError;
 use crate::coordinator::group::coordinator::GroupCoordinator;
+use crate::coordinator::group::streams::{Reply, StreamsRequest};
 use crate::coordinator::group::{GroupConfig, GroupListing, GroupMetrics, GroupRequest, GroupResponse};
 use crate::coordinator::{CoordinatorRuntime, CoordinatorService};
 use crate::metadata::Cluster;
@@ -30,6 +32,11 @@ pub enum GroupCoordinatorRequest {
         request: Box<GroupRequest>,
         respond_to: oneshot::Sender<GroupResponse>,
     },
+    Streams {
+        partition: Partition,
+        group_id: String,
+        request: StreamsRequest,
+    },
     List {
         respond_to: oneshot::Sender<Result<Vec<GroupListing>, ErrorCode>>,
     },
@@ -53,6 +60,7 @@ impl CoordinatorService for GroupCoordinatorService {
     fn reject(request: GroupCoordinatorRequest, error: ErrorCode) {
         match request {
             GroupCoordinatorRequest::Group { respond_to, .. } => drop(respond_to.send(GroupResponse::failed(error))),
+            GroupCoordinatorRequest::Streams { request, .. } => request.fail((error, String::new())),
             GroupCoordinatorRequest::List { respond_to } => drop(respond_to.send(Err(error))),
             GroupCoordinatorRequest::Clock { respond_to } => drop(respond_to.send(None)),
         }
@@ -79,6 +87,18 @@ impl GroupCoordinators {
         let request = Box::new(request);
         let request = |respond_to| GroupCoordinatorRequest::Group { partition, group_id, request, respond_to };
         self.send(shard, request).await.unwrap_or_else(|| GroupResponse::failed(ErrorCode::NotCoordinator))
+    }
+
+    /// As [`GroupCoordinators::call`], for a Streams group.
+    pub(crate) async fn call_streams<T>(
+        &self,
+        (shard, partition): (ShardId, Partition),
+        group_id: &str,
+        request: impl FnOnce(Reply<T>) -> StreamsRequest,
+    ) -> Result<T, GroupError> {
+        let group_id = group_id.to_owned();
+        let request = |reply| GroupCoordinatorRequest::Streams { partition, group_id, request: request(reply) };
+        self.send(shard, request).await.unwrap_or(Err((ErrorCode::NotCoordinator, String::new())))
     }
 
     /// Lists the groups of all shards that this broker leads.

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 use crate::coordinator::group::command::CoordinatorCommand;
 use crate::coordinator::group::modern::ModernProposal;
 use crate::coordinator::group::offsets::TopicNames;
+use crate::coordinator::group::offsets::delete_offsets;
+use crate::coordinator::group::streams::StreamsGroup;
 use crate::coordinator::group::{
     GroupConfig, GroupError, GroupListing, GroupRef, GroupRequest, GroupRequestContext, GroupResponse, MetadataView,
     RequestId, classic, consumer, share,
@@ -48,6 +50,23 @@ impl GroupManager {
             consumer: consumer::ConsumerGroups::new(config.consumer.clone()),
             share: share::ShareGroups::new(config.share.clone()),
         }
+    }
+
+    /// The epoch of new consumer groups and share groups, before their first member.
+    pub(super) fn with_initial_epoch(mut self, epoch: i32) -> GroupManager {
+        self.consumer.initial_epoch = epoch;
+        self.share.initial_epoch = epoch;
+        self
+    }
+
+    /// Whether the group has members or uncommitted changes here.
+    pub(super) fn contains(&self, id: &str) -> bool {
+        self.classic.contains(id) || self.consumer.contains(id) || self.share.contains(id)
+    }
+
+    /// Whether a classic group is only in memory for a pending join or an uncommitted change.
+    pub(super) fn is_becoming_empty(&self, id: &str) -> bool {
+        self.classic.contains(id) && self.classic.has_no_members(id)
     }
 
     /// Loads a group with members when this broker becomes the coordinator.
@@ -143,6 +162,50 @@ impl GroupManager {
             ) => {
                 self.reject(request_id, format!("Group {} is not a consumer group.", group.id));
             }
+        }
+    }
+
+    /// Handles a request of another protocol to a Streams group. `streams` is `None` if that has no members: it is then a
+    /// simple group, which classic members may join.
+    pub(super) fn handle_for_streams(
+        &mut self,
+        request: GroupRequestContext,
+        body: GroupRequest,
+        streams: Option<&StreamsGroup>,
+        topic_name: TopicNames,
+    ) {
+        use classic::{ClassicGroupRequest as Classic, ClassicGroupResponse as Response};
+        let GroupRequestContext { group: GroupRef { slot, id, .. }, request_id, .. } = request;
+        let (response, change) = match (body, streams) {
+            (GroupRequest::Consumer(consumer::ConsumerGroupRequest::ValidateOffsetFetch { member_id, epoch }), _) => {
+                let result =
+                    streams.map_or(Err(ErrorCode::UnknownMemberId), |of| of.check_offset_fetch(&member_id, epoch));
+                let done = GroupResponse::Consumer(consumer::ConsumerGroupResponse::Done);
+                return self.consumer.respond(request_id, result.map_or_else(GroupResponse::failed, |()| done));
+            }
+            (GroupRequest::Consumer(_), _) => {
+                return self.reject(request_id, format!("Group {id} is not a consumer group."));
+            }
+            (GroupRequest::Share(_), _) => return self.reject(request_id, format!("Group {id} is not a share group.")),
+            (GroupRequest::Classic(Classic::Describe), _) => (Response::NotClassic, None),
+            (body, None) => return self.handle_request(request, body),
+            (GroupRequest::Classic(Classic::Commit(commit)), Some(group)) => {
+                match group.check_commit(&commit, topic_name) {
+                    Ok(()) => (Response::Done, (!commit.offsets.is_empty()).then(|| commit.into())),
+                    Err(error) => (Response::Failed(error), None),
+                }
+            }
+            (GroupRequest::Classic(Classic::DeleteOffsets(offsets)), Some(group)) => {
+                let (errors, change) = delete_offsets(&offsets, |topic| group.is_subscribed_to(topic));
+                (Response::ErrorCodes(errors), change)
+            }
+            (GroupRequest::Classic(Classic::DeleteGroup), _) => (Response::Failed(ErrorCode::NonEmptyGroup), None),
+            (GroupRequest::Classic(body), _) => return self.consumer.handle_non_member_request(request, &body),
+        };
+        let response = GroupResponse::Classic(response);
+        match change {
+            Some(change) => self.consumer.propose(slot, id, change, ModernProposal::Respond(request_id, response)),
+            None => self.consumer.respond(request_id, response),
         }
     }
 

@@ -15,6 +15,9 @@ pub struct GroupMetrics {
     commits: Counter,
     commit_entries: Counter,
     groups: Family<Labels, Gauge>,
+    pub(crate) dead_letters: Counter,
+    pub(crate) dead_letters_waiting: Gauge,
+    pub(crate) dead_letter_stalls: Gauge,
 }
 
 impl GroupMetrics {
@@ -22,6 +25,11 @@ impl GroupMetrics {
         registry.register("group_commits", "Offset commits proposed to the log", self.commits.clone());
         registry.register("group_commit_entries", "Log entries with offset commits", self.commit_entries.clone());
         registry.register("groups", "Groups coordinated by this broker", self.groups.clone());
+        registry.register("dead_letters", "Records written to dead letter topics", self.dead_letters.clone());
+        let waiting = self.dead_letters_waiting.clone();
+        registry.register("dead_letters_waiting", "Records that wait for their dead letter topic", waiting);
+        let stalls = self.dead_letter_stalls.clone();
+        registry.register("dead_letter_stalls", "Share partitions whose dead letters cannot be written", stalls);
     }
 
     /// Counts the offset commits of one log entry.

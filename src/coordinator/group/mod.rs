@@ -20,7 +20,8 @@
 //! ClassicGroups, ConsumerGroups, ShareGroups          pure state machines
 //! ```
 //!
-//! `modern` has the common part of consumer groups and share groups.
+//! `modern` has the common part of consumer groups and share groups. `streams` stands beside the manager, and `records`
+//! serves the readers of `__consumer_offsets`.
 //!
 //! A heartbeat without changes needs only the coordinator's memory. OffsetFetch reads the applied state of the shard
 //! after a read index, so a former leader never returns old offsets; the coordinator only validates the member epoch.
@@ -36,7 +37,9 @@ mod metadata_view;
 mod metrics;
 mod modern;
 mod offsets;
+mod records;
 pub mod share;
+pub(crate) mod streams;
 mod timed_groups;
 
 #[cfg(test)]
@@ -55,7 +58,7 @@ pub use metrics::GroupMetrics;
 
 use crate::config::{Config, GroupMigrationPolicy};
 
-/// Longest metadata of an offset commit, in UTF-16 units (Kafka: `offset.metadata.max.bytes`).
+/// By default, the longest metadata of an offset commit, in UTF-16 units (Kafka: `offset.metadata.max.bytes`).
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 /// Total metadata of one group's members.
 const GROUP_METADATA_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -31,6 +31,8 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct AcquireLimits {
     pub records: u32,
     pub bytes: u64,
+    /// The limits may be exceeded up to the end of a batch.
+    pub whole_batches: bool,
 }
 
 /// Sends an operation to the leader of the shard's share partitions.
@@ -97,6 +99,7 @@ impl SharePartitionManager {
                     records_max: remaining.records,
                     bytes_max: remaining.bytes,
                     wait_ms,
+                    whole_batches: limits.whole_batches,
                     partitions: partitions.clone(),
                 };
                 let acquired = match self.send(*shard, &key.group_id, operation).await {

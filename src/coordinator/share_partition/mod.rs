@@ -22,14 +22,17 @@
 //! ```
 //!
 //! # Decisions
-//! **Members acquire the requested number of records, not entire batches.** Kafka's leader reads the batches and
-//! assigns each to one member. This leader never reads record bytes. It only has pointers, each of which covers several
-//! batches. If two members acquire parts of one batch, both read it from the cache.
+//! **The broker of the member finds the end of a batch.** The leader never reads record bytes, and a pointer covers several
+//! batches. So the member acquires the rest of its last pointer, and its broker returns what follows the last batch.
+//!
+//! **Dead letters have a queue in the shard.** The entry that ends a record adds it there, and the leader's broker empties the
+//! queue. Kafka has a further state of records for that, which holds back the start offset.
 //!
 //! **Acquisition locks are kept in memory, as in Kafka.** Acquiring writes no log entry, and acknowledgements are
 //! written in batches. After a leader change, acquired records are available again, and deliveries without an
 //! acknowledgement are not counted.
 
+pub(crate) mod dead_letters;
 mod leader;
 pub(crate) mod leader_client;
 mod leaders;

@@ -1,6 +1,6 @@
 //! Offsets of share groups: read and deleted through the leaders of the share partitions.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -98,6 +98,13 @@ impl SharePartitionManager {
             offset.unwrap_or_else(|| failed(partition, ErrorCode::UnknownServerError))
         };
         partitions.iter().map(find).collect()
+    }
+
+    /// The lag in the partitions of those shards that respond.
+    pub(crate) async fn lags(&self, group_id: &str, shards: BTreeSet<ShardId>) -> HashMap<Partition, i64> {
+        let send = |shard| send_to_leader(&self.cluster, &self.shards, shard, group_id, ShareOperation::Lag);
+        let responses = join_all(shards.into_iter().map(send)).await.into_iter();
+        responses.flat_map(|of| if let Ok(ShareLeaderResponse::Lags(lags)) = of { lags } else { Vec::new() }).collect()
     }
 
     /// Deletes the group's offsets in a topic. Returns false if it has none there.

@@ -120,7 +120,7 @@ impl SharePartition {
         window_max: u64,
         delivery_count_max: u16,
     ) -> Vec<(Offset, Offset)> {
-        let throttled_from = delivery_count_max.div_ceil(2).max(2);
+        let throttled_from = throttled_from(delivery_count_max);
         let mut is_throttled = false;
         let mut records_left = records_max;
         let mut available: Vec<(Offset, Offset)> = Vec::new();
@@ -162,6 +162,28 @@ impl SharePartition {
             }
         }
         available
+    }
+
+    /// The last offset up to `until` such that all records from `offset` on are available, and none is suspect. At least
+    /// `offset`.
+    pub fn available_until(&self, offset: Offset, until: Offset, delivery_count_max: u16) -> Offset {
+        let from = self.ranges.range(..=offset).next_back().map_or(offset, |(first, _)| *first);
+        let mut ranges = self.ranges.range(from..=until).filter(|(_, range)| range.last_offset >= offset);
+        let is_free = |of: &RecordRange| {
+            of.state == RecordState::Available && of.delivery_count < throttled_from(delivery_count_max)
+        };
+        ranges.find(|(_, range)| !is_free(range)).map_or(until, |(first, _)| offset.max(*first - 1))
+    }
+
+    /// Records at the end that were returned without a delivery count against the window again.
+    fn forget_undelivered(&mut self) {
+        let is_undelivered = |range: &RecordRange| range.state == RecordState::Available && range.delivery_count == 0;
+        while let Some(last) = self.ranges.last_entry().filter(|last| is_undelivered(last.get())) {
+            self.end_offset = last.remove_entry().0;
+            if let Some((first, range)) = self.ranges.iter_mut().next_back().filter(|(_, of)| of.delivery_count == 1) {
+                range.initial_size = record_count(*first, range.last_offset);
+            }
+        }
     }
 
     /// Acquires records for a member. `ranges` are those of [`SharePartition::available_ranges`], or a prefix of them.
@@ -241,6 +263,7 @@ impl SharePartition {
                 push_merged(&mut changed, DeliveryRange { first_offset, last_offset, delivery_count, is_terminal });
             }
         }
+        self.forget_undelivered();
         if changed.is_empty() {
             return Ok(None);
         }
@@ -375,6 +398,10 @@ impl SharePartition {
             self.ranges.insert(offset, rest);
         }
     }
+}
+
+fn throttled_from(delivery_count_max: u16) -> u16 {
+    delivery_count_max.div_ceil(2).max(2)
 }
 
 fn record_count(first: Offset, last: Offset) -> u64 {

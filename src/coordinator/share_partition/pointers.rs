@@ -47,6 +47,10 @@ pub(super) fn select_pointers(
 }
 
 impl AcquiredPartition {
+    pub(super) fn is_needed(&self, base_offset: Offset) -> bool {
+        self.needed_until.is_none_or(|last| base_offset <= last)
+    }
+
     pub(super) fn record_count(&self) -> u64 {
         self.ranges.iter().map(|range| (range.last_offset - range.first_offset + 1) as u64).sum()
     }

@@ -49,6 +49,7 @@ pub(crate) async fn read_acquired(
     blocks.retain(|block| {
         let pointer = block.pointer();
         intersect(&acquired.ranges, pointer.base_offset, pointer.last_offset).next().is_some()
+            && acquired.is_needed(pointer.base_offset)
     });
     'read: for blocks in blocks.chunks(LOADS_MAX) {
         let loads = join_all(blocks.iter().map(|block| load_unshared(cache, block))).await;
@@ -96,6 +97,9 @@ impl AcquiredReader<'_> {
     }
 
     fn add_batch(&mut self, batch: &PlacedBatch) -> Result<bool, BatchError> {
+        if !self.acquired.is_needed(batch.base_offset) {
+            return Ok(false);
+        }
         let last_offset = batch.last_offset();
         let ranges: Vec<AcquiredRange> = intersect(&self.acquired.ranges, batch.base_offset, last_offset).collect();
         if ranges.is_empty() {

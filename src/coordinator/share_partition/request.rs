@@ -6,7 +6,7 @@ use kafka_protocol::messages::GroupId;
 
 use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::share_partition::sessions::MemberKey;
-use crate::coordinator::share_partition::wire::AckBatch;
+use crate::coordinator::share_partition::wire::{AckBatch, AckType};
 use crate::fetch::locate_partition;
 use crate::metadata::{RootState, SHARE_VERSION};
 use crate::protocol::{ErrorCode, StrBytes, TopicRef};
@@ -56,15 +56,6 @@ impl SharePartitionManager {
         Ok(MemberKey { group_id: group_id.to_string(), member_id: member_id.to_string() })
     }
 
-    /// # Errors
-    /// INVALID_REQUEST if members of the group may not renew acquisition locks (`share.renew.acknowledge.enable`).
-    pub(crate) fn check_renew_allowed(&self, group_id: &str, renews: bool) -> Result<(), ErrorCode> {
-        if renews && !self.group_config(group_id).renew_enabled {
-            return Err(ErrorCode::InvalidRequest);
-        }
-        Ok(())
-    }
-
     /// The shard of a partition.
     ///
     /// # Errors
@@ -96,9 +87,13 @@ impl SharePartitionManager {
         let partitions: Vec<(Partition, ParsedAcks)> = partitions.into_iter().filter(has_acks).collect();
         let shards = self.readable_shards(permissions, partitions.iter().map(|(partition, _)| partition));
         let mut results = Vec::new();
+        let renews = |ack: &AckBatch| ack.types.contains(&AckType::Renew);
         let mut valid = Vec::new();
         for ((partition, acks), shard) in partitions.into_iter().zip(shards) {
             match acks.and_then(|acks| Ok((shard?, acks))) {
+                Ok((_, acks)) if acks.iter().any(renews) && !self.group_config(&key.group_id).renew_enabled => {
+                    results.push((partition, ErrorCode::InvalidRecordState));
+                }
                 Ok((shard, acks)) => valid.push((partition, shard, acks)),
                 Err(error) => results.push((partition, error)),
             }

@@ -21,7 +21,16 @@ pub struct ShareLeaderRequest {
 pub enum ShareOperation {
     /// Acquires records for a member. Waits up to `wait_ms` until there are some. → [`ShareLeaderResponse::Acquired`]
     #[serde(rename = "q")]
-    Acquire { member_id: String, records_max: u32, bytes_max: u64, wait_ms: u64, partitions: Vec<Partition> },
+    Acquire {
+        member_id: String,
+        records_max: u32,
+        bytes_max: u64,
+        wait_ms: u64,
+        partitions: Vec<Partition>,
+        /// From the third format level on. See [`AcquiredPartition::needed_until`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        whole_batches: bool,
+    },
     /// Waits up to `wait_ms` until there are records to acquire, or an error to return. Acquires nothing.
     /// → [`ShareLeaderResponse::Ready`]
     #[serde(rename = "l")]
@@ -42,6 +51,9 @@ pub enum ShareOperation {
     /// Deletes the group's state in these partitions, or in all. → [`ShareLeaderResponse::ErrorCodes`]
     #[serde(rename = "f")]
     DeleteOffsets { partitions: Option<Vec<Partition>> },
+    /// A leader of release 0.2.0 rejects it as malformed. → [`ShareLeaderResponse::Lags`]
+    #[serde(rename = "g")]
+    Lag,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +67,9 @@ pub enum ShareLeaderResponse {
     ErrorCodes(Vec<i16>),
     #[serde(rename = "d")]
     Offsets(Vec<SharePartitionOffset>),
+    /// Of all partitions that the group has state for.
+    #[serde(rename = "g")]
+    Lags(Vec<(Partition, i64)>),
 }
 
 /// The records of one partition that a member has acquired, or the error.
@@ -69,11 +84,21 @@ pub struct AcquiredPartition {
     /// For groups that read committed records only: the aborted transactions. Their records must not be delivered. Those
     /// that ended in an extent are in its index instead.
     pub aborted: Option<Vec<AbortedTxn>>,
+    /// The records after this offset are acquired only because they may be in its batch. Those that are not go back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needed_until: Option<Offset>,
 }
 
 impl AcquiredPartition {
     pub fn empty(partition: Partition) -> AcquiredPartition {
-        AcquiredPartition { partition, error_code: 0, ranges: Vec::new(), pointers: Vec::new(), aborted: None }
+        AcquiredPartition {
+            partition,
+            error_code: 0,
+            ranges: Vec::new(),
+            pointers: Vec::new(),
+            aborted: None,
+            needed_until: None,
+        }
     }
 }
 

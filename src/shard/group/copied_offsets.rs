@@ -24,10 +24,12 @@ impl StoredGroups {
         *latest = copy.round;
         self.advance_clock(copy.clock_ms);
         for commit in copy.groups {
-            let group = Arc::make_mut(self.slots.entry(commit.slot).or_default()).group_mut(commit.group_id);
+            let groups = Arc::make_mut(self.slots.entry(commit.slot).or_default());
+            let group = Arc::make_mut(groups.by_id.entry(commit.group_id.clone()).or_default());
             for (partition, committed) in commit.offsets {
                 if group.share().is_none() && group.offsets.get(&partition).is_none_or(CommittedOffset::is_copied) {
                     group.offsets.insert(partition, CommittedOffset { committed_at_ms: self.clock_ms, ..committed });
+                    groups.added.write_records(&commit.group_id, [Some(partition)]);
                 }
             }
         }

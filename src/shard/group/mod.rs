@@ -6,8 +6,8 @@
 //!   offsets expire only by entries, never by the clock of a replica.
 //! - **Never**: sessions, timers, waiting requests. These are in the memory of the coordinator (`coordinator/group`).
 //!
-//! A group is stored in the slot of its partition of `__consumer_offsets`, which has no records.
-//! Each kind of group has a variant of [`GroupKind`] and its own entries; committed offsets are the same for all kinds.
+//! A group is stored in the slot of its partition of `__consumer_offsets`.
+//! Each kind of group, except Streams groups, has a variant of [`GroupKind`] and its own entries; committed offsets are the same for all kinds.
 //! Offsets committed in a transaction are stored by producer until the transaction marker arrives.
 
 mod consumer;
@@ -17,8 +17,11 @@ mod expiration;
 mod modern;
 mod owned_partitions;
 mod pending_offsets;
+mod records;
 mod share;
 mod state;
+#[doc(hidden)]
+pub mod streams;
 
 #[cfg(test)]
 mod expiration_test;
@@ -33,6 +36,8 @@ pub use entry::{GroupChange, GroupEntry, GroupOffsetCommit, OffsetCommitBatch};
 pub use expiration::{GroupExpiration, GroupExpirationBatch};
 pub use modern::{Assignment, ModernGroupChange, StoredModernGroup};
 pub use owned_partitions::OwnedPartitions;
+#[doc(hidden)]
+pub use records::{GroupLog, GroupRecord};
 pub use share::{
     MemberEpochs, ShareGroupChange, ShareMemberChange, ShareMemberMetadata, StoredShareGroup, StoredShareMember,
 };

@@ -1,3 +1,5 @@
+#[path = "added_state.rs"]
+mod added_state;
 #[path = "copied_offsets.rs"]
 mod copied_offsets;
 
@@ -38,6 +40,9 @@ struct SlotGroups {
     pending: PendingOffsets,
     /// Number of the latest commit, see [`CommittedOffset::commit_number`].
     commits: u64,
+    /// Not in snapshots below the third level.
+    #[serde(default, skip_serializing_if = "added_state::AddedState::is_empty")]
+    added: added_state::AddedState,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +156,7 @@ impl SlotGroups {
 
     fn commit(&mut self, group_id: String, now_ms: u64, retention_ms: Option<u64>, offsets: PartitionOffsets) {
         let commit_number = self.next_commit_number();
+        self.added.write_records(&group_id, offsets.iter().map(|(partition, _)| Some(*partition)));
         let group = self.group_mut(group_id);
         for (partition, committed) in offsets {
             let committed = CommittedOffset { committed_at_ms: now_ms, retention_ms, commit_number, ..committed };
@@ -172,6 +178,7 @@ impl SlotGroups {
             }
             GroupChange::SaveClassic(classic) => {
                 let classic = StoredClassicGroup { saved_at_ms: now_ms, ..classic };
+                self.added.write_records(&group_id, [None]);
                 self.group_mut(group_id).kind = GroupKind::Classic(Box::new(classic));
             }
             GroupChange::Consumer(change) => {
@@ -206,7 +213,7 @@ impl SlotGroups {
         Ok(())
     }
 
-    fn expire(&mut self, expirations: &[GroupExpiration]) {
+    fn expire(&mut self, expirations: &[GroupExpiration], now_ms: u64) {
         let pending = self.pending.of_groups(expirations.iter().map(|expiration| expiration.group_id.as_str()));
         for GroupExpiration { group_id, partitions, until_ms, removes_group, .. } in expirations {
             let Some(group) = self.by_id.get_mut(group_id).map(Arc::make_mut) else { continue };
@@ -216,9 +223,11 @@ impl SlotGroups {
                     group.offsets.remove(partition);
                 }
             }
-            if *removes_group && group.offsets.is_empty() && !group.has_members() && pending.is_empty() {
+            let has_members = group.has_members() || self.added.has_members(group_id);
+            if *removes_group && group.offsets.is_empty() && !has_members && pending.is_empty() {
                 self.by_id.remove(group_id);
             }
+            self.drop_outdated(group_id, now_ms);
         }
     }
 }
@@ -275,10 +284,11 @@ impl StoredGroups {
     pub(crate) fn end_transaction(&mut self, slot: Slot, marker: &WriteTxnMarkers) -> Result<(), Rejection> {
         let groups = Arc::make_mut(self.slots.entry(slot).or_default());
         for ((group_id, partition), committed) in groups.pending.end(marker)? {
-            let group = groups.group_mut(group_id);
+            let group = groups.group_mut(group_id.clone());
             let current = group.offsets.get(&partition);
             if current.is_none_or(|current| current.commit_number < committed.commit_number) {
                 group.offsets.insert(partition, committed);
+                groups.added.write_records(&group_id, [Some(partition)]);
             }
         }
         Ok(())
@@ -294,7 +304,11 @@ impl StoredGroups {
         }
         let now_ms = self.clock_ms;
         let groups = Arc::make_mut(self.slots.entry(entry.slot).or_default());
-        groups.apply(entry.group_id, entry.change, now_ms).map_err(EntryOutcome::Rejected)?;
+        let only_adds = matches!(entry.change, GroupChange::CommitTransactionalOffsets { .. });
+        groups.apply(entry.group_id.clone(), entry.change, now_ms).map_err(EntryOutcome::Rejected)?;
+        if !only_adds {
+            groups.drop_outdated(&entry.group_id, now_ms);
+        }
         self.remove_slot_if_empty(entry.slot);
         Ok(())
     }
@@ -316,7 +330,7 @@ impl StoredGroups {
     }
 
     fn remove_slot_if_empty(&mut self, slot: Slot) {
-        if self.slots.get(&slot).is_some_and(|groups| groups.by_id.is_empty() && groups.pending.is_empty()) {
+        if self.slots.get(&slot).is_some_and(|of| of.by_id.is_empty() && of.pending.is_empty() && of.added.is_empty()) {
             self.slots.remove(&slot);
         }
     }
@@ -339,7 +353,7 @@ impl StoredGroups {
         for expirations in entry.groups.chunk_by(|a, b| a.slot == b.slot) {
             let slot = expirations[0].slot;
             if let Some(groups) = self.slots.get_mut(&slot) {
-                Arc::make_mut(groups).expire(expirations);
+                Arc::make_mut(groups).expire(expirations, self.clock_ms);
                 self.remove_slot_if_empty(slot);
             }
         }
@@ -355,6 +369,7 @@ impl StoredGroups {
 
     /// Removes all offsets of a deleted topic.
     pub(crate) fn remove_topic(&mut self, topic: TopicId) {
+        self.remove_records(topic);
         for groups in self.slots.values_mut().filter(|groups| !groups.pending.is_empty()) {
             Arc::make_mut(groups).pending.remove_topic(topic);
         }

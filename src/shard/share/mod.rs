@@ -14,11 +14,14 @@
 //!              start_offset                                  end of the ranges
 //! ```
 
+mod dead_letters;
 mod entry;
 mod state;
 
 #[cfg(test)]
 mod share_test;
 
+#[doc(hidden)]
+pub use dead_letters::{DeadLetters, DeadRange, DeadRanges};
 pub use entry::{SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
 pub use state::{DeliveryRange, SharePartitionState, SharePartitionStates};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::commit_result::Rejection;
+use crate::share::DeadLetters;
 use crate::share::{SharePartitionChange, SharePartitionUpdate};
 use milepost_types::{Offset, Slot, arc_map};
 
@@ -12,6 +13,9 @@ use milepost_types::{Offset, Slot, arc_map};
 pub struct SharePartitionStates {
     #[serde(with = "arc_map")]
     slots: BTreeMap<Slot, Arc<BTreeMap<String, SharePartitionState>>>,
+    /// Not in snapshots below the third level.
+    #[serde(default, skip_serializing_if = "DeadLetters::is_empty")]
+    pub(crate) dead_letters: DeadLetters,
 }
 
 /// The delivery state of one share group in one partition.
@@ -36,6 +40,11 @@ pub struct DeliveryRange {
 }
 
 impl SharePartitionStates {
+    #[doc(hidden)]
+    pub fn dead_letters(&self) -> &DeadLetters {
+        &self.dead_letters
+    }
+
     pub fn get(&self, slot: Slot, group_id: &str) -> Option<&SharePartitionState> {
         self.slots.get(&slot)?.get(group_id)
     }
@@ -108,11 +117,20 @@ impl SharePartitionStates {
     }
 
     pub(crate) fn remove_slot(&mut self, slot: Slot) {
+        self.dead_letters.remove_slot(slot);
         self.slots.remove(&slot);
     }
 }
 
 impl SharePartitionState {
+    /// Finished records after the start offset are no lag (KIP-1226).
+    #[doc(hidden)]
+    pub fn lag(&self, high_watermark: Offset) -> i64 {
+        let finished = self.ranges.iter().filter(|range| range.is_terminal);
+        let finished: i64 = finished.map(|range| range.last_offset - range.first_offset + 1).sum();
+        high_watermark.0.saturating_sub(self.start_offset.0) - finished
+    }
+
     /// Replaces the delivery state of the records in `range`.
     fn replace(&mut self, range: DeliveryRange) {
         let from = self.ranges.partition_point(|existing| existing.last_offset < range.first_offset);

@@ -1,10 +1,14 @@
 //! A second region.
 
+use kafka_latest::messages::{
+    AlterShareGroupOffsetsRequest, GroupId, TopicName, alter_share_group_offsets_request as alter,
+};
 use milepost::protocol::ErrorCode;
 use serde_json::json;
 
 use super::harness::*;
 use crate::restore::harness::{Broker, topic};
+use crate::support::share_member::{ShareTestMember, topic_id};
 use crate::support::transactional_client::TransactionalClient;
 use crate::support::{TOPIC, TestTopic, wait_until};
 
@@ -85,5 +89,22 @@ async fn a_demoted_topic_lets_its_open_transaction_end_and_can_become_writable_a
     a.client.start_promotion(TOPIC, true).await;
     wait_until("a write", async || topic().produce_records(&mut a.client, 1).await.error_code == 0).await;
     b.client.wait_for_end(6).await;
+    tokio::join!(a.stop(), b.stop());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_group_continues_at_the_start_offset_of_the_source() {
+    let (mut a, mut b) = start_regions().await;
+    for start in [2, 1] {
+        let partition = alter::AlterShareGroupOffsetsRequestPartition::default().with_start_offset(start);
+        let topic = alter::AlterShareGroupOffsetsRequestTopic::default().with_topic_name(TopicName(TOPIC.into()));
+        let request =
+            AlterShareGroupOffsetsRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
+        assert_eq!(a.client.call(0, &request.with_group_id(GroupId("g".into()))).await.error_code, 0);
+        b.client.wait_for_topic(TOPIC, |topic| topic["groups"]["g"] == "equal").await;
+    }
+    b.client.promote(TOPIC, false).await;
+    let mut member = ShareTestMember::new(&b.server, "m", topic_id(&mut b.client).await).await;
+    assert_eq!(member.acquire_until_found(10).await, [(1, 1, 1)]);
     tokio::join!(a.stop(), b.stop());
 }

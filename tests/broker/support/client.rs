@@ -41,6 +41,19 @@ impl TestClient {
         self.receive(key, version).await
     }
 
+    /// With the schemas of Kafka 4.4.
+    pub async fn call<R: kafka_latest::protocol::Request>(&mut self, version: i16, request: &R) -> R::Response {
+        use kafka_latest::messages::{RequestHeader, ResponseHeader};
+        use kafka_latest::protocol::{Decodable as _, Encodable as _, HeaderVersion as _};
+        let mut frame = bytes::BytesMut::new();
+        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
+        header.encode(&mut frame, R::header_version(version)).unwrap();
+        request.encode(&mut frame, version).unwrap();
+        let mut response = self.exchange_frames(&frame).await.unwrap();
+        ResponseHeader::decode(&mut response, R::Response::header_version(version)).unwrap();
+        R::Response::decode(&mut response, version).unwrap()
+    }
+
     pub async fn send(&mut self, key: ApiKey, version: i16, request: &impl Encodable) {
         self.0.send_request(key, version, &encode_body(request, version).unwrap()).await.unwrap();
     }

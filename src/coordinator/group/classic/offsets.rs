@@ -17,7 +17,6 @@ impl ClassicGroups {
         let GroupRef { slot, id, stored } = group;
         let caller = &commit.caller;
         let validation = match (self.get(id), stored) {
-            (None, None) if commit.transaction.is_some() && caller.generation >= 0 => Err(ErrorCode::IllegalGeneration),
             (None, None) if caller.generation < 0 => Ok(()),
             (None, None) if commit.supports_group_id_not_found => Err(ErrorCode::GroupIdNotFound),
             (None, None) => Err(ErrorCode::IllegalGeneration),

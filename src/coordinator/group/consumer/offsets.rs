@@ -41,7 +41,11 @@ impl ConsumerGroup {
             return Ok(());
         }
         // Clients of other protocols do not support STALE_MEMBER_EPOCH.
-        Err(if is_transactional || is_classic { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch })
+        Err(if is_classic || !commit.supports_group_id_not_found {
+            ErrorCode::IllegalGeneration
+        } else {
+            ErrorCode::StaleMemberEpoch
+        })
     }
 }
 

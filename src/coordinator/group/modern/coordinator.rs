@@ -33,6 +33,7 @@ pub struct ModernGroups<M: ModernMember> {
     commands: Vec<ModernGroupCommand>,
     /// Ids of groups that can become classic groups.
     pub downgrading: Vec<String>,
+    pub(crate) initial_epoch: i32,
 }
 
 /// One event of one group: the inputs of its state transition, except the group itself, and the resulting commands.
@@ -126,7 +127,13 @@ fn session_timeout<M: ModernMember>(config: &M::Config, group_id: &str, view: &d
 
 impl<M: ModernMember> ModernGroups<M> {
     pub fn new(config: M::Config) -> Self {
-        ModernGroups { config, groups: TimedGroups::new(), commands: Vec::new(), downgrading: Vec::new() }
+        ModernGroups {
+            config,
+            groups: TimedGroups::new(),
+            commands: Vec::new(),
+            downgrading: Vec::new(),
+            initial_epoch: 0,
+        }
     }
 
     /// Loads a group from applied state, when this broker becomes the coordinator or after a change has failed.
@@ -176,7 +183,11 @@ impl<M: ModernMember> ModernGroups<M> {
             None if self.groups.len() >= M::settings(&self.config).groups_max => {
                 return Err((ErrorCode::CoordinatorNotAvailable, "There are too many groups.".into()));
             }
-            None => ModernGroup::new(slot),
+            None => {
+                let mut group = ModernGroup::new(slot);
+                (group.epoch, group.assignment_epoch) = (self.initial_epoch, self.initial_epoch);
+                group
+            }
         };
         self.groups.insert(id, group);
         Ok(())

@@ -19,6 +19,9 @@ use crate::runtime::now_ms;
 use crate::shard::PartitionState;
 use crate::types::{Offset, Partition};
 
+/// Larger batches are acquired in parts.
+const BATCH_RECORDS_MAX: i64 = 20_000;
+
 /// Records of a partition that a group can acquire now.
 struct AvailableRecords {
     key: SharePartitionKey,
@@ -48,7 +51,7 @@ impl SharePartitionLeader {
                 all.iter().any(|acquired| acquired.error_code != 0 || !acquired.ranges.is_empty())
             }
             ShareLeaderResponse::Ready(is_ready) => *is_ready,
-            ShareLeaderResponse::ErrorCodes(_) | ShareLeaderResponse::Offsets(_) => true,
+            ShareLeaderResponse::ErrorCodes(_) | ShareLeaderResponse::Offsets(_) | ShareLeaderResponse::Lags(_) => true,
         };
         if is_complete || !can_wait {
             let _ = waiting.respond_to.send(response);
@@ -77,7 +80,7 @@ impl SharePartitionLeader {
         let group_id: Arc<str> = request.group_id.as_str().into();
         let config = self.group_config(&group_id);
         match &request.operation {
-            ShareOperation::Acquire { member_id, records_max, bytes_max, partitions, .. } => {
+            ShareOperation::Acquire { member_id, records_max, bytes_max, partitions, whole_batches, .. } => {
                 let member_id: Arc<str> = member_id.as_str().into();
                 let mut records_left = u64::from(*records_max);
                 let mut bytes_left = *bytes_max;
@@ -87,10 +90,18 @@ impl SharePartitionLeader {
                     match self.available_records(&group_id, &config, partition, records_left) {
                         Ok(Some(AvailableRecords { key, ranges, state })) => {
                             let is_first = all.iter().all(|acquired| acquired.ranges.is_empty());
-                            let selected = select_pointers(&state, &ranges, bytes_left, is_first);
+                            let mut selected = select_pointers(&state, &ranges, bytes_left, is_first);
                             bytes_left = bytes_left.saturating_sub(selected.bytes);
                             let loaded = self.partitions.get_mut(&key).and_then(|loaded| loaded.partition.as_mut());
                             let Some(loaded) = loaded else { continue };
+                            if *whole_batches
+                                && let Some(((_, last), pointer)) =
+                                    selected.ranges.last_mut().zip(selected.pointers.last())
+                            {
+                                acquired.needed_until = Some(*last);
+                                let until = pointer.last_offset.min(*last + BATCH_RECORDS_MAX);
+                                *last = loaded.available_until(*last, until, config.delivery_count_max);
+                            }
                             acquired.ranges = loaded.acquire(&member_id, now + config.lock_duration, &selected.ranges);
                             acquired.set_pointers(selected.pointers, &state, config.read_committed);
                             records_left = records_left.saturating_sub(acquired.record_count());
@@ -140,6 +151,11 @@ impl SharePartitionLeader {
         loaded.update_log_start(state.log_start_offset);
         let limit = if config.read_committed { state.last_stable_offset() } else { state.high_watermark };
         let window_max = config.record_locks_max as u64;
+        let waiting =
+            self.shard.replica().read(|of| of.share_partitions().dead_letters().range_count(key.slot, group_id));
+        if waiting >= config.record_locks_max {
+            return Ok(None);
+        }
         let ranges = loaded.available_ranges(limit, records_max, window_max, config.delivery_count_max);
         Ok((!ranges.is_empty()).then_some(AvailableRecords { key, ranges, state }))
     }

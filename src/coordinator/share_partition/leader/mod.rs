@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::coordinator::share_partition::dead_letters;
 use crate::coordinator::share_partition::leaders::{ShareLeaderCall, SharePartitionService};
 use crate::coordinator::share_partition::partition::SharePartition;
 use crate::coordinator::share_partition::wire::{AckBatch, ShareLeaderRequest, ShareLeaderResponse, ShareOperation};
@@ -19,6 +20,8 @@ use crate::dynamic_config::StaticBrokerConfigs;
 use crate::metadata::Cluster;
 use crate::protocol::ErrorCode;
 use crate::replica::{ChangeWaiter, LocalShard};
+use crate::shard::AddedEntry;
+use crate::shard::share::DeadRange;
 use crate::shard::share::{SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
 use crate::shard::{EntryOutcome, Rejection, ShardEntry, Slot};
 use crate::types::{Offset, Partition};
@@ -94,6 +97,7 @@ struct PendingCode {
 pub struct ShareUpdateContext {
     key: SharePartitionKey,
     kind: ShareUpdateKind,
+    letters: Vec<DeadRange>,
     pending_code: Option<PendingCode>,
 }
 
@@ -141,7 +145,14 @@ impl SharePartitionLeader {
             });
             match transition {
                 Ok((key, Some(transition))) => {
-                    self.queue_ranges(key, transition.ranges, ShareUpdateKind::Transition(transition.id), Some(code));
+                    let letters = dead_letters::of_acknowledgements(acks, &transition.ranges);
+                    self.queue_ranges(
+                        key,
+                        transition.ranges,
+                        letters,
+                        ShareUpdateKind::Transition(transition.id),
+                        Some(code),
+                    );
                 }
                 Ok((key, None)) => {
                     self.update_lock_deadline(&key);
@@ -239,6 +250,7 @@ impl Coordinator for SharePartitionLeader {
                 let offsets = self.describe(&group_id, partitions.as_deref());
                 let _ = respond_to.send(ShareLeaderResponse::Offsets(offsets));
             }
+            ShareOperation::Lag => drop(respond_to.send(ShareLeaderResponse::Lags(self.lags(&group_id)))),
             ShareOperation::ResetOffsets { start_offsets } => {
                 let response_id = self.start_response(start_offsets.len(), respond_to);
                 self.reset_offsets(&group_id, start_offsets, response_id);
@@ -261,7 +273,7 @@ impl Coordinator for SharePartitionLeader {
             Ok(_) => Err(ErrorCode::UnknownServerError),
             Err(error) => Err(error),
         };
-        for (index, ShareUpdateContext { key, kind, pending_code }) in contexts.into_iter().enumerate() {
+        for (index, ShareUpdateContext { key, kind, letters, pending_code }) in contexts.into_iter().enumerate() {
             let error = match &results {
                 Ok(results) => results.get(index).map_or(ErrorCode::UnknownServerError, error_from_result),
                 Err(error) => *error,
@@ -276,7 +288,8 @@ impl Coordinator for SharePartitionLeader {
                     }
                     self.update_lock_deadline(&key);
                 }
-                ShareUpdateKind::Release if !is_fenced => {
+                // Records whose letters were not committed must be delivered again.
+                ShareUpdateKind::Release if !is_fenced && (error == ErrorCode::None || letters.is_empty()) => {
                     let loaded = self.partitions.get_mut(&key).and_then(|loaded| loaded.partition.as_mut());
                     if let Some(partition) = loaded.filter(|_| error == ErrorCode::None) {
                         partition.complete_release();
@@ -310,7 +323,12 @@ impl Coordinator for SharePartitionLeader {
                 let batch = take_batch(&mut self.updates, UPDATES_MAX, RANGES_MAX, size);
                 let (updates, contexts): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
                 let entry = SharePartitionEntry { term: self.term, updates };
-                proposals.propose(&ShardEntry::SharePartitions(entry), contexts);
+                if contexts.iter().all(|context| context.letters.is_empty()) {
+                    proposals.propose(&ShardEntry::SharePartitions(entry), contexts);
+                } else {
+                    let letters = contexts.iter().map(|context| context.letters.clone()).collect();
+                    proposals.propose_encoded(AddedEntry::AddDeadLetters { entry, letters }.encode(), contexts);
+                }
             }
             if !std::mem::take(&mut self.must_retry_waiting) {
                 return;

@@ -12,10 +12,10 @@ use crate::coordinator::share_partition::leader::{
 use crate::coordinator::share_partition::offsets::no_offset;
 use crate::coordinator::share_partition::partition::SharePartition;
 use crate::coordinator::share_partition::wire::SharePartitionOffset;
-use crate::dynamic_config::ShareDeliveryConfig;
+use crate::dynamic_config::{ShareDeliveryConfig, dead_letters};
 use crate::protocol::ErrorCode;
 use crate::shard::Slot;
-use crate::shard::share::{DeliveryRange, SharePartitionChange, SharePartitionUpdate};
+use crate::shard::share::{DeadRange, DeliveryRange, SharePartitionChange, SharePartitionUpdate};
 use crate::types::{Offset, Partition};
 
 impl SharePartitionLeader {
@@ -107,7 +107,9 @@ impl SharePartitionLeader {
         if released.is_empty() {
             self.update_lock_deadline(&key);
         } else {
-            self.queue_ranges(key, released, ShareUpdateKind::Release, None);
+            let given_up = released.iter().filter(|records| records.is_terminal);
+            let letters = given_up.map(|&records| DeadRange { records, is_rejected: false }).collect();
+            self.queue_ranges(key, released, letters, ShareUpdateKind::Release, None);
         }
     }
 
@@ -116,17 +118,23 @@ impl SharePartitionLeader {
         &mut self,
         key: SharePartitionKey,
         ranges: Vec<DeliveryRange>,
+        letters: Vec<DeadRange>,
         kind: ShareUpdateKind,
         pending_code: Option<PendingCode>,
     ) {
         self.update_lock_deadline(&key);
         if let Some(partition) = self.partitions.get(&key).and_then(|loaded| loaded.partition.as_ref()) {
+            let has_letters = dead_letters::are_enabled(&key.group_id, &self.cluster.view());
             let change = SharePartitionChange::Update {
                 state_epoch: partition.state_epoch,
-                start_offset: partition.start_offset(),
+                // That in memory may have passed records whose letters are not committed. The shard advances its own.
+                start_offset: if has_letters { Offset(0) } else { partition.start_offset() },
                 ranges,
             };
             self.queue_update(key, change, kind, pending_code);
+            if let Some((_, context)) = self.updates.last_mut().filter(|_| has_letters) {
+                context.letters = letters;
+            }
         }
     }
 
@@ -138,7 +146,7 @@ impl SharePartitionLeader {
         pending_code: Option<PendingCode>,
     ) {
         let update = SharePartitionUpdate { slot: key.slot, group_id: key.group_id.to_string(), change };
-        self.updates.push((update, ShareUpdateContext { key, kind, pending_code }));
+        self.updates.push((update, ShareUpdateContext { key, kind, letters: Vec::new(), pending_code }));
     }
 
     pub(super) fn update_lock_deadline(&mut self, key: &SharePartitionKey) {
@@ -179,6 +187,16 @@ impl SharePartitionLeader {
                     partitions.map(|partition| describe_partition(partition.id)).collect()
                 }
             }
+        })
+    }
+
+    pub(super) fn lags(&self, group_id: &str) -> Vec<(Partition, i64)> {
+        self.shard.replica().read(|state| {
+            let lags = state.share_partitions().of_group(group_id).filter_map(|(slot, delivery)| {
+                let partition = state.partition_in_slot(slot)?;
+                Some((partition.id, delivery.lag(partition.high_watermark).max(0)))
+            });
+            lags.collect()
         })
     }
 

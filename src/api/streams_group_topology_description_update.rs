@@ -1,0 +1,25 @@
+use bytes::Bytes;
+use kafka_latest::messages::{
+    StreamsGroupTopologyDescriptionUpdateRequest as Request, StreamsGroupTopologyDescriptionUpdateResponse as Response,
+};
+
+use crate::api::common::streams_groups::admit;
+use crate::api::{ApiResult, RequestContext};
+use crate::protocol::ErrorCode;
+use crate::protocol::latest::{decode, encode, error_message};
+use crate::security::Operation;
+
+/// StreamsGroupTopologyDescriptionUpdate (API 93, KIP-1331). Refused, as by Kafka without a plugin.
+///
+/// # Errors
+/// The body does not follow the protocol.
+pub async fn streams_group_topology_description_update(
+    context: &RequestContext,
+    version: i16,
+    body: Bytes,
+) -> ApiResult {
+    let request: Request = decode(version, body)?;
+    let refusal = (ErrorCode::UnsupportedVersion, "Descriptions of topologies are not stored.".into());
+    let (error, message) = admit(context, Operation::Read, &request.group_id).err().unwrap_or(refusal);
+    encode(version, &Response::default().with_error_code(error.code()).with_error_message(error_message(message)))
+}
