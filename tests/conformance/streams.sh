@@ -2,8 +2,7 @@
 # A Kafka Streams application that counts exactly once (streams/Count.java), with state stores, changelogs, standby
 # replicas and a repartition topic, while its instances are closed, killed and restarted, and brokers are killed.
 #
-# Kafka does not publish its own programs for this. These programs do the same and check every result, not only the last
-# one of each key.
+# Unlike Kafka's own tests, these programs check every result, not only the last one of each key.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/java.sh"
@@ -34,7 +33,7 @@ start_instance() { # N [PROPERTY=VALUE…]
     local n=$1 log=$CONFORMANCE_LOGS/$APPLICATION-$1.log
     shift
     echo "--- started" >>"$log"
-    program Count "$APPLICATION" "$TEST_DIR/$APPLICATION-$n" "$@" >>"$log" 2>&1 &
+    program Count "$APPLICATION" "$TEST_DIR/$APPLICATION-$n" "group.protocol=${PROTOCOL:-classic}" "$@" >>"$log" 2>&1 &
     INSTANCES[$n]=$!
 }
 
@@ -141,20 +140,42 @@ wait_for_exit() { while kill -0 "$1" 2>/dev/null; do sleep 0.2; done; }
 brokers_killed() { three && bounce; }
 brokers_and_instances_killed() { three && bounce restart_one; }
 
-# Milepost does not support the streams protocol (KIP-1071). An application that requests it must get a clear error.
-streams_protocol() {
-    begin_application streams-protocol && start_instance 1 group.protocol=streams || return
-    local log=$CONFORMANCE_LOGS/$APPLICATION-1.log code
-    if [ "${TARGET:-milepost}" = kafka ]; then
-        wait_until_running 1
-        code=$?
-        end_instances
-        return "$code"
+# Runs COMMAND with the protocol of KIP-1071, in which standbys and sessions are configs of the group.
+in_streams_group() { # COMMAND…
+    local configs=streams.num.standby.replicas=1
+    if [ "${TARGET:-milepost}" = milepost ]; then
+        "$CLUSTER_BIN/milepost" config set group.streams.min.session.timeout.ms=15000 --bootstrap "$CLUSTER_BOOTSTRAP" || return
+        configs+=,streams.session.timeout.ms=15000
     fi
-    wait_for "${INSTANCES[1]}" 60
-    code=$?
-    end_instances
-    [ "$code" -eq 1 ] && grep -m 1 'a thread failed:.*UnsupportedVersionException' "$log" || { tail -n 20 "$log" && return 1; }
+    tool 60 ConfigCommand --bootstrap-server "$CLUSTER_BOOTSTRAP" --alter --group "$APPLICATION" --add-config "$configs" && PROTOCOL=streams "$@"
+}
+
+has_standbys() {
+    tool 60 streams.StreamsGroupCommand --bootstrap-server "$CLUSTER_BOOTSTRAP" --describe --members --group "$APPLICATION" |
+        grep 'STANDBY: *[0-9]'
+}
+
+# Each broker is killed in turn, so the coordinator is too.
+killed_with_standbys() { brokers_and_instances_killed && wait_until_running 1 2 3 && has_standbys; }
+
+# The instances keep running while all disks are lost.
+restored() {
+    [ "${TARGET:-milepost}" = milepost ] || return 0
+    local n
+    start_instance 1 && start_instance 2 && wait_until_running 1 2 && sleep 5 || return
+    cluster_lose_disks 1 2 3 && cluster_restore --execute || return
+    for n in 1 2 3; do cluster_launch_broker "$n"; done
+    cluster_wait_ready && (program Generate "$APPLICATION" 5000 500)
+}
+
+# The group keeps its offsets when it becomes a Streams group, and a classic one again.
+migrated() {
+    local protocol
+    for protocol in classic streams; do
+        # A classic instance does not leave its group, so its session has to end.
+        PROTOCOL=$protocol one && sleep 5 && close_instance 1 && sleep 17 || return
+    done
+    PROTOCOL=classic one
 }
 
 build || fail "Kafka Streams"
@@ -168,5 +189,7 @@ try counts_once_with_static_members application static 20000 500 static_members
 try counts_once_with_state_restored_from_cleaned_changelogs application restored 20000 2000 losing_state
 try counts_once_while_brokers_are_killed application bounced $((BOUNCE_SECONDS * 500)) 500 brokers_killed
 try counts_once_while_brokers_and_instances_are_killed application both $((BOUNCE_SECONDS * 500)) 500 brokers_and_instances_killed
-try the_streams_protocol_is_refused_clearly streams_protocol
+try streams_group_counts_once_through_kills application killed $((BOUNCE_SECONDS * 500)) 500 in_streams_group killed_with_standbys
+try streams_group_counts_once_through_migrations application migrated 20000 200 in_streams_group migrated
+try streams_group_counts_once_through_a_restore application lost 20000 200 in_streams_group restored
 end
