@@ -51,6 +51,8 @@ nav:
       - docs/sizing.md
       - docs/storage-classes.md
       - docs/clients.md
+      - docs/groups.md
+      - docs/flink.md
       - docs/direct-reads.md
       - docs/recovery.md
       - docs/console.md

@@ -147,6 +147,14 @@ groups:
           summary: Broker {{ $labels.broker }} is impaired ({{ $labels.cause }}). Clients of {{ $labels.broker_zone }} may pay for traffic between zones.
           runbook: docs/runbooks.md#milepostbrokerimpaired
 
+      - alert: MilepostDeadLettersStalled
+        expr: milepost_dead_letter_stalls > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the dead letters of a share group."
+          runbook: docs/runbooks.md#milepostdeadlettersstalled
+
       # The other causes are choices of the operator.
       - alert: MilepostZoneHasMajority
         expr: max by (namespace, job, broker_zone) (milepost_zone_dependent_shards{cause="placement"}) > 0

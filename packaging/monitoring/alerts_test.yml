@@ -697,3 +697,17 @@ tests:
             exp_annotations:
               summary: Broker 3 is impaired (link). Clients of az3 may pay for traffic between zones.
               runbook: docs/runbooks.md#milepostbrokerimpaired
+
+  - name: dead letters that fail for minutes
+    interval: 1m
+    input_series:
+      - {series: 'milepost_dead_letter_stalls{job="m",instance="a"}', values: 1 0 1x8}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: MilepostDeadLettersStalled, exp_alerts: []}
+      - eval_time: 8m
+        alertname: MilepostDeadLettersStalled
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: a cannot write the dead letters of a share group.
+              runbook: docs/runbooks.md#milepostdeadlettersstalled
