@@ -77,6 +77,10 @@ async fn delete_all(
     results.collect()
 }
 
+pub(super) fn check_enabled(view: &RootState) -> Result<(), AdminError> {
+    if limits::is_on(view, limits::DELETE_TOPICS) { Ok(()) } else { Err(AdminError::PolicyViolation(DISABLED)) }
+}
+
 /// Whether a client concludes from this result that the topic does not exist.
 fn is_gone(result: &Result<(), AdminError>) -> bool {
     let code = result.as_ref().map_err(AdminError::code);
@@ -165,9 +169,7 @@ pub(super) async fn delete_without_quota(
     retention: Duration,
     deadline: Instant,
 ) -> Result<(), AdminError> {
-    if !limits::is_on(&admin.cluster.view(), limits::DELETE_TOPICS) {
-        return Err(AdminError::PolicyViolation(DISABLED));
-    }
+    check_enabled(&admin.cluster.view())?;
     let epoch = LeaderEpochs::max_of_topic(admin, &topic).await;
     let entry = if retention.is_zero() || admin.cluster.view().format_level() < FormatLevel::SECOND {
         RootEntry::DeleteTopic { topic: topic.id, epoch }

@@ -112,6 +112,7 @@ async fn purge(
         admin.wait_for_archive(&[], deadline).await?;
         return Err(AdminError::UnknownTopic(name.clone()));
     };
+    super::delete_topics::check_enabled(&view)?;
     context.audit.log_topic_change("Purge", name, format!("id {}", topic.id));
     if let Some(deletion) = view.deletion(topic.id) {
         admin.propose(RootEntry::PurgeTopics { topics: vec![(topic.id, deletion)] }, deadline).await?;

@@ -31,7 +31,7 @@ type OffsetResult = Result<CommittedOffset, ErrorCode>;
 /// The version decides whether the name or the id is sent.
 type TopicOffsets = ((StrBytes, TopicId), Vec<(i32, OffsetResult)>);
 
-/// OffsetFetch (API 9): committed offsets. Only the coordinator of the group responds with offsets.
+/// OffsetFetch (API 9): committed offsets.
 ///
 /// # Errors
 /// The body does not follow the protocol.
@@ -49,7 +49,7 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
             let member_id = group.member_id.as_ref().map(|member| member.to_string());
             let group_id = &group.group_id;
             let offsets = match groups.validate_fetch(permissions, group_id, member_id, group.member_epoch).await {
-                Ok(()) => groups.committed_offsets(permissions, group_id, topics, request.require_stable).await,
+                Ok(()) => groups.committed_offsets(context, group_id, topics, request.require_stable).await,
                 Err(error) => Err(error),
             };
             let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
@@ -69,7 +69,7 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
     let response = OffsetFetchResponse::default();
     let group_id = &request.group_id;
     let offsets = match groups.validate_fetch(permissions, group_id, None, NO_EPOCH).await {
-        Ok(()) => groups.committed_offsets(permissions, group_id, topics.clone(), request.require_stable).await,
+        Ok(()) => groups.committed_offsets(context, group_id, topics.clone(), request.require_stable).await,
         Err(error) => Err(error),
     };
     let response = match offsets {
@@ -116,12 +116,16 @@ impl GroupService {
     /// are left out.
     async fn committed_offsets(
         &self,
-        permissions: &Permissions,
+        context: &RequestContext,
         group_id: &str,
         requested: RequestedPartitions,
         require_stable: bool,
     ) -> Result<Vec<TopicOffsets>, ErrorCode> {
-        let (shard, partition) = self.read_shard(group_id).await?;
+        let permissions = &context.permissions;
+        let (shard, partition) = match self.read_shard(group_id).await {
+            Err(ErrorCode::NotCoordinator) if is_librdkafka(context) => self.read_replica(group_id).await?,
+            found => found?,
+        };
         let stored = shard.replica().read(|state| {
             let slot = state.partition(&partition)?.slot;
             let mut unstable: HashSet<Partition> = HashSet::new();
@@ -165,6 +169,15 @@ impl GroupService {
         });
         Ok(topics.collect())
     }
+}
+
+/// It does not repeat this request after NOT_COORDINATOR, and its consumer would read nothing until the next rebalance.
+fn is_librdkafka(context: &RequestContext) -> bool {
+    context
+        .client
+        .software
+        .as_deref()
+        .is_some_and(|(name, _)| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
 }
 
 fn name_and_id(topic: &TopicRef) -> (StrBytes, TopicId) {

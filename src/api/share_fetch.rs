@@ -4,7 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
 use kafka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::api::{ApiResult, RequestContext};
 use crate::batch::BufList;
@@ -16,13 +16,15 @@ use crate::coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH, 
 use crate::coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
 use crate::cost::ObjectAccess;
 use crate::dynamic_config::limits;
-use crate::fetch::LoadError;
+use crate::fetch::{LoadError, RESPONSE_BYTES_MAX};
 use crate::protocol::{self, ErrorCode, encode};
 use crate::security::Permissions;
 use crate::types::{FormatLevel, Offset, Partition, ResponseMemory, ShardId, TopicId};
 
 /// Versions 1 and 2 of the response have the same format.
 const RESPONSE_VERSION: i16 = 1;
+/// Clients close their session after 30 s without a response, which counts as a delivery too.
+const READ_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The response for one partition.
 #[derive(Default)]
@@ -119,7 +121,7 @@ async fn handle(
     let limits = AcquireLimits {
         records: u32::try_from(request.max_records).unwrap_or(0),
         bytes: (request.max_bytes.max(0) as u64)
-            .min(limits::number(&manager.cluster.view(), limits::FETCH_BYTES) as u64),
+            .min(limits::number(&manager.cluster.view(), limits::FETCH_BYTES).min(RESPONSE_BYTES_MAX) as u64),
         whole_batches,
     };
     // It can be much larger than its frame, and the wait can be long.
@@ -203,16 +205,24 @@ impl ShareFetch<'_> {
         placed: &[(Partition, ShardId)],
         acquired: Vec<AcquiredPartition>,
     ) -> (ShareFetchResults, bool) {
+        // A lock that expires counts as a delivery, so records have to go back before that.
+        let lock = Duration::from_millis(self.manager.lock_timeout_ms(&self.key.group_id) as u64);
+        let deadline = Instant::now() + READ_TIME_MAX.min(lock / 2);
         let pointers = acquired.iter().flat_map(|acquired| &acquired.pointers);
         let bytes: usize = pointers.map(|pointer| pointer.len as usize).sum();
-        let mut bytes_left =
-            if bytes > 0 { self.memory.acquire(bytes.min(self.limits.bytes as usize), false).await } else { 0 };
+        let memory = self.memory.acquire(bytes.min(self.limits.bytes as usize), false);
+        let mut bytes_left = if bytes > 0 { timeout_at(deadline, memory).await.unwrap_or(0) } else { 0 };
         let mut results: ShareFetchResults = Vec::new();
         let mut total_bytes = 0;
         for acquired in acquired.into_iter().filter(|acquired| acquired.error_code != 0 || !acquired.ranges.is_empty())
         {
             let error = (acquired.error_code != 0).then(|| error_from_code(acquired.error_code));
-            let data = read_acquired(&self.manager.cache, &acquired, bytes_left, total_bytes == 0).await;
+            let reading = read_acquired(&self.manager.cache, &acquired, bytes_left, total_bytes == 0);
+            let data = timeout_at(deadline, reading).await.unwrap_or_else(|_| AcquiredData {
+                acks: acquired.ranges.iter().copied().map(AckBatch::not_delivered).collect(),
+                load_error: Some(LoadError::Unavailable),
+                ..AcquiredData::default()
+            });
             self.object_access.add_read(acquired.partition.topic, &acquired.pointers, data.records.len() as u64);
             bytes_left = bytes_left.saturating_sub(data.records.len());
             total_bytes += data.records.len();

@@ -172,7 +172,7 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
 static ADDED_CONFIGS: &[BrokerConfigDef] = &[
     dynamic(limits::DEAD_LETTER_CREATION, Boolean, "false", Any, "Missing dead letter topics are created."),
     dynamic(limits::DEAD_LETTER_PREFIX, Text, "dlq.", Any, "The beginning of the names of all dead letter topics."),
-    dynamic(limits::FETCH_BYTES, Int, "57671680", Between(1024, 57_671_680), "Most record bytes in a response, unless its first batch is larger."),
+    dynamic(limits::FETCH_BYTES, Int, "57671680", AtLeast(1024), "Most record bytes in a response, unless its first batch is larger."),
     inactive("group.consumer.assignor.offload.enable", Boolean, "true"),
     inactive("group.share.assignor.offload.enable", Boolean, "true"),
     inactive("group.streams.assignor.offload.enable", Boolean, "true"),

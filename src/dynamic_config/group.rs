@@ -60,13 +60,14 @@ impl ConfigDef {
 /// # Errors
 /// [`DynamicConfigError::InvalidConfig`] for the first invalid config, with Kafka's message.
 pub fn validate(configs: &Configs) -> Result<(), DynamicConfigError> {
-    validate_in(&RootState::default(), Default::default(), configs)
+    validate_in(&RootState::default(), Default::default(), None, configs)
 }
 
-/// As [`validate`], within the limits of a cluster.
+/// As [`validate`], within the limits of a cluster. Unchanged values may be outside of them.
 pub(crate) fn validate_in(
     view: &RootState,
     defaults: StaticBrokerConfigs,
+    before: Option<&Configs>,
     configs: &Configs,
 ) -> Result<(), DynamicConfigError> {
     let invalid = |message| Err(DynamicConfigError::InvalidConfig(message));
@@ -76,7 +77,8 @@ pub(crate) fn validate_in(
         };
         let [low, high] = ["min", "max"].map(|side| bound(view, name, side));
         let range = low.unwrap_or(0)..=high.unwrap_or(i32::MAX);
-        if low.or(high).is_some() && value.trim().parse().is_ok_and(|number| !range.contains(&number)) {
+        let is_new = before.and_then(|before| before.get(name)) != Some(value);
+        if is_new && low.or(high).is_some() && value.trim().parse().is_ok_and(|number| !range.contains(&number)) {
             return invalid(format!("{name} must be in the range {} to {} inclusive.", range.start(), range.end()));
         }
         config.validate(value)?;

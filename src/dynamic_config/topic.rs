@@ -132,6 +132,10 @@ pub(crate) fn check_strict(
     was_strict: bool,
     mut configs: Configs,
 ) -> Result<Configs, DynamicConfigError> {
+    // Brokers of 0.2.0 would refuse all later changes of the topic.
+    if view.format_level() < FormatLevel::THIRD {
+        configs.retain(|name, _| ConfigDef::find(INTERNAL_CONFIGS, name).is_none());
+    }
     let is_strict = configs.get(STRICT_CONFIG).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let is_first_level = view.format_level() < FormatLevel::SECOND;
     if is_strict && !was_strict && !view.is_archive_enabled() {

@@ -15,6 +15,7 @@ use super::poll::{Copy, Poller};
 use super::progress::BEHIND_MS;
 use super::source::SourceMetadata;
 use super::source_groups::{SourceGroups, group_selection, local_ids};
+use super::stored_offsets::GroupOffsets;
 use crate::metadata::MirrorSettings;
 use crate::runtime::now_ms;
 use crate::types::{Offset, Partition, Timestamp, TopicId};
@@ -38,6 +39,8 @@ pub(super) struct Rounds {
     pub waiting: Option<(Round, AwaitedEnds)>,
     /// The groups that have got offsets in this term, and still have some, with the partitions of those offsets.
     copied: BTreeMap<String, BTreeSet<Partition>>,
+    /// The start offsets that share groups have last got in this term.
+    shared: GroupOffsets,
 }
 
 impl Poller<'_> {
@@ -186,9 +189,12 @@ impl Poller<'_> {
         for (group, offsets) in round.groups.offsets {
             self.rounds.copied.entry(group).or_default().extend(offsets.into_keys());
         }
+        self.rounds.shared.retain(|id, _| self.rounds.known.contains(id));
         let mut result = Ok(());
         for (id, offsets) in shared {
-            let stored = self.mirrors.store_share_offsets(&id, &offsets, is_last).await;
+            let before = self.rounds.shared.entry(id.clone()).or_default();
+            let stored = self.mirrors.store_share_offsets(&id, [before, &offsets], is_last).await;
+            let stored = stored.map(|()| before.extend(offsets));
             result = result.and(stored.with_context(|| format!("the offsets of share group {id:?} are not copied")));
         }
         result?;

@@ -87,8 +87,13 @@ impl Mirrors {
         Ok(())
     }
 
-    /// A group that has had members here only moves forward: all records below the source's offset are finished.
-    pub(super) async fn store_share_offsets(&self, id: &str, theirs: &Offsets, is_last: bool) -> anyhow::Result<()> {
+    /// A group that has had members here only moves forward, and only if the source has moved since `before`.
+    pub(super) async fn store_share_offsets(
+        &self,
+        id: &str,
+        [before, theirs]: [&Offsets; 2],
+        is_last: bool,
+    ) -> anyhow::Result<()> {
         let topic = self.admin.ensure_consumer_offsets_topic(Instant::now() + CALL_TIMEOUT).await?;
         let (shard, coordinator) = coordinator_partition(&topic, id).context("it has no coordinator")?;
         let request = rmp_serde::to_vec(&GroupsRequest::EnsureShareGroup { group: id.to_owned(), coordinator })?;
@@ -98,7 +103,9 @@ impl Mirrors {
             shards.push(shard);
             let start_offsets = Vec::from_iter(ours.into_iter().filter_map(|(partition, here)| {
                 let there = theirs.get(&partition)?.0;
-                (here < there || (here > there && !has_moved)).then_some((partition, there))
+                let is_new = here.0 < 0 || before.get(&partition) != theirs.get(&partition);
+                let follows = if has_moved { here < there && is_new } else { here != there };
+                follows.then_some((partition, there))
             }));
             if !start_offsets.is_empty() {
                 let success = ShareLeaderResponse::ErrorCodes(vec![0; start_offsets.len()]);

@@ -60,10 +60,14 @@ impl Truststore {
     }
 }
 
-/// The rule of Java's `PKIXValidator`. Only version 3 can state that it is a CA.
+/// Only version 3 can state that it is a CA. An older one that another CA has issued is most likely a client's.
 fn may_sign_others(certificate: &[u8]) -> bool {
     x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| {
         let has_usage = parsed.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
-        parsed.version() != X509Version::V3 || (parsed.is_ca() && has_usage)
+        if parsed.version() == X509Version::V3 {
+            parsed.is_ca() && has_usage
+        } else {
+            parsed.subject() == parsed.issuer()
+        }
     })
 }

@@ -419,3 +419,27 @@ async fn the_next_coordinator_has_all_acknowledged_changes() {
     assert_eq!(client.fetch_offset(9, "g").await, Ok(43));
     shut_down_all(brokers).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn librdkafka_gets_committed_offsets_from_every_replica() {
+    use kafka_latest::messages::{ApiVersionsRequest, GroupId, OffsetFetchRequest};
+    let cluster = crate::support::TestCluster::new(3);
+    let brokers = cluster.start_all(&[0, 1, 2]).await;
+    TestClient::connect(&brokers[0]).await.find_coordinator(crate::support::GROUP_KEY, "g").await;
+    for (software, expected) in [("apache-kafka-java", 1), ("librdkafka", 3)] {
+        let hello = ApiVersionsRequest::default().with_client_software_name(software.into());
+        let hello = hello.with_client_software_version("1".into());
+        crate::support::wait_until(software, async || {
+            let mut served = 0;
+            for broker in &brokers {
+                let mut client = TestClient::connect(broker).await;
+                client.call(3, &hello).await;
+                let response = client.call(7, &OffsetFetchRequest::default().with_group_id(GroupId("g".into()))).await;
+                served += usize::from(response.error_code == 0);
+            }
+            served == expected
+        })
+        .await;
+    }
+    crate::support::shut_down_all(brokers).await;
+}

@@ -15,6 +15,8 @@ async fn an_operator_can_widen_the_range_of_a_group_config_and_forbid_deletions(
     assert_eq!(alter(&mut client, BROKER_RESOURCE, "0", limit).await, ErrorCode::InvalidRequest.code());
     assert_eq!(alter(&mut client, BROKER_RESOURCE, "", limit).await, 0);
     assert_eq!(alter(&mut client, GROUP_RESOURCE, "g", lock).await, 0);
+    assert_eq!(alter(&mut client, BROKER_RESOURCE, "", (limit.0, SET, "60000")).await, 0);
+    assert_eq!(alter(&mut client, GROUP_RESOURCE, "g", ("share.delivery.count.limit", SET, "3")).await, 0);
     client.create_topic(TOPIC, 1).await;
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![TopicName(TOPIC.into())]).with_timeout_ms(60_000);
     for (value, error) in [("FALSE", ErrorCode::TopicDeletionDisabled), ("true", ErrorCode::None)] {

@@ -75,3 +75,17 @@ def dead_letters(cluster):
         partition, offset = (int(dict(letter.headers())[f"__dlq.errors.{name}"]) for name in ("partition", "offset"))
         assert (letter.value().decode(), letter.partition(), offset % 3) == (f"{partition}-{offset}", partition % 2, 0)
     print(f"{len(letters)} letters for {len(expected)} rejected records; {kept} waited through the outage")
+
+
+def share_reads_hang(cluster):
+    """Records that cannot be read use up no delivery."""
+    prepare(cluster)
+    cluster.restart(*cluster.all)
+    cluster.store_delay = lambda _: 40
+    consumer = ShareConsumer(cluster.client(ZONES[0], group_id="workers", max_poll_records=RECORDS))
+    consumer.subscribe(["jobs"])
+    end = time.monotonic() + 55
+    while time.monotonic() < end:
+        assert not consumer.poll(1)
+    cluster.store_delay = lambda _: 0
+    assert {record.delivery_count() for record in wait_until(lambda: consumer.poll(1), "records", 120)} == {1}

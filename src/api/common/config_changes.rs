@@ -318,7 +318,12 @@ fn validate(
         }
         ConfigResourceId::AllBrokers => dynamic_config::broker::validate(&configs)?,
         ConfigResourceId::Group(_) => {
-            dynamic_config::group::validate_in(view, admin.config.static_configs.clone(), &configs)?;
+            dynamic_config::group::validate_in(
+                view,
+                admin.config.static_configs.clone(),
+                view.configs(resource),
+                &configs,
+            )?;
             check_dead_letter_topic(&configs)?;
         }
         ConfigResourceId::ClientMetrics(_) => dynamic_config::client_metrics::validate(&configs)?,

@@ -164,6 +164,12 @@ impl Writer {
         drop(turn);
         let code =
             self.produce(&target, source.index % target.live_partitions, batch).await.map_err(|e| e.to_string())?;
+        if code == ResponseError::InvalidRecord.code() {
+            return Err(format!(
+                "topic {:?} refuses a letter. One without a key needs cleanup.policy=delete",
+                target.name
+            ));
+        }
         ResponseError::try_from_code(code)
             .map_or(Ok(written), |error| Err(format!("topic {:?} returns {error:?}", target.name)))
     }

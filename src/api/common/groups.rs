@@ -16,6 +16,7 @@ use crate::coordinator::{check_coordinator, coordinator_partition, wait_for_coor
 use crate::metadata::{CONSUMER_OFFSETS, Cluster};
 use crate::produce::VerifyTransaction;
 use crate::protocol::ErrorCode;
+use crate::replica::read_index;
 use crate::replica::{LocalShard, LocalShards};
 use crate::rpc::{self, RpcResponse};
 use crate::security::{Operation, Permissions, Resource};
@@ -25,6 +26,7 @@ use crate::types::{NodeId, Partition, ShardId, varint};
 pub const DENIED_ASSIGNMENT_MESSAGE: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Kafka's `offsets.commit.timeout.ms`.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -148,6 +150,13 @@ impl GroupService {
     pub(in crate::api) async fn read_shard(&self, group_id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
         let (shard, partition) = self.local_shard(group_id)?;
         wait_for_coordinator_read(&shard, self.cluster.node_id()).await?;
+        Ok((shard, partition))
+    }
+
+    /// As [`GroupService::read_shard`], on any broker with a replica.
+    pub(in crate::api) async fn read_replica(&self, group_id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
+        let (shard, partition) = self.local_shard(group_id)?;
+        read_index(self.cluster.node(), &shard, ELECTION_WAIT_MAX).await.map_err(|_| ErrorCode::NotCoordinator)?;
         Ok((shard, partition))
     }
 

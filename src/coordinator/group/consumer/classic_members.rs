@@ -18,11 +18,10 @@ use crate::shard::group::{ClassicMemberMetadata, ConsumerMemberMetadata, MemberS
 
 impl ConsumerGroupContext<'_> {
     pub fn handle_classic_join(&mut self, group: &mut ConsumerGroup, join: JoinGroup, request_id: RequestId) {
-        let requested_id = join.member_id.clone();
         let response = match self.join_classic(group, join) {
             Ok(result) => ClassicGroupResponse::Joined(result),
             Err((error, generated_id)) => {
-                ClassicGroupResponse::JoinFailed { error, member_id: generated_id.unwrap_or(requested_id) }
+                ClassicGroupResponse::JoinFailed { error, member_id: generated_id.unwrap_or_default() }
             }
         };
         self.respond_when_committed(group, request_id, GroupResponse::Classic(response));
