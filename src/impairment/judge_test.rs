@@ -90,6 +90,15 @@ fn one_end_of_a_cut_link_leaves_and_never_the_controller() {
 }
 
 #[test]
+fn the_ends_of_cut_links_leave_in_one_zone() {
+    for links in [&[(1, 0), (1, 3), (2, 0), (2, 3)][..], &[(0, 1), (3, 2)]] {
+        let mut model = Model::new(4);
+        links.iter().for_each(|(from, to)| model.vitals(*from).unreachable.push(BrokerId(*to)));
+        assert_eq!(model.after(60), "0 link, 3 link");
+    }
+}
+
+#[test]
 fn slowness_does_not_spread_to_a_second_zone() {
     let mut model = Model::new(6);
     model.vitals(2).pause_ms = 900;

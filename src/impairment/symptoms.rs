@@ -75,13 +75,27 @@ fn own_symptom(own: &Vitals, brokers: &[Observed]) -> Option<Symptom> {
     descriptors.or([clock, cpu, disk].into_iter().flatten().chain(store).min_by_key(|found| found.is_slowness))
 }
 
-/// The end of the most failed links between brokers without a symptom, and one of its peers.
+/// The end of the most failed links between brokers without a symptom, and one of its peers. The zone with the most
+/// comes first, because each shard needs brokers of two zones.
 fn worst_linked(brokers: &[Observed], found: &BTreeMap<BrokerId, Symptom>) -> Option<(BrokerId, BrokerId)> {
     let remaining = || brokers.iter().filter(|broker| !found.contains_key(&broker.id));
     let fails = |from: &Observed, to: &Observed| from.vitals.as_ref().is_some_and(|of| of.unreachable.contains(&to.id));
+    let peers_of = |broker| Vec::from_iter(remaining().filter(|peer| fails(broker, peer) || fails(peer, broker)));
+    let failed: BTreeMap<_, _> = remaining().map(|broker| (broker.id, peers_of(broker))).collect();
     let ends = remaining().filter_map(|broker| {
-        let peers: Vec<_> = remaining().filter(|peer| fails(broker, peer) || fails(peer, broker)).collect();
-        let rank = (peers.len(), broker.impairment.is_some(), broker.is_draining, !broker.is_controller);
+        let peers = &failed[&broker.id];
+        let in_zone = || brokers.iter().filter(|other| other.zone == broker.zone);
+        let zone_links: usize = in_zone().filter_map(|end| failed.get(&end.id)).map(Vec::len).sum();
+        let is_zone_chosen =
+            in_zone().filter_map(|other| found.get(&other.id)).any(|of| of.impairment.cause == Impairment::LINK);
+        let rank = (
+            zone_links,
+            is_zone_chosen,
+            peers.len(),
+            broker.impairment.is_some(),
+            broker.is_draining,
+            !broker.is_controller,
+        );
         Some((rank, broker.id, peers.first()?.id))
     });
     ends.max().map(|(_, broker, peer)| (broker, peer))

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
 use milepost::broker::BrokerServer;
 use milepost::config::{Config, HostPort, PartialConfig, RaftLogConfig, ServeArgs};
@@ -363,6 +363,15 @@ impl SimulatedCluster {
         self.create(&late).await;
     }
 
+    /// As stock clients do for new topics.
+    async fn connect_to_controller(&self) -> Option<Rc<SimulatedConnection>> {
+        let first = SimulatedConnection::open(self.random_broker(), "admin").await.ok()?;
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let metadata: MetadataResponse =
+            first.send_request(ApiKey::Metadata, 9, &request, CREATE_TIMEOUT).await.ok()?;
+        SimulatedConnection::open(metadata.controller_id.0, "admin").await.ok()
+    }
+
     /// Retries until the topics exist.
     pub async fn create(&self, names: &[&'static str]) {
         let topic = |name: &&'static str| {
@@ -390,7 +399,7 @@ impl SimulatedCluster {
         let topics = names.iter().map(topic).collect();
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000);
         loop {
-            if let Ok(connection) = SimulatedConnection::open(self.random_broker(), "admin").await
+            if let Some(connection) = self.connect_to_controller().await
                 && let Ok(response) = connection
                     .send_request::<_, CreateTopicsResponse>(ApiKey::CreateTopics, 7, &request, CREATE_TIMEOUT)
                     .await

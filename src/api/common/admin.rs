@@ -147,9 +147,11 @@ impl AdminService {
     }
 
     /// The controller in responses. Every broker accepts controller requests, so this broker returns its own id while
-    /// the root shard has no leader. Then clients do not have to wait for a controller.
+    /// the root shard has no leader, unless it is impaired. Then clients do not have to wait for a controller.
     pub(in crate::api) fn controller(&self, view: &RootState) -> BrokerId {
         let is_alive = |id: &BrokerId| view.broker(*id).is_some_and(|broker| broker.alive);
-        self.cluster.controller().filter(is_alive).unwrap_or(self.cluster.broker_id())
+        let own = self.cluster.broker_id();
+        let substitute = || view.impairment(own).and(view.brokers().find(|broker| view.is_in_service(broker)));
+        self.cluster.controller().filter(is_alive).or_else(|| Some(substitute()?.id)).unwrap_or(own)
     }
 }
