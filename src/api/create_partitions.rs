@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::api::common::error::code_and_message;
 use crate::api::common::mutation_quota::MutationQuota;
@@ -12,7 +12,6 @@ use crate::api::common::replica_assignment::{self, ReplicaAssignment};
 use crate::api::common::{internal_topics, topic_names, topics};
 use crate::api::{AdminError, ApiResult, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX, RequestContext};
 use crate::batch::BufList;
-use crate::controller::create_missing_shards;
 use crate::metadata::{RootEntry, RootRejection, RootState};
 use crate::protocol::{decode, encode};
 use crate::security::{Operation, Resource};
@@ -89,8 +88,7 @@ async fn add_partitions(
     }
     // The replicas of the first partitions may have been assigned manually.
     if let Some(topic) = view.topic(topic).filter(|_| assignments.is_empty()) {
-        let shards = create_missing_shards(&admin.cluster, topic.replication_factor);
-        timeout_at(deadline, shards).await.map_err(|_| AdminError::TimedOut)?;
+        admin.wait_for_shards(topic.replication_factor, deadline).await?;
     }
     let entry = RootEntry::AddPartitions { topic, partitions: request.count, assignments };
     admin.propose(entry, deadline).await?;

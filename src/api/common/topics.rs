@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use crate::api::common::{internal_topics, replica_assignment, topic_names};
@@ -20,6 +20,7 @@ use crate::types::TopicId;
 
 /// Shortest timeout, also for requests with a timeout of zero.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const SHARD_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Below the 30 s after which clients give up, so that they receive the error.
 const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(25);
 const DEFAULT_REPLICAS: usize = 3;
@@ -201,22 +202,35 @@ impl AdminService {
         let id = new.id;
         let partitions = new.partitions;
         if new.assignments.is_empty() {
-            let shards = create_missing_shards(&self.cluster, new.replication_factor);
-            timeout_at(deadline, shards).await.map_err(|_| AdminError::TimedOut)?;
-            // The root shard would reject the topic too. But clients retry automatic topic creation, and each attempt
-            // would add an entry to its log. If enough brokers are alive, the shards are only missing because the root
-            // shard was unreachable, and clients may retry.
-            let view = self.cluster.view();
-            let alive = view.brokers().filter(|broker| broker.alive).count();
-            if alive < usize::from(new.replication_factor)
-                && view.automatic_shards(new.replication_factor).next().is_none()
-            {
-                return Err(RootRejection::NoShard.into());
-            }
+            self.wait_for_shards(new.replication_factor, deadline).await?;
         }
         self.propose(RootEntry::CreateTopic(new.clone()), deadline).await?;
         dynamic_config::warn_of_inactive(&ConfigResourceId::Topic(id), &new.name, &BTreeMap::new(), &new.configs);
         self.wait_until_live(id, partitions, deadline).await
+    }
+
+    /// Creates the missing shards. Without any, the root shard would reject a topic too. But clients retry automatic topic
+    /// creation, and each attempt would add an entry to its log.
+    pub(in crate::api) async fn wait_for_shards(
+        &self,
+        replication_factor: u16,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        let created = async {
+            loop {
+                create_missing_shards(&self.cluster, replication_factor).await;
+                let view = self.cluster.view();
+                if view.automatic_shards(replication_factor).next().is_some() {
+                    return Ok(());
+                } else if view.brokers().filter(|broker| broker.alive && !view.is_draining(broker.id)).count()
+                    < usize::from(replication_factor)
+                {
+                    return Err(RootRejection::NoShard.into());
+                }
+                sleep(SHARD_RETRY_PAUSE).await;
+            }
+        };
+        timeout_at(deadline, created).await.map_err(|_| AdminError::TimedOut)?
     }
 
     /// Waits until the topic has this many live partitions.
