@@ -220,6 +220,7 @@ fn decoding_requests_between_brokers_allocates_in_proportion_to_their_size() {
         records_max: 500,
         bytes_max: 1 << 20,
         wait_ms: 500,
+        whole_batches: true,
         partitions: vec![at(2, 0), at(2, 7)],
     };
     let request = ShareLeaderRequest { group_id: "g".into(), operation };

@@ -121,7 +121,7 @@ mod tests {
     fn the_error_of_the_response_precedes_those_of_its_partitions() {
         let partitions = [0, 3, 86].map(|code| OffsetDeleteResponsePartition::default().with_error_code(code));
         let topic = OffsetDeleteResponseTopic::default().with_partitions(partitions.into());
-        let response = messages::OffsetDeleteResponse::default();
+        let response = kafka_protocol::messages::OffsetDeleteResponse::default();
         assert_eq!(first_error(&response), 0);
         let response = response.with_topics(vec![OffsetDeleteResponseTopic::default(), topic]);
         assert_eq!(first_error(&response), 3);

@@ -153,6 +153,16 @@ async fn expired_foreign_and_misused_certificates_of_clients_are_refused() {
 }
 
 #[tokio::test]
+async fn a_trusted_version_1_certificate_of_a_client_issues_no_others() {
+    let ca = Party::new("ca", None, |_| ());
+    let [broker, mut trusted] = [HOST, "a"].map(|name| Party::version_1(name, &ca, |_| ()));
+    trusted.chain.truncate(1);
+    assert_eq!(connect(trusted.trusting(&ca), &broker, &trusted).await, Ok("User:CN=a".into()));
+    let admin = Party::version_1("admin", &trusted, |_| ());
+    assert!(connect(admin.trusting(&ca), &broker, &trusted).await.is_err());
+}
+
+#[tokio::test]
 async fn a_client_needs_a_certificate_and_its_key() {
     let ca = Party::new("ca", None, |_| ());
     let [broker, other] = [HOST, "a"].map(|name| Party::version_1(name, &ca, |_| ()));

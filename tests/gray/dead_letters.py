@@ -16,10 +16,10 @@ GROUP_CONFIGS = {
 }
 
 
-def prepare(cluster):
+def prepare(cluster, group_configs=GROUP_CONFIGS):
     cluster.must(f"topics create jobs --partitions {PARTITIONS}")
     cluster.must("topics create dlq.jobs --partitions 2 --config errors.deadletterqueue.group.enable=true")
-    configs = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in GROUP_CONFIGS.items()]
+    configs = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in group_configs.items()]
     admin = AdminClient(cluster.client(ZONES[0]))
     for future in admin.incremental_alter_configs([ConfigResource("group", "workers", incremental_configs=configs)]).values():
         future.result(60)
@@ -79,7 +79,7 @@ def dead_letters(cluster):
 
 def share_reads_hang(cluster):
     """Records that cannot be read use up no delivery."""
-    prepare(cluster)
+    prepare(cluster, GROUP_CONFIGS | {"share.record.lock.duration.ms": "15000"})
     cluster.restart(*cluster.all)
     cluster.store_delay = lambda _: 40
     consumer = ShareConsumer(cluster.client(ZONES[0], group_id="workers", max_poll_records=RECORDS))

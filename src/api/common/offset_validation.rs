@@ -112,7 +112,7 @@ mod tests {
         let entry =
             |index, offset| (Partition { topic, index }, CommittedOffset { offset, ..CommittedOffset::default() });
         let offsets = vec![entry(1, Offset(5)), entry(0, Offset(6)), entry(1, Offset(7)), entry(1, Offset(4))];
-        let mut validated = ValidatedOffsets { offsets, results: Vec::new() };
+        let mut validated = ValidatedOffsets { offsets, results: Vec::new(), metadata_max: None };
         assert_eq!(validated.take_offsets(), [entry(0, Offset(6)), entry(1, Offset(4))]);
         assert_eq!(validated.take_offsets(), []);
     }

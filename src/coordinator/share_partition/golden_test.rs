@@ -29,6 +29,7 @@ fn requests_to_share_partition_leaders_keep_their_bytes() {
             records_max: 500,
             bytes_max: 1 << 20,
             wait_ms: 250,
+            whole_batches: false,
             partitions: vec![partition(1), partition(2)],
         },
         ShareOperation::AwaitRecords { wait_ms: 1000, partitions: vec![partition(3)] },
@@ -64,6 +65,7 @@ fn responses_of_share_partition_leaders_keep_their_bytes() {
     let acquired = AcquiredPartition {
         partition: partition(1),
         error_code: 6,
+        needed_until: None,
         ranges: vec![AcquiredRange { first_offset: Offset(100), last_offset: Offset(120), delivery_count: 2 }],
         pointers: vec![pointer, BatchPointer { append_time: None, control: Some(control), ..pointer }],
         aborted: Some(vec![AbortedTxn { producer_id: 11, first_offset: Offset(101), last_offset: Offset(102) }]),

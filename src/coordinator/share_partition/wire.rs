@@ -249,6 +249,7 @@ mod tests {
                 records_max: 500,
                 bytes_max: 1 << 20,
                 wait_ms: 500,
+                whole_batches: false,
                 partitions: vec![partition],
             },
             ShareOperation::AwaitRecords { wait_ms: 1, partitions: vec![partition, partition] },
