@@ -34,7 +34,7 @@ use crate::cost::{CostLedger, CostSources};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{DirectReads, FetchService, prefetch};
 use crate::impairment::ImpairmentMonitor;
-use crate::journal::{Journal, RunningSegments, Segments};
+use crate::journal::{FlushBudget, Journal, RunningSegments, Segments};
 use crate::lifecycle::{Repairer, advance_settled_watermarks};
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
 use crate::mirror::Mirrors;
@@ -140,8 +140,9 @@ impl BrokerServer {
             join_cluster(&config, &store, late, &clients, &keys, &report_wait).await?;
         let shards: Arc<LocalShards> = Arc::default();
         let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));
+        let flushes = FlushBudget::new(config.puts_per_second, config.puts_burst);
         let context = BrokerContext {
-            journal: Arc::new(Journal::new(cluster.clone(), paths.clone(), store.clone(), segments.0.clone())),
+            journal: Arc::new(Journal::new(cluster.clone(), paths.clone(), store.clone(), segments.0.clone(), flushes)),
             early: Arc::new(EarlyAcks::new(cluster.clone())),
             impairment: Arc::new(ImpairmentMonitor::new(cluster.clone(), shards.clone(), store.clone())),
             direct_reads: DirectReads::new(config.direct_reads, signer, &paths),
@@ -197,7 +198,7 @@ impl BrokerServer {
         let (admin, fetch) = (services.admin.clone(), services.fetch.clone());
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let services = Arc::new(services);
-        background.push(tokio::spawn(crate::api::write_dead_letters(services.clone())));
+        background.push(tokio::spawn(crate::api::write_dead_letters(services.clone(), stopping.clone())));
         let server = KafkaServer::new(Arc::new(ApiRouter(services)), ServerLimits::from(config));
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();

@@ -25,8 +25,8 @@ pub struct TxnMarker {
 
 /// Writes transaction markers to partitions through the leaders of their shards.
 pub struct TxnMarkerClient {
-    cluster: Cluster,
-    shards: Arc<LocalShards>,
+    pub(super) cluster: Cluster,
+    pub(super) shards: Arc<LocalShards>,
 }
 
 impl TxnMarkerClient {

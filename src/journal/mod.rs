@@ -16,6 +16,7 @@
 
 mod backup;
 mod directory;
+mod flush_budget;
 #[cfg(test)]
 mod golden_test;
 mod kept_files;
@@ -37,7 +38,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub(crate) use backup::backups;
+pub(crate) use flush_budget::FlushBudget;
 pub(crate) use segments::{RunningSegments, Segments};
+pub(crate) use transactions::{Flush, unstored_segments};
 #[cfg(test)]
 pub(crate) use wire::split_request;
 pub(crate) use write::OpenSegment;
@@ -63,6 +66,7 @@ pub(crate) struct Journal {
     pub counters: JournalCounters,
     peers: Mutex<Peers>,
     reads: Semaphore,
+    flush_budget: Mutex<FlushBudget>,
 }
 
 #[derive(Default)]
@@ -71,6 +75,8 @@ pub(crate) struct JournalCounters {
     pub chunks: AtomicU64,
     pub bytes: AtomicU64,
     pub segments: AtomicU64,
+    /// Segments that a commit has closed.
+    pub flushes: AtomicU64,
     pub failed_appends: AtomicU64,
     /// Sent to readers in other zones.
     pub served_bytes: AtomicU64,
@@ -86,7 +92,13 @@ struct Peers {
 }
 
 impl Journal {
-    pub fn new(cluster: Cluster, paths: ObjectPaths, store: Arc<FencedStore>, segments: Arc<Segments>) -> Journal {
+    pub fn new(
+        cluster: Cluster,
+        paths: ObjectPaths,
+        store: Arc<FencedStore>,
+        segments: Arc<Segments>,
+        flush_budget: FlushBudget,
+    ) -> Journal {
         segments.set_cluster(paths.clone());
         let reads = Semaphore::new(limit("journal_reads", READS_MAX, 1..=4));
         Journal {
@@ -97,6 +109,7 @@ impl Journal {
             counters: JournalCounters::default(),
             peers: Mutex::default(),
             reads,
+            flush_budget: Mutex::new(flush_budget),
         }
     }
 
@@ -122,7 +135,7 @@ impl Journal {
         match kind {
             rpc::JOURNAL_APPEND => self.handle_append(id, range.start, &frame).await,
             rpc::JOURNAL_READ => self.handle_read(from, id, range).await,
-            rpc::JOURNAL_FLUSH => self.handle_flush(id).await,
+            rpc::JOURNAL_FLUSH => self.handle_flush(id, range.len != Flush::Scheduled as u64).await,
             _ => self.handle_release(id, range.len),
         }
     }

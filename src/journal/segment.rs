@@ -29,6 +29,7 @@ struct State {
     /// At least these bytes were synced twice.
     acknowledged: u64,
     is_closed: bool,
+    is_flush_requested: bool,
     stored_len: Option<u64>,
 }
 
@@ -81,6 +82,11 @@ impl Segment {
             frame.slice(range.start.saturating_sub(*start) as usize..frame.len().min((range.end() - start) as usize))
         });
         (range.end() <= *len).then(|| slices.collect())
+    }
+
+    /// Returns true once, if the segment is open.
+    pub fn request_flush(&self) -> bool {
+        self.state.send_if_modified(|state| !state.is_closed && !std::mem::replace(&mut state.is_flush_requested, true))
     }
 
     pub fn close(&self) {

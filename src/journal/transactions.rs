@@ -1,49 +1,66 @@
-//! A restore must find all records of a committed transaction. So the bucket gets its segments before the commit is decided.
-//! If one of them is lost, the transaction can only be aborted.
+//! A restore must find all records of a committed transaction. So nobody sees a commit before the bucket has its segments,
+//! and a restore aborts a prepared commit whose segments it lacks.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
-use tokio::time::timeout;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::journal::{Journal, wire};
 use crate::rpc::{self, RpcResponse};
-use crate::shard::ShardState;
+use crate::shard::{PartitionState, ShardState};
 use crate::storage::ObjectStore;
 use crate::types::{ByteRange, ObjectId, Partition};
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const FLUSHES_MAX: usize = 32;
 
-/// The segments that may have records of a producer's open transaction, and may not be stored.
-fn unstored_segments(state: &ShardState, producer_id: i64, partitions: &[Partition]) -> BTreeSet<ObjectId> {
-    let pointers = partitions.iter().filter_map(|id| {
-        let partition = state.partition(id)?;
-        Some(partition.pointers.from_offset(partition.producer(producer_id)?.open_transaction?.first_offset))
-    });
-    let mut segments: BTreeSet<_> =
-        pointers.flatten().map(|pointer| pointer.object).filter(ObjectId::is_segment).collect();
-    segments.retain(|segment| state.may_be_in_journal(*segment));
-    segments
+/// The stage of an upload that a flush waits for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Flush {
+    #[default]
+    Stored = 0,
+    /// The writer has the segment, and will upload it. From format level 3 on.
+    Scheduled = 1,
+}
+
+/// The segments that may have records of a producer's open transaction, and may not be stored. Later records of other
+/// producers add none, so a restore needs no more than the commit has waited for.
+pub(crate) fn unstored_segments(state: &ShardState, partition: &PartitionState, producer_id: i64) -> Vec<ObjectId> {
+    let Some(producer) = partition.producer(producer_id) else { return Vec::new() };
+    let pointers =
+        producer.open_transaction.into_iter().flat_map(|open| partition.pointers.from_offset(open.first_offset));
+    pointers
+        .take_while(|pointer| producer.recent_batches.back().is_none_or(|last| pointer.base_offset <= last.base_offset))
+        .map(|pointer| pointer.object)
+        .filter(|object| state.may_be_in_journal(*object))
+        .collect()
 }
 
 impl Journal {
-    /// Returns whether the bucket has the records of the transaction in these partitions.
-    pub async fn store_transaction(&self, state: ShardState, producer_id: i64, partitions: &[Partition]) -> bool {
-        let segments = unstored_segments(&state, producer_id, partitions);
+    /// Returns whether the records of the transaction in these partitions have reached the stage.
+    pub async fn store_transaction(
+        &self,
+        state: ShardState,
+        producer_id: i64,
+        partitions: &[Partition],
+        flush: Flush,
+    ) -> bool {
+        let partitions = partitions.iter().filter_map(|id| state.partition(id));
+        let segments = BTreeSet::from_iter(partitions.flat_map(|of| unstored_segments(&state, of, producer_id)));
         drop(state);
-        stream::iter(segments)
-            .map(|id| self.store_segment(id))
-            .buffer_unordered(FLUSHES_MAX)
-            .all(std::future::ready)
-            .await
+        let flushes = stream::iter(segments).map(|id| self.store_segment(id, flush)).buffer_unordered(FLUSHES_MAX);
+        // PUTs of segments pass a fence, so a restore may have listed the bucket before them.
+        flushes.all(std::future::ready).await && self.store.confirm().await.is_ok()
     }
 
     /// Without its writer, the backup uploads a segment after some seconds.
-    async fn store_segment(&self, id: ObjectId) -> bool {
-        let request = wire::request(id, ByteRange::new(0, 0)).into();
+    async fn store_segment(&self, id: ObjectId, flush: Flush) -> bool {
+        let request = wire::request(id, ByteRange::new(0, flush as u64)).into();
         let is_alive = self.cluster.view().broker(id.broker).is_some_and(|writer| writer.alive);
         is_alive
             && matches!(
@@ -53,11 +70,24 @@ impl Journal {
             || matches!(timeout(FLUSH_TIMEOUT, self.store.head(&self.paths.key(id))).await, Ok(Ok(_)))
     }
 
-    pub(super) async fn handle_flush(&self, id: ObjectId) -> RpcResponse {
-        let is_stored = match self.segments.get(id).inspect(|segment| segment.close()) {
+    pub(super) async fn handle_flush(&self, id: ObjectId, waits_for_put: bool) -> RpcResponse {
+        let segment = self.segments.get(id);
+        if let Some(segment) = segment.clone().filter(|segment| segment.request_flush()) {
+            self.counters.flushes.fetch_add(1, Relaxed);
+            let pause = self.flush_budget.lock().expect("no holder panics").take(Instant::now());
+            if pause.is_zero() {
+                segment.close();
+            } else {
+                self.segments.spawn(async move {
+                    sleep(pause.min(FLUSH_TIMEOUT)).await;
+                    segment.close();
+                });
+            }
+        }
+        let is_done = match segment.filter(|_| waits_for_put) {
             Some(segment) => timeout(FLUSH_TIMEOUT, segment.stored()).await.is_ok(),
             None => true,
         };
-        if is_stored && self.is_own(&id) { RpcResponse::Done(Bytes::new()) } else { RpcResponse::OutcomeUnknown }
+        if is_done && self.is_own(&id) { RpcResponse::Done(Bytes::new()) } else { RpcResponse::OutcomeUnknown }
     }
 }

@@ -47,6 +47,8 @@ pub(super) struct CostModel {
     pub object_bytes: f64,
     /// The zones that get a record, without that of its writer: the backup's, and those with readers.
     pub other_zones: f64,
+    /// More than one if commits close them.
+    pub segments_per_second: f64,
 }
 
 impl CostModel {
@@ -60,7 +62,7 @@ impl CostModel {
         let (put, get) = (self.prices.regional.put_thousand / 1e3, self.prices.regional.get_thousand / 1e3);
         let byte = self.prices.cross_zone_gb / 1e9;
         let commit = CHUNK_OVERHEAD_BYTES * self.other_zones.min(1.0) * byte;
-        let on_journal = added(journal, 1.0) * put
+        let on_journal = added(journal, self.segments_per_second) * put
             + added(journal, CHUNKS_PER_SECOND_MAX) * commit
             + auto.bytes * self.other_zones * byte;
         let on_bucket = added(regional, self.puts_per_second) * (put + self.other_zones * get + commit);
@@ -123,7 +125,21 @@ mod tests {
     use super::*;
 
     fn model() -> CostModel {
-        CostModel { prices: Prices::default(), puts_per_second: 10.0, object_bytes: 4e6, other_zones: 1.0 }
+        CostModel {
+            prices: Prices::default(),
+            puts_per_second: 10.0,
+            object_bytes: 4e6,
+            other_zones: 1.0,
+            segments_per_second: 1.0,
+        }
+    }
+
+    #[test]
+    fn segments_that_commits_close_can_make_the_journal_dearer() {
+        let loads = Loads { auto: load(1.0), ..Loads::default() };
+        let [journal, bucket] = model().dollars(loads, 1.0);
+        let [with_commits, _] = CostModel { segments_per_second: 10.0, ..model() }.dollars(loads, 1.0);
+        assert!(journal < bucket && bucket * MARGIN < with_commits);
     }
 
     fn load(mb: f64) -> Load {

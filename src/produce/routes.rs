@@ -83,8 +83,8 @@ struct State {
     /// Since `counted_from`.
     loads: Loads,
     counted_from: Instant,
-    /// The journal's written and served bytes at that time.
-    journal_bytes: [u64; 2],
+    /// The journal's written bytes, served bytes and flushes at that time.
+    journal_totals: [u64; 3],
     has_auto_topics: bool,
     fallbacks: u64,
 }
@@ -122,15 +122,16 @@ impl Routes {
             puts_per_second: config.puts_per_second.unwrap_or(f64::INFINITY),
             object_bytes: config.object_bytes as f64,
             other_zones: 1.0,
+            segments_per_second: 1.0,
         };
-        let (topics, auto, loads, journal_bytes, has_auto_topics, fallbacks) = Default::default();
+        let (topics, auto, loads, journal_totals, has_auto_topics, fallbacks) = Default::default();
         let state = State {
             topics,
             auto,
             model,
             loads,
             counted_from: Instant::now(),
-            journal_bytes,
+            journal_totals,
             has_auto_topics,
             fallbacks,
         };
@@ -183,11 +184,13 @@ impl Routes {
         }
         state.counted_from += elapsed;
         let totals =
-            [&self.journal.counters.bytes, &self.journal.counters.served_bytes].map(|total| total.load(Relaxed));
-        let before = std::mem::replace(&mut state.journal_bytes, totals);
+            [&self.journal.counters.bytes, &self.journal.counters.served_bytes, &self.journal.counters.flushes]
+                .map(|total| total.load(Relaxed));
+        let before = std::mem::replace(&mut state.journal_totals, totals);
         if totals[0] > before[0] {
             let others = known_zones(&self.cluster.view()).len().saturating_sub(1) as f64;
             state.model.other_zones = others.min(1.0 + (totals[1] - before[1]) as f64 / (totals[0] - before[0]) as f64);
+            state.model.segments_per_second = ((totals[2] - before[2]) as f64 / elapsed.as_secs_f64()).max(1.0);
         }
         let loads = std::mem::take(&mut state.loads);
         let dollars = state.model.dollars(loads, elapsed.as_secs_f64());

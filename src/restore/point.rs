@@ -14,6 +14,7 @@ use crate::types::{ROOT_SHARD, ShardId};
 
 const CONCURRENT_SEGMENTS: usize = 32;
 
+#[derive(Clone)]
 pub(super) struct RestorePoint {
     pub manifest: Manifest,
     /// After the checkpoint of each shard, the newest first.

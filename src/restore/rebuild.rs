@@ -6,11 +6,12 @@ use milepost_raft::RaftNode;
 
 use crate::archive::{ArchiveObject, ArchiveWriter, ArchivedRoot, Manifest, Segment, ShardLog};
 use crate::config::LossKind;
+use crate::dynamic_config::topic_class::may_use_journal;
 use crate::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::dropped::{TopicLengths, describe_dropped};
 use crate::restore::gaps::EmptyRanges;
-use crate::restore::journal::{JournalLosses, summarize};
+use crate::restore::journal::{JournalLosses, lacks_segment, summarize};
 use crate::restore::objects::{Listing, References};
 use crate::restore::point::RestorePoint;
 use crate::restore::tail::{Tail, TailReader};
@@ -136,6 +137,7 @@ impl Rebuilder<'_> {
         // The number is random, so that two restores at the same time use different keys.
         let id = SegmentId { term: 0, time: now_ms(), number: rand::random::<u16>().into() };
         let shards = partitions_by_shard(&self.result.root);
+        self.abort_unstored_commits(&shards).await?;
         let mut checkpoints = BTreeMap::new();
         for (shard, partitions) in &shards {
             progress(format!("rebuilding shards: {} of {}", checkpoints.len() + 1, shards.len()));
@@ -196,6 +198,29 @@ impl Rebuilder<'_> {
         };
         self.result.report.shards_from_brokers += 1;
         Ok(state)
+    }
+
+    /// All shards must agree on a transaction, and only one is in memory at a time. So they are loaded twice.
+    async fn abort_unstored_commits(
+        &mut self,
+        shards: &BTreeMap<ShardId, BTreeMap<Partition, RestoredPartition>>,
+    ) -> Result<(), StorageError> {
+        let root = &self.result.root;
+        if self.commits.is_empty()
+            || !root.may_have_left_journal() && !root.topics().any(|topic| may_use_journal(root, topic))
+        {
+            return Ok(());
+        }
+        let (point, report) = (self.point.clone(), self.result.report.clone());
+        for (shard, partitions) in shards {
+            if point.manifest.commits.iter().any(|commit| commit.shards.contains(shard)) {
+                let mut state = self.load_state(*shard).await?;
+                state.set_partitions(partitions);
+                self.commits.retain(|commit| !lacks_segment(&state, self.plan.listing, *commit));
+            }
+        }
+        (self.point, self.result.report) = (point, report);
+        Ok(())
     }
 
     async fn rebuild_shard(

@@ -134,11 +134,11 @@ request_kinds! {
     JOURNAL_APPEND = 38, "journal_append", Brokers, FormatLevel::SECOND;
     /// Returns a range of a segment, if the broker's journal has it.
     JOURNAL_READ = 39, "journal_read", Brokers, FormatLevel::SECOND;
-    /// Makes a writer close a segment. Returns when the bucket has it.
+    /// Makes a writer close a segment. Returns when its upload has reached the requested stage.
     JOURNAL_FLUSH = 40, "journal_flush", Brokers, FormatLevel::SECOND;
     /// Tells the broker with the other copy that the bucket has a segment.
     JOURNAL_RELEASE = 41, "journal_release", Brokers, FormatLevel::SECOND;
-    /// Returns when the bucket has the segments of an open transaction in a shard.
+    /// Flushes the segments of an open transaction in a shard.
     STORE_TRANSACTION = 42, "store_transaction", Brokers, FormatLevel::SECOND;
     /// Returns when the early batches that a broker accepted before an index of the root shard have their results.
     DRAIN_EARLY = 43, "drain_early", Brokers, FormatLevel::SECOND;

@@ -153,7 +153,7 @@ impl FencedStore {
     }
 
     /// Succeeds if any restore will list the objects that exist now.
-    pub(super) async fn confirm(&self) -> Result<(), StorageError> {
+    pub async fn confirm(&self) -> Result<(), StorageError> {
         self.expect_claim()?;
         let is_valid = |(at, wall): (Instant, SystemTime)| at.elapsed() < LEASE && runtime::now() < wall + LEASE;
         if self.leased.lock().expect("no holder panics").is_some_and(is_valid) {

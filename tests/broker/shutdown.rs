@@ -45,3 +45,10 @@ async fn a_stopping_broker_sends_its_clients_to_the_others_and_serves_their_retr
     stopped.await.unwrap();
     shut_down_all(brokers).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_task_keeps_the_uploader_of_an_idle_broker_until_its_timeout() {
+    let cluster = TestCluster::new(1);
+    let broker = cluster.start(0, &[0]).await;
+    tokio::time::timeout(Duration::from_secs(14), broker.shut_down()).await.unwrap();
+}

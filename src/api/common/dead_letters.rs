@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -48,8 +48,16 @@ struct Writer {
     decoding: Mutex<()>,
 }
 
-/// Never returns.
-pub async fn write_dead_letters(services: Arc<ApiServices>) {
+/// Ends when the broker stops, because the uploader runs as long as anything holds the services.
+pub async fn write_dead_letters(services: Arc<ApiServices>, mut stopping: watch::Receiver<bool>) {
+    tokio::select! {
+        biased;
+        _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
+        () = write_all(services) => {}
+    }
+}
+
+async fn write_all(services: Arc<ApiServices>) {
     let writer = &Writer { services, decoding: Mutex::new(()) };
     let metrics = writer.services.groups.coordinators.metrics();
     // By group and partition: the last error, and when to try again.

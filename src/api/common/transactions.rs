@@ -8,13 +8,14 @@ use crate::commit::store_transaction;
 use crate::coordinator::transaction::state_machine::{TransactionRequest, TransactionResponse};
 use crate::coordinator::transaction::{TransactionConfig, TransactionCoordinators};
 use crate::coordinator::{coordinator_partition, wait_for_coordinator_read};
+use crate::journal::Flush;
 use crate::metadata::{Cluster, TRANSACTION_STATE};
 use crate::produce::VerifyTransaction;
 use crate::protocol::ErrorCode;
 use crate::replica::{LocalShard, LocalShards};
 use crate::shard::transaction::TransactionState;
 use crate::simulated::has_mutant;
-use crate::types::{Partition, Producer, ShardId};
+use crate::types::{FormatLevel, Partition, Producer, ShardId};
 
 /// The parts of the broker that the transaction APIs use.
 pub struct TransactionService {
@@ -65,7 +66,7 @@ impl TransactionService {
         }
     }
 
-    /// Before a commit: waits until the bucket has the transaction's records from all journals.
+    /// Before a commit: has the journals upload the transaction's records. If some are lost, it can only be aborted.
     pub(in crate::api) async fn store_records(&self, id: &str, producer: Producer) -> Result<(), ErrorCode> {
         let (shard, partition) = self.locate(id)?;
         let shard = self.shards.get(shard).ok_or(ErrorCode::NotCoordinator)?;
@@ -79,7 +80,10 @@ impl TransactionService {
             shard.replica().read(|state| state.transactions().get(state.partition(&partition)?.slot, id).cloned());
         match found.filter(|open| open.state == TransactionState::Ongoing && open.producer() == producer) {
             Some(open) if self.cluster.waits_for_archive() && !has_mutant("commit_segments") => {
-                store_transaction(&self.cluster, &self.shards, &open)
+                let flush =
+                    if self.cluster.format_level() >= FormatLevel::THIRD { Flush::Scheduled } else { Flush::Stored };
+                let partitions = Vec::from_iter(open.partitions.iter().map(|(partition, shard)| (*partition, *shard)));
+                store_transaction(&self.cluster, &self.shards, producer.id, &partitions, flush)
                     .await
                     .map_err(|_| ErrorCode::CoordinatorLoadInProgress)
             }

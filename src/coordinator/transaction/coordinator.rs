@@ -25,7 +25,6 @@ use crate::shard::transaction::{TransactionChange, TransactionEntry, Transaction
 use crate::shard::{ShardEntry, Slot};
 use crate::simulated::has_mutant;
 use crate::types::LeaderEpoch;
-use crate::types::ShardId;
 
 /// Proposals in flight of one coordinator. Less than the queue length of a sequencer.
 const PROPOSALS_MAX: usize = 1024;
@@ -124,13 +123,12 @@ impl TransactionCoordinator {
     /// A restore aborts a transaction that is not in the commit list of the archive. So neither the producer nor a consumer
     /// may see a commit before.
     fn archive_commit(&mut self, id: &str, transaction: &PreparedTransaction) -> impl Future<Output = ()> + use<> {
-        let cluster = self.cluster.clone();
+        let client = self.marker_client.clone();
         let response = self.unarchived.remove(id);
-        let shards: Vec<ShardId> =
-            transaction.partitions.iter().map(|(_, shard)| *shard).chain([self.shard.id]).collect();
+        let (producer_id, partitions, shard) = (transaction.producer.id, transaction.partitions.clone(), self.shard.id);
         let must_wait = transaction.commit && !has_mutant("commit_wait");
         async move {
-            let mut archiving = pin!(cluster.wait_for_archive(&shards));
+            let mut archiving = pin!(client.wait_until_restorable(producer_id, &partitions, shard));
             let is_archived = !must_wait || timeout(ARCHIVE_WAIT_MAX, &mut archiving).await.is_ok();
             if let Some((respond_to, response)) = response {
                 let retry = TransactionResponse::Failed(ErrorCode::ConcurrentTransactions);

@@ -6,3 +6,4 @@ mod failures;
 pub mod harness;
 mod new_shard;
 mod restore;
+mod transactions;

@@ -4,16 +4,15 @@ use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
 use tokio::time::timeout;
 
 use super::harness::{Brokers, CLASS, JOURNAL, SEGMENT};
-use crate::support::transactional_client::TransactionalClient;
-use crate::support::{TRANSACTION_KEY, wait_until};
+use crate::support::wait_until;
 
-async fn run(brokers: &Brokers, execute: bool, accept_loss: bool) -> Result<RestoreReport, RestoreError> {
+pub async fn run(brokers: &Brokers, execute: bool, accept_loss: bool) -> Result<RestoreReport, RestoreError> {
     let options =
         RestoreOptions { execute, accept_loss, fence_wait: Some(Duration::ZERO), ..RestoreOptions::default() };
     Box::pin(restore::run(brokers.stores[0].objects.clone(), &brokers.configs[0], &options, &|_| {})).await
 }
 
-async fn lose_all_and_restore(brokers: &mut Brokers, gates: impl Sized) -> RestoreReport {
+pub async fn lose_all_and_restore(brokers: &mut Brokers, gates: impl Sized) -> RestoreReport {
     for n in 0..3 {
         brokers.kill(n);
         brokers.replace_disk(n);
@@ -44,29 +43,6 @@ async fn a_restore_lists_the_offsets_of_lost_segments_and_keeps_all_others() {
     assert_eq!(Vec::from_iter(report.lost.iter().map(|gap| (gap.first_offset, gap.end_offset))), [(1, 3)]);
     assert_eq!((report.uncertain[0].first_offset, report.tail_records, report.objects_missing), (4, 1, 0));
     brokers.expect(0, "abc").await;
-}
-
-#[tokio::test]
-async fn a_commit_waits_for_its_segments_so_a_restore_has_all_its_records() {
-    let mut brokers = Brokers::start(JOURNAL, &[]).await;
-    let (mut client, mut producer) = (brokers.client(0).await, Err(0));
-    wait_until("a producer", async || {
-        let (_, coordinator) = client.find_coordinator(TRANSACTION_KEY, "x").await;
-        client = brokers.client(coordinator.max(0) as usize).await;
-        producer = client.init(5, "x", None).await;
-        producer.is_ok()
-    })
-    .await;
-    let (producer, puts) = (producer.unwrap(), brokers.hold_puts(SEGMENT));
-    client.produce(12, "x", producer, 0).await.unwrap();
-    brokers.set_class("regional").await;
-    let mut commit = Box::pin(client.end(5, "x", producer, true));
-    assert!(timeout(Duration::from_secs(1), &mut commit).await.is_err());
-    drop(puts);
-    commit.await.unwrap();
-    let report = lose_all_and_restore(&mut brokers, ()).await;
-    assert_eq!((report.lost.len(), report.transactions_aborted), (0, 0));
-    brokers.expect(0, "kk").await;
 }
 
 #[tokio::test]

@@ -1,0 +1,106 @@
+//! A commit needs two PUTs, which run at the same time: that of its segment, and that of the log archive.
+
+use std::time::Duration;
+
+use milepost::types::Producer;
+use tokio::time::{sleep, timeout};
+
+use super::harness::{Brokers, JOURNAL, SEGMENT};
+use super::restore::{lose_all_and_restore, run};
+use crate::support::transactional_client::TransactionalClient;
+use crate::support::{FAST, TRANSACTION_KEY, TestClient, wait_until};
+
+const READ_COMMITTED: i8 = 1;
+
+/// Also returns the coordinator, and a connection to it.
+async fn init(brokers: &Brokers) -> (Producer, usize, TestClient) {
+    let (mut client, mut producer, mut coordinator) = (brokers.client(0).await, Err(0), 0);
+    wait_until("a producer", async || {
+        coordinator = client.find_coordinator(TRANSACTION_KEY, "x").await.1.max(0) as usize;
+        client = brokers.client(coordinator).await;
+        producer = client.init(5, "x", None).await;
+        producer.is_ok()
+    })
+    .await;
+    (producer.unwrap(), coordinator, client)
+}
+
+/// Returns when the commit is prepared.
+async fn begin_commit(brokers: &Brokers, coordinator: usize, producer: Producer) -> tokio::task::JoinHandle<bool> {
+    let (mut committer, mut observer) = (brokers.client(coordinator).await, brokers.client(coordinator).await);
+    let commit = tokio::spawn(async move { committer.end(5, "x", producer, true).await.is_ok() });
+    wait_until("the decision", async || &*observer.describe("x").await.transaction_state == "PrepareCommit").await;
+    commit
+}
+
+/// The response waits for a round of the archive.
+async fn archive(brokers: &Brokers) {
+    brokers.set_class("auto").await;
+}
+
+#[tokio::test]
+async fn a_commit_waits_for_its_segments_so_a_restore_has_all_its_records() {
+    let mut brokers = Brokers::start(JOURNAL, &[]).await;
+    let ((producer, _, mut client), puts) = (init(&brokers).await, brokers.hold_puts(SEGMENT));
+    client.produce(12, "x", producer, 0).await.unwrap();
+    brokers.set_class("regional").await;
+    let mut commit = Box::pin(client.end(5, "x", producer, true));
+    assert!(timeout(Duration::from_secs(1), &mut commit).await.is_err());
+    drop(puts);
+    commit.await.unwrap();
+    let report = lose_all_and_restore(&mut brokers, ()).await;
+    assert_eq!((report.lost.len(), report.transactions_aborted), (0, 0));
+    brokers.expect(0, "kk").await;
+}
+
+#[tokio::test]
+async fn a_restore_after_only_one_of_the_puts_aborts_the_commit() {
+    for held in [SEGMENT, "/archive/"] {
+        let mut brokers = Brokers::start(JOURNAL, &[]).await;
+        let (producer, coordinator, mut client) = init(&brokers).await;
+        client.produce(12, "x", producer, 0).await.unwrap();
+        brokers.wait_for_uploads().await;
+        archive(&brokers).await;
+        let puts = brokers.hold_puts(held);
+        client.produce(12, "x", producer, 2).await.unwrap();
+        let commit = begin_commit(&brokers, coordinator, producer).await;
+        if held == SEGMENT {
+            brokers.set_class("journal").await
+        } else {
+            brokers.wait_for_uploads().await
+        }
+        assert!(!commit.await.unwrap());
+        let report = lose_all_and_restore(&mut brokers, puts).await;
+        assert_eq!((report.transactions_committed, report.transactions_aborted), (0, 1), "{held}");
+    }
+}
+
+#[tokio::test]
+async fn the_next_coordinator_waits_for_the_segments_too() {
+    let mut brokers = Brokers::start(JOURNAL, &[]).await;
+    let ((producer, coordinator, mut client), puts) = (init(&brokers).await, brokers.hold_puts(SEGMENT));
+    client.produce(12, "x", producer, 0).await.unwrap();
+    begin_commit(&brokers, coordinator, producer).await.abort();
+    brokers.kill(coordinator);
+    brokers.wait_for_alive().await;
+    sleep(Duration::from_secs(5)).await;
+    let mut reader = brokers.client((coordinator + 1) % 3).await;
+    assert_eq!(reader.end_offset(READ_COMMITTED).await, 0);
+    drop(puts);
+    wait_until("the marker", async || reader.end_offset(READ_COMMITTED).await == 3).await;
+}
+
+#[tokio::test]
+async fn neither_a_compacted_segment_nor_a_later_one_of_another_producer_aborts_a_commit() {
+    let brokers = Brokers::start(JOURNAL, FAST).await;
+    let (producer, _, mut client) = init(&brokers).await;
+    client.produce(12, "x", producer, 0).await.unwrap();
+    brokers.wait_for_uploads().await;
+    wait_until("the collection", async || brokers.keys(SEGMENT).await.is_empty()).await;
+    let _segments = brokers.hold_puts(SEGMENT);
+    brokers.write(0, "a").await;
+    client.end(5, "x", producer, true).await.unwrap();
+    let _archive = brokers.hold_puts("/archive/");
+    let report = run(&brokers, false, false).await.unwrap();
+    assert_eq!((report.lost.len(), report.transactions_aborted), (1, 0));
+}
