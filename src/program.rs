@@ -99,6 +99,7 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     if cfg!(debug_assertions) {
         info!(target: TARGET, "this is a debug build: for measurements and production, build with --release");
     }
+    crate::storage::start_store_threads()?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let readiness = Readiness::default();

@@ -21,7 +21,7 @@ mod symptoms;
 mod vitals;
 mod witness;
 
-pub(crate) use monitor::ImpairmentMonitor;
+pub(crate) use monitor::{ImpairmentMonitor, RUNTIME_DELAYS};
 pub(crate) use vitals::VITALS_REQUEST;
 pub(crate) use witness::{WITNESS_REQUEST, witnesses_of_outage};
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::impairment::symptoms::Observed;
 use crate::impairment::vitals::{Contact, FAILED_MS, VITALS_REQUEST, Vitals, seems_cut_off};
 use crate::impairment::witness::Witness;
 use crate::metadata::{BrokerRegistration, Cluster, RootState, Standing};
+use crate::metrics::Histogram;
 use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
 use crate::runtime::agreed_clock;
@@ -35,6 +36,9 @@ const DOUBT_TIME: Duration = Duration::from_secs(5);
 const CALLS_MAX: usize = 12;
 /// With fewer clocks, no majority identifies the wrong one.
 const CLOCKS_MIN: usize = 3;
+
+/// How late the ticks of this process were.
+pub(crate) static RUNTIME_DELAYS: LazyLock<Histogram> = LazyLock::new(Histogram::default);
 
 pub(crate) struct ImpairmentMonitor {
     cluster: Cluster,
@@ -129,6 +133,7 @@ impl ImpairmentMonitor {
         loop {
             let due = Instant::now() + TICK;
             sleep_until(due).await;
+            RUNTIME_DELAYS.observe(due.elapsed());
             self.state().delays.push_front(due.elapsed());
             self.state().delays.truncate(ROUND.div_duration_f32(TICK) as usize);
             if lacks_descriptors() {

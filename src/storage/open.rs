@@ -6,6 +6,7 @@ use crate::config::StoreUrls;
 use crate::storage::cloud::{self, CloudStore};
 use crate::storage::http::Observed;
 use crate::storage::location::{Location, locate};
+use crate::storage::own_threads::on_store_threads;
 use crate::storage::zonal::{ZonalStore, ZoneBucket};
 use crate::storage::{ClassRouter, CountedStore, DirectoryStore, InMemoryStore, ObjectStore, StorageError, s3};
 
@@ -58,8 +59,12 @@ pub(crate) async fn open_for_reading(url: &Url) -> Result<Arc<dyn ObjectStore>, 
 async fn open_observed(url: &Url) -> Result<(Arc<dyn ObjectStore>, Arc<Observed>), StorageError> {
     let observed = Arc::new(Observed::new(url.host_str().unwrap_or_default()));
     let store: Arc<dyn ObjectStore> = match locate(url).map_err(|reason| StorageError::refused("open", reason))? {
-        Location::S3(config, options) => Arc::new(s3::connect(config, options, observed.clone()).await?),
-        Location::Cloud(config) => Arc::new(CloudStore::open(config, cloud::environment(), observed.clone()).await?),
+        Location::S3(config, options) => {
+            on_store_threads(Arc::new(s3::connect(config, options, observed.clone()).await?))
+        }
+        Location::Cloud(config) => {
+            on_store_threads(Arc::new(CloudStore::open(config, cloud::environment(), observed.clone()).await?))
+        }
         Location::Directory(path) => Arc::new(DirectoryStore::open(path).await?),
         Location::Memory => Arc::new(InMemoryStore::new()),
     };

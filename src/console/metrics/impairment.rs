@@ -2,11 +2,12 @@
 
 use std::fmt;
 
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
 use crate::console::metrics::{MetricSources, encode_counter, encode_gauge_family};
+use crate::impairment::RUNTIME_DELAYS;
 
 impl MetricSources {
     pub(super) fn encode_impairment(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -17,6 +18,9 @@ impl MetricSources {
         });
         let help = "1 for each broker that is impaired, according to the cluster metadata";
         encode_gauge_family(encoder, "broker_impaired", help, impaired)?;
+        let (delays, help) = (RUNTIME_DELAYS.snapshot(), "How late a timer runs on the threads of clients and Raft");
+        let mut metric = encoder.encode_descriptor("runtime_delay_seconds", help, None, MetricType::Histogram)?;
+        metric.encode_histogram::<NoLabelSet>(delays.sum().as_secs_f64(), delays.count(), &delays.buckets(), None)?;
         let node = self.cluster.node();
         encode_counter(encoder, "raft_syncs", "Syncs of the Raft log", node.log_syncs().syncs)?;
         let help = "Time of the writes and syncs of the Raft log";

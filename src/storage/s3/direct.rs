@@ -15,7 +15,7 @@ use aws_smithy_runtime_api::client::identity::Identity;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 use url::Url;
 
 use crate::storage::http::{Attempt, CredentialsCache, HttpClient, Observed};
@@ -150,9 +150,11 @@ impl DirectClient {
     }
 }
 
+/// `ring` has vector code for processors without SHA instructions.
 fn sha256_hex(body: &ChunkedBytes) -> String {
-    let digest = body.chunks().fold(Sha256::new(), Sha256::chain_update).finalize();
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    let mut digest = Context::new(&SHA256);
+    body.chunks().for_each(|chunk| digest.update(chunk));
+    digest.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
