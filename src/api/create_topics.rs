@@ -119,7 +119,7 @@ fn encode_result(
         let denied = ErrorCode::TopicAuthorizationFailed.code();
         return result.with_topic_config_error_code(denied).with_configs(Some(Vec::new()));
     }
-    let configs = dynamic_config::topic::all().filter_map(|config| {
+    let configs = dynamic_config::topic::described(&new.configs).filter_map(|config| {
         let (_, value, source) = resolver.synonyms(Some((&new.configs, ConfigSource::DynamicTopic)), config).next()?;
         let described = CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(config.name))

@@ -108,7 +108,7 @@ fn describe(
         DescribedConfig::of(config, resolver.synonyms(Some(own), config))
     };
     Ok(match &resource {
-        ConfigResourceId::Topic(_) => topic::all().map(inheriting).collect(),
+        ConfigResourceId::Topic(_) => topic::described(own).map(inheriting).collect(),
         ConfigResourceId::Group(_) => group::all().map(inheriting).collect(),
         ConfigResourceId::ClientMetrics(_) => CLIENT_METRICS_CONFIGS.iter().map(inheriting).collect(),
         // Only the cluster-wide dynamic configs.

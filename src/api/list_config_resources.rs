@@ -9,7 +9,7 @@ use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::security::{Operation, Resource};
 
 /// The resource types with configs.
-const RESOURCE_TYPES: [i8; 4] = [TOPIC, BROKER, CLIENT_METRICS, GROUP];
+const RESOURCE_TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 /// ListConfigResources (API 74, KIP-714, KIP-1142). Version 0 lists only client metrics subscriptions and has no
 /// resource type field.
@@ -28,7 +28,7 @@ pub async fn list_config_resources(context: &RequestContext, version: i16, body:
         (_, requested) if requested.is_empty() => RESOURCE_TYPES.to_vec(),
         (_, requested) => requested,
     };
-    let is_known = |resource_type: &i8| RESOURCE_TYPES.contains(resource_type) || *resource_type == BROKER_LOGGER;
+    let is_known = |resource_type: &i8| RESOURCE_TYPES.contains(resource_type);
     if !requested.iter().all(is_known) {
         let unsupported = ListConfigResourcesResponse::default().with_error_code(ErrorCode::UnsupportedVersion.code());
         return encode(version, &unsupported);
@@ -50,7 +50,7 @@ fn names(view: &RootState, resource_type: i8) -> Vec<String> {
     };
     match resource_type {
         TOPIC => view.live_topics().map(|topic| topic.name.clone()).collect(),
-        BROKER => view.brokers().map(|broker| broker.id.to_string()).collect(),
+        BROKER | BROKER_LOGGER => view.brokers().map(|broker| broker.id.to_string()).collect(),
         GROUP => configured(|resource| match resource {
             ConfigResourceId::Group(name) => Some(name),
             _ => None,

@@ -203,6 +203,10 @@ async fn auto_create(context: &RequestContext, name: &StrBytes, deadline: Instan
 
 /// The error code of a topic that is not ready. Clients retry, unless the topic cannot be created.
 fn creation_error_code(e: &AdminError) -> ErrorCode {
+    // Too many brokers are down.
+    if matches!(e, AdminError::Cluster(MetadataError::Rejected(RootRejection::NoShard))) {
+        return ErrorCode::UnknownTopicOrPartition;
+    }
     match e.code() {
         ErrorCode::NotController | ErrorCode::RequestTimedOut => ErrorCode::LeaderNotAvailable,
         code => code,

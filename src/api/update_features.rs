@@ -86,6 +86,10 @@ fn validate(view: &RootState, version: i16, updates: &[FeatureUpdateKey]) -> Res
             return invalid("A feature version cannot be less than 0.");
         }
         let Some(feature) = Feature::supported(view).find(|feature| feature.name == name) else {
+            // Level 0 switches a feature off.
+            if requested == 0 {
+                continue;
+            }
             return invalid("The cluster does not know this feature.");
         };
         if feature == FORMAT_FEATURE

@@ -69,9 +69,14 @@ static ADDED_CONFIGS: &[ConfigDef] = &[
     define(STRICT_CONFIG, "", Boolean, "false", Any, "Records and group offsets are acknowledged when the log archive has them, so a restore changes no offset."),
 ];
 
-/// Kafka's own tests set it. As in Kafka, it is not described.
+/// Kafka's own tests set it. As in Kafka, it is described only where it is set.
 static INTERNAL_CONFIGS: &[ConfigDef] =
     &[define("internal.segment.bytes", "", Int, "1073741824", Any, "Stored for clients. There are no segment files.")];
+
+/// The configs to describe for a topic with these own ones.
+pub(crate) fn described(own: &Configs) -> impl Iterator<Item = &'static ConfigDef> {
+    all().chain(INTERNAL_CONFIGS.iter().filter(|config| own.contains_key(config.name)))
+}
 
 /// All topic configs.
 pub(crate) fn all() -> impl Iterator<Item = &'static ConfigDef> {

@@ -74,12 +74,11 @@ async fn configs_are_set_and_described_for_every_resource_type() {
     assert_eq!(describe(&mut client, TOPIC_RESOURCE, TOPIC, "retention.bytes").await, (Some("7".to_owned()), 3));
     let listed: ListConfigResourcesResponse =
         client.request(ApiKey::ListConfigResources, 1, &ListConfigResourcesRequest::default()).await;
-    assert_eq!(listed.config_resources.len(), 4, "the topic, the broker, the subscription, the group");
-    // A resource type that only Kafka has, and an unknown one.
-    for (kind, code) in [(BROKER_LOGGER_RESOURCE, ErrorCode::None), (3, ErrorCode::UnsupportedVersion)] {
+    assert_eq!(listed.config_resources.len(), 5, "the topic, the broker, its loggers, the subscription, the group");
+    for (kind, code, count) in [(BROKER_LOGGER_RESOURCE, ErrorCode::None, 1), (3, ErrorCode::UnsupportedVersion, 0)] {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![kind]);
         let listed: ListConfigResourcesResponse = client.request(ApiKey::ListConfigResources, 1, &request).await;
-        assert_eq!((listed.error_code, listed.config_resources.len()), (code.code(), 0));
+        assert_eq!((listed.error_code, listed.config_resources.len()), (code.code(), count));
     }
     let rules: DescribeAclsResponse = client.request(ApiKey::DescribeAcls, 3, &DescribeAclsRequest::default()).await;
     let disabled = ErrorCode::SecurityDisabled.code();
@@ -101,7 +100,7 @@ async fn configs_are_set_and_described_for_every_resource_type() {
         (TOPIC_RESOURCE, TOPIC, "retention.ms", "-2", ErrorCode::InvalidConfig),
         (TOPIC_RESOURCE, "nowhere", "retention.ms", "1", ErrorCode::UnknownTopicOrPartition),
         (TOPIC_RESOURCE, "nowhere", "retention.ms", "x", ErrorCode::InvalidConfig),
-        (BROKER_LOGGER_RESOURCE, "0", "kafka.server.KafkaApis", "DEBUG", ErrorCode::InvalidRequest),
+        (BROKER_LOGGER_RESOURCE, "0", "kafka.server.KafkaApis", "DEBUG", ErrorCode::InvalidConfig),
         (BROKER_RESOURCE, "0", "broker.id", "4", ErrorCode::InvalidRequest),
         (BROKER_RESOURCE, "1", "log.retention.ms", "4", ErrorCode::InvalidRequest),
         (GROUP_RESOURCE, "", "consumer.session.timeout.ms", "50000", ErrorCode::InvalidRequest),

@@ -281,7 +281,7 @@ async fn no_partition_is_assigned_twice_when_the_coordinator_fails_during_a_revo
     let mut b = ConsumerMember::new("b");
     let error_code = |code: &i16| *code;
     assert_eq!(call_group_coordinator(&brokers, &mut client, async |c| a.join(c).await, error_code).await, 0);
-    assert_eq!(call_group_coordinator(&brokers, &mut client, async |c| a.commit(c, 1, 42).await, error_code).await, 0);
+    assert_eq!(call_group_coordinator(&brokers, &mut client, async |c| a.commit(c, 2, 42).await, error_code).await, 0);
     assert_eq!(call_group_coordinator(&brokers, &mut client, async |c| b.join(c).await, error_code).await, 0);
     // The coordinator fails after it has requested A to revoke partition 1, and before A has confirmed that.
     let unchanged = heartbeat(&a.id, a.epoch);
@@ -300,12 +300,12 @@ async fn no_partition_is_assigned_twice_when_the_coordinator_fails_during_a_revo
         call_group_coordinator(&brokers, &mut client, async |c| b.reconcile(c, topic).await, error_code).await,
         0
     );
-    assert_eq!((b.epoch, &b.owned), (2, &BTreeSet::new()), "a still owns partition 1");
+    assert_eq!((b.epoch, &b.owned), (3, &BTreeSet::new()), "a still owns partition 1");
     assert_eq!(
         call_group_coordinator(&brokers, &mut client, async |c| a.reconcile(c, topic).await, error_code).await,
         0
     );
-    assert_eq!(a.epoch, 1, "a has not revoked partition 1");
+    assert_eq!(a.epoch, 2, "a has not revoked partition 1");
     assert_eq!(
         call_group_coordinator(&brokers, &mut client, async |c| b.reconcile(c, topic).await, error_code).await,
         0
@@ -316,7 +316,7 @@ async fn no_partition_is_assigned_twice_when_the_coordinator_fails_during_a_revo
         call_group_coordinator(&brokers, &mut client, async |c| a.reconcile(c, topic).await, error_code).await,
         0
     );
-    assert_eq!(a.epoch, 2);
+    assert_eq!(a.epoch, 3);
     assert_eq!(
         call_group_coordinator(&brokers, &mut client, async |c| b.reconcile(c, topic).await, error_code).await,
         0
@@ -324,13 +324,13 @@ async fn no_partition_is_assigned_twice_when_the_coordinator_fails_during_a_revo
     assert_eq!(b.owned, BTreeSet::from([1]));
     // No member had to rejoin. A commit with the previous epoch is accepted only from A, for the partition that it has
     // kept.
-    assert_eq!(call_group_coordinator(&brokers, &mut client, async |c| a.commit(c, 1, 43).await, error_code).await, 0);
-    let stale = call_group_coordinator(&brokers, &mut client, async |c| b.commit(c, 1, 44).await, error_code).await;
+    assert_eq!(call_group_coordinator(&brokers, &mut client, async |c| a.commit(c, 2, 43).await, error_code).await, 0);
+    let stale = call_group_coordinator(&brokers, &mut client, async |c| b.commit(c, 2, 44).await, error_code).await;
     assert_eq!(stale, ErrorCode::StaleMemberEpoch.code());
     let offset = call_group_coordinator(
         &brokers,
         &mut client,
-        async |c| a.fetch_offset(c, 2).await,
+        async |c| a.fetch_offset(c, 3).await,
         |offset| offset.err().unwrap_or(0),
     )
     .await;

@@ -126,7 +126,7 @@ async fn a_failing_automatic_creation_adds_no_root_entries() {
     for _ in 0..3 {
         // The topic needs two replicas, and one broker is alive.
         let response: MetadataResponse = client.request(ApiKey::Metadata, 9, &request).await;
-        assert_eq!(response.topics[0].error_code, ErrorCode::InvalidReplicationFactor.code());
+        assert_eq!(response.topics[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
     }
     assert_eq!(first.cluster().root().applied().borrow().index, before);
     first.shut_down().await;

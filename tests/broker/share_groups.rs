@@ -63,20 +63,20 @@ async fn share_groups_assign_partitions_and_are_listed_and_described() {
     assert_eq!(client.find_coordinator(GROUP_KEY, "g").await.0, 0);
     let a = send_heartbeat(&mut client, &join("a")).await;
     assert_eq!((a.error_code, a.heartbeat_interval_ms), (0, 5000), "{:?}", a.error_message);
-    assert_eq!((a.member_id.as_deref(), a.member_epoch, partitions(&a)), (Some("a"), 1, [0, 1].into()));
+    assert_eq!((a.member_id.as_deref(), a.member_epoch, partitions(&a)), (Some("a"), 2, [0, 1].into()));
     let b = send_heartbeat(&mut client, &join("b")).await;
-    let a = send_heartbeat(&mut client, &heartbeat("a", 1)).await;
-    assert_eq!((a.member_epoch, b.member_epoch), (2, 2));
+    let a = send_heartbeat(&mut client, &heartbeat("a", 2)).await;
+    assert_eq!((a.member_epoch, b.member_epoch), (3, 3));
     assert!(partitions(&a).is_disjoint(&partitions(&b)));
-    let unchanged = send_heartbeat(&mut client, &heartbeat("a", 2)).await;
-    assert_eq!((unchanged.error_code, unchanged.member_epoch, unchanged.assignment), (0, 2, None));
+    let unchanged = send_heartbeat(&mut client, &heartbeat("a", 3)).await;
+    assert_eq!((unchanged.error_code, unchanged.member_epoch, unchanged.assignment), (0, 3, None));
 
     let group = describe(&mut client, "g").await;
     assert_eq!((group.error_code, group.group_state.as_str(), group.assignor_name.as_str()), (0, "Stable", "simple"));
-    assert_eq!((group.group_epoch, group.assignment_epoch, group.members.len()), (2, 2, 2));
+    assert_eq!((group.group_epoch, group.assignment_epoch, group.members.len()), (3, 3, 2));
     assert!(group.authorized_operations > 0);
     let member = &group.members[0];
-    assert_eq!((member.member_id.as_str(), member.rack_id.as_deref(), member.member_epoch), ("a", Some("az1"), 2));
+    assert_eq!((member.member_id.as_str(), member.rack_id.as_deref(), member.member_epoch), ("a", Some("az1"), 3));
     assert_eq!((member.client_host.as_str(), member.subscribed_topic_names[0].as_str()), ("/127.0.0.1", "t"));
     let assigned = &member.assignment.topic_partitions[0];
     assert_eq!((assigned.topic_id, assigned.topic_name.as_str()), (topic, "t"));
@@ -221,14 +221,14 @@ async fn the_next_coordinator_keeps_the_members_and_their_assignments() {
     };
     let a = call(&mut client, &brokers, join("a")).await;
     let b = call(&mut client, &brokers, join("b")).await;
-    assert_eq!((a.member_epoch, b.member_epoch), (1, 2));
+    assert_eq!((a.member_epoch, b.member_epoch), (2, 3));
     let lost = coordinator_of(&brokers, GROUP_KEY, "g", |_| true).await;
     brokers.remove(lost).shut_down().await;
     client = TestClient::connect(&brokers[0]).await;
-    let unchanged = call(&mut client, &brokers, heartbeat("b", 2)).await;
-    assert_eq!((unchanged.error_code, unchanged.member_epoch, unchanged.assignment), (0, 2, None));
-    let a = call(&mut client, &brokers, heartbeat("a", 1)).await;
-    assert_eq!((a.error_code, a.member_epoch), (0, 2));
+    let unchanged = call(&mut client, &brokers, heartbeat("b", 3)).await;
+    assert_eq!((unchanged.error_code, unchanged.member_epoch, unchanged.assignment), (0, 3, None));
+    let a = call(&mut client, &brokers, heartbeat("a", 2)).await;
+    assert_eq!((a.error_code, a.member_epoch), (0, 3));
     assert!(partitions(&a).is_disjoint(&partitions(&b)));
     shut_down_all(brokers).await;
 }

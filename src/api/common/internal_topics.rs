@@ -69,7 +69,7 @@ impl AdminService {
                     id: Uuid::new_v4().into(),
                     name: name.to_owned(),
                     partitions: self.config.internal_topic_partitions(name).unwrap_or(self.config.num_partitions),
-                    replication_factor: topics::replication_factor(&view, &self.config, -1)?,
+                    replication_factor: topics::internal_replication_factor(&view, &self.config)?,
                     configs: BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]),
                     assignments: Vec::new(),
                 };

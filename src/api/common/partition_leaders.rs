@@ -13,7 +13,7 @@ pub struct AdvertisedReplicas {
     pub replicas: Vec<BrokerId>,
     pub live: Vec<BrokerId>,
     pub offline: Vec<BrokerId>,
-    /// The serving broker of each slice. `None` if neither the shard nor the client's zone has a live broker.
+    /// The serving broker of each slice. `None` if the shard has no live replica, so that tools report it as offline.
     leaders: [Option<BrokerId>; SLICES],
 }
 
@@ -42,7 +42,9 @@ pub fn advertised_replicas(
         let (live, offline): (Vec<_>, Vec<_>) = voters.iter().partition(|broker| broker.alive);
         let ids = |brokers: Vec<&Arc<BrokerRegistration>>| brokers.into_iter().map(|broker| broker.id).collect();
         let current_leader = current_leader(view, shard, leader);
-        let leaders = std::array::from_fn(|slice| serving(shard, slice).or(current_leader));
+        let is_online =
+            current_leader.is_some() || shard.members().any(|node| view.broker_by_node(node).is_some_and(|b| b.alive));
+        let leaders = std::array::from_fn(|slice| serving(shard, slice).or(current_leader).filter(|_| is_online));
         Some((id, AdvertisedReplicas { replicas: ids(voters), live: ids(live), offline: ids(offline), leaders }))
     };
     shards.filter_map(advertise).collect()
@@ -89,6 +91,8 @@ mod tests {
         assert_eq!(first_leader(&view, None), Some(BrokerId(2)));
         sample::set_dead(&mut view, 2);
         assert_eq!(first_leader(&view, None), None);
+        sample::join(&mut view, 3, "a");
+        assert_eq!(leaders(&view, ShardId(1), Some("a"), None)[0], None, "a broker without a replica cannot serve it");
     }
 
     /// Assigns the slices to these brokers in turn.

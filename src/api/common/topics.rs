@@ -97,7 +97,12 @@ pub fn validate_new_topic(
                 (-1, Some(partitions)) => partitions,
                 (requested, _) => partitions(config, requested)?,
             };
-            (partitions, replication_factor(view, config, requested.replication_factor)?)
+            match requested.replication_factor {
+                -1 if config.internal_topic_partitions(&requested.name).is_some() => {
+                    (partitions, internal_replication_factor(view, config)?)
+                }
+                factor => (partitions, replication_factor(view, config, factor)?),
+            }
         }
     };
     Ok(NewTopic {
@@ -158,6 +163,14 @@ pub fn replication_factor(view: &RootState, config: &AdminConfig, requested: i16
         }
         _ => Err(invalid_replication_factor()),
     }
+}
+
+/// The groups and transactions of all topics depend on the internal ones, so a lower default does not apply to them.
+pub(super) fn internal_replication_factor(view: &RootState, config: &AdminConfig) -> Result<u16, AdminError> {
+    let (factor, safe) = (replication_factor(view, config, -1)?, DEFAULT_REPLICAS as u16);
+    let is_possible = view.automatic_shards(safe).next().is_some()
+        || view.brokers().filter(|broker| view.is_available(broker)).count() >= DEFAULT_REPLICAS;
+    Ok(if is_possible { factor.max(safe) } else { factor })
 }
 
 fn invalid_replication_factor() -> AdminError {
@@ -267,6 +280,18 @@ mod tests {
     fn requested(name: &'static str, partitions: i32, factor: i16) -> CreatableTopic {
         let name = StrBytes::from_static_str(name).into();
         CreatableTopic::default().with_name(name).with_num_partitions(partitions).with_replication_factor(factor)
+    }
+
+    #[test]
+    fn a_default_of_one_replica_does_not_apply_to_internal_topics() {
+        let config = AdminConfig { default_replication_factor: 1, ..sample::admin_config() };
+        for (zones, name, factor) in [(3, "t", 1), (3, "__consumer_offsets", 3), (2, "__consumer_offsets", 1)] {
+            let view = sample::cluster(&["a", "b", "c"][..zones]);
+            assert_eq!(
+                validate_new_topic(&view, &config, &requested(name, -1, -1)).unwrap().replication_factor,
+                factor
+            );
+        }
     }
 
     fn code(view: &RootState, requested: &CreatableTopic) -> ErrorCode {

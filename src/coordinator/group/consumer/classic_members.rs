@@ -40,7 +40,10 @@ impl ConsumerGroupContext<'_> {
         }
         let metadata = join.protocols.first().map(|(_, metadata)| metadata);
         let subscription = metadata.and_then(|metadata| consumer_protocol::decode_subscription(metadata, self.view));
-        let is_supported = join.protocol_type == CONSUMER_PROTOCOL_TYPE && group.has_common_protocol(&join);
+        // Members that joined before the migration was disabled may stay.
+        let may_join =
+            self.config.allows_upgrade || self.config.allows_downgrade || group.members.contains_key(&join.member_id);
+        let is_supported = may_join && join.protocol_type == CONSUMER_PROTOCOL_TYPE && group.has_common_protocol(&join);
         let Some(subscription) = subscription.filter(|_| is_supported) else {
             return Err((ErrorCode::InconsistentGroupProtocol, None));
         };
