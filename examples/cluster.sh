@@ -18,6 +18,7 @@
 #   PROFILE                 dev or release
 #   CLUSTER_PREBUILT=DIR    uses the binaries in DIR (milepost, examples/s3_server) instead of building them
 #   CLUSTER_S3_ARGS         additional arguments of the S3 server (in tests, STORE_LATENCY of test_cluster.sh)
+#   CLUSTER_S3_HOST         the address on which S3 servers listen (127.0.0.1)
 #   CLUSTER_CLASS           the default storage class that cluster_start sets, such as journal or auto
 #   CLUSTER_FIRST_ID        id of the first broker (1)
 #   CLUSTER_SEEDS           number of brokers that are seeds (all)
@@ -118,8 +119,8 @@ cluster_launch_store() {
     # The new process may truncate it only after the first grep.
     : >"$log"
     # shellcheck disable=SC2086 # several arguments
-    "$CLUSTER_BIN/examples/s3_server" --listen "127.0.0.1:${CLUSTER_S3_PORTS[n]}" --access-key "$AWS_ACCESS_KEY_ID" \
-        --secret-key "$AWS_SECRET_ACCESS_KEY" --bucket milepost $arguments >"$log" 2>&1 &
+    "$CLUSTER_BIN/examples/s3_server" --listen "${CLUSTER_S3_HOST:-127.0.0.1}:${CLUSTER_S3_PORTS[n]}" \
+        --access-key "$AWS_ACCESS_KEY_ID" --secret-key "$AWS_SECRET_ACCESS_KEY" --bucket milepost $arguments >"$log" 2>&1 &
     CLUSTER_S3_PIDS[n]=$!
     until grep -q '^listening on ' "$log"; do
         if ! kill -0 "${CLUSTER_S3_PIDS[n]}" 2>/dev/null || [ $((waited += 1)) -gt 100 ]; then

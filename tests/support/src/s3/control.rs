@@ -1,4 +1,5 @@
 use std::collections::{BTreeMap, VecDeque};
+use std::f64::consts::TAU;
 use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -8,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::settings::{BucketSettings, Rejection};
+
+/// The 99th percentile of the standard normal distribution.
+const NORMAL_P99: f64 = 2.326;
 
 /// Kind of S3 request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -74,6 +78,7 @@ struct ControlState {
     callers: BTreeMap<IpAddr, RequestCounts>,
     faults: BTreeMap<Operation, VecDeque<S3Fault>>,
     rates: Vec<(Operation, f64, S3Fault)>,
+    latency_p99: BTreeMap<Operation, Duration>,
     outage: Duration,
     settings: BucketSettings,
     initial_keys: BTreeMap<String, String>,
@@ -145,6 +150,19 @@ impl Control {
             state.faults.clear();
             state.rates.clear();
         });
+    }
+
+    /// Makes the latency of these requests log-normal. The configured latency is the median; if it is zero, it stays so.
+    pub fn set_latency_p99(&self, operation: Operation, p99: Duration) {
+        self.with_state(|state| state.latency_p99.insert(operation, p99));
+    }
+
+    pub(super) fn draw_latency(&self, operation: Operation, median: Duration) -> Duration {
+        let p99 = self.with_state(|state| state.latency_p99.get(&operation).copied());
+        let Some(p99) = p99.filter(|p99| !median.is_zero() && *p99 > median) else { return median };
+        // The Box-Muller transform.
+        let normal = (-2.0 * (1.0 - rand::random::<f64>()).ln()).sqrt() * (TAU * rand::random::<f64>()).cos();
+        median.mul_f64(p99.div_duration_f64(median).powf(normal / NORMAL_P99))
     }
 
     /// Closes all connections and refuses new ones for this time.

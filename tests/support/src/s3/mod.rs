@@ -250,6 +250,7 @@ impl RequestHandler {
             let rate = self.control.with_settings(|settings| settings.get_bytes_per_second);
             (self.get_latency, response.body().size_hint().lower(), rate)
         };
+        let latency = self.control.draw_latency(operation, latency);
         let latency = latency + Duration::from_secs_f64(rate.map_or(0.0, |rate| len as f64 / rate.max(1) as f64));
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
@@ -350,6 +351,18 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[test]
+    fn latencies_have_the_configured_median_and_p99() {
+        let control = Control::default();
+        let median = Duration::from_millis(20);
+        control.set_latency_p99(Operation::Get, Duration::from_millis(80));
+        let mut drawn: Vec<_> = (0..100_000).map(|_| control.draw_latency(Operation::Get, median)).collect();
+        drawn.sort();
+        assert!((19..21).contains(&drawn[50_000].as_millis()));
+        assert!((75..85).contains(&drawn[99_000].as_millis()));
+        assert_eq!(control.draw_latency(Operation::Put, median), median);
+    }
 
     #[tokio::test]
     async fn requests_that_the_client_has_cancelled_are_counted() {
