@@ -11,7 +11,9 @@ from dataclasses import replace
 from subprocess import Popen
 
 from cases import CASES, COMPACTING, Case
-from processes import Cluster, Figures, http
+from cloud import SYNC_MICROS, Cloud
+from measure import warm_kafka
+from processes import Cluster, Figures, busy_percent, http
 from report import Row, tables
 from systems import TOPIC_CONFIGS, Setup, start
 from timed_clients import ClientError, Samples, Topic, start_jvm
@@ -29,6 +31,7 @@ COLUMNS = [
         "offered": "{offered:,.0f}",
         "acknowledged, p50 / p99 ms": "{acknowledged_p50:.1f} / {acknowledged_p99:.0f}",
         "consumed, p50 ms": "{consumed_p50:.1f}",
+        "machine busy, %": "{busy_percent:.0f}",
     },
     {
         "MB": "{mb:.1f}",
@@ -119,11 +122,13 @@ def advised_topics(cluster: Cluster) -> set[str]:
 def measure_cluster(jvm: Popen[str], cluster: Cluster, runs: list[tuple[Case, str]], seconds: float) -> list[Row]:
     rows, advised = [], set()
     for case, system in runs:
+        before = cluster.counters()
         try:
             figures = measure_case(jvm, cluster, case, system, seconds)
         except ClientError as error:
             print(error, file=sys.stderr)
             figures = {"errors": 1}
+        figures["busy_percent"] = busy_percent(cluster.since(before))
         print(case.name, system, {name: round(value, 1) for name, value in figures.items()}, file=sys.stderr)
         rows.append(Row(case.name, system, figures))
         advised |= advised_topics(cluster)
@@ -132,7 +137,7 @@ def measure_cluster(jvm: Popen[str], cluster: Cluster, runs: list[tuple[Case, st
     return rows
 
 
-def measure_table(cases: list[Case], systems: list[str], seconds: float) -> list[Row]:
+def measure_table(cases: list[Case], systems: list[str], seconds: float, emulated: Cloud | None) -> list[Row]:
     by_setup: dict[Setup | None, list[tuple[Case, str]]] = {}
     for case in cases:
         for system in filter(case.systems.__contains__, systems):
@@ -140,7 +145,9 @@ def measure_table(cases: list[Case], systems: list[str], seconds: float) -> list
     rows: list[Row] = []
     with start_jvm() as jvm:
         for setup, runs in by_setup.items():
-            with start(setup) as cluster:
+            with start(setup, emulated) as cluster:
+                if emulated and not setup:
+                    warm_kafka(cluster)
                 if not setup or not rows:
                     measure_case(jvm, cluster, WARM_UP, runs[0][1], seconds if setup else 5 * seconds)
                 rows += measure_cluster(jvm, cluster, runs, seconds)
@@ -148,6 +155,7 @@ def measure_table(cases: list[Case], systems: list[str], seconds: float) -> list
     return sorted(rows, key=lambda row: names.index(row.workload))
 
 
-def format_table(rows: list[Row]) -> str:
+def format_table(rows: list[Row], is_cloud: bool) -> str:
+    sync_ms = max(fsync_ms(), SYNC_MICROS / 1000 if is_cloud else 0)
     advised = ", ".join(f"{row.workload} ({row.system})" for row in rows if row.figures["advised"])
-    return f"{tables(rows, COLUMNS)}One fsync: {fsync_ms():.2f} ms.\n\nThe console's window advice names: {advised or 'no row'}.\n"
+    return f"{tables(rows, COLUMNS)}One fsync: {sync_ms:.2f} ms.\n\nThe console's window advice names: {advised or 'no row'}.\n"

@@ -7,6 +7,7 @@ from dataclasses import asdict
 from fnmatch import fnmatch
 from pathlib import Path
 
+import cloud
 from cases import CASES
 from client_table import format_table, measure_table
 from load_chart import draw
@@ -23,11 +24,14 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--systems", type=lambda text: text.split(","), default=",".join(TOPIC_CONFIGS), help="default: %(default)s")
     parser.add_argument("--seconds", type=float, default=5.2,
                         help="measured time of each row (default: %(default)s; with less, the console has no time for its advice)")
+    parser.add_argument("--cloud", action="store_true", help=f"for the table: {cloud.HELP}")
     parser.add_argument("--out", type=Path, required=True, help="directory for the results")
     args = parser.parse_intermixed_args()
     unknown = set(args.systems) - set(TOPIC_CONFIGS)
     if args.part == "table":
         unknown |= {pattern for pattern in args.rows if not any(fnmatch(case.name, pattern) for case in CASES)}
+    elif args.cloud:
+        parser.error("--cloud is only for the table")
     if unknown:
         parser.error(f"no such row or system: {', '.join(unknown)}")
     return args
@@ -38,8 +42,9 @@ def main() -> None:
     args.out.mkdir(parents=True, exist_ok=True)
     if args.part == "table":
         cases = [case for case in CASES if any(fnmatch(case.name, pattern) for pattern in args.rows or ["*"])]
-        rows = measure_table(cases, args.systems, args.seconds) or sys.exit("these rows do not run on these systems")
-        text = format_table(rows)
+        emulated = cloud.enter(args.out / "cloud") if args.cloud else None
+        rows = measure_table(cases, args.systems, args.seconds, emulated) or sys.exit("these rows do not run on these systems")
+        text = format_table(rows, args.cloud)
     else:
         rows = [row for system in args.systems for row in sweep(system, list(map(float, args.rows)) or LOADS, args.seconds)]
         text = tables(sorted(rows, key=lambda row: row.figures["offered"]), COLUMNS)

@@ -3,6 +3,7 @@
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
+from cloud import STORE_LATENCY, Cloud
 from processes import Cluster, start_cluster
 from workloads import Workload
 
@@ -28,11 +29,11 @@ class Setup:
     puts_burst: int | None = None
 
 
-def start(setup: Setup | None) -> AbstractContextManager[Cluster]:
+def start(setup: Setup | None, emulated: Cloud | None = None) -> AbstractContextManager[Cluster]:
     """Starts three brokers in three zones: of Kafka if there is no setup."""
     workload = Workload("latency", 1)
     if not setup:
-        return start_cluster("Kafka", workload)
+        return start_cluster("Kafka", workload, **(emulated.settings() if emulated else {}))
     settings = {
         "CLUSTER_STORES": "both" if setup.has_zonal_buckets else "one",
         "CLUSTER_S3_ARGS": f"--put-latency-ms {setup.put_ms} --get-latency-ms 30",
@@ -40,6 +41,9 @@ def start(setup: Setup | None) -> AbstractContextManager[Cluster]:
         "MILEPOST_COMPACTION_DELAY_MAX": setup.compaction_delay,
         "MILEPOST_GC_INTERVAL": "1h",
     }
+    if emulated:
+        # A row that is about slow PUTs keeps them.
+        settings |= emulated.settings(latency=STORE_LATENCY if setup.put_ms == Setup.put_ms else settings["CLUSTER_S3_ARGS"])
     if setup.puts_per_second:
         settings["MILEPOST_PUTS_PER_SECOND"] = str(setup.puts_per_second)
     if setup.puts_burst:

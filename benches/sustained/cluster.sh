@@ -6,6 +6,10 @@ unset TEST_DIR
 . "$(dirname "${BASH_SOURCE[0]}")/../../tests/lib/test_cluster.sh"
 
 export CLUSTER_ZONE_COUNT=3
+if [[ $TARGET = kafka && -n ${KAFKA_REPLICATION_PORTS_FROM:-} ]]; then
+    # shellcheck disable=SC2034 # read by cluster_start
+    for n in $(seq "$1"); do CLUSTER_LISTENERS[n]=,REPLICATION://127.0.0.1:$((KAFKA_REPLICATION_PORTS_FROM + n)); done
+fi
 cluster_start "$TEST_DIR" "$1" >&2 || fail "starting the cluster"
 printf '%s\n' "$CLUSTER_BOOTSTRAP" "${CLUSTER_PIDS[*]:1}" "${CLUSTER_METRICS[*]}" "${CLUSTER_S3[*]}" "${CLUSTER_BIN:-}/milepost"
 read -r _ || fail "the benchmark has failed"

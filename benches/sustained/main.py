@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
 
+import cloud
 import measure
 from processes import Cluster, start_cluster
 from report import Row, chart, tables
@@ -26,13 +27,20 @@ def run(system: str, cluster: Cluster, workload: Workload, warm_up: float, secon
 
 
 def run_all(workloads: list[Workload], args: argparse.Namespace) -> Iterator[Row]:
+    emulated = cloud.enter(args.out / "cloud") if args.cloud else None
+
+    def settings(workload: Workload) -> dict[str, str]:
+        return emulated.settings(put_mb_per_second=workload.put_mb_per_second) if emulated else {}
+
     for workload in workloads:
-        with start_cluster("Milepost", workload) as cluster:
+        with start_cluster("Milepost", workload, **settings(workload)) as cluster:
             yield from run("Milepost", cluster, workload, args.warm_up, args.seconds)
     if compared := [workload for workload in workloads if workload in COMPARED and not args.no_kafka]:
         # One cluster for all workloads, so that its JVMs stay warm.
         warm_up = Workload("warm-up", 100)
-        with start_cluster("Kafka", warm_up) as cluster:
+        with start_cluster("Kafka", warm_up, **settings(warm_up)) as cluster:
+            if emulated:
+                measure.warm_kafka(cluster)
             list(measure.steady(cluster, warm_up, args.warm_up, 0))
             for workload in compared:
                 yield from run("Kafka", cluster, workload, args.warm_up / 2, args.seconds)
@@ -49,11 +57,12 @@ def failures(row: Row, seconds: float) -> Iterator[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, epilog="See also `run.sh compare --help`.")
     parser.add_argument("workloads", nargs="*", help=f"{', '.join(WORKLOADS)} (default: the first {len(COMPARED)})")
     parser.add_argument("--seconds", type=float, default=42, help="measured time of each workload (default: 42)")
     parser.add_argument("--warm-up", type=float, default=40, help="seconds of load before that (default: 40)")
     parser.add_argument("--no-kafka", action="store_true", help="run only Milepost")
+    parser.add_argument("--cloud", action="store_true", help=cloud.HELP)
     parser.add_argument("--out", type=Path, required=True, help="directory for report.json and chart.svg")
     args = parser.parse_args()
     if unknown := set(args.workloads) - set(WORKLOADS):

@@ -2,19 +2,46 @@
 
 import json
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
-from processes import Cluster, Figures, replay, start_load
-from workloads import COMPACTED, KEPT, Workload
+from processes import Cluster, Figures, busy_percent, check_memory, replay, start_load
+from workloads import COMPACTED, KEPT, STEADY, Workload
 
 Rows = Iterator[tuple[str, Figures]]
 
 # List prices of S3 Standard. LIST is left out, because garbage collection runs 360 times as often as by default.
 PUT_DOLLARS, GET_DOLLARS = 5e-6, 4e-7
 SAMPLE_SECONDS = 3
+WARM_UP_SECONDS_MAX = 600
+# Two windows are too few: while a JVM compiles, its CPU time can stay high for minutes.
+LEVEL_WINDOWS = 3
+LEVEL_RATIO_MAX = 1.1
+
+
+def warm_until_level(cluster: Cluster, results: Callable[[], Figures], seconds_max: float, windows_max: int = 10) -> Figures:
+    """Waits until the CPU time per GB of the last windows differs by at most LEVEL_RATIO_MAX."""
+    window = seconds_max / windows_max
+    costs: list[float] = []
+    is_level = False
+    while not is_level and len(costs) < windows_max:
+        before = cluster.counters()
+        time.sleep(window)
+        produced = results()["produced_bytes"]
+        costs.append(cluster.since(before)["cpu"] / max(produced, 1) * 1e9)
+        last = costs[-LEVEL_WINDOWS:]
+        is_level = produced > 0 and len(last) == LEVEL_WINDOWS and max(last) <= LEVEL_RATIO_MAX * min(last)
+        print(f"warm-up: {costs[-1]:.0f} CPU-s per GB", file=sys.stderr)
+    return {"warm_up_seconds": len(costs) * window, "is_level": is_level}
+
+
+def warm_kafka(cluster: Cluster) -> None:
+    with start_load(cluster, STEADY) as results:
+        end = warm_until_level(cluster, results, WARM_UP_SECONDS_MAX)
+    print(f"Kafka's CPU per GB was {'level' if end['is_level'] else '**not level**'} after {end['warm_up_seconds']:.0f} s.\n")
 
 
 def observe(cluster: Cluster, workload: Workload, results: Callable[[], Figures], seconds: float) -> Figures:
@@ -24,14 +51,20 @@ def observe(cluster: Cluster, workload: Workload, results: Callable[[], Figures]
     ages, throttled = [], 0.0
     while time.monotonic() < before["seconds"] + seconds or len(memory) < 3:
         time.sleep(SAMPLE_SECONDS)
+        check_memory()
         last = cluster.metrics()
         memory.append(cluster.memory_mb())
         ages.append(max((broker["write_ahead_pointer_age_seconds"] for broker in last), default=0))
         throttled = max([throttled, *(broker["throttled_shards"] for broker in last)])
     figures, used = results(), cluster.since(before)
     produced = figures["produced_bytes"]
+    if not produced:
+        raise SystemExit(f"{workload.name}: no record was acknowledged in {used['seconds']:.0f} s")
     figures |= {"mb_per_second": produced / 1e6 / used["seconds"], "cpu_per_gb": used["cpu"] / produced * 1e9,
-                "memory_mb": max(memory)}
+                "memory_mb": max(memory), "busy_percent": busy_percent(used),
+                "consumed_mb_per_second": figures["consumed_bytes"] / 1e6 / used["seconds"]}
+    if workload.share_consumers and figures["consumed_bytes"]:
+        figures["received_per_byte"] = figures["share_bytes"] / figures["consumed_bytes"]
     if not cluster.store:
         return figures
 

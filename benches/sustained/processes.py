@@ -15,6 +15,7 @@ from workloads import RECORD_BYTES, Workload
 
 HERE = Path(__file__).parent
 Figures = dict[str, float]
+AVAILABLE_KIB_MIN = 1 << 20
 
 # Short enough that objects expire and are deleted during a run.
 LIFECYCLE = {"MILEPOST_COMPACTION_DELAY_MAX": "20s", "MILEPOST_GC_INTERVAL": "10s"}
@@ -23,6 +24,22 @@ LIFECYCLE = {"MILEPOST_COMPACTION_DELAY_MAX": "20s", "MILEPOST_GC_INTERVAL": "10
 def http(request: str | Request) -> str:
     with build_opener(ProxyHandler({})).open(request, timeout=60) as response:
         return str(response.read().decode())
+
+
+def idle_seconds() -> float:
+    """The mean of all cores, including waits for disks."""
+    idle, io_wait = Path("/proc/stat").read_text().split()[4:6]
+    return (int(idle) + int(io_wait)) / os.sysconf("SC_CLK_TCK") / os.sysconf("SC_NPROCESSORS_ONLN")
+
+
+def busy_percent(used: Figures) -> float:
+    """Of the whole machine. `used` is a result of `Cluster.since`."""
+    return 100 * (1 - used["idle"] / used["seconds"])
+
+
+def check_memory() -> None:
+    if int(Path("/proc/meminfo").read_text().split("MemAvailable:")[1].split()[0]) < AVAILABLE_KIB_MIN:
+        raise SystemExit("the machine is short of memory, where the S3 server keeps its objects: lower the load")
 
 
 @dataclass
@@ -49,6 +66,7 @@ class Cluster:
 
     def counters(self) -> Figures:
         counters = {"seconds": time.monotonic(), "cpu": sum(self.stat(14) + self.stat(15)) / os.sysconf("SC_CLK_TCK")}
+        counters["idle"] = idle_seconds()
         if self.store:
             stats = json.loads(http(f"{self.store}/_milepost/stats"))
             requests = stats["requests"]
@@ -103,7 +121,7 @@ def pause_load(results: Callable[..., Figures]) -> Figures:
     results(0)
     while True:
         time.sleep(0.2)
-        if not (figures := results())["unread"] or time.monotonic() > deadline:
+        if (figures := results())["unread"] <= 0 or time.monotonic() > deadline:
             return figures
 
 

@@ -19,6 +19,7 @@ TABLES = [
         "consumed, p50 / p99 ms": "{consumed_p50:.0f} / {consumed_p99:.0f}",
         "MB/s": "{mb_per_second:.3g}",
         "CPU-s per GB": "{cpu_per_gb:.1f}",
+        "machine busy, %": "{busy_percent:.0f}",
         "MB of memory": "{memory_mb:.0f}",
         "$ per GB": "{dollars_per_gb:.3f}",
     },

@@ -1,6 +1,6 @@
 """The workloads. Records have 1,000 bytes, as in the OpenMessaging benchmark."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 RECORD_BYTES = 1000
 KEPT = "retention.ms=604800000"
@@ -26,6 +26,15 @@ class Workload:
     # Of Milepost. Kafka always has three.
     brokers: int = 3
     put_mb_per_second: int = 90
+    request_bytes: int = 1 << 20
+    # Producers wait while this many records are unread. With 0 there is no limit.
+    unread_max: int = 0
+    # Each record is a transaction.
+    is_transactional: bool = False
+    # Exactly-once stages between the producers and the consumers.
+    stages: int = 0
+    # Members of a share group, which replaces the other consumers.
+    share_consumers: int = 0
 
 
 COMPACTED = Workload("compacted", 16, keys=100_000, configs="cleanup.policy=compact segment.ms=10000")
@@ -50,3 +59,14 @@ OTHERS = [
     Workload("20-kb", 16, mb_per_second=0.02, fan_out=3),
     Workload("ten-replays", 240, mb_per_second=20, configs=KEPT),
 ]
+
+# The parts of compare.py. The pipeline precedes the single transactions, which are too few to warm up Kafka's code for them.
+STEADY = Workload("steady", 12, batch_bytes=262_144, linger_ms=5)
+HIGHEST_RATE = Workload("highest-rate", 12, mb_per_second=1000, batch_bytes=1_000_000, request_bytes=16_000_000, unread_max=200_000)
+PARTS = {part.name: part for part in [
+    STEADY,
+    replace(STEADY, name="pipeline", partitions=3, mb_per_second=1, stages=3, configs=KEPT),
+    Workload("transaction", 1, mb_per_second=0.005, producers=1, batch_bytes=0, is_transactional=True, configs=KEPT),
+    replace(STEADY, name="share-group", partitions=3, mb_per_second=2, share_consumers=6, configs=KEPT),
+    HIGHEST_RATE,
+]}
