@@ -201,6 +201,27 @@ async fn catching_up_does_not_delay_readers_at_the_end() {
 }
 
 #[tokio::test]
+async fn short_objects_pass_the_budget_for_catching_up_and_a_long_one_is_never_cut() {
+    let objects = Vec::from_iter((0..20).map(|n| (n, if n == 19 { 100_000 } else { 100 })));
+    let config = CacheConfig { catch_up_gets_max: 1, hedging: small_parts().hedging, ..CacheConfig::default() };
+    let (store, cache) = cache_with(&objects, config).await;
+    let cache = cache.for_catch_up();
+    for n in 0..4 {
+        cache.get(id(n), 100).await.unwrap();
+    }
+    let whole_budget = cache.fetcher.acquire(Some(u64::MAX)).await;
+    assert!(join_all((4..19).map(|n| cache.get(id(n), 100))).await.iter().all(Result::is_ok));
+    let (long, ()) = tokio::join!(cache.get(id(19), 100_000), async {
+        while store.call_count(StoreOperation::Get) < 20 {
+            tokio::task::yield_now().await;
+        }
+        drop(whole_budget);
+    });
+    assert_eq!(long.unwrap(), bytes(100_000));
+    assert_eq!(store.call_count(StoreOperation::Get), 21);
+}
+
+#[tokio::test]
 async fn a_hanging_get_is_hedged() {
     let hedging = HedgeConfig::with_fixed_delay(Duration::from_millis(5), 1.0);
     let (store, cache) = cache_with(&[(1, 100)], CacheConfig { hedging, ..small_parts() }).await;

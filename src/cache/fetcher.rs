@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use foyer::{Hint, HybridCacheProperties, Location};
 use milepost_raft::NodeId;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 
 use crate::cache::checked::CachedBytes;
@@ -13,11 +13,17 @@ use crate::cache::other_zones::OtherZones;
 use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
 use crate::journal::Journal;
+use crate::simulated::limit;
 use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
 use crate::types::{ByteRange, ObjectKind};
 
 /// The permits of a budget for a whole part. A shorter fetch that catches up takes fewer, at least one.
 const PERMITS_PER_PART: usize = 8;
+/// A light load leaves thousands of short objects, whose GETs hardly need memory. They have their own budget.
+const SHORT_OBJECT_BYTES: u64 = 64 << 10;
+const SHORT_GETS_MAX: usize = 128;
+/// After this many short objects in a row, the next ones are expected to be short.
+const SHORT_OBJECTS_MIN: u64 = 4;
 
 /// The purpose of a fetch. Each has its own budget, so that none delays another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +58,8 @@ pub(super) struct FetchSource {
     queue: Mutex<()>,
     tail: Semaphore,
     catch_up: Semaphore,
+    short_gets: Semaphore,
+    short_in_a_row: watch::Sender<u64>,
     zone_peer_tail: Semaphore,
     zone_peer_catch_up: Semaphore,
 }
@@ -86,6 +94,8 @@ impl FetchSource {
             queue: Mutex::default(),
             tail: budget(config.gets_max),
             catch_up: budget(config.catch_up_gets_max),
+            short_gets: Semaphore::new(limit("short_gets", SHORT_GETS_MAX, 1..=4)),
+            short_in_a_row: watch::Sender::default(),
             zone_peer_tail: budget(config.gets_max.div_ceil(2)),
             zone_peer_catch_up: budget(config.catch_up_gets_max.div_ceil(2)),
         }
@@ -148,10 +158,25 @@ impl Fetcher {
         let FetchSource { added_bytes, usual_object_bytes, .. } = &*self.source;
         let is_whole =
             key.part == 0 && matches!(key.name, ObjectName::Batches(of) if of.kind == ObjectKind::WriteAhead);
-        let permit = async { Ok(self.acquire((!is_whole).then_some(range.len)).await) };
-        let _permit = retry::with_deadline("get", deadline, permit).await?;
+        let permit = || {
+            retry::with_deadline("get", deadline, async { Ok(self.acquire((!is_whole).then_some(range.len)).await) })
+        };
+        let may_be_short = is_whole
+            && self.purpose == FetchPurpose::CatchUp
+            && range.len > SHORT_OBJECT_BYTES
+            && self.source.zone_peers.owner(&key.name).is_none();
+        let mut shorts = self.source.short_in_a_row.subscribe();
+        let granted = tokio::select! {
+            biased;
+            granted = permit() => Some(granted?),
+            _ = shorts.wait_for(|count| *count >= SHORT_OBJECTS_MIN), if may_be_short => None,
+        };
+        let short = if granted.is_none() { self.read_if_short(key.name, deadline).await? } else { None };
+        let _permit = if granted.is_none() && short.is_none() { Some(permit().await?) } else { granted };
         // The owner keeps the part on its disk.
-        let (bytes, location) = if key.is_block() {
+        let (bytes, location) = if let Some(bytes) = short {
+            (bytes, Location::Default)
+        } else if key.is_block() {
             (self.read_block(key.name, range, deadline).await?, Location::InMem)
         } else if let Some(bytes) = self.read_from_peers(key.name, range, deadline).await {
             (bytes, Location::InMem)
@@ -163,9 +188,27 @@ impl Fetcher {
             added_bytes.fetch_add(len, Relaxed);
         } else if is_whole && len > 0 {
             usual_object_bytes.store(len.max(usual_object_bytes.load(Relaxed) / 4 * 3), Relaxed);
+            self.source
+                .short_in_a_row
+                .send_modify(|count| *count = if len < SHORT_OBJECT_BYTES { *count + 1 } else { 0 });
         }
         let hint = if self.is_catching_up() { Hint::Low } else { Hint::Normal };
         Ok((bytes.into(), HybridCacheProperties::default().with_location(location).with_hint(hint)))
+    }
+
+    /// Returns the whole object, unless it or an earlier one turns out to be long.
+    async fn read_if_short(&self, name: ObjectName, deadline: Instant) -> Result<Option<Bytes>, StorageError> {
+        let _permit =
+            retry::with_deadline("get", deadline, async { Ok(self.source.short_gets.acquire().await) }).await?;
+        if *self.source.short_in_a_row.borrow() < SHORT_OBJECTS_MIN {
+            return Ok(None);
+        }
+        let bytes = self.read_from_store(name, ByteRange::new(0, SHORT_OBJECT_BYTES), deadline).await?;
+        if bytes.len() as u64 == SHORT_OBJECT_BYTES {
+            self.source.short_in_a_row.send_replace(0);
+            return Ok(None);
+        }
+        Ok(Some(bytes))
     }
 
     /// Reads a block from the owner of its object. Without hedging, because the owner has already loaded the part.

@@ -19,7 +19,7 @@
 //!   have separate budgets, so they do not delay readers at the end of a partition.
 //! - **Never**: writes to the store, caches errors, patches or parses record batches.
 //! - **Limits**: `capacity_bytes` of entries in memory. In addition those in transfer (at most `gets_max` heads, and
-//!   the bytes of another `catch_up_gets_max`; half of both again for other brokers), and the bytes that readers still hold;
+//!   the bytes of another `catch_up_gets_max`; half of both again for other brokers; 8 MiB of short objects), and the bytes that readers still hold;
 //!   [`SERVED_PARTS_MAX`] parts being read for other brokers; [`RANGE_PARTS_MAX`] parts in one range; the capacity of
 //!   the disk tier.
 //!

@@ -116,7 +116,7 @@ pub(crate) async fn load_unshared(cache: &Cache, block: &Block) -> Result<Chunke
 /// Limit of blocks loaded in parallel for one partition: enough to overlap GETs, few enough to limit memory.
 const PARALLEL_LOADS_MAX: usize = 8;
 /// The limit for catch-up reads. It is higher because a short block does not pin a whole part in memory.
-const CATCH_UP_LOADS_MAX: usize = 64;
+const CATCH_UP_LOADS_MAX: usize = 128;
 
 /// The aborted transactions from the shard state and from the indexes of extents that begin at `last_offset` or before, each
 /// of them once, ordered by first offset.

@@ -1,7 +1,7 @@
 //! Loads the next bytes of readers that catch up, while they process a response.
 //!
-//! A **stream** is a series of reads of a partition, each beginning where the last one ended. Its window grows fourfold with each
-//! read, up to the bytes of a second and to its share of the cache. A single read after a seek loads nothing more.
+//! A **stream** is a series of reads of a partition, each beginning where the last one ended. From its second read on, its window has
+//! the bytes of a second, up to its share of the cache. A single read after a seek loads nothing more.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -30,6 +30,10 @@ const IDLE_MAX: Duration = Duration::from_secs(2);
 const READS_MAX: u64 = 64;
 /// Large extents are loaded in pieces of an eighth of the window, within these limits.
 const PIECE_BYTES: (u64, u64) = (1 << 20, 8 << 20);
+/// While its first window is read, a reader waits for the GETs. So these are short, and run side by side.
+const FIRST_PIECE_BYTES_MAX: u64 = 2 << 20;
+/// The least that a write-ahead object counts for in a window.
+const OBJECT_BYTES_MIN: u64 = 64 << 10;
 /// In the window of one stream.
 const PIECES_MAX: usize = 256;
 
@@ -47,6 +51,7 @@ pub(super) struct ServedRead {
 struct Stream {
     last_read: Instant,
     window: u64,
+    reads: u64,
     /// The estimated offset up to which bytes were requested. If these are evicted, they are not read ahead again.
     requested: Arc<AtomicI64>,
 }
@@ -83,16 +88,16 @@ impl Streams {
         }
         let continued = self.open.remove(&(read.location.partition, read.offset)).map(|last| {
             let reads_per_second = (1.0 / last.last_read.elapsed().as_secs_f64()) as u64;
-            let window = (4 * last.window.max(read.bytes)).min(read.bytes * reads_per_second.clamp(2, READS_MAX));
+            let window = read.bytes * reads_per_second.clamp(2, READS_MAX);
             // One short or late read does not end the read-ahead.
             let window = window.max(last.window / 2).min(bytes_max / (self.open.len() as u64 + 1));
-            Stream { last_read: Instant::now(), window, ..last }
+            Stream { last_read: Instant::now(), window, reads: last.reads + 1, ..last }
         });
         if read.is_last {
             return None;
         }
         if self.open.len() < limit("read_streams", STREAMS_MAX, 2..=8) {
-            let new = || Stream { last_read: Instant::now(), window: 0, requested: Arc::default() };
+            let new = || Stream { last_read: Instant::now(), window: 0, reads: 1, requested: Arc::default() };
             self.open.insert((read.location.partition, read.next_offset), continued.clone().unwrap_or_else(new));
         }
         continued
@@ -142,19 +147,23 @@ impl ReadAhead {
         groups.sort_by_cached_key(|(_, pieces)| pieces.iter().map(|piece| piece.depth).min());
         let mut bytes_left: u64 = streams.iter().map(|(_, stream)| stream.window).sum();
         let (mut extents, mut objects, mut requested) = (Vec::new(), Vec::new(), Vec::new());
+        let is_starting = streams.iter().all(|(_, stream)| stream.reads <= READS_MAX);
         for ((object, _), mut pieces) in groups {
             let bytes: u64 = pieces.iter().map(|piece| piece.range.len).sum();
             // A write-ahead object is loaded whole, and may be larger than the last ones.
             let bytes = if pieces[0].is_extent {
                 bytes
             } else {
-                bytes.max(self.cache.usual_object_bytes()).max(PIECE_BYTES.0 / 2)
+                bytes.max(self.cache.usual_object_bytes()).max(OBJECT_BYTES_MIN)
             };
             let Some(rest) = bytes_left.checked_sub(bytes) else { break };
             bytes_left = rest;
             pieces.retain(|piece| piece.end_offset > piece.requested.load(Relaxed));
             extents.extend(pieces.iter().filter(|piece| piece.is_extent).map(|piece| (object, piece.range)));
             objects.extend(pieces.first().filter(|piece| !piece.is_extent).map(|piece| (object, piece.range)));
+            if is_starting {
+                self.cache.preload(extents.drain(..));
+            }
             requested.extend(pieces);
         }
         for piece in requested {
@@ -181,7 +190,8 @@ fn query(read: &ServedRead, stream: &Stream) -> PartitionQuery {
 
 /// The pieces after the first `skipped` bytes, each with its group.
 fn pieces(pointers: &[BatchPointer], skipped: u64, stream: &Stream) -> impl Iterator<Item = ((ObjectId, u64), Piece)> {
-    let piece_bytes = (stream.window / 8).next_power_of_two().clamp(PIECE_BYTES.0, PIECE_BYTES.1);
+    let bytes_max = if stream.reads <= READS_MAX { FIRST_PIECE_BYTES_MAX } else { PIECE_BYTES.1 };
+    let piece_bytes = (stream.window / 8).next_power_of_two().clamp(PIECE_BYTES.0, bytes_max);
     let stored = pointers.iter().enumerate().filter(|(_, pointer)| pointer.control.is_none());
     let parts = stored.flat_map(move |(position, pointer)| {
         let from = if position == 0 { skipped } else { 0 };
