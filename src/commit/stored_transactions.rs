@@ -12,7 +12,7 @@ use tracing::warn;
 
 use crate::commit::{TxnMarkerClient, with_shard};
 use crate::dynamic_config::topic_class::may_use_journal;
-use crate::journal::{Flush, Journal};
+use crate::journal::{Flush, Journal, unstored_segments};
 use crate::metadata::{Cluster, Topic, is_internal};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards, read_index};
 use crate::rpc::{self, LeaderError, RpcResponse};
@@ -58,7 +58,7 @@ impl TxnMarkerClient {
             }
             warn!(
                 producer_id,
-                "a commit waits for journal segments. If both disks of one are lost, run `milepost repair`"
+                "a commit waits for journal segments. If both disks of one are lost, run `milepost repair --topic`"
             );
             sleep(RETRY_PAUSE).await;
         }
@@ -100,7 +100,12 @@ pub(crate) async fn handle_store_transaction(
     let Ok(StoreRequest { producer_id, partitions, flush }) = rmp_serde::from_slice(body) else {
         return RpcResponse::Rejected("malformed".into());
     };
-    let is_done = read_index(cluster.node(), shard, READ_INDEX_TIMEOUT).await.is_ok()
-        && journal.store_transaction(shard.replica().read(ShardState::clone), producer_id, &partitions, flush).await;
+    let find = || {
+        let state = shard.replica().read(ShardState::clone);
+        let partitions = partitions.iter().filter_map(|id| state.partition(id));
+        partitions.flat_map(|partition| unstored_segments(&state, partition, producer_id)).collect()
+    };
+    let is_done =
+        read_index(cluster.node(), shard, READ_INDEX_TIMEOUT).await.is_ok() && journal.flush_all(find, flush).await;
     if is_done { RpcResponse::Done(Bytes::new()) } else { RpcResponse::OutcomeUnknown }
 }

@@ -40,7 +40,7 @@ use tokio::time::Instant;
 pub(crate) use backup::backups;
 pub(crate) use flush_budget::FlushBudget;
 pub(crate) use segments::{RunningSegments, Segments};
-pub(crate) use transactions::{Flush, unstored_segments};
+pub(crate) use transactions::{Flush, GIVEN_UP, unstored_segments};
 #[cfg(test)]
 pub(crate) use wire::split_request;
 pub(crate) use write::OpenSegment;

@@ -14,10 +14,13 @@ use crate::journal::{Journal, wire};
 use crate::rpc::{self, RpcResponse};
 use crate::shard::{PartitionState, ShardState};
 use crate::storage::ObjectStore;
-use crate::types::{ByteRange, ObjectId, Partition};
+use crate::types::{ByteRange, ObjectId};
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const FLUSHES_MAX: usize = 32;
+/// Takes the place of a lost segment that the operator has given up. Coordinators and restores then agree that prepared
+/// commits no longer wait for it. It is shorter than any chunk.
+pub(crate) const GIVEN_UP: &[u8] = b"\0";
 
 /// The stage of an upload that a flush waits for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,20 +45,22 @@ pub(crate) fn unstored_segments(state: &ShardState, partition: &PartitionState, 
 }
 
 impl Journal {
-    /// Returns whether the records of the transaction in these partitions have reached the stage.
-    pub async fn store_transaction(
-        &self,
-        state: ShardState,
-        producer_id: i64,
-        partitions: &[Partition],
-        flush: Flush,
-    ) -> bool {
-        let partitions = partitions.iter().filter_map(|id| state.partition(id));
-        let segments = BTreeSet::from_iter(partitions.flat_map(|of| unstored_segments(&state, of, producer_id)));
-        drop(state);
-        let flushes = stream::iter(segments).map(|id| self.store_segment(id, flush)).buffer_unordered(FLUSHES_MAX);
-        // PUTs of segments pass a fence, so a restore may have listed the bucket before them.
-        flushes.all(std::future::ready).await && self.store.confirm().await.is_ok()
+    /// Returns whether all segments that `find` returns have reached the stage. It is called until it has no new ones,
+    /// because a batch may arrive after the request to commit.
+    pub async fn flush_all(&self, find: impl Fn() -> BTreeSet<ObjectId>, flush: Flush) -> bool {
+        let mut flushed = BTreeSet::new();
+        loop {
+            let segments = &find() - &flushed;
+            if segments.is_empty() {
+                // PUTs of segments pass a fence, so a restore may have listed the bucket before them.
+                return self.store.confirm().await.is_ok();
+            }
+            flushed.extend(segments.iter().copied());
+            let flushes = stream::iter(segments).map(|id| self.store_segment(id, flush)).buffer_unordered(FLUSHES_MAX);
+            if !flushes.all(std::future::ready).await {
+                return false;
+            }
+        }
     }
 
     /// Without its writer, the backup uploads a segment after some seconds.
@@ -67,7 +72,10 @@ impl Journal {
                 self.call(id.broker, rpc::JOURNAL_FLUSH, request, FLUSH_TIMEOUT).await,
                 Ok(RpcResponse::Done(_))
             )
-            || matches!(timeout(FLUSH_TIMEOUT, self.store.head(&self.paths.key(id))).await, Ok(Ok(_)))
+            || matches!(
+                timeout(FLUSH_TIMEOUT, self.store.head(&self.paths.key(id))).await,
+                Ok(Ok(stored)) if flush == Flush::Stored || stored.len > GIVEN_UP.len() as u64
+            )
     }
 
     pub(super) async fn handle_flush(&self, id: ObjectId, waits_for_put: bool) -> RpcResponse {

@@ -15,6 +15,7 @@ use tracing::warn;
 
 use crate::cache::{Cache, CacheError, DamagedObjects, StoredCopies};
 use crate::fetch::{Block, LoadError, PartitionLocation, load_batches, load_index, read_index};
+use crate::journal::GIVEN_UP;
 use crate::lifecycle::compacted_object::LoadedInput;
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::LoadedBlock;
@@ -102,6 +103,15 @@ impl Repairer {
             plan.damage.check_format(self.publisher.cluster.format_level())?;
             let replacement = vec![plan.replacement.ok_or(RepairError::EarlierDamage)?];
             if self.publisher.publish(shard.id, leadership.term, pointer.level.max(1), replacement).await?.is_empty() {
+                // A prepared commit waits for the segment, and the replacement for the end of that transaction.
+                if plan.damage.is_missing
+                    && pointer.object.is_segment()
+                    && self.publisher.cluster.format_level() >= FormatLevel::THIRD
+                    && partition.producers().any(|(_, producer)| producer.open_transaction.is_some())
+                {
+                    let stored = self.publisher.store().put_if_absent(&key, Bytes::from_static(GIVEN_UP).into()).await;
+                    warn!(%key, ?stored, "giving up a lost segment, so that commits no longer wait for it");
+                }
                 return Err(RepairError::NotReplaced);
             }
             warn!(partition = ?partition.id, %key, lost = ?plan.damage.lost, "damaged batches replaced");

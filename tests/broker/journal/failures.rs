@@ -131,7 +131,7 @@ async fn without_both_copies() -> Brokers {
     brokers
 }
 
-async fn repair(brokers: &Brokers, flags: &[&str]) -> (bool, String) {
+pub async fn repair(brokers: &Brokers, flags: &[&str]) -> (bool, String) {
     let bootstrap = format!("--bootstrap={}", brokers.server(0).address());
     let output =
         Command::new(env!("CARGO_BIN_EXE_milepost")).args(["repair", &bootstrap]).args(flags).output().await.unwrap();

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use milepost::storage::fault::StoreOperation::Put;
 use milepost::types::Producer;
 use tokio::time::{sleep, timeout};
 
+use super::failures::repair;
 use super::harness::{Brokers, JOURNAL, SEGMENT};
 use super::restore::{lose_all_and_restore, run};
 use crate::support::transactional_client::TransactionalClient;
@@ -33,11 +35,6 @@ async fn begin_commit(brokers: &Brokers, coordinator: usize, producer: Producer)
     commit
 }
 
-/// The response waits for a round of the archive.
-async fn archive(brokers: &Brokers) {
-    brokers.set_class("auto").await;
-}
-
 #[tokio::test]
 async fn a_commit_waits_for_its_segments_so_a_restore_has_all_its_records() {
     let mut brokers = Brokers::start(JOURNAL, &[]).await;
@@ -60,7 +57,8 @@ async fn a_restore_after_only_one_of_the_puts_aborts_the_commit() {
         let (producer, coordinator, mut client) = init(&brokers).await;
         client.produce(12, "x", producer, 0).await.unwrap();
         brokers.wait_for_uploads().await;
-        archive(&brokers).await;
+        // A change of a config waits for a round of the archive.
+        brokers.set_class("auto").await;
         let puts = brokers.hold_puts(held);
         client.produce(12, "x", producer, 2).await.unwrap();
         let commit = begin_commit(&brokers, coordinator, producer).await;
@@ -95,12 +93,50 @@ async fn neither_a_compacted_segment_nor_a_later_one_of_another_producer_aborts_
     let brokers = Brokers::start(JOURNAL, FAST).await;
     let (producer, _, mut client) = init(&brokers).await;
     client.produce(12, "x", producer, 0).await.unwrap();
-    brokers.wait_for_uploads().await;
+    let producer = client.end(5, "x", producer, true).await.unwrap();
+    // Compaction waits for the end of a transaction.
     wait_until("the collection", async || brokers.keys(SEGMENT).await.is_empty()).await;
+    client.produce(12, "x", producer, 0).await.unwrap();
+    brokers.wait_for_uploads().await;
     let _segments = brokers.hold_puts(SEGMENT);
     brokers.write(0, "a").await;
     client.end(5, "x", producer, true).await.unwrap();
     let _archive = brokers.hold_puts("/archive/");
     let report = run(&brokers, false, false).await.unwrap();
     assert_eq!((report.lost.len(), report.transactions_aborted), (1, 0));
+}
+
+#[tokio::test]
+async fn a_commit_also_waits_for_a_batch_that_arrives_after_its_request() {
+    let brokers = Brokers::start(JOURNAL, &[]).await;
+    let (producer, coordinator, mut client) = init(&brokers).await;
+    let backup = brokers.stores[(coordinator + 1) % 3].hold(Put, SEGMENT);
+    let mut puts = brokers.stores[coordinator].hold(Put, SEGMENT);
+    client.produce(12, "x", producer, 0).await.unwrap();
+    let commit = begin_commit(&brokers, coordinator, producer).await;
+    let first = puts.request().await;
+    brokers.set_class("auto").await;
+    client.produce(12, "x", producer, 2).await.unwrap();
+    first.release();
+    assert!(!commit.await.unwrap());
+    drop((puts, backup));
+    wait_until("the marker", async || client.end_offset(READ_COMMITTED).await == 5).await;
+}
+
+#[tokio::test]
+async fn repair_ends_a_prepared_commit_whose_segment_is_lost() {
+    let mut brokers = Brokers::start(JOURNAL, FAST).await;
+    let (producer, coordinator, mut client) = init(&brokers).await;
+    brokers.launch(&[3, 4]).await;
+    let puts = brokers.hold_puts(SEGMENT);
+    brokers.client(3).await.produce(12, "x", producer, 0).await.unwrap();
+    begin_commit(&brokers, coordinator, producer).await.abort();
+    (3..5).for_each(|n| brokers.kill(n));
+    drop(puts);
+    brokers.wait_for_alive().await;
+    (3..5).for_each(|n| drop(brokers.replace_disk(n)));
+    brokers.launch(&[3, 4]).await;
+    assert_eq!(client.end_offset(READ_COMMITTED).await, 0);
+    wait_until("the repair", async || repair(&brokers, &["--topic=t", "--accept-loss"]).await.0).await;
+    wait_until("the marker", async || client.end_offset(READ_COMMITTED).await == 3).await;
 }
