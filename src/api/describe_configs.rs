@@ -121,8 +121,12 @@ fn describe(
                 let values = resolver.broker_synonyms(name).chain(default);
                 DescribedConfig { name: name.to_owned(), read_only: !dynamic, ..DescribedConfig::of(config, values) }
             });
-            // As in Kafka, the configs of the authorizer are only listed if they are set.
-            let known = known.filter(|config| !config.sensitive || config.values[0].2 != ConfigSource::Default);
+            // As in Kafka, the configs of the authorizer and the throttles are only listed if they are set.
+            let is_throttle =
+                |name: &str| name.ends_with(".throttled.rate") || name.starts_with("replica.alter.log.dirs.");
+            let known = known.filter(|config| {
+                !config.sensitive && !is_throttle(&config.name) || config.values[0].2 != ConfigSource::Default
+            });
             let unknown = own.iter().filter(|(name, _)| broker::find(name).is_none());
             known.chain(unknown.map(|(name, value)| dynamic(name, value, ConfigSource::DynamicBroker))).collect()
         }

@@ -59,7 +59,8 @@ def compare(reader):
             return False
         expected = {(of.group_id, p.topic, p.partition, p.offset, p.metadata or "") for of in fetched for p in of.topic_partitions}
         expected |= {(of.group_id, *(member.member_id for member in of.members)) for of in described}
-        found = {(*key, value["offset"], value["metadata"]) for key, value in offsets.items()}
+        # confluent-kafka commits the end of its C string too, and drops it when it reads.
+        found = {(*key, value["offset"], value["metadata"].removesuffix("\0")) for key, value in offsets.items()}
         found |= {(*key, *(member["memberId"] for member in value["members"])) for key, value in groups.items()}
         print(f"{reader}: {len(offsets)} offsets and {len(groups)} groups; differences: {sorted(found ^ expected)[:2]}")
         return found == expected and ("classic-0", "t0", 2, 9, "") in found

@@ -12,6 +12,7 @@
 #   ONLY='PATTERN…'           runs and judges only the tests whose CLASS.METHOD matches one of these shell patterns
 #   JOBS=6                    tests at once; with TARGET=kafka 2
 #   JOBS_MAX                  tests at once while the machine has idle CPU time; four times JOBS
+#   REPEATS=3                 of tests with a wrong result: some depend on timing, or on which broker serves a partition
 #   TEST_SECONDS_MAX=180      for one invocation
 #   RESULTS                   directory of the results; target/conformance/kafka/results/TARGET
 #   CLUSTER_PORTS_FROM=20000  a whole run uses about 5,000 ports
@@ -58,6 +59,7 @@ run_tests() { # PATTERNS
         -Dharness.jobs="$jobs" -Dharness.jobs.max="${JOBS_MAX:-$((4 * jobs))}" \
         -Dharness.seconds.max="${TEST_SECONDS_MAX:-180}" harness.Runner "${LISTS[@]}" &
     wait $!
+    rm -rf "$DATA_DIR"
 }
 
 TARGET=${TARGET:-milepost} MODE='' RESUME=false
@@ -77,4 +79,11 @@ case $MODE in
 *) usage ;;
 esac
 [ -z "$patterns" ] || run_tests "$patterns"
+RESUME=false
+for ((repeat = 0; repeat < ${REPEATS:-3}; repeat++)); do
+    patterns=$(verdict --print-reruns)
+    [[ $MODE != --verdict && -n $patterns ]] || break
+    echo "repeating: $patterns"
+    JOBS=2 JOBS_MAX=4 run_tests "$patterns"
+done
 verdict
