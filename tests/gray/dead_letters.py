@@ -5,7 +5,12 @@ import time
 
 from cluster import HTTP, ZONES, http, spawn
 from confluent_kafka import AcknowledgeType, KafkaException, Producer, ShareConsumer
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+)
 from waiting import wait_until
 
 RECORDS, PARTITIONS = 9000, 3

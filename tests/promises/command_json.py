@@ -120,7 +120,9 @@ def mirrors():
 def failures():
     show("restore --verify", f"--store {STORE.as_uri()}")
     run("topics create damaged --partitions 1")
-    run("write damaged", stdin="1\n")
+    # The leader recovers the record that it has written from its cache.
+    for broker in os.environ["ALL_BROKERS"].split(","):
+        run(f"write damaged --bootstrap {broker}", stdin="1\n")
     for path in STORE.glob("*/wal/*/*/*"):
         path.unlink(missing_ok=True)
     show("repair", "--topic damaged", code=1)

@@ -24,7 +24,7 @@ echo "bootstrap.servers=$source" >"$TEST_DIR/old.properties"
 "$binary" serve --listen "$source" --internal-listen 127.0.0.1:0 --data-dir "$TEST_DIR/source" >"$TEST_DIR/logs/source.log" 2>&1 &
 TEST_CHILD=$!
 
-MILEPOST_BOOTSTRAP=${CLUSTER_KAFKA[1]} "$STOCK_BUILD/python/bin/python" "$HERE/command_json.py" \
+ALL_BROKERS=$CLUSTER_BOOTSTRAP MILEPOST_BOOTSTRAP=${CLUSTER_KAFKA[1]} "$STOCK_BUILD/python/bin/python" "$HERE/command_json.py" \
     "$binary" "$TEST_DIR" "$source" "${CLUSTER_PIDS[@]}" >"$FOUND" || fail "command_json.py"
 if [ $# -gt 0 ]; then
     LC_ALL=C sort -u "$FOUND" >"$RELEASES/$1/command_json.txt"
