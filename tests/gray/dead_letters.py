@@ -85,6 +85,9 @@ def dead_letters(cluster):
 def share_reads_hang(cluster):
     """Records that cannot be read use up no delivery."""
     prepare(cluster, GROUP_CONFIGS | {"share.record.lock.duration.ms": "15000"})
+    # The first request for a coordinator creates a topic, which needs the store.
+    admin = AdminClient(cluster.client(ZONES[0]))
+    wait_until(lambda: admin.describe_consumer_groups(["other"])["other"].result(60), "a coordinator", 90, retry_on=KafkaException)
     cluster.restart(*cluster.all)
     cluster.store_delay = lambda _: 40
     consumer = ShareConsumer(cluster.client(ZONES[0], group_id="workers", max_poll_records=RECORDS))
