@@ -50,12 +50,15 @@ pub(crate) fn frame_len(start: u64, bytes: &[u8]) -> Option<usize> {
 }
 
 /// The ranges of the frames, up to the first one that is not intact.
+fn intact_frames(bytes: &[u8]) -> Vec<std::ops::Range<usize>> {
+    let frame_at = |start: usize| Some(start..start + frame_len(start as u64, &bytes[start..])?);
+    std::iter::successors(frame_at(0), |previous| frame_at(previous.end)).collect()
+}
+
+/// The intact frames of a file. After an invalid header, this computes a checksum for each remaining byte.
 pub(crate) fn frames(bytes: &[u8]) -> (Vec<std::ops::Range<usize>>, Rest) {
-    let (mut frames, mut end) = (Vec::new(), 0);
-    while let Some(len) = frame_len(end as u64, &bytes[end..]) {
-        frames.push(end..end + len);
-        end += len;
-    }
+    let frames = intact_frames(bytes);
+    let end = frames.last().map_or(0, |last| last.end);
     let header_at = |start: usize| read_header(start as u64, &bytes[start..]);
     let rest = match header_at(end).map(|(len, _)| end + HEADER_BYTES + len) {
         Some(next) if next > bytes.len() => Rest::Unsynced,
@@ -69,7 +72,7 @@ pub(crate) fn frames(bytes: &[u8]) -> (Vec<std::ops::Range<usize>>, Rest) {
 
 /// The sections of each chunk of a stored segment. Their ranges count from the start of the segment.
 pub(crate) fn chunks(bytes: &[u8]) -> Result<Vec<Vec<Section>>, LayoutError> {
-    let (frames, _) = frames(bytes);
+    let frames = intact_frames(bytes);
     if frames.last().is_none_or(|last| last.end < bytes.len()) || frames.len() > Stream::CHUNKS_MAX.into() {
         return Err(LayoutError::Malformed("a chunk of the segment is damaged"));
     }
