@@ -1,7 +1,9 @@
 //! Clock, network and blocking tasks: those of the Raft crate. The simulation replaces them.
 
 pub(crate) mod agreed_clock;
+mod low_priority;
 
+pub(crate) use low_priority::with_low_priority;
 pub use milepost_raft::runtime::*;
 use tokio::task::JoinSet;
 

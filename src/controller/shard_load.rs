@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::join_all;
-use tokio::time::interval;
+use tokio::time::{Instant, interval};
 use tracing::{debug, info};
 
 use crate::controller::serving_planner::serving_changes;
@@ -38,9 +38,20 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct ServedBytes {
     by_shard: Mutex<HashMap<ShardId, u64>>,
+    live_at: Mutex<Option<Instant>>,
 }
 
 impl ServedBytes {
+    /// Records traffic of a producer, or of a consumer at the end of the log.
+    pub(crate) fn mark_live(&self) {
+        *self.live_at.lock().expect("no holder panics") = Some(Instant::now());
+    }
+
+    /// Whether there was such traffic in the last second.
+    pub(crate) fn has_live_clients(&self) -> bool {
+        self.live_at.lock().expect("no holder panics").is_some_and(|at| at.elapsed() < Duration::from_secs(1))
+    }
+
     pub fn add_produced(&self, shard: ShardId, bytes: u64) {
         *self.by_shard.lock().expect("no holder panics").entry(shard).or_default() += bytes;
     }

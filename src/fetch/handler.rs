@@ -1,5 +1,5 @@
 use std::collections::BTreeMap;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -38,6 +38,7 @@ use crate::metrics::RequestTrace;
 use crate::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
 use crate::protocol::{self, ErrorCode, fetch};
 use crate::replica::{FetchedPointers, QueryKind, QueryResponse, ReplicaReader};
+use crate::runtime::with_low_priority;
 use crate::security::Permissions;
 use crate::server::{ClientMeter, FetchedEnd};
 use crate::types::FormatLevel;
@@ -170,7 +171,14 @@ impl FetchService {
             // The pool grants fewer bytes only if these are too large a share of its memory.
             params.bytes_max = memory.acquire(bytes, is_catching_up).await;
         }
-        let mut partitions = self.read_partitions(&params, &locations, lookups, client).await;
+        if bytes > 0 && !is_catching_up {
+            self.served_bytes.mark_live();
+        }
+        let yields = is_catching_up && is_replay(&lookups) && self.served_bytes.has_live_clients();
+        let mut partitions = {
+            let read = pin!(self.read_partitions(&params, &locations, lookups, client));
+            if yields { Box::pin(with_low_priority(read)).await } else { read.await }
+        };
         partitions.retain(|(position, _)| !built.contains_key(position));
         partitions.extend(built);
         if !memory.resize(partitions.iter().map(|(_, p)| p.records.len()).sum()) {
@@ -466,6 +474,11 @@ fn expected_bytes(params: &FetchParams, lookups: &[LookupResult]) -> (usize, boo
     let found = || params.partitions().iter().zip(lookups).filter_map(|(p, lookup)| Some((p, lookup.as_ref().ok()?)));
     let bytes: usize = found().map(|(requested, fetched)| stored_bytes(fetched).min(requested.bytes_max)).sum();
     (bytes.min(params.bytes_max), found().any(|(_, fetched)| fetched.is_catching_up()))
+}
+
+/// Whether all partitions with records begin with extents. A consumer that is only seconds behind has none.
+fn is_replay(lookups: &[LookupResult]) -> bool {
+    lookups.iter().flatten().all(|fetched| fetched.pointers.is_empty() || begins_with_extent(fetched))
 }
 
 /// The total length of the pointers' batches.

@@ -17,7 +17,7 @@ use crate::lifecycle::log_cleaner::{
 };
 use crate::lifecycle::merge_planner::extents;
 use crate::lifecycle::publisher::PublishError;
-use crate::runtime::spawn_blocking;
+use crate::runtime::{spawn_blocking, with_low_priority};
 use crate::shard::{AbortedTxn, BatchPointer, CleaningProgress, PartitionState};
 use crate::simulated::has_mutant;
 use crate::types::{Offset, ShardId, Timestamp};
@@ -238,7 +238,7 @@ impl LoadedExtent {
             let range = StoredRange { bytes: &bytes, first_offset, next_offset, aborted: &aborted };
             step(&mut state, &range).map(|result| (state, result))
         };
-        Ok(spawn_blocking(run).await.map_err(|_| PassError::Task)??)
+        Ok(with_low_priority(spawn_blocking(run)).await.map_err(|_| PassError::Task)??)
     }
 }
 

@@ -32,7 +32,7 @@ use crate::lifecycle::running_jobs::JobNumber;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::lifecycle::trim::{self, LogStart};
 use crate::replica::LocalShard;
-use crate::runtime::{now_ms, spawn_blocking};
+use crate::runtime::{now_ms, spawn_blocking, with_low_priority};
 use crate::shard::{AdvanceErasure, ErasurePosition, ErasureProgress, PartitionState, ShardEntry, ShardState};
 use crate::simulated::limit;
 use crate::storage::StorageError;
@@ -374,7 +374,7 @@ impl Step<'_> {
             };
             (loaded.iter_mut().map(trim).fold(Ok(()), Result::and), loaded)
         };
-        let (trimmed, loaded) = spawn_blocking(trim_all).await?;
+        let (trimmed, loaded) = with_low_priority(spawn_blocking(trim_all)).await?;
         let stored = self.runner.store_loaded(self.shard.id, self.term, loaded).await?;
         let replaced = self.runner.publish(self.shard, extents[0].pointer.level, stored).await?;
         trimmed?;

@@ -253,6 +253,7 @@ impl Uploader {
             }
             let bytes = parts.iter().flat_map(|part| &part.batches).map(|batch| u64::from(batch.len)).sum();
             self.served_bytes.add_produced(shard, bytes);
+            self.served_bytes.mark_live();
             let submission =
                 Submission { object: stored.object, parts, result_senders, deadline, in_flight: in_flight.clone() };
             self.lanes.submit(shard, submission);
