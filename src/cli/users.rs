@@ -1,7 +1,6 @@
 //! `milepost users`: SCRAM credentials. Passwords are salted here, and are not sent.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -17,10 +16,9 @@ use crate::cli::kafka_client::{NO_RESULT, check_error, string};
 use crate::cli::table::{print_report, shortened, table};
 use crate::config::ChangeArgs;
 use crate::config::access_args::{PasswordArgs, UsersCommand};
-use crate::kafka_client::{read_password, without_line_ends};
+use crate::kafka_client::{password_from, read_password};
 use crate::protocol::ErrorCode;
 use crate::security::{ScramClient, ScramMechanism};
-use crate::types::input;
 
 /// The iterations of each mechanism of a user.
 type Credentials = BTreeMap<ScramMechanism, u32>;
@@ -75,13 +73,8 @@ async fn set_password(change: &PasswordArgs, is_new: bool) -> anyhow::Result<()>
 }
 
 fn new_password(path: &Path) -> anyhow::Result<String> {
-    let password = if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes)?;
-        without_line_ends(&input::decode(&bytes).context("the password must be text in UTF-8")?)
-    } else {
-        read_password(path)?
-    };
+    let password =
+        if path == Path::new("-") { password_from(std::io::stdin(), "new password")? } else { read_password(path)? };
     ensure!(
         !password.is_empty() && !password.contains(['\r', '\n', '\0']),
         "--password-file must have one line of text"
@@ -106,7 +99,7 @@ async fn delete(name: &str, if_exists: bool, args: &ChangeArgs) -> anyhow::Resul
     print_change(name, true, "deleted", args)
 }
 
-async fn describe(broker: &AnyBroker, user: Option<&str>) -> anyhow::Result<BTreeMap<String, Credentials>> {
+pub(super) async fn describe(broker: &AnyBroker, user: Option<&str>) -> anyhow::Result<BTreeMap<String, Credentials>> {
     let names = user.map(|name| vec![UserName::default().with_name(string(name))]);
     let response = broker.send(&DescribeUserScramCredentialsRequest::default().with_users(names)).await?;
     check_error(response.error_code, response.error_message.as_deref()).context("cannot read the users")?;

@@ -1,6 +1,8 @@
 //! The addresses, TLS and SASL of a command: from its flags, else from variables, else from `--command-config`.
 
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal, Read};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -10,6 +12,7 @@ use clap::parser::ValueSource;
 use milepost_client::Login;
 
 use super::properties::Properties;
+use super::{known_keys, prompt};
 use crate::config::command_values::{broker_address, sasl_mechanism};
 use crate::config::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort};
 use crate::security::SaslMechanism;
@@ -71,9 +74,10 @@ impl Connection {
     /// The source of a mirror. Flags and variables are for the local cluster, and do not apply.
     pub fn of_source(path: &Path) -> anyhow::Result<Connection> {
         let load = || {
-            let (file, flags) = (Properties::parse(&input::read_text(path)?)?, ClientSecurityArgs::default());
-            let list = input::items(file.get("bootstrap.servers").unwrap_or_default(), ',').map(broker_address);
-            let bootstrap: Vec<_> = list.collect::<Result<_, _>>().map_err(|e| anyhow!("bootstrap.servers: {e}"))?;
+            let (file, flags) = (Properties::decode(&fs::read(path)?)?, ClientSecurityArgs::default());
+            let (key, list) = known_keys::brokers(&file).unwrap_or_default();
+            let list = input::items(list, ',').map(broker_address);
+            let bootstrap: Vec<_> = list.collect::<Result<_, _>>().map_err(|e| anyhow!("{key}: {e}"))?;
             ensure!(!bootstrap.is_empty(), "the property bootstrap.servers is missing");
             let (has_sasl, has_tls) = security_protocol(&file)?;
             let has_secret = ["sasl.jaas.config", "sasl.password", TOKEN_URL].iter().any(|key| file.get(key).is_some());
@@ -94,9 +98,12 @@ impl Connection {
         let path = config_flag().or_else(|| input::variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from));
         let Some(path) = path else { return Connection::new(bootstrap, flags, &Properties::default()) };
         let load = || {
-            let file = Properties::parse(&input::read_text(&path)?)?;
+            let file = Properties::decode(&fs::read(&path)?)?;
             // A pipe is empty if its program has failed. The default broker may belong to another cluster.
             ensure!(file.keys().next().is_some() || !bootstrap.is_empty(), "the file has no properties");
+            for warning in known_keys::check(&file, !bootstrap.is_empty())? {
+                eprintln!("warning: {}: {warning}", path.display());
+            }
             Connection::new(bootstrap, flags, &file)
         };
         load().with_context(|| format!("--command-config {}", path.display()))
@@ -142,14 +149,23 @@ fn refuse_empty(variable: &str, effect: &str) -> anyhow::Result<()> {
 fn addresses(flag: &[HostPort], file: &Properties) -> anyhow::Result<Vec<HostPort>> {
     let variable = input::variable(BOOTSTRAP_VARIABLE);
     let variable = variable.as_deref().map(|list| (BOOTSTRAP_VARIABLE, list));
-    let property = file.get("bootstrap.servers").map(|list| ("bootstrap.servers", list));
+    let property = known_keys::brokers(file);
     // A forgotten variable must not send a command to another cluster than the one on its command line.
     let source = if has_command_config_flag() { property.or(variable) } else { variable.or(property) };
     let mut addresses = flag.to_vec();
     if flag.is_empty() {
+        if let (Some((key @ "metadata.broker.list", used)), Some((_, other))) = (source, variable)
+            && used != other
+        {
+            eprintln!("warning: {key} overrides {BOOTSTRAP_VARIABLE}");
+        }
         if source.is_none() {
             for variable in [BOOTSTRAP_VARIABLE, COMMAND_CONFIG_VARIABLE] {
                 refuse_empty(variable, "to use the local broker")?;
+            }
+            known_keys::allow_default_broker(file)?;
+            if file.keys().next().is_some() {
+                eprintln!("warning: the properties have no bootstrap.servers, so the broker is {LOCAL_BROKER}");
             }
         }
         let (name, list) = source.unwrap_or(("the default", LOCAL_BROKER));
@@ -238,12 +254,24 @@ fn login(flags: &ClientSecurityArgs, file: &Properties, variable: Option<String>
 }
 
 pub(crate) fn read_password(path: &Path) -> io::Result<String> {
-    let text = input::read_text(path).map_err(|e| io::Error::other(format!("cannot read {}: {e}", path.display())))?;
+    let password = File::open(path).and_then(|file| password_from(file, "password"));
+    password.map_err(|e| io::Error::other(format!("cannot read {}: {e}", path.display())))
+}
+
+/// Only a terminal gets the prompt.
+pub(crate) fn password_from(mut source: impl Read + AsFd, prompt: &str) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if source.as_fd().is_terminal() {
+        bytes = prompt::read_hidden(source, prompt)?;
+    } else {
+        source.read_to_end(&mut bytes)?;
+    }
+    let text = input::decode(&bytes).ok_or_else(|| io::Error::other("the password must be text in UTF-8"))?;
     Ok(without_line_ends(&text))
 }
 
 /// Also removes blank lines at the end. Spaces in the same line may be part of a password.
-pub(crate) fn without_line_ends(text: &str) -> String {
+fn without_line_ends(text: &str) -> String {
     let (visible, blank) = text.split_at(text.trim_end().len());
     visible.to_owned() + blank.split(['\r', '\n']).next().unwrap_or_default()
 }

@@ -6,6 +6,9 @@
 //! - **Never**: sends a request.
 
 mod connection;
+mod known_keys;
+pub(crate) mod partitioner;
+mod prompt;
 mod properties;
 
 use std::io;
@@ -13,9 +16,7 @@ use std::io;
 use futures::future::BoxFuture;
 use milepost_client::{ClientConfig, Connector, Stream};
 
-pub(crate) use connection::{
-    Connection, has_command_config_flag, read_password, use_command_config, without_line_ends,
-};
+pub(crate) use connection::{Connection, has_command_config_flag, password_from, read_password, use_command_config};
 #[cfg(test)]
 pub(crate) use properties::Properties;
 

@@ -13,6 +13,18 @@ use crate::types::input;
 pub(crate) struct Properties(BTreeMap<String, String>);
 
 impl Properties {
+    /// Lines that are not UTF-8 are in Latin-1, Java's encoding for these files.
+    pub fn decode(bytes: &[u8]) -> anyhow::Result<Properties> {
+        if let Some(text) = input::decode(bytes) {
+            return Properties::parse(&text);
+        }
+        ensure!(!bytes.contains(&0), "the file must be text in UTF-8 or Latin-1");
+        let lines = bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')).map(|line| {
+            String::from_utf8(line.to_vec()).unwrap_or_else(|_| line.iter().copied().map(char::from).collect())
+        });
+        Properties::parse(&lines.collect::<String>())
+    }
+
     /// The last line with a key counts. Values are trimmed, as by Kafka.
     pub fn parse(text: &str) -> anyhow::Result<Properties> {
         let text = text.replace("\r\n", "\n");
@@ -113,6 +125,13 @@ mod tests {
         let values: Vec<_> = properties.keys().map(|key| properties.get(key).unwrap_or("unset")).collect();
         assert_eq!(values, ["1", "x=y#z", "3", "4 #5", "\\", "é😀:", "unset"]);
         assert!(Properties::parse("\na=c:\\users").is_err_and(|e| e.to_string().starts_with("line 2:")));
+    }
+
+    #[test]
+    fn a_line_in_latin_1_does_not_change_the_others() {
+        let properties = Properties::decode(b"# f\xfcr\na=\xe9\nb=\xc3\xa9").unwrap();
+        assert_eq!([properties.get("a"), properties.get("b")], [Some("é"); 2]);
+        assert!(Properties::decode(b"\xfe\xed\xfe\xed\0\0\0\x02").is_err(), "a keystore");
     }
 
     #[test]
