@@ -9,16 +9,21 @@ use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use serde_json::{Value, json};
 
+use crate::api::ACLS_PER_REQUEST_MAX;
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{check_error, string};
-use crate::cli::table::{print_report, table};
+use crate::cli::table::{print_report, table, warn};
+use crate::cli::{topic_names, users};
 use crate::config::access_args::{AclArgs, AclsCommand};
 use crate::security::{
     AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD,
 };
+use crate::server::CONTROL_FRAME_BYTES_MAX;
 
 /// In a filter, the code that matches every type, operation or permission.
 const ANY: i8 = 1;
+/// The rest of a frame is for the other fields.
+const REQUEST_NAME_BYTES_MAX: usize = CONTROL_FRAME_BYTES_MAX / 10 * 9;
 
 type Acls = BTreeSet<AclBinding>;
 
@@ -32,13 +37,22 @@ pub(crate) async fn run(command: AclsCommand) -> anyhow::Result<()> {
     let (changed, result) = match command {
         AclsCommand::List(_) => (false, ""),
         AclsCommand::Create(_) => {
-            create(&broker, &acls).await.context("cannot create all ACLs")?;
+            for part in parts(&acls, PermissionType::Deny) {
+                create(&broker, &part).await.context("cannot create all ACLs")?;
+            }
+            let users = users::describe(&broker, None).await.unwrap_or_default();
+            warn_of_letter_case(&flags.user, &Vec::from_iter(users.into_keys()));
+            if !flags.topic.is_empty() {
+                warn_of_letter_case(&flags.topic, &topic_names::existing(&broker).await.unwrap_or_default());
+            }
             (true, "\nthese ACLs were created\n")
         }
         AclsCommand::Delete { .. } if acls.is_empty() => (false, "\nnothing was changed: no ACL matches\n"),
         AclsCommand::Delete { execute: false, .. } => (false, "\nnothing was changed: --execute deletes these ACLs\n"),
         AclsCommand::Delete { .. } => {
-            delete(&broker, &acls).await.context("cannot delete all ACLs")?;
+            for part in parts(&acls, PermissionType::Allow) {
+                delete(&broker, &part).await.context("cannot delete all ACLs")?;
+            }
             (true, "\nthese ACLs were deleted\n")
         }
     };
@@ -48,6 +62,15 @@ pub(crate) async fn run(command: AclsCommand) -> anyhow::Result<()> {
     print_report(&json!({ "acls": acls, "changed": changed }), flags.args.json, |_| {
         table(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "PATTERN", "NAME", "HOST"], &rows) + result
     })
+}
+
+/// Other names that do not exist are normal: an ACL may precede its topic, and a user may have a certificate.
+fn warn_of_letter_case(names: &[String], existing: &[String]) {
+    for name in names.iter().filter(|name| !existing.contains(name)) {
+        if let Some(similar) = existing.iter().find(|other| other.eq_ignore_ascii_case(name)) {
+            warn(format!("{name:?} does not match {similar:?}: the letter case counts"));
+        }
+    }
 }
 
 fn row(acl: &AclBinding) -> Vec<String> {
@@ -159,6 +182,17 @@ fn decode(resource: &DescribeAclsResource, acl: &AclDescription) -> Option<AclBi
     })
 }
 
+/// Divides a change among as few requests as possible. It begins with the permission `first`, so that no part grants more
+/// than the whole. ACLs of the cluster are last, because they decide whether the caller may continue.
+fn parts(acls: &Acls, first: PermissionType) -> Vec<Acls> {
+    let bytes = |acl: &AclBinding| acl.resource_name.len() + acl.principal.to_string().len() + acl.host.len();
+    let fitting = REQUEST_NAME_BYTES_MAX / acls.iter().map(bytes).max().unwrap_or(1);
+    let mut ordered = Vec::from_iter(acls);
+    ordered.sort_by_key(|acl| (acl.resource_type == ResourceType::Cluster, acl.permission != first));
+    let parts = ordered.rchunks(fitting.clamp(1, ACLS_PER_REQUEST_MAX)).rev();
+    parts.map(|part| part.iter().copied().cloned().collect()).collect()
+}
+
 async fn create(broker: &AnyBroker, acls: &Acls) -> anyhow::Result<()> {
     let creations = acls.iter().map(|acl| {
         AclCreation::default()
@@ -190,4 +224,28 @@ async fn delete(broker: &AnyBroker, acls: &Acls) -> anyhow::Result<()> {
         result.matching_acls.iter().try_for_each(|acl| check_error(acl.error_code, acl.error_message.as_deref()))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_acls_are_sent_in_parts_that_restrict_first_and_change_the_cluster_last() {
+        let acl = |number: usize| AclBinding {
+            resource_type: if number < 2 { ResourceType::Cluster } else { ResourceType::Group },
+            pattern_type: PatternType::Literal,
+            resource_name: format!("{number:01000}"),
+            principal: Principal::user("a"),
+            host: WILDCARD.to_owned(),
+            operation: Operation::All,
+            permission: [PermissionType::Allow, PermissionType::Deny][number % 2],
+        };
+        let acls: Acls = (0..5000).map(acl).collect();
+        for first in [PermissionType::Allow, PermissionType::Deny] {
+            let [earlier, later]: [Acls; 2] = parts(&acls, first).try_into().unwrap();
+            assert!(earlier.iter().all(|acl| acl.permission == first && acl.resource_type == ResourceType::Group));
+            assert!(&earlier | &later == acls);
+        }
+    }
 }

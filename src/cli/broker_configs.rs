@@ -11,10 +11,12 @@ use serde_json::json;
 
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{BROKER_RESOURCE, DELETE, KafkaClient, NO_RESULT, SET, check_error, string};
-use crate::cli::table::{optional, print_report, table};
+use crate::cli::table::{optional, print_report, table, warn};
+use crate::cli::undo::{Configured, with_way_back};
 use crate::config::HostPort;
 use crate::config::maintenance_args::{ConfigScope, DynamicConfigCommand};
 use crate::dynamic_config::ConfigSource;
+use crate::dynamic_config::typed::ConfigsOf;
 use crate::types::BrokerId;
 
 /// `None` deletes a config.
@@ -22,12 +24,13 @@ type Changes = BTreeMap<String, Option<String>>;
 
 pub(crate) async fn run(command: DynamicConfigCommand) -> anyhow::Result<()> {
     match command {
-        DynamicConfigCommand::Get { keys, scope } => get(&keys, &scope).await,
+        DynamicConfigCommand::Get { keys, scope } => get(&ConfigsOf::Broker.names(&keys), &scope).await,
         DynamicConfigCommand::Set { configs, scope } => {
+            let configs = ConfigsOf::Broker.values(&configs, warn).map_err(anyhow::Error::msg)?;
             change(configs.into_iter().map(|(key, value)| (key, Some(value))).collect(), &scope).await
         }
         DynamicConfigCommand::Unset { keys, scope } => {
-            change(keys.into_iter().map(|key| (key, None)).collect(), &scope).await
+            change(ConfigsOf::Broker.deletions(&keys, warn).into_iter().map(|key| (key, None)).collect(), &scope).await
         }
     }
 }
@@ -58,7 +61,10 @@ async fn change(changes: Changes, scope: &ConfigScope) -> anyhow::Result<()> {
     // As in Kafka, brokers would store a mistyped name.
     look_up(&broker, scope.broker, &changes.keys().cloned().collect::<Vec<_>>()).await?;
     let altering = alter(&broker.client, address(&broker, scope.broker)?, scope.broker, &changes);
-    altering.await.context("cannot change the configs")?;
+    let keys = changes.keys().map(String::as_str).collect();
+    with_way_back(&broker, Configured::Brokers(scope.broker), keys, altering)
+        .await
+        .context("cannot change the configs")?;
     let brokers = scope.broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
     let report = json!({ "broker": scope.broker, "changes": changes });
     print_report(&report, scope.args.json, |_| format!("configs of {brokers} changed\n"))

@@ -72,7 +72,7 @@ fn ca_params() -> anyhow::Result<CertificateParams> {
 }
 
 fn params(name: &str, hosts: Vec<String>, days: u16) -> anyhow::Result<CertificateParams> {
-    let mut params = CertificateParams::new(hosts)?;
+    let mut params = CertificateParams::new(Vec::from_iter(input::items(&hosts.join(","), ',').map(str::to_owned)))?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = (now() - CLOCK_DIFFERENCE).into();

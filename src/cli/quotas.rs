@@ -15,6 +15,8 @@ use crate::config::access_args::{EntityKind, QuotaEntity, QuotasCommand};
 
 /// Kafka's entity types.
 const TYPES: [&str; 3] = ["user", "client-id", "ip"];
+/// The default entity in tables.
+const DEFAULT_NAME: &str = "(default)";
 
 /// Names by entity type. `None` is the default entity.
 type Entity = BTreeMap<String, Option<String>>;
@@ -25,12 +27,15 @@ pub(crate) async fn run(command: QuotasCommand) -> anyhow::Result<()> {
         QuotasCommand::List(args) => print(&describe(&AnyBroker::connect(&args).await?).await?, "", &args),
         QuotasCommand::Set { quotas, entity, args } => {
             let (entity, values) = (entity_of(entity)?, Values::from_iter(quotas));
-            alter(&AnyBroker::connect(&args).await?, &entity, &values, false).await?;
+            let broker = AnyBroker::connect(&args).await?;
+            let entity = with_defaults(&broker, entity).await?;
+            alter(&broker, &entity, &values, false).await?;
             print(&[(entity, values)].into(), "\nthese quotas were set\n", &args)
         }
         QuotasCommand::Delete { keys, entity, args } => {
             let entity = entity_of(entity)?;
             let broker = AnyBroker::connect(&args).await?;
+            let entity = with_defaults(&broker, entity).await?;
             let values = describe(&broker).await?.remove(&entity);
             let mut values = values.context("there is no such quota (see `milepost quotas list`)")?;
             for key in &keys {
@@ -55,6 +60,14 @@ fn entity_of(flags: QuotaEntity) -> anyhow::Result<Entity> {
         }
     }
     Ok(entity)
+}
+
+/// Accepts [`DEFAULT_NAME`], unless there is a quota for exactly this name.
+async fn with_defaults(broker: &AnyBroker, entity: Entity) -> anyhow::Result<Entity> {
+    if entity.values().flatten().all(|name| name != DEFAULT_NAME) || describe(broker).await?.contains_key(&entity) {
+        return Ok(entity);
+    }
+    Ok(entity.into_iter().map(|(kind, name)| (kind, name.filter(|name| name != DEFAULT_NAME))).collect())
 }
 
 async fn describe(broker: &AnyBroker) -> anyhow::Result<BTreeMap<Entity, Values>> {
@@ -86,7 +99,7 @@ fn print(quotas: &BTreeMap<Entity, Values>, result: &str, args: &ChangeArgs) -> 
     for (entity, values) in quotas {
         entries.push(json!({ "entity": entity, "values": values }));
         let names =
-            TYPES.map(|kind| shortened(entity.get(kind).map_or("-", |name| name.as_deref().unwrap_or("(default)"))));
+            TYPES.map(|kind| shortened(entity.get(kind).map_or("-", |name| name.as_deref().unwrap_or(DEFAULT_NAME))));
         rows.extend(values.iter().map(|(key, value)| [&names[..], &[key.clone(), value.to_string()]].concat()));
     }
     let header = ["USER", "CLIENT ID", "IP", "QUOTA", "VALUE"];

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum, value_parser};
 use ipnet::IpNet;
 
-use super::command_values::{key_and_value, name, path, sasl_mechanism};
+use super::command_values::{byte_rate, key_and_value, name, path, sasl_mechanism, without_per_second};
 use super::{ByteSize, ChangeArgs};
 use crate::security::{Operation, SaslMechanism, ScramMechanism, WILDCARD};
 use crate::types::input;
@@ -35,7 +35,7 @@ pub(crate) enum UsersCommand {
 pub(crate) struct PasswordArgs {
     #[arg(value_parser = user)]
     pub name: String,
-    /// File with the new password, or - for the standard input
+    /// File with the new password, or - for the standard input. A terminal does not show what is typed
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub password_file: PathBuf,
     /// Only SCRAM-SHA-256 or SCRAM-SHA-512 [default: both for a new user, otherwise those that the user has]
@@ -114,7 +114,7 @@ pub(crate) enum QuotasCommand {
     Set {
         /// producer_byte_rate or consumer_byte_rate (per second, such as 10MB), request_percentage,
         /// controller_mutation_rate; for an address connection_creation_rate
-        #[arg(required = true, value_name = "KEY=VALUE", value_parser = quota)]
+        #[arg(required = true, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = quota)]
         quotas: Vec<(String, f64)>,
         #[command(flatten)]
         entity: QuotaEntity,
@@ -124,7 +124,7 @@ pub(crate) enum QuotasCommand {
     /// Delete quotas
     Delete {
         /// The quotas to delete [default: all of this user, client id or address]
-        #[arg(value_name = "KEY", value_parser = quota_key)]
+        #[arg(value_name = "KEY", value_delimiter = ',', value_parser = quota_key)]
         keys: Vec<String>,
         #[command(flatten)]
         entity: QuotaEntity,
@@ -146,7 +146,7 @@ pub(crate) struct QuotaEntity {
     #[arg(long, value_parser = name)]
     pub ip: Option<String>,
     /// For each one that has no quota of its own. May be repeated
-    #[arg(long, value_name = "KIND")]
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
     pub default: Vec<EntityKind>,
 }
 
@@ -162,7 +162,7 @@ fn any_of(id: &'static str, flags: &[&'static str]) -> ArgGroup {
 }
 
 /// The name without `User:`.
-fn user(text: &str) -> Result<String, &'static str> {
+pub(super) fn user(text: &str) -> Result<String, &'static str> {
     name(text.split_once(':').filter(|(kind, _)| input::is_keyword(kind, "User")).map_or(text, |(_, name)| name))
 }
 
@@ -208,8 +208,9 @@ fn quota_key(text: &str) -> Result<String, &'static str> {
 fn quota(text: &str) -> Result<(String, f64), &'static str> {
     let (key, value) = key_and_value(text)?;
     let key = quota_key(&key)?;
-    let size = value.parse().ok().filter(|_| key.ends_with("byte_rate")).map(|ByteSize(bytes)| bytes as f64);
-    let value = value.parse().ok().or(size).filter(|value| value.is_finite() && *value > 0.0);
+    let size = byte_rate(&value).ok().filter(|_| key.ends_with("byte_rate")).map(|ByteSize(bytes)| bytes as f64);
+    let number = if key.ends_with("percentage") { value.trim_end_matches('%') } else { without_per_second(&value) };
+    let value = number.trim_end().parse().ok().or(size).filter(|value| value.is_finite() && *value > 0.0);
     Ok((key, value.ok_or("expected a number above 0, or for a byte rate a size such as 10MB")?))
 }
 

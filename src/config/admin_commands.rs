@@ -80,15 +80,16 @@ pub struct ReportArgs {
 
 #[derive(Debug, Args)]
 pub struct CreateTopicArgs {
+    /// A topic, or several as in a,b
     pub name: String,
     /// Number of partitions [default: that of the brokers]
-    #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
+    #[arg(long, short, value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
     /// Replicas of the batch pointers [default: that of the brokers]
-    #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(long, short, value_parser = clap::value_parser!(i16).range(1..))]
     pub replication_factor: Option<i16>,
-    /// A topic config, such as retention.ms=86400000. May be repeated
-    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = key_and_value)]
+    /// A topic config, such as retention.ms=7d. May be repeated
+    #[arg(long = "config", short, value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub configs: Vec<(String, String)>,
     /// Succeed if the topic exists, and leave it unchanged
     #[arg(long)]
@@ -100,12 +101,13 @@ pub struct CreateTopicArgs {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
 pub struct AlterTopicArgs {
+    /// A topic, several as in a,b, or a regular expression as in 'shop-.*'
     pub name: String,
     /// The new number of partitions. It can only grow
-    #[arg(long, group = "change", value_parser = clap::value_parser!(i32).range(1..))]
+    #[arg(long, short, group = "change", value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
     /// Set a topic config. May be repeated
-    #[arg(long = "config", group = "change", value_name = "KEY=VALUE", value_parser = key_and_value)]
+    #[arg(long = "config", short, group = "change", value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub configs: Vec<(String, String)>,
     /// Return a topic config to its default. May be repeated
     #[arg(long = "delete-config", group = "change", value_name = "KEY", value_parser = name)]
@@ -132,8 +134,8 @@ pub enum GroupsCommand {
 #[command(group(ArgGroup::new("target").required(true)))]
 pub struct ResetArgs {
     pub group: String,
-    /// A topic, or some of its partitions as in orders:0,3. May be repeated [default: all partitions for which the group
-    /// has an offset]
+    /// Topics as in a,b or 'shop-.*', or partitions as in orders:0,3. May be repeated [default: all partitions for which
+    /// the group has an offset]
     #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]")]
     pub topics: Vec<TopicSelection>,
     /// To the first record that has not been deleted
@@ -170,8 +172,8 @@ impl FromStr for TopicSelection {
         let Some((topic, list)) = text.split_once(':') else {
             return Ok(TopicSelection { topic: name(text)?, partitions: None });
         };
-        let partitions =
-            input::items(list, ',').map(|index| index.parse().map_err(|_| format!("'{index}' is not a partition")));
+        let partitions = input::items(list, ',')
+            .map(|index| index.parse().map_err(|_| format!("'{index}' is not a partition, as in orders:0,3")));
         let partitions: Vec<i32> = partitions.collect::<Result<_, _>>()?;
         if partitions.is_empty() {
             return Err("expected partitions after the colon, as in orders:0,3".to_owned());

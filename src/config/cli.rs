@@ -74,7 +74,7 @@ pub enum CliCommand {
     },
     /// List the records in damaged or missing objects, and give them up so that consumers can continue
     Repair {
-        /// Also check all records of this topic, not only objects that brokers have reported. May be repeated
+        /// Also check all records of these topics (a,b or 'shop-.*'), not only objects that brokers have reported. May be repeated
         #[arg(long)]
         topic: Vec<String>,
         /// Replace the lost records by a gap in the offsets. This cannot be undone

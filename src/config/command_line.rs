@@ -3,9 +3,11 @@
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::access_args::{AclsCommand, QuotasCommand, UsersCommand};
+use super::diagnosis_args::DiagnosisCommand;
 use super::maintenance_args::{BrokerRemoval, DynamicConfigCommand, GroupDeletion, TopicTrim, TransactionsCommand};
 use super::mirror_args::MirrorCommand;
 use super::record_args::{ReadArgs, WriteArgs};
+use super::undo_args::{GroupRestore, TopicRestore};
 use super::{Cli, password_files};
 use crate::types::input;
 
@@ -33,10 +35,16 @@ pub(crate) enum AddedCommand {
     /// Copy topics from another cluster with equal offsets, and switch over to them
     #[command(subcommand)]
     Mirror(MirrorCommand),
+    #[command(flatten)]
+    Diagnosis(DiagnosisCommand),
     #[command(skip)]
     Topics(TopicTrim),
     #[command(skip)]
     Groups(GroupDeletion),
+    #[command(skip)]
+    RestoreTopic(TopicRestore),
+    #[command(skip)]
+    RestoreGroup(GroupRestore),
     #[command(skip)]
     Brokers(BrokerRemoval),
     #[command(skip)]
@@ -47,8 +55,12 @@ impl AddedCommand {
     /// `None` for the commands of [`Cli`].
     pub fn of(matches: &ArgMatches) -> Option<AddedCommand> {
         let command = match matches.subcommand()? {
-            ("topics", inner) => TopicTrim::from_arg_matches(inner).map(Self::Topics),
-            ("groups", inner) => GroupDeletion::from_arg_matches(inner).map(Self::Groups),
+            ("topics", inner) => TopicTrim::from_arg_matches(inner)
+                .map(Self::Topics)
+                .or_else(|_| TopicRestore::from_arg_matches(inner).map(Self::RestoreTopic)),
+            ("groups", inner) => GroupDeletion::from_arg_matches(inner)
+                .map(Self::Groups)
+                .or_else(|_| GroupRestore::from_arg_matches(inner).map(Self::RestoreGroup)),
             ("brokers", inner) => BrokerRemoval::from_arg_matches(inner).map(Self::Brokers),
             ("config", inner) => DynamicConfigCommand::from_arg_matches(inner).map(Self::Config),
             _ => Self::from_arg_matches(matches),
@@ -63,8 +75,8 @@ impl Parser for Cli {}
 impl CommandFactory for Cli {
     fn command<'b>() -> Command {
         let command = Cli::augment_args(Command::new("milepost")).mut_subcommands(|parent| match parent.get_name() {
-            "topics" => TopicTrim::augment_subcommands(parent),
-            "groups" => GroupDeletion::augment_subcommands(parent),
+            "topics" => TopicRestore::augment_subcommands(TopicTrim::augment_subcommands(parent)),
+            "groups" => GroupRestore::augment_subcommands(GroupDeletion::augment_subcommands(parent)),
             "brokers" => BrokerRemoval::augment_subcommands(parent),
             "config" => DynamicConfigCommand::augment_subcommands(parent),
             _ => parent,
@@ -77,11 +89,13 @@ impl CommandFactory for Cli {
     }
 }
 
-/// Keywords have any letter case, and an empty variable is not set.
+/// Keywords have any letter case, an empty variable is not set, and a time may be `-2h`.
 fn with_input_rules(command: Command) -> Command {
     command.mut_subcommands(with_input_rules).mut_args(|arg: Arg| {
         let variable = arg.get_env().and_then(|name| std::env::var(name).ok());
         let arg = if variable.is_some_and(|value| input::trim(&value).is_empty()) { arg.env(None) } else { arg };
+        let is_time = arg.get_value_names().is_some_and(|names| names.iter().any(|name| name.as_str() == "TIME"));
+        let arg = if is_time { arg.allow_hyphen_values(true) } else { arg };
         let takes_values = arg.get_action().takes_values();
         arg.ignore_case(takes_values)
     })

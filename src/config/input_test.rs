@@ -161,6 +161,17 @@ fn a_doubtful_value_has_one_warning() {
         ("sasl_oauthbearer_expected_audience = ''", "tokens are rejected"),
         ("store = 's3://b?kms_key=k?proxy=env'", "no effect"),
         ("store = 's3://b#region=r'", "no effect"),
+        ("store = 's3://b/$(NAMESPACE)'", "not expanded"),
+        ("store = 'gs://b/${NAMESPACE}'", "not expanded"),
+        ("store = 's3://b/kafka&region=eu-west-1'", "begin them with ?"),
+        ("store = 'az://My_Container/k?account=acct'", "lowercase"),
+        ("advertise = '$POD_IP:9092'", "not expanded"),
+        ("zone = '{{ zone }}'", "not expanded"),
+        ("zone = 'az1'\nzone_cidrs = '10.0.0.0/8=AZ1'", "letter case"),
+        ("super_users = 'User:*'", "not a wildcard"),
+        ("data_dir = '/a,/b'", "not a list"),
+        ("super_users = 'User:CN=a, OU=b'", "CN=a,OU=b"),
+        ("super_users = 'User:a,b'", "not a list"),
     ] {
         let warnings = warnings_of(file);
         assert!(matches!(&warnings[..], [one] if one.contains(expected)), "{file}: {warnings:?}");

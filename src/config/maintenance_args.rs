@@ -15,7 +15,7 @@ pub(crate) enum TopicTrim {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true))]
 pub(crate) struct TrimArgs {
-    /// A topic, or some of its partitions as in orders:0,3
+    /// A topic, several as in a,b or 'shop-.*', or partitions as in orders:0,3
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     pub topic: TopicSelection,
     /// Keep the records from this offset on
@@ -39,7 +39,7 @@ pub(crate) enum GroupDeletion {
     /// Delete a group without members, or its offsets for a topic
     Delete {
         group: String,
-        /// Delete only the offsets of this topic, or of some of its partitions as in orders:0,3
+        /// Delete only the offsets of topics as in a,b, or of partitions as in orders:0,3
         #[arg(long, value_name = "TOPIC[:PARTITIONS]")]
         topic: Option<TopicSelection>,
         /// Succeed if there is no such group
@@ -70,7 +70,7 @@ pub(crate) enum DynamicConfigCommand {
         #[command(flatten)]
         scope: ConfigScope,
     },
-    /// Change dynamic configs of running brokers, such as log.retention.ms=86400000
+    /// Change dynamic configs of running brokers, such as log.retention.ms=7d
     Set {
         /// Configs with Kafka's names
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_and_value)]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::command_values::{name, path};
+use super::command_values::{byte_rate, name, path};
 use super::{ByteSize, ChangeArgs, HumanDuration};
 
 #[derive(Debug, Subcommand)]
@@ -113,7 +113,7 @@ pub(crate) struct CreateMirrorArgs {
     #[arg(long)]
     pub acls: bool,
     /// Bytes per second of the whole cluster, such as 200MiB [default: no limit]
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = byte_rate)]
     pub rate: Option<ByteSize>,
     /// Only check the source, and show what would be copied
     #[arg(long)]
@@ -137,7 +137,7 @@ pub(crate) struct AlterMirrorArgs {
     #[arg(long, group = "change", num_args = 0..=1, default_missing_value = "true")]
     pub acls: Option<bool>,
     /// Bytes per second of the whole cluster, such as 200MiB; 0 for no limit
-    #[arg(long, group = "change", value_name = "SIZE")]
+    #[arg(long, group = "change", value_name = "SIZE", value_parser = byte_rate)]
     pub rate: Option<ByteSize>,
     #[command(flatten)]
     pub args: ChangeArgs,

@@ -11,12 +11,14 @@
 
 pub(crate) mod access_args;
 mod admin_commands;
+pub(crate) mod argument_checks;
 mod check;
 mod cli;
 pub(crate) mod command_line;
 pub(crate) mod command_values;
 mod console;
 mod cost_args;
+pub(crate) mod diagnosis_args;
 mod effective;
 mod internal_tls;
 mod listener_values;
@@ -26,6 +28,7 @@ mod machine;
 pub(crate) mod maintenance_args;
 mod memory;
 pub(crate) mod mirror_args;
+pub(crate) mod mistakes;
 mod parse;
 pub(crate) mod password_files;
 mod prices;
@@ -38,6 +41,8 @@ mod store_scope;
 mod text;
 mod tokens;
 mod topics_command;
+mod trusted_proxies;
+pub(crate) mod undo_args;
 mod values;
 mod version;
 mod warnings;
@@ -72,6 +77,7 @@ pub(crate) use restore_args::{LossKind, RestoreArgs};
 pub use settings::{PartialConfig, ServeArgs};
 pub(crate) use store_scope::StoreScope;
 pub use tokens::TokenConfig;
+pub(crate) use topics_command::PatternArgs;
 pub use topics_command::TopicsCommand;
 pub use values::{
     ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, LogFormat, StoreUrl,
@@ -226,7 +232,13 @@ impl Config {
 
     /// Values that are probably mistakes, for a configuration from [`Config::load`].
     pub(crate) fn warnings(&self) -> Vec<String> {
-        [warnings::find(self, &environment()), without_effect::warnings(self), store_scope::warnings(self)].concat()
+        [
+            warnings::find(self, &environment()),
+            warnings::of_files(self),
+            without_effect::warnings(self),
+            store_scope::warnings(self),
+        ]
+        .concat()
     }
 
     fn load_with(
@@ -235,7 +247,8 @@ impl Config {
         machine: MachineLimits,
     ) -> Result<Config, ConfigError> {
         let mut environment = Vec::from_iter(environment);
-        let added_variables = password_files::take_variables(&mut environment);
+        let mut added_variables = password_files::take_variables(&mut environment);
+        added_variables.extend(trusted_proxies::take_variable(&mut environment)?);
         let (from_environment, ignored_environment) = sources::from_environment(environment)?;
         let path = args.config.or(from_environment.config).map(Setting::trimmed);
         let (from_file, added_keys) = path.as_deref().map(sources::from_file).transpose()?.unwrap_or_default();

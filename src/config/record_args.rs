@@ -12,15 +12,19 @@ use crate::types::input;
 
 #[derive(Debug, Args)]
 pub(crate) struct ReadArgs {
-    /// A topic, or some of its partitions as in orders:0,3
+    /// A topic, several as in a,b or 'shop-.*', or partitions as in orders:0,3
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     pub topic: TopicSelection,
     /// Where to begin: earliest, latest, a time (2026-03-01T08:00:00Z) or a duration before now (90min)
     #[arg(long, default_value = "earliest", value_name = "TIME", value_parser = log_position)]
     pub from: LogPosition,
-    /// Begin at this offset, which each selected partition must have
-    #[arg(long, conflicts_with = "from", value_name = "OFFSET", value_parser = value_parser!(i64).range(0..))]
+    /// Begin at this offset, which each selected partition must have. -10 is up to ten offsets before each end
+    #[arg(long, conflicts_with = "from", value_name = "OFFSET", allow_negative_numbers = true)]
     pub from_offset: Option<i64>,
+    /// Begin with the newest N records of all selected partitions together, in the order of their timestamps
+    #[arg(long, value_name = "N", conflicts_with_all = ["from", "from_offset", "output"])]
+    #[arg(value_parser = value_parser!(u32).range(1..=1_000_000))]
+    pub last: Option<u32>,
     /// End before the first record at or after this time [default: at the end offsets when the command starts]
     #[arg(long, value_name = "TIME")]
     pub to: Option<PointInTime>,
@@ -87,9 +91,9 @@ pub(crate) enum OutputFormat {
 pub(crate) struct WriteArgs {
     #[arg(value_parser = name)]
     pub topic: String,
-    /// A line is a value, or a record as `read --format json` prints it
-    #[arg(long, default_value = "value")]
-    pub format: InputFormat,
+    /// A line is a value, or a record as `read --format json` prints it [default: value]
+    #[arg(long)]
+    pub format: Option<InputFormat>,
     /// The key of all records that have none
     #[arg(long, short)]
     pub key: Option<String>,
@@ -133,10 +137,13 @@ pub(crate) enum Compression {
 
 fn log_position(text: &str) -> Result<LogPosition, String> {
     match input::trim(text).to_ascii_lowercase().as_str() {
-        "earliest" | "beginning" => Ok(LogPosition::Earliest),
-        "latest" | "end" => Ok(LogPosition::Latest),
+        "earliest" | "beginning" | "start" | "oldest" => Ok(LogPosition::Earliest),
+        "latest" | "end" | "newest" => Ok(LogPosition::Latest),
         // As a duration, it would mean the end of the log.
-        "0" => Err("write earliest, or --from-offset 0".to_owned()),
-        _ => text.parse().map(LogPosition::Time).map_err(|e| format!("{e}; or earliest, latest, or --from-offset")),
+        "0" | "-0" => Err("write earliest, or --from-offset 0".to_owned()),
+        _ => text
+            .parse()
+            .map(LogPosition::Time)
+            .map_err(|e| format!("{e}; or earliest, latest, --from-offset or --last")),
     }
 }

@@ -1,7 +1,7 @@
 //! The subcommands of `milepost topics`. Released variants cannot gain fields, so a private type parses the command line,
 //! and later flags select variants of their own.
 
-use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, Subcommand};
 use uuid::Uuid;
 
 use super::{AlterTopicArgs, ChangeArgs, CreateTopicArgs, ReportArgs};
@@ -18,9 +18,35 @@ pub enum TopicsCommand {
     Undelete { name: String, new_name: Option<String>, id: Option<Uuid>, args: ChangeArgs },
 }
 
+/// The arguments for patterns, which [`TopicsCommand`] lacks.
+#[derive(Default)]
+pub(crate) struct PatternArgs {
+    /// The topics of `list`.
+    pub listed: Option<String>,
+    pub execute: bool,
+}
+
+impl PatternArgs {
+    pub fn of(matches: &ArgMatches) -> PatternArgs {
+        if let Some((_, inner)) = matches.subcommand() {
+            return PatternArgs::of(inner);
+        }
+        PatternArgs {
+            listed: matches.try_get_one::<String>("topics").ok().flatten().cloned(),
+            execute: matches!(matches.try_get_one::<bool>("execute"), Ok(Some(true))),
+        }
+    }
+}
+
+fn execute_flag() -> Arg {
+    let help = "Change the topics that a regular expression matches. Topics that are named need no --execute";
+    Arg::new("execute").long("execute").action(ArgAction::SetTrue).help(help)
+}
+
 #[derive(Debug, Subcommand)]
 enum Parsed {
     /// Show all topics, with their records and bytes
+    #[command(arg = Arg::new("topics").value_name("TOPICS").help("Only these, as in a,b or 'shop-.*'"))]
     List {
         /// Include __consumer_offsets and __transaction_state
         #[arg(long)]
@@ -33,6 +59,7 @@ enum Parsed {
     },
     /// Show the configs and partitions of a topic, with their pointers, objects and bytes
     Describe {
+        /// A topic, several as in a,b, or a regular expression as in 'shop-.*'
         name: String,
         #[command(flatten)]
         args: ReportArgs,
@@ -40,9 +67,12 @@ enum Parsed {
     /// Create a topic
     Create(CreateTopicArgs),
     /// Add partitions to a topic, or change its configs
+    #[command(arg = execute_flag())]
     Alter(AlterTopicArgs),
     /// Delete a topic, with its records and the offsets that groups have committed for it
+    #[command(arg = execute_flag())]
     Delete {
+        /// A topic, several as in a,b, or a regular expression as in 'shop-.*'
         name: String,
         /// Succeed if there is no such topic
         #[arg(long)]
@@ -58,6 +88,7 @@ enum Parsed {
     },
     /// Bring back a deleted topic, with its records, configs and the offsets of groups
     Undelete {
+        /// A topic, or several as in a,b
         name: String,
         /// A new name for the topic [default: its former name]
         #[arg(long = "as", value_name = "NEW")]

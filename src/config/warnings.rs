@@ -1,6 +1,6 @@
 //! Values that are valid, but probably mistakes. A broker starts with them.
 
-use super::{ByteSize, Config, ENVIRONMENT_PREFIX, SettingSource, log_filter};
+use super::{ByteSize, Config, ENVIRONMENT_PREFIX, SettingSource, log_filter, mistakes};
 use crate::types::input;
 
 /// 30.44 days, as in humantime.
@@ -14,7 +14,14 @@ pub(super) fn find(config: &Config, environment: &[(String, String)]) -> Vec<Str
         let reasons = if setting.source == SettingSource::Default {
             vec![empty_variable(name, value, environment)]
         } else {
-            vec![odd_characters(name, value), months(value), small_size(name, value), above_memory(name, value, config)]
+            vec![
+                odd_characters(name, value),
+                variable(name, value),
+                list(name, value),
+                months(value),
+                small_size(name, value),
+                above_memory(name, value, config),
+            ]
         };
         warnings.extend(reasons.into_iter().flatten().map(|reason| format!("{name}: {reason}")));
     }
@@ -23,7 +30,27 @@ pub(super) fn find(config: &Config, environment: &[(String, String)]) -> Vec<Str
         format!("log_filter: {word:?} is taken for a module; the levels are off, error, warn, info, debug and trace")
     }));
     warnings.extend(config.store.all().filter_map(store_url));
+    warnings.extend(config.store.all().filter_map(bucket_name));
+    warnings.extend(zone_case(config));
     warnings
+}
+
+/// For files that a broker does not open at its start.
+pub(super) fn of_files(config: &Config) -> Vec<String> {
+    let missing = config.mirror_sources_dir.iter().filter(|dir| !dir.is_dir());
+    missing.map(|dir| format!("mirror_sources_dir: {dir:?} is no directory, so no mirror finds its source")).collect()
+}
+
+fn variable(name: &str, value: &str) -> Option<String> {
+    // Rules refer to the groups of their expressions in the same way.
+    (mistakes::has_variable(value) && !name.ends_with("mapping_rules"))
+        .then(|| format!("{value:?} {}", mistakes::UNEXPANDED))
+}
+
+/// Kafka's `log.dirs` is a list, for example.
+fn list(name: &str, value: &str) -> Option<String> {
+    let is_single = name == "zone" || ["_dir", "_issuer", "_claim_name"].iter().any(|end| name.ends_with(end));
+    (is_single && value.contains(',')).then(|| format!("{value:?} is one value, not a list"))
 }
 
 fn empty_variable(name: &str, default: &str, environment: &[(String, String)]) -> Option<String> {
@@ -70,18 +97,51 @@ fn above_memory(name: &str, value: &str, config: &Config) -> Option<String> {
         .then(|| format!("{value} does not fit into the memory of the process, {memory}"))
 }
 
+fn zone_case(config: &Config) -> Option<String> {
+    let own = config.zone.as_ref()?;
+    let of_networks = config.zone_cidrs.iter().map(|cidr| ("zone_cidrs", &cidr.zone));
+    let of_aliases = config.zone_aliases.iter().map(|alias| ("zone_aliases", &alias.zone));
+    let mut named = of_networks.chain(of_aliases).chain(config.store.zonal.keys().map(|zone| ("store", zone)));
+    let (setting, zone) = named.find(|(_, zone)| *zone != own && zone.eq_ignore_ascii_case(own))?;
+    Some(format!("{setting}: {zone:?} is not the zone {own:?}: the letter case counts"))
+}
+
 fn super_user(principal: &str) -> Option<String> {
     let reason = match principal.strip_prefix("User:") {
         None => "matches no client; write User:NAME",
         Some(name) if name.to_lowercase().contains("user:") => "is one principal; separate several by semicolons",
         Some(name) if name.starts_with(char::is_whitespace) => "has a name that begins with a space",
-        Some(_) => return None,
+        Some("*") => "is one name, not a wildcard",
+        Some(name) => mistakes::of_user(name)?,
     };
     Some(format!("super_users: {principal:?} {reason}"))
 }
 
 fn store_url(url: &url::Url) -> Option<String> {
     let is_joined = url.query_pairs().any(|(_, value)| value.contains('='));
+    let is_parameter = |name: &str| url.path().contains(&format!("{name}="));
+    let has_parameter = url.path().contains('&') || ["region", "endpoint"].into_iter().any(is_parameter);
+    if has_parameter && url.scheme() != "file" {
+        return Some(
+            "store: the parameters are a part of the prefix; begin them with ?, as in ?region=NAME".to_owned(),
+        );
+    }
     (is_joined || url.fragment().is_some())
         .then(|| "store: a part of the URL has no effect; write parameters as ?region=NAME&endpoint=URL".to_owned())
+}
+
+fn bucket_name(url: &url::Url) -> Option<String> {
+    let punctuation = match url.scheme() {
+        "az" => "-",
+        "gs" => "-._",
+        // Other servers have other rules.
+        "s3" if !url.query_pairs().any(|(name, _)| name == "endpoint") => "-.",
+        _ => return None,
+    };
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || punctuation.contains(c);
+    (!url.host_str()?.chars().all(is_allowed)).then(|| {
+        format!(
+            "store: the name of a bucket or container has only lowercase letters, digits and any of {punctuation:?}"
+        )
+    })
 }

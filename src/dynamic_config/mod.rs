@@ -24,6 +24,7 @@ mod static_configs;
 mod streams;
 pub mod topic;
 pub(crate) mod topic_class;
+pub(crate) mod typed;
 mod validator;
 
 pub(crate) use inactive::warn_of_inactive;

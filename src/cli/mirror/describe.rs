@@ -25,6 +25,9 @@ pub(super) async fn describe(name: Option<String>, topics: Option<String>, args:
     let mut report: MirrorsReport = read(&AnyBroker::connect(args).await?, &request).await?;
     if let Some(pattern) = pattern {
         report.mirrors.iter_mut().for_each(|mirror| mirror.topics.retain(|topic| pattern.matches(&topic.name)));
+        if report.mirrors.iter().all(|mirror| mirror.topics.is_empty()) {
+            eprintln!("warning: --topics matches no topic of a mirror");
+        }
     }
     print_report(&report, args.json, |report| {
         let mirrors = report.mirrors.iter().map(|mirror| {
