@@ -6,9 +6,12 @@ use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 use crate::batch::records::Record;
+use crate::config::command_values;
 use crate::types::Timestamp;
 
 const EXAMPLE: &str = r#"{"key":"k","value":"text","headers":[{"key":"h","value":"v"}]}"#;
@@ -42,20 +45,28 @@ fn encode_field(out: &mut Vec<u8>, name: &str, bytes: Option<&[u8]>) -> io::Resu
     Ok(serde_json::to_writer(out, &text)?)
 }
 
+/// The aliases and the last fields are those of `kcat -J`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
     partition: Option<i32>,
     #[serde(rename = "offset")]
     _offset: Option<i64>,
-    timestamp: Option<Timestamp>,
-    key: Option<String>,
+    #[serde(alias = "ts")]
+    timestamp: Option<Value>,
+    key: Option<Value>,
     key_base64: Option<String>,
     /// A null value deletes its key from a compacted topic, so a missing field does not count as null.
-    #[serde(default, deserialize_with = "present")]
-    value: Option<Option<String>>,
+    #[serde(default, alias = "payload", deserialize_with = "present")]
+    value: Option<Option<Value>>,
     value_base64: Option<String>,
     headers: Option<Vec<Header>>,
+    #[serde(rename = "topic")]
+    _topic: Option<String>,
+    #[serde(rename = "tstype")]
+    _timestamp_type: Option<String>,
+    #[serde(rename = "broker")]
+    _broker: Option<i32>,
 }
 
 #[derive(Deserialize)]
@@ -67,27 +78,58 @@ struct Header {
     value_base64: Option<String>,
 }
 
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<String>>, D::Error> {
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<Value>>, D::Error> {
     Option::deserialize(deserializer).map(Some)
 }
 
 /// Returns the record, and the partition if the line names one.
-pub(crate) fn decode(line: &[u8], default_timestamp: Timestamp) -> anyhow::Result<(Record, Option<i32>)> {
-    let line: Line = serde_json::from_slice(line).map_err(|e| {
+pub(crate) fn decode(json: &[u8], default_timestamp: Timestamp) -> anyhow::Result<(Record, Option<i32>)> {
+    let line: Line = serde_json::from_slice(json).map_err(|e| {
         let reason = e.to_string().replace(" at line 1 ", " at ").replace(char::is_control, "?");
         anyhow!("{reason}; a record has the form {EXAMPLE}")
     })?;
     ensure!(line.value.is_some() || line.value_base64.is_some(), r#"there is no value; a tombstone has "value":null"#);
-    let timestamp = line.timestamp.unwrap_or(default_timestamp);
-    ensure!((-1..=TIMESTAMP_MAX).contains(&timestamp), "the timestamp must be in milliseconds since 1970");
+    let timestamp = match line.timestamp {
+        None => Some(default_timestamp),
+        Some(Value::String(text)) => command_values::timestamp(&text),
+        Some(number) => number.as_i64(),
+    };
+    let timestamp = timestamp
+        .filter(|timestamp| (-1..=TIMESTAMP_MAX).contains(timestamp))
+        .context("the timestamp must be in milliseconds since 1970, or a time such as 2026-03-01T08:00:00Z")?;
     let mut headers = Vec::new();
     for header in line.headers.into_iter().flatten() {
         let key = decode_field("key", header.key, header.key_base64)?.context("a header has no key")?;
         headers.push((key, decode_field("value", header.value, header.value_base64)?));
     }
-    let key = decode_field("key", line.key, line.key_base64)?;
-    let value = decode_field("value", line.value.flatten(), line.value_base64)?;
+    let key = decode_field("key", text_of(line.key, json, &["key"])?, line.key_base64)?;
+    let value = decode_field("value", text_of(line.value.flatten(), json, &["value", "payload"])?, line.value_base64)?;
     Ok((Record { offset_delta: 0, timestamp, key, value, headers }, line.partition))
+}
+
+/// Anything but a string stays as it is written in `object`, because a [`Value`] sorts fields and rounds numbers.
+fn text_of(field: Option<Value>, mut object: &[u8], names: &[&str]) -> anyhow::Result<Option<String>> {
+    match field {
+        None => return Ok(None),
+        Some(Value::String(text)) => return Ok(Some(text)),
+        Some(_) => {}
+    }
+    while let Some((name, value)) = take_json(&mut object).zip(take_json(&mut object)) {
+        if serde_json::from_slice::<String>(name).is_ok_and(|name| names.contains(&name.as_str())) {
+            return Ok(Some(str::from_utf8(value)?.to_owned()));
+        }
+    }
+    bail!("a record has the form {EXAMPLE}")
+}
+
+/// Skips a brace, colon or comma of a valid object, and takes the name or value after it.
+fn take_json<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let text = rest.trim_ascii_start().get(1..)?.trim_ascii_start();
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    let (taken, after) = text.split_at(values.byte_offset());
+    *rest = after;
+    Some(taken)
 }
 
 fn decode_field(name: &str, text: Option<String>, base64: Option<String>) -> anyhow::Result<Option<Bytes>> {
@@ -127,11 +169,25 @@ mod tests {
     }
 
     #[test]
+    fn the_json_of_other_tools_keeps_its_bytes() {
+        for value in [r#"{"a":1}"#, r#"{"z": 1.10, "value":[123456789012345678901234567890,"}"]}"#, "1e3", "false"] {
+            for line in [
+                format!(r#" {{ "topic":"value", "key" : 7 ,"timestamp":"1970-01-01T00:00:01Z", "value" : {value} }}"#),
+                format!(r#"{{"tstype":"create","ts":1000,"broker":1,"payload":{value},"key":"7"}}"#),
+            ] {
+                let (record, _) = decode(line.as_bytes(), 0).unwrap();
+                assert_eq!((record.timestamp, record.key, record.value), (1000, Some("7".into()), Some(value.into())));
+            }
+        }
+    }
+
+    #[test]
     fn a_line_that_could_be_misread_is_rejected() {
         for fields in [
             r#""key":"k""#,
             r#""value":"v","kye":"k""#,
-            r#""value":{"a":1}"#,
+            r#""value":"v","payload":"w""#,
+            r#""value":"v","timestamp":"01/03/2026""#,
             r#""value":"v","value_base64":"dg==""#,
             r#""value_base64":"?""#,
             r#""value":"v","timestamp":1772323200000000"#,

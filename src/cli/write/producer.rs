@@ -13,8 +13,8 @@ use crate::batch::records::Record;
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
 use crate::cli::partitions::Partitions;
-use crate::cli::write::partitioner::partition_of;
 use crate::config::record_args::Compression;
+use crate::kafka_client::partitioner::partition_of;
 use crate::protocol::ErrorCode;
 use crate::types::{Producer, increment_sequence};
 
@@ -22,6 +22,10 @@ use crate::types::{Producer, increment_sequence};
 const BATCH_BYTES: usize = 1_000_000;
 /// About the lengths and deltas of an encoded record.
 const RECORD_OVERHEAD_BYTES: usize = 16;
+/// More than the header of a batch and the framing of any codec.
+const BATCH_OVERHEAD_BYTES: usize = 256;
+/// Each costs a round trip. After them, a topic whose limit is unknown is taken to have the default.
+const SIZE_PROBES_MAX: u32 = 8;
 const ALL_REPLICAS: i16 = -1;
 
 pub(super) struct TopicProducer<'a> {
@@ -32,6 +36,10 @@ pub(super) struct TopicProducer<'a> {
     queues: Vec<Queue>,
     /// Shrinks when the topic rejects a batch as too large. A producer may lack the permission to read that limit.
     batch_bytes: usize,
+    /// The topic accepts a batch of this size: its limit if that is known, or the largest batch so far.
+    accepted_bytes: usize,
+    /// `None` if the limit is known.
+    size_probes_left: Option<u32>,
     /// Counts the bytes of records without a key, from a random partition on. They move to the next after each batch.
     keyless_bytes: usize,
     pub acknowledged: u64,
@@ -43,6 +51,8 @@ struct Queue {
     sequence: i32,
     /// Records at the front that are in the current request.
     in_flight: usize,
+    /// The size of their batch.
+    in_flight_bytes: usize,
 }
 
 impl<'a> TopicProducer<'a> {
@@ -50,6 +60,7 @@ impl<'a> TopicProducer<'a> {
         broker: &'a AnyBroker,
         partitions: &'a Partitions,
         compression: Compression,
+        batch_bytes_max: Option<usize>,
     ) -> anyhow::Result<Self> {
         let producer = broker.retry(|| async {
             let response = broker.send(&InitProducerIdRequest::default().with_transactional_id(None)).await?;
@@ -71,9 +82,26 @@ impl<'a> TopicProducer<'a> {
             options: BatchOptions { producer: producer.await?, codec, ..BatchOptions::default() },
             queues: vec![Queue::default(); count],
             batch_bytes: BATCH_BYTES,
+            accepted_bytes: batch_bytes_max.unwrap_or(0),
+            size_probes_left: batch_bytes_max.is_none().then_some(SIZE_PROBES_MAX),
             keyless_bytes: rand::random_range(0..count) * BATCH_BYTES,
             acknowledged: 0,
         })
+    }
+
+    /// Whether a batch with only this record is known to be small enough.
+    pub fn fits(&mut self, record: &Record, is_recompressed: bool) -> bool {
+        if self.size_probes_left == Some(0) {
+            self.accepted_bytes = self.accepted_bytes.max(BATCH_BYTES);
+        }
+        let options = if is_recompressed { BatchOptions::default() } else { self.options };
+        let alone = || Queue { records: [record.clone()].into(), ..Queue::default() }.next_batch(0, options);
+        let fits = 2 * (size(record) + record.headers.len()) + BATCH_OVERHEAD_BYTES <= self.accepted_bytes
+            || alone().len() <= self.accepted_bytes;
+        if !fits {
+            self.size_probes_left = self.size_probes_left.map(|left| left.saturating_sub(1));
+        }
+        fits
     }
 
     pub fn add(&mut self, record: Record, partition: Option<i32>) -> anyhow::Result<()> {
@@ -100,17 +128,19 @@ impl<'a> TopicProducer<'a> {
             for (index, queue) in (0..).zip(&mut self.queues) {
                 if too_large.contains(&index) {
                     let bytes: usize = queue.records.range(..queue.in_flight).map(size).sum();
-                    ensure!(
-                        queue.in_flight > 1,
-                        "a record of about {bytes} bytes exceeds max.message.bytes of the topic"
-                    );
+                    if queue.in_flight == 1 {
+                        let reason = format!("a record of about {bytes} bytes exceeds max.message.bytes of the topic");
+                        return check_error(ErrorCode::MessageTooLarge.code(), Some(&reason));
+                    }
                     self.batch_bytes = self.batch_bytes.min(bytes / 2);
                 } else {
                     queue.records.drain(..queue.in_flight);
                     queue.sequence = increment_sequence(queue.sequence, queue.in_flight as u32);
                     self.acknowledged += queue.in_flight as u64;
+                    self.accepted_bytes = self.accepted_bytes.max(queue.in_flight_bytes);
                 }
                 queue.in_flight = 0;
+                queue.in_flight_bytes = 0;
             }
         }
         self.queues.iter_mut().for_each(|queue| queue.records.shrink_to_fit());
@@ -169,7 +199,10 @@ impl Queue {
             timestamp: record.timestamp,
             headers,
         });
-        build::batch(&records.collect::<Vec<_>>(), &BatchOptions { base_sequence: self.sequence, ..options })
+        let batch =
+            build::batch(&records.collect::<Vec<_>>(), &BatchOptions { base_sequence: self.sequence, ..options });
+        self.in_flight_bytes = batch.len();
+        batch
     }
 }
 
