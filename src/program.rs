@@ -7,14 +7,15 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{Level, error, info, warn};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{self, Targets, filter_fn};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use crate::broker::{BrokerServer, WithBrokerId, notify_systemd, open_audit_file};
+use crate::broker::{BrokerServer, WithBrokerId, may_have_credentials, notify_systemd, open_audit_file};
 use crate::cli;
+use crate::config::argument_checks::check_arguments;
 use crate::config::command_line::AddedCommand;
-use crate::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat};
+use crate::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat, PatternArgs};
 use crate::console::Readiness;
 use crate::dynamic_config::loggers;
 use crate::types::with_causes;
@@ -29,6 +30,7 @@ const TARGET: &str = "milepost";
 pub fn run_program() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads");
     let matches = Cli::command().get_matches();
+    check_arguments(&matches);
     crate::kafka_client::use_command_config(&matches);
     let result = match AddedCommand::of(&matches) {
         Some(command) => runtime.block_on(run_added(command)),
@@ -52,7 +54,7 @@ async fn run(command: CliCommand, matches: &ArgMatches) -> anyhow::Result<()> {
         CliCommand::Cluster { cluster, json } => cli::cluster::cluster(cluster, json).await,
         CliCommand::Health(args) => cli::health::run(&args).await,
         CliCommand::Topic { name, cluster, json } => cli::topics::describe(&name, cluster, json).await,
-        CliCommand::Topics(command) => cli::topics::run(command).await,
+        CliCommand::Topics(command) => cli::topics::run_with(PatternArgs::of(matches), command).await,
         CliCommand::Groups(command) => cli::groups::run(command).await,
         CliCommand::Brokers(BrokersCommand::List(args)) => cli::cluster::list_brokers(&args).await,
         CliCommand::Brokers(BrokersCommand::Drain { broker, cluster, cancel, json }) => {
@@ -78,8 +80,11 @@ async fn run_added(command: AddedCommand) -> anyhow::Result<()> {
         AddedCommand::Quotas(command) => cli::quotas::run(command).await,
         AddedCommand::Transactions(command) => cli::transactions::run(command).await,
         AddedCommand::Mirror(command) => cli::mirror::run(command).await,
+        AddedCommand::Diagnosis(command) => cli::diagnosis::run(command).await,
         AddedCommand::Topics(command) => cli::trim::run(command).await,
         AddedCommand::Groups(command) => cli::delete_group::run(command).await,
+        AddedCommand::RestoreTopic(command) => cli::undo::restore_topic(command).await,
+        AddedCommand::RestoreGroup(command) => cli::undo::restore_group(command).await,
         AddedCommand::Brokers(command) => cli::remove_broker::run(command).await,
         AddedCommand::Config(command) => cli::broker_configs::run(command).await,
     }
@@ -106,7 +111,7 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     let systemd =
         std::env::var_os("NOTIFY_SOCKET").map(|socket| tokio::spawn(notify_systemd(socket, readiness.clone())));
     let exit_delay = config.exit_delay;
-    let starting = BrokerServer::start_with_readiness(readiness, config);
+    let starting = BrokerServer::start_as_program(readiness, config);
     let broker = tokio::select! {
         started = starting => started?,
         _ = terminate.recv() => return Ok(()),
@@ -145,7 +150,9 @@ fn start_logging(config: &Config) -> anyhow::Result<()> {
         }
         LogFormat::Json => stderr.json().map_event_format(|inner| WithBrokerId { broker, format, inner }).boxed(),
     };
-    let mut layers = vec![stderr.with_filter(filter).boxed()];
+    // Without the hint, the other filter could not turn a level off globally.
+    let without_credentials = filter_fn(|metadata| !may_have_credentials(metadata)).with_max_level_hint(Level::TRACE);
+    let mut layers = vec![stderr.with_filter(filter::FilterExt::and(filter, without_credentials)).boxed()];
     if let Some(file) = open_audit_file(config.audit_log.as_deref())? {
         let audit_log = fmt::layer::<Registry>().json().flatten_event(true).with_writer(file);
         let audit_log = audit_log.map_event_format(|inner| WithBrokerId { broker, format: LogFormat::Json, inner });

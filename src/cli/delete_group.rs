@@ -9,6 +9,8 @@ use crate::cli::any_broker::{AnyBroker, Coordinator};
 use crate::cli::kafka_client::{NO_RESULT, check_error, string};
 use crate::cli::partitions::Partitions;
 use crate::cli::table::{print_report, shortened};
+use crate::cli::topic_names::TopicNames;
+use crate::cli::undo::UndoPoint;
 use crate::config::maintenance_args::GroupDeletion;
 use crate::protocol::ErrorCode;
 
@@ -16,26 +18,34 @@ pub(crate) async fn run(GroupDeletion::Delete { group, topic, if_exists, args }:
     let broker = AnyBroker::connect(&args).await?;
     let (partitions, subject) = match &topic {
         Some(selection) => {
+            // There is no preview for a pattern.
+            TopicNames::parse(&selection.topic)?.named()?;
             let subject = format!("offsets of group {} for {}", shortened(&group), selection.topic);
-            (Some(Partitions::select(&broker, selection).await?), subject)
+            (Some(Partitions::select_all(&broker, selection).await?), subject)
         }
         None => (None, format!("group {}", shortened(&group))),
     };
-    let deleting = broker.retry(|| delete(&broker, &group, partitions.as_ref()));
+    let point = UndoPoint::before_change(&broker).await;
+    let deleting = broker.retry(|| delete(&broker, &group, partitions.as_deref()));
     let existed = deleting.await.with_context(|| format!("cannot delete {subject}"))?;
     let text = if existed { format!("{subject} deleted") } else { format!("group {group:?} does not exist") };
     ensure!(existed || if_exists, text);
+    if existed {
+        point.hint_at_group(&group);
+    }
     print_report(&json!({ "group": group, "changed": existed }), args.json, |_| text + "\n")
 }
 
 /// Returns whether the group existed.
-async fn delete(broker: &AnyBroker, group: &str, partitions: Option<&Partitions>) -> anyhow::Result<bool> {
+async fn delete(broker: &AnyBroker, group: &str, partitions: Option<&[Partitions]>) -> anyhow::Result<bool> {
     let coordinator = broker.coordinator(Coordinator::Group, group).await?;
-    let code = if let Some(Partitions { topic, indexes, .. }) = partitions {
-        let indexes = indexes.iter().map(|index| OffsetDeleteRequestPartition::default().with_partition_index(*index));
-        let topic =
-            OffsetDeleteRequestTopic::default().with_name(string(topic).into()).with_partitions(indexes.collect());
-        let request = OffsetDeleteRequest::default().with_group_id(string(group).into()).with_topics(vec![topic]);
+    let code = if let Some(partitions) = partitions {
+        let topics = Vec::from_iter(partitions.iter().map(|Partitions { topic, indexes, .. }| {
+            let indexes =
+                indexes.iter().map(|index| OffsetDeleteRequestPartition::default().with_partition_index(*index));
+            OffsetDeleteRequestTopic::default().with_name(string(topic).into()).with_partitions(indexes.collect())
+        }));
+        let request = OffsetDeleteRequest::default().with_group_id(string(group).into()).with_topics(topics);
         let response = broker.client.send(&coordinator, &request).await?;
         let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|result| result.error_code);
         codes.find(|code| *code != 0).unwrap_or(response.error_code)

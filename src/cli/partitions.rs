@@ -8,6 +8,7 @@ use milepost_reader::{Position, ReaderConfig};
 use uuid::Uuid;
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::topic_names::TopicNames;
 use crate::cli::undated::{Older, keep_undated};
 use crate::config::record_args::Isolation;
 use crate::config::{PointInTime, TopicSelection};
@@ -32,6 +33,21 @@ impl Partitions {
         }
         ensure!(!indexes.is_empty(), "topic {name:?} has no partitions");
         Ok(Partitions { topic: name.clone(), topic_id: topic.id, indexes: indexes.into_iter().collect() })
+    }
+
+    /// For a selection that may have [several topics](TopicNames). Returns at least one.
+    pub async fn select_all(broker: &AnyBroker, selection: &TopicSelection) -> anyhow::Result<Vec<Partitions>> {
+        let names = TopicNames::parse(&selection.topic)?;
+        ensure!(
+            names.is_single() || selection.partitions.is_none(),
+            "partitions need a single topic, as in orders:0,3"
+        );
+        let mut selected = Vec::new();
+        for topic in names.resolve(broker).await? {
+            let one = TopicSelection { topic, partitions: selection.partitions.clone() };
+            selected.push(Partitions::select(broker, &one).await?);
+        }
+        Ok(selected)
     }
 
     pub async fn starts(&self, broker: &AnyBroker) -> anyhow::Result<Offsets> {

@@ -8,8 +8,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::api::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
+use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{KafkaClient, listed_brokers};
 use crate::cli::report_client::check_available;
+use crate::cli::topic_names::TopicNames;
 use crate::config::{ChangeArgs, HostPort};
 use crate::lifecycle::Damage;
 use crate::types::{ShardId, with_causes};
@@ -34,10 +36,15 @@ struct Repair {
 /// # Errors
 /// Damage remains, or not everything could be checked. Safe to repeat.
 pub async fn run(topics: Vec<String>, accept_loss: bool, args: ChangeArgs) -> anyhow::Result<()> {
-    let client = KafkaClient::new(&args.bootstrap, &args.security)?;
+    let broker = AnyBroker::connect(&args).await?;
+    let mut selected = Vec::new();
+    for text in &topics {
+        selected.extend(TopicNames::parse(text)?.resolve(&broker).await?);
+    }
+    let client = broker.client;
     let brokers = listed_brokers(&client.metadata(&[]).await?.1);
     let mut repair = Repair { client, accept_loss, findings: BTreeSet::new(), failures: 0 };
-    let mut search = PointerSearch { objects: PackedObjects::new(), topics, after: None };
+    let mut search = PointerSearch { objects: PackedObjects::new(), topics: selected, after: None };
     for (_, broker) in &brokers {
         let RepairResponse::Reported(objects) = repair.send(broker, &RepairRequest::Reported).await? else {
             bail!("{broker}: unexpected response")

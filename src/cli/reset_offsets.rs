@@ -10,8 +10,11 @@ use serde::Serialize;
 use crate::cli::any_broker::{AnyBroker, Coordinator};
 use crate::cli::kafka_client::{KafkaClient, check_error, string};
 use crate::cli::partitions::{Offsets, Partitions};
+use crate::cli::share_offsets;
 use crate::cli::table::{optional, print_report, table};
+use crate::cli::topic_names::TopicNames;
 use crate::cli::undated::Older;
+use crate::cli::undo::UndoPoint;
 use crate::config::record_args::Isolation;
 use crate::config::{HostPort, ResetArgs, TopicSelection};
 use crate::protocol::ErrorCode;
@@ -28,20 +31,23 @@ struct ResetReport<'a> {
 }
 
 #[derive(Serialize)]
-struct PartitionReset {
-    topic: String,
-    partition: i32,
-    committed_offset: Option<i64>,
-    new_offset: i64,
-    new_lag: i64,
+pub(super) struct PartitionReset {
+    pub topic: String,
+    pub partition: i32,
+    pub committed_offset: Option<i64>,
+    pub new_offset: i64,
+    pub new_lag: i64,
+    #[serde(skip)]
+    pub metadata: String,
 }
 
 /// A group according to its coordinator.
-struct Group {
+pub(super) struct Group {
     coordinator: HostPort,
-    state: Option<String>,
+    pub state: Option<String>,
+    pub is_share_group: bool,
     /// By topic.
-    offsets: BTreeMap<String, Offsets>,
+    pub offsets: BTreeMap<String, Offsets>,
 }
 
 pub(super) async fn reset(reset: &ResetArgs) -> anyhow::Result<()> {
@@ -59,43 +65,65 @@ pub(super) async fn reset(reset: &ResetArgs) -> anyhow::Result<()> {
     }
     let mut partitions = Vec::new();
     for selection in &selections {
-        partitions.extend(plan(&broker, reset, selection, &group).await?);
+        if reset.execute {
+            TopicNames::parse(&selection.topic)?.refuse_empty_prefix()?;
+        }
+        for selected in Partitions::select_all(&broker, selection).await? {
+            partitions.extend(plan(&broker, reset, &selected, &group).await?);
+        }
     }
     partitions.sort_by_key(|reset| (reset.topic.clone(), reset.partition));
     partitions.dedup_by_key(|reset| (reset.topic.clone(), reset.partition));
-    if reset.execute {
+    apply(&broker, id, group, partitions, reset.execute, args.json).await
+}
+
+/// Prints the new offsets, and commits them with `execute`. Those of a topic must be adjacent.
+pub(super) async fn apply(
+    broker: &AnyBroker,
+    id: &str,
+    group: Group,
+    partitions: Vec<PartitionReset>,
+    execute: bool,
+    json: bool,
+) -> anyhow::Result<()> {
+    let replaces = execute && partitions.iter().any(|reset| reset.committed_offset.is_some());
+    let point = if replaces { UndoPoint::before_change(broker).await } else { UndoPoint::default() };
+    if execute {
         let committing = commit(&broker.client, &group, id, &partitions);
         committing.await.with_context(|| format!("cannot reset group {id:?}"))?;
     }
-    let report = ResetReport { group: id, state: group.state, executed: reset.execute, partitions };
-    print_report(&report, args.json, format_report)
+    let report = ResetReport { group: id, state: group.state, executed: execute, partitions };
+    print_report(&report, json, format_report).inspect(|()| point.hint_at_group(id))
 }
 
-async fn read_group(broker: &AnyBroker, id: &str) -> anyhow::Result<Group> {
+pub(super) async fn read_group(broker: &AnyBroker, id: &str) -> anyhow::Result<Group> {
     let (client, coordinator) = (&broker.client, broker.coordinator(Coordinator::Group, id).await?);
     // Unlike DescribeGroups, this returns the state of groups of every type.
     let listed = client.send(&coordinator, &ListGroupsRequest::default()).await?;
+    check_error(listed.error_code, None)?;
+    let listing = listed.groups.iter().find(|group| group.group_id.as_str() == id);
+    let state = listing.map(|group| group.group_state.to_string());
+    if listing.is_some_and(|group| group.group_type.as_str() == "share") {
+        let offsets = share_offsets::read(client, &coordinator, id).await?;
+        return Ok(Group { coordinator, state, is_share_group: true, offsets });
+    }
     let request = OffsetFetchRequest::default().with_group_id(string(id).into()).with_topics(None);
     let fetched = client.send(&coordinator, &request).await?;
-    check_error(listed.error_code, None).and(check_error(fetched.error_code, None))?;
-    let listing = listed.groups.iter().find(|group| group.group_id.as_str() == id);
-    let is_share_group = listing.is_some_and(|group| group.group_type.as_str() == "share");
-    ensure!(!is_share_group, "it is a share group: use kafka-share-groups --reset-offsets");
+    check_error(fetched.error_code, None)?;
     let offsets = fetched.topics.iter().map(|topic| {
         let offsets = topic.partitions.iter().map(|partition| (partition.partition_index, partition.committed_offset));
         (topic.name.to_string(), offsets.filter(|(_, offset)| *offset >= 0).collect::<Offsets>())
     });
     let offsets = offsets.filter(|(_, offsets)| !offsets.is_empty()).collect();
-    Ok(Group { coordinator, state: listing.map(|group| group.group_state.to_string()), offsets })
+    Ok(Group { coordinator, state, is_share_group: false, offsets })
 }
 
 async fn plan(
     broker: &AnyBroker,
     reset: &ResetArgs,
-    selection: &TopicSelection,
+    partitions: &Partitions,
     group: &Group,
 ) -> anyhow::Result<Vec<PartitionReset>> {
-    let partitions = Partitions::select(broker, selection).await?;
     let ends = partitions.ends(broker, Isolation::ReadUncommitted).await?;
     let found = match reset.to_time {
         Some(time) => partitions.after_older(broker, time, &ends, Older::Skip).await?,
@@ -108,11 +136,12 @@ async fn plan(
             None => found[&partition],
         };
         PartitionReset {
-            topic: selection.topic.clone(),
+            topic: partitions.topic.clone(),
             partition,
-            committed_offset: group.offsets.get(&selection.topic).and_then(|offsets| offsets.get(&partition)).copied(),
+            committed_offset: group.offsets.get(&partitions.topic).and_then(|offsets| offsets.get(&partition)).copied(),
             new_offset,
             new_lag: end.saturating_sub(new_offset).max(0),
+            metadata: String::new(),
         }
     });
     Ok(resets.collect())
@@ -121,10 +150,14 @@ async fn plan(
 async fn commit(client: &KafkaClient, group: &Group, id: &str, resets: &[PartitionReset]) -> anyhow::Result<()> {
     const HAS_MEMBERS: &str = "it has members: stop its consumers first";
     ensure!(group.state.as_deref().is_none_or(|state| state == EMPTY_STATE), HAS_MEMBERS);
+    if group.is_share_group {
+        return share_offsets::set(client, &group.coordinator, id, resets).await;
+    }
     let partition = |reset: &PartitionReset| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(reset.partition)
             .with_committed_offset(reset.new_offset)
+            .with_committed_metadata(Some(string(&reset.metadata)))
     };
     let topics = resets.chunk_by(|a, b| a.topic == b.topic).map(|resets| {
         let topic = OffsetCommitRequestTopic::default().with_name(string(&resets[0].topic).into());

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
+use crate::cli::table::escaped;
 use crate::config::{Config, RestoreArgs};
 use crate::restore::{self, Choices, RestoreOptions};
 use crate::runtime::now_ms;
@@ -34,7 +35,7 @@ pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     };
     let report = restore::run_with(store, &config, &options, choices, &progress).await?;
     if json {
-        println!("{}", serde_json::to_string_pretty(&report)?);
+        println!("{}", escaped(&serde_json::to_string_pretty(&report)?));
     } else {
         print!("{report}");
     }

@@ -14,11 +14,28 @@ pub(crate) fn print_report<T: Serialize>(
     json: bool,
     format: impl FnOnce(&T) -> String,
 ) -> anyhow::Result<()> {
-    let text = if json { serde_json::to_string_pretty(report)? + "\n" } else { format(report) };
+    let text = if json { escaped(&serde_json::to_string_pretty(report)?) + "\n" } else { format(report) };
     match std::io::stdout().write_all(text.as_bytes()) {
         Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(e.into()),
         _ => Ok(()),
     }
+}
+
+pub(crate) fn warn(warning: impl Display) {
+    eprintln!("warning: {warning}");
+}
+
+/// Text that cannot control a terminal. JSON keeps its meaning.
+pub(crate) fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_hidden(c) && !matches!(c, '\t' | '\n') {
+            escaped += &format!("\\u{:04x}", u32::from(c));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 /// Formats a table with two spaces between the columns and numbers right-aligned. Control characters are

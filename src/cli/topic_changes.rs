@@ -1,6 +1,9 @@
-//! `milepost topics create`, `alter`, `delete` and `undelete`.
+//! `milepost topics create`, `alter`, `delete` and `undelete`. Several topics are changed one after the other, up to the
+//! first failure.
 
-use anyhow::{Context, bail};
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail, ensure};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -8,40 +11,104 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
 };
+use milepost_reader::ReaderConfig;
 use serde::Serialize;
+use serde_json::json;
 use uuid::Uuid;
 
 use crate::api::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{DELETE, NO_RESULT, REQUEST_TIMEOUT_MS, SET, TOPIC_RESOURCE, check_error, string};
-use crate::cli::table::print_report;
-use crate::config::{AlterTopicArgs, ChangeArgs, CreateTopicArgs};
+use crate::cli::report_client::read_report;
+use crate::cli::table::{print_report, warn};
+use crate::cli::topic_names::{TopicNames, existing};
+use crate::cli::undo::{Configured, UndoPoint, hint_at_undelete, with_way_back};
+use crate::config::{AlterTopicArgs, ChangeArgs, ClusterArgs, CreateTopicArgs};
+use crate::dynamic_config::typed::ConfigsOf;
+use crate::metadata::is_internal;
 use crate::protocol::ErrorCode;
+use crate::reports::{DeletedTopics, ReportRequest};
 
 #[derive(Serialize)]
-struct TopicChange<'a> {
-    topic: &'a str,
-    /// False if `--if-exists` or `--if-not-exists` applied.
+struct TopicChange {
+    topic: String,
+    /// False if `--if-exists` or `--if-not-exists` applied, and in a preview.
     changed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     partitions: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replication_factor: Option<i16>,
+    /// Continues a sentence that begins with the topic.
+    #[serde(skip)]
+    text: String,
 }
 
-impl TopicChange<'_> {
-    fn new(topic: &str, changed: bool) -> TopicChange<'_> {
-        TopicChange { topic, changed, partitions: None, replication_factor: None }
-    }
-
-    fn print(&self, args: &ChangeArgs, text: &str) -> anyhow::Result<()> {
-        print_report(self, args.json, |_| format!("topic {} {text}\n", self.topic))
+impl TopicChange {
+    fn new(topic: &str, changed: bool, text: &str) -> TopicChange {
+        TopicChange {
+            topic: topic.to_owned(),
+            changed,
+            partitions: None,
+            replication_factor: None,
+            text: text.to_owned(),
+        }
     }
 }
 
-pub(super) async fn create(create: &CreateTopicArgs) -> anyhow::Result<()> {
-    let CreateTopicArgs { name, args, .. } = create;
-    let broker = AnyBroker::connect(args).await?;
+/// Also prints the changes before a failure.
+async fn change_each<'a, F: Future<Output = anyhow::Result<TopicChange>>>(
+    names: &TopicNames,
+    selected: &'a BTreeSet<String>,
+    args: &ChangeArgs,
+    change: impl Fn(&'a str) -> F,
+) -> anyhow::Result<()> {
+    let is_json_list = args.json && !names.is_single();
+    let mut changes = Vec::new();
+    let changing = async {
+        for name in selected {
+            let done = change(name).await?;
+            if !is_json_list {
+                print_report(&done, args.json, |done| format!("topic {} {}\n", done.topic, done.text))?;
+            }
+            changes.push(done);
+        }
+        anyhow::Ok(())
+    };
+    let result = changing.await;
+    if names.is_single() {
+        return result;
+    }
+    print_report(&json!({ "topics": changes }), args.json, |_| String::new())?;
+    result.with_context(|| format!("stopped after {} of {} topics", changes.len(), selected.len()))
+}
+
+fn preview(selected: &BTreeSet<String>, verb: &str, args: &ChangeArgs) -> anyhow::Result<()> {
+    let topics: Vec<_> = selected.iter().map(|name| TopicChange::new(name, false, "")).collect();
+    print_report(&json!({ "topics": topics }), args.json, |_| {
+        let names: Vec<_> = selected.iter().map(String::as_str).collect();
+        format!("{}\n\nnothing was changed: --execute {verb} these topics\n", names.join("\n"))
+    })
+}
+
+pub(super) async fn create(mut create: CreateTopicArgs) -> anyhow::Result<()> {
+    create.configs = ConfigsOf::Topic.values(&create.configs, warn).map_err(anyhow::Error::msg)?;
+    let names = TopicNames::parse(&create.name)?;
+    let selected = names.named()?;
+    let broker = AnyBroker::connect(&create.args).await?;
+    if !names.is_single() {
+        for name in &selected {
+            create_one(&broker, name, &create, true).await?;
+        }
+    }
+    change_each(&names, &selected, &create.args, |name| create_one(&broker, name, &create, false)).await
+}
+
+async fn create_one(
+    broker: &AnyBroker,
+    name: &str,
+    create: &CreateTopicArgs,
+    validate_only: bool,
+) -> anyhow::Result<TopicChange> {
     let configs = create.configs.iter();
     let configs =
         configs.map(|(k, v)| CreatableTopicConfig::default().with_name(string(k)).with_value(Some(string(v))));
@@ -51,9 +118,9 @@ pub(super) async fn create(create: &CreateTopicArgs) -> anyhow::Result<()> {
         .with_replication_factor(create.replication_factor.unwrap_or(-1))
         .with_configs(configs.collect());
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(REQUEST_TIMEOUT_MS);
-    let result = broker.send(&request).await?.topics.pop().context(NO_RESULT)?;
+    let result = broker.send(&request.with_validate_only(validate_only)).await?.topics.pop().context(NO_RESULT)?;
     if create.if_not_exists && result.error_code == ErrorCode::TopicAlreadyExists.code() {
-        return TopicChange::new(name, false).print(args, "exists already");
+        return Ok(TopicChange::new(name, false, "exists already"));
     }
     check_error(result.error_code, result.error_message.as_deref())
         .with_context(|| format!("cannot create topic {name:?}"))?;
@@ -62,38 +129,59 @@ pub(super) async fn create(create: &CreateTopicArgs) -> anyhow::Result<()> {
     let replication_factor = Some(result.replication_factor).filter(|count| *count > 0);
     let details = partitions.zip(replication_factor);
     let details = details.map(|(count, factor)| format!(": partitions {count}, replication factor {factor}"));
-    let change = TopicChange { partitions, replication_factor, ..TopicChange::new(name, true) };
-    change.print(args, &format!("created{}", details.unwrap_or_default()))
+    let text = format!("created{}", details.unwrap_or_default());
+    Ok(TopicChange { partitions, replication_factor, ..TopicChange::new(name, true, &text) })
 }
 
-pub(super) async fn alter(alter: &AlterTopicArgs) -> anyhow::Result<()> {
-    let AlterTopicArgs { name, partitions, args, .. } = alter;
-    let broker = AnyBroker::connect(args).await?;
-    // Both requests are validated first, so that an invalid command changes nothing.
-    for validate_only in [true, false] {
-        if !alter.configs.is_empty() || !alter.deleted_configs.is_empty() {
-            let request = alter_configs_request(alter).with_validate_only(validate_only);
-            let mut response = broker.send(&request).await?;
-            let result = response.responses.pop().context(NO_RESULT)?;
-            check_error(result.error_code, result.error_message.as_deref())
-                .with_context(|| format!("cannot change the configs of topic {name:?}"))?;
-        }
-        if let Some(count) = *partitions {
-            let topic = CreatePartitionsTopic::default().with_name(string(name).into());
-            let request = CreatePartitionsRequest::default()
-                .with_topics(vec![topic.with_count(count).with_assignments(None)])
-                .with_timeout_ms(REQUEST_TIMEOUT_MS)
-                .with_validate_only(validate_only);
-            let mut response = broker.send(&request).await?;
-            let result = response.results.pop().context(NO_RESULT)?;
-            check_error(result.error_code, result.error_message.as_deref())
-                .with_context(|| format!("cannot add partitions to topic {name:?}"))?;
-        }
+pub(super) async fn alter(mut alter: AlterTopicArgs, execute: bool) -> anyhow::Result<()> {
+    alter.configs = ConfigsOf::Topic.values(&alter.configs, warn).map_err(anyhow::Error::msg)?;
+    alter.deleted_configs = ConfigsOf::Topic.deletions(&alter.deleted_configs, warn);
+    let names = TopicNames::parse(&alter.name)?;
+    let broker = AnyBroker::connect(&alter.args).await?;
+    let selected = names.resolve(&broker).await?;
+    // All requests are validated first, so that an invalid command changes nothing.
+    for name in &selected {
+        alter_one(&broker, name, &alter, true).await?;
     }
-    TopicChange { partitions: *partitions, ..TopicChange::new(name, true) }.print(args, "changed")
+    if names.is_pattern() && !execute {
+        return preview(&selected, "changes", &alter.args);
+    }
+    names.refuse_empty_prefix()?;
+    let keys =
+        Vec::from_iter(alter.configs.iter().map(|(key, _)| key).chain(&alter.deleted_configs).map(String::as_str));
+    let change =
+        |name| with_way_back(&broker, Configured::Topic(name), keys.clone(), alter_one(&broker, name, &alter, false));
+    change_each(&names, &selected, &alter.args, change).await
 }
 
-fn alter_configs_request(alter: &AlterTopicArgs) -> IncrementalAlterConfigsRequest {
+async fn alter_one(
+    broker: &AnyBroker,
+    name: &str,
+    alter: &AlterTopicArgs,
+    validate_only: bool,
+) -> anyhow::Result<TopicChange> {
+    if !alter.configs.is_empty() || !alter.deleted_configs.is_empty() {
+        let request = alter_configs_request(name, alter).with_validate_only(validate_only);
+        let mut response = broker.send(&request).await?;
+        let result = response.responses.pop().context(NO_RESULT)?;
+        check_error(result.error_code, result.error_message.as_deref())
+            .with_context(|| format!("cannot change the configs of topic {name:?}"))?;
+    }
+    if let Some(count) = alter.partitions {
+        let topic = CreatePartitionsTopic::default().with_name(string(name).into());
+        let request = CreatePartitionsRequest::default()
+            .with_topics(vec![topic.with_count(count).with_assignments(None)])
+            .with_timeout_ms(REQUEST_TIMEOUT_MS)
+            .with_validate_only(validate_only);
+        let mut response = broker.send(&request).await?;
+        let result = response.results.pop().context(NO_RESULT)?;
+        check_error(result.error_code, result.error_message.as_deref())
+            .with_context(|| format!("cannot add partitions to topic {name:?}"))?;
+    }
+    Ok(TopicChange { partitions: alter.partitions, ..TopicChange::new(name, true, "changed") })
+}
+
+fn alter_configs_request(name: &str, alter: &AlterTopicArgs) -> IncrementalAlterConfigsRequest {
     let set = alter.configs.iter().map(|(key, value)| (key, SET, Some(string(value))));
     let deleted = alter.deleted_configs.iter().map(|key| (key, DELETE, None));
     let configs = set.chain(deleted).map(|(key, operation, value)| {
@@ -101,51 +189,111 @@ fn alter_configs_request(alter: &AlterTopicArgs) -> IncrementalAlterConfigsReque
     });
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(string(&alter.name))
+        .with_resource_name(string(name))
         .with_configs(configs.collect());
     IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
 }
 
-pub(super) async fn delete(name: &str, if_exists: bool, args: &ChangeArgs) -> anyhow::Result<()> {
+pub(super) async fn delete(text: &str, if_exists: bool, execute: bool, args: &ChangeArgs) -> anyhow::Result<()> {
+    let names = TopicNames::parse(text)?;
     let broker = AnyBroker::connect(args).await?;
+    let may_be_empty = names.is_pattern() && if_exists;
+    let is_selected = |name: &String| names.matches(name) && !is_internal(name);
+    let selected = if may_be_empty && !existing(&broker).await?.iter().any(is_selected) {
+        warn(format!("no topic matches {text:?}"));
+        BTreeSet::new()
+    } else {
+        names.resolve(&broker).await?
+    };
+    if names.is_pattern() && !execute && !selected.is_empty() {
+        return preview(&selected, "deletes", args);
+    }
+    names.refuse_empty_prefix()?;
+    if !names.is_single() && !if_exists {
+        for name in &selected {
+            broker.reader(ReaderConfig::default()).topic(name).await.context("nothing was deleted")?;
+        }
+    }
+    change_each(&names, &selected, args, |name| delete_one(&broker, name, if_exists)).await
+}
+
+async fn delete_one(broker: &AnyBroker, name: &str, if_exists: bool) -> anyhow::Result<TopicChange> {
+    let metadata = broker.client.metadata(&[name]).await;
     let request = DeleteTopicsRequest::default().with_topic_names(vec![string(name).into()]);
     let request = request.with_timeout_ms(REQUEST_TIMEOUT_MS);
     let result = broker.send(&request).await?.responses.pop().context(NO_RESULT)?;
     if if_exists && result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-        return TopicChange::new(name, false).print(args, "does not exist");
+        return Ok(TopicChange::new(name, false, "does not exist"));
     }
     check_error(result.error_code, result.error_message.as_deref())
         .with_context(|| format!("cannot delete topic {name:?}"))?;
-    TopicChange::new(name, true).print(args, "deleted")
+    if let Some(topic) = metadata.ok().and_then(|mut of| of.1.topics.pop()) {
+        hint_at_undelete(name, topic.topic_id);
+    }
+    Ok(TopicChange::new(name, true, "deleted"))
 }
 
-pub(super) async fn purge(name: &str, id: Option<Uuid>, if_exists: bool, args: &ChangeArgs) -> anyhow::Result<()> {
-    let result = send_action(name, id, DeletedTopicAction::Purge, args).await?;
+pub(super) async fn purge(text: &str, id: Option<Uuid>, if_exists: bool, args: &ChangeArgs) -> anyhow::Result<()> {
+    let names = TopicNames::parse(text)?;
+    let selected = names.named().context("--purge")?;
+    ensure!(names.is_single() || id.is_none(), "--id needs a single topic");
+    let broker = AnyBroker::connect(args).await?;
+    if !names.is_single() {
+        let ChangeArgs { bootstrap, security, .. } = args.clone();
+        let cluster = ClusterArgs { bootstrap, security, ..ClusterArgs::default() };
+        let deleted: DeletedTopics = read_report(&cluster, ReportRequest::DeletedTopics).await?;
+        let mut all = existing(&broker).await?;
+        all.extend(deleted.topics.into_iter().map(|topic| topic.topic));
+        for name in &selected {
+            let count = all.iter().filter(|other| *other == name).count();
+            ensure!(count == 1 || (count == 0 && if_exists), "nothing was purged: {count} topics are named {name:?}");
+        }
+    }
+    change_each(&names, &selected, args, |name| purge_one(&broker, name, id, if_exists)).await
+}
+
+async fn purge_one(broker: &AnyBroker, name: &str, id: Option<Uuid>, if_exists: bool) -> anyhow::Result<TopicChange> {
+    // A restore finds a topic by its name.
+    let point = if id.is_none() { UndoPoint::before_change(broker).await } else { UndoPoint::default() };
+    let result = send_action(broker, name, id, DeletedTopicAction::Purge).await?;
     if if_exists && result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-        return TopicChange::new(name, false).print(args, "does not exist");
+        return Ok(TopicChange::new(name, false, "does not exist"));
     }
     check_error(result.error_code, result.error_message.as_deref())
         .with_context(|| format!("cannot purge topic {name:?}"))?;
-    TopicChange::new(name, true).print(args, "purged")
+    point.hint_at_topic(name);
+    Ok(TopicChange::new(name, true, "purged"))
 }
 
-pub(super) async fn undelete(name: &str, id: Option<Uuid>, new_name: &str, args: &ChangeArgs) -> anyhow::Result<()> {
-    let result = send_action(name, id, DeletedTopicAction::Undelete { new_name: new_name.to_owned() }, args).await?;
+pub(super) async fn undelete(
+    text: &str,
+    id: Option<Uuid>,
+    new_name: Option<&str>,
+    args: &ChangeArgs,
+) -> anyhow::Result<()> {
+    let names = TopicNames::parse(text)?;
+    let selected = names.named()?;
+    ensure!(names.is_single() || (id.is_none() && new_name.is_none()), "--id and --as need a single topic");
+    let broker = AnyBroker::connect(args).await?;
+    change_each(&names, &selected, args, |name| undelete_one(&broker, name, id, new_name.unwrap_or(name))).await
+}
+
+async fn undelete_one(broker: &AnyBroker, name: &str, id: Option<Uuid>, new_name: &str) -> anyhow::Result<TopicChange> {
+    let result = send_action(broker, name, id, DeletedTopicAction::Undelete { new_name: new_name.to_owned() }).await?;
     if result.error_code == ErrorCode::TopicAlreadyExists.code() {
         bail!("the name {new_name:?} is in use: delete that topic, or choose another name with --as");
     }
     check_error(result.error_code, result.error_message.as_deref())
         .with_context(|| format!("cannot undelete topic {name:?}"))?;
-    TopicChange::new(new_name, true).print(args, "undeleted")
+    Ok(TopicChange::new(new_name, true, "undeleted"))
 }
 
 async fn send_action(
+    broker: &AnyBroker,
     name: &str,
     id: Option<Uuid>,
     action: DeletedTopicAction,
-    args: &ChangeArgs,
 ) -> anyhow::Result<DeletableTopicResult> {
-    let broker = AnyBroker::connect(args).await?;
     let field =
         serde_json::to_vec(&DeletedTopicRequest { name: name.to_owned(), id: id.map(|id| id.to_string()), action })?;
     let request = DeleteTopicsRequest::default()

@@ -1,43 +1,67 @@
 //! `milepost topics`.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context;
 use clap::Subcommand;
+use serde_json::json;
 
 use crate::cli::report_client::{check_available, read_report};
-use crate::cli::table::{bytes, optional, print_report, table};
+use crate::cli::table::{bytes, optional, print_report, table, warn};
 use crate::cli::topic_changes;
-use crate::config::{ClusterArgs, ReportArgs, TopicsCommand};
+use crate::cli::topic_names::TopicNames;
+use crate::config::{ClusterArgs, PatternArgs, ReportArgs, TopicsCommand};
 use crate::metadata::Configs;
 use crate::reports::{DeletedTopics, ReportRequest};
 use crate::status::{PartitionStatus, TopicList, TopicReport};
 use crate::types::Timestamp;
 
 pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
+    run_with(PatternArgs::default(), command).await
+}
+
+pub(crate) async fn run_with(
+    PatternArgs { listed, execute }: PatternArgs,
+    command: TopicsCommand,
+) -> anyhow::Result<()> {
     match command {
-        TopicsCommand::ListDeleted(args) => list_deleted(&args).await,
-        TopicsCommand::List { all, args } => list(all, &args).await,
+        TopicsCommand::ListDeleted(args) => list_deleted(listed.as_deref(), &args).await,
+        TopicsCommand::List { all, args } => list(listed.as_deref(), all, &args).await,
         TopicsCommand::Describe { name, args } => describe(&name, args.cluster, args.json).await,
-        TopicsCommand::Create(args) => topic_changes::create(&args).await,
-        TopicsCommand::Alter(args) => topic_changes::alter(&args).await,
+        TopicsCommand::Create(args) => topic_changes::create(args).await,
+        TopicsCommand::Alter(args) => topic_changes::alter(args, execute).await,
         TopicsCommand::Undelete { name, new_name, id, args } => {
-            topic_changes::undelete(&name, id, new_name.as_ref().unwrap_or(&name), &args).await
+            topic_changes::undelete(&name, id, new_name.as_deref(), &args).await
         }
         TopicsCommand::Purge { name, id, if_exists, args } => topic_changes::purge(&name, id, if_exists, &args).await,
-        TopicsCommand::Delete { name, if_exists, args } => topic_changes::delete(&name, if_exists, &args).await,
+        TopicsCommand::Delete { name, if_exists, args } => {
+            topic_changes::delete(&name, if_exists, execute, &args).await
+        }
     }
 }
 
-async fn list(with_internal: bool, args: &ReportArgs) -> anyhow::Result<()> {
+fn keep_listed<T>(topics: &mut Vec<T>, listed: Option<&str>, name: fn(&T) -> &str) -> anyhow::Result<()> {
+    let Some(text) = listed else { return Ok(()) };
+    let names = TopicNames::parse(text)?;
+    topics.retain(|topic| names.matches(name(topic)));
+    if topics.is_empty() {
+        warn(format!("no topic matches {text:?}"));
+    }
+    Ok(())
+}
+
+async fn list(listed: Option<&str>, with_internal: bool, args: &ReportArgs) -> anyhow::Result<()> {
     let mut list: TopicList = read_report(&args.cluster, ReportRequest::Topics).await?;
     list.topics.retain(|topic| with_internal || !topic.internal);
+    keep_listed(&mut list.topics, listed, |topic| &topic.topic)?;
     print_report(&list, args.json, format_list)?;
     check_available(&list.unavailable_shards)
 }
 
-async fn list_deleted(args: &ReportArgs) -> anyhow::Result<()> {
-    let list: DeletedTopics = read_report(&args.cluster, ReportRequest::DeletedTopics).await?;
+async fn list_deleted(listed: Option<&str>, args: &ReportArgs) -> anyhow::Result<()> {
+    let mut list: DeletedTopics = read_report(&args.cluster, ReportRequest::DeletedTopics).await?;
+    keep_listed(&mut list.topics, listed, |topic| &topic.topic)?;
     let time = |ms: Timestamp| {
         humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.max(0) as u64)).to_string()
     };
@@ -56,14 +80,37 @@ async fn list_deleted(args: &ReportArgs) -> anyhow::Result<()> {
 
 /// Runs `milepost topics describe NAME`.
 pub async fn describe(name: &str, cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
+    let names = TopicNames::parse(name)?;
+    let selected = if names.is_pattern() {
+        let list: TopicList = read_report(&cluster, ReportRequest::Topics).await?;
+        names.among(list.topics.into_iter().map(|topic| topic.topic))?
+    } else {
+        names.named()?
+    };
+    let mut reports = Vec::new();
+    let mut unavailable = BTreeSet::new();
+    for name in &selected {
+        let (report, live_partitions) = read_topic(name, &cluster).await?;
+        let live = report.partitions.iter().take(live_partitions);
+        unavailable.extend(live.filter(|partition| partition.status.is_none()).map(|partition| partition.shard));
+        reports.push(report);
+    }
+    if names.is_single() {
+        print_report(&reports[0], json, format_tables)?;
+    } else {
+        let tables: Vec<_> = reports.iter().map(format_tables).collect();
+        print_report(&json!({ "topics": reports }), json, |_| tables.join("\n"))?;
+    }
+    check_available(&unavailable)
+}
+
+/// Also returns the number of live partitions.
+async fn read_topic(name: &str, cluster: &ClusterArgs) -> anyhow::Result<(TopicReport, usize)> {
     let hint = TopicsCommand::has_subcommand(name).then(|| format!(" (did you mean `milepost topics {name}`?)"));
     let hint = hint.unwrap_or_default();
-    let reading = read_report(&cluster, ReportRequest::Topic { name: name.to_owned() });
+    let reading = read_report(cluster, ReportRequest::Topic { name: name.to_owned() });
     let found: Option<(TopicReport, usize)> = reading.await.with_context(|| format!("topic {name:?}{hint}"))?;
-    let (report, live_partitions) = found.with_context(|| format!("topic {name:?} does not exist{hint}"))?;
-    print_report(&report, json, format_tables)?;
-    let live = report.partitions.iter().take(live_partitions);
-    check_available(&live.filter(|partition| partition.status.is_none()).map(|partition| partition.shard).collect())
+    found.with_context(|| format!("topic {name:?} does not exist{hint}"))
 }
 
 fn format_list(list: &TopicList) -> String {

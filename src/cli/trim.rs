@@ -5,28 +5,68 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::table::{print_report, table};
+use crate::cli::topic_names::TopicNames;
 use crate::cli::undated::Older;
+use crate::cli::undo::UndoPoint;
 use crate::config::PointInTime;
-use crate::config::maintenance_args::TopicTrim;
+use crate::config::maintenance_args::{TopicTrim, TrimArgs};
 use crate::config::record_args::Isolation;
+
+/// What is deleted from one topic.
+struct Plan {
+    topic: String,
+    targets: Offsets,
+    report: Value,
+    table: String,
+}
 
 pub(crate) async fn run(TopicTrim::Trim(trim): TopicTrim) -> anyhow::Result<()> {
     // As a timestamp, 0 would keep all records. As a duration, it deletes them all.
     let is_zero = trim.to_time == Some(PointInTime::BeforeNow(Duration::ZERO));
     ensure!(!is_zero, "--to-time 0 is ambiguous: --to-latest deletes all records");
+    let names = TopicNames::parse(&trim.topic.topic)?;
+    if trim.execute {
+        names.refuse_empty_prefix()?;
+    }
     let broker = AnyBroker::connect(&trim.args).await?;
-    let selected = Partitions::select(&broker, &trim.topic).await?;
+    let mut plans = Vec::new();
+    for selected in Partitions::select_all(&broker, &trim.topic).await? {
+        plans.push(plan(&broker, &trim, &selected).await?);
+    }
+    if trim.execute {
+        let point = UndoPoint::before_change(&broker).await;
+        for Plan { topic, targets, .. } in &plans {
+            broker.retry(|| delete(&broker, topic, targets)).await?;
+            if !names.is_single() {
+                eprintln!("topic {topic} trimmed");
+            }
+            point.hint_at_topic(topic);
+        }
+    }
+    let result =
+        if trim.execute { "the records are deleted" } else { "nothing was changed: --execute deletes the records" };
+    let (report, tables) = if names.is_single() {
+        (plans[0].report.clone(), plans[0].table.clone())
+    } else {
+        let reports: Vec<_> = plans.iter().map(|plan| &plan.report).collect();
+        let tables: Vec<_> = plans.iter().map(|plan| format!("topic {}\n{}", plan.topic, plan.table)).collect();
+        (json!({ "topics": reports }), tables.join("\n"))
+    };
+    print_report(&report, trim.args.json, |_| format!("{tables}\n{result}\n"))
+}
+
+async fn plan(broker: &AnyBroker, trim: &TrimArgs, selected: &Partitions) -> anyhow::Result<Plan> {
     let topic = &selected.topic;
-    let starts = selected.starts(&broker).await?;
-    let ends = selected.ends(&broker, Isolation::ReadUncommitted).await?;
+    let starts = selected.starts(broker).await?;
+    let ends = selected.ends(broker, Isolation::ReadUncommitted).await?;
     let targets = match trim.to_time {
-        Some(time) => selected.after_older(&broker, time, &ends, Older::Delete).await?,
+        Some(time) => selected.after_older(broker, time, &ends, Older::Delete).await?,
         None => ends.iter().map(|(index, end)| (*index, trim.to_offset.unwrap_or(*end))).collect(),
     };
     let (mut partitions, mut rows) = (Vec::new(), Vec::new());
@@ -36,13 +76,11 @@ pub(crate) async fn run(TopicTrim::Trim(trim): TopicTrim) -> anyhow::Result<()> 
         partitions.push(json!({ "partition": index, "log_start_offset": start, "new_log_start_offset": new, "high_watermark": end }));
         rows.push([(*index).into(), start, new, end, new - start].map(|number| number.to_string()).into());
     }
-    if trim.execute {
-        broker.retry(|| delete(&broker, topic, &targets)).await?;
-    }
-    let result =
-        if trim.execute { "the records are deleted" } else { "nothing was changed: --execute deletes the records" };
-    print_report(&json!({ "topic": topic, "executed": trim.execute, "partitions": partitions }), trim.args.json, |_| {
-        format!("{}\n{result}\n", table(&["PARTITION", "START", "NEW START", "END", "TO DELETE"], &rows))
+    Ok(Plan {
+        topic: topic.clone(),
+        targets,
+        report: json!({ "topic": topic, "executed": trim.execute, "partitions": partitions }),
+        table: table(&["PARTITION", "START", "NEW START", "END", "TO DELETE"], &rows),
     })
 }
 

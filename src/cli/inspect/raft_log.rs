@@ -7,6 +7,7 @@ use milepost_raft::GroupId;
 use milepost_raft::inspect::{EntryKind, InspectedEntry, entries};
 use serde_json::{Value, json};
 
+use crate::cli::table::escaped;
 use crate::dynamic_config;
 use crate::metadata::{ConfigResourceId, DirectoryIdentity, RootEntry, raft_dir};
 use crate::shard::group::{GroupChange, GroupEntry};
@@ -30,7 +31,7 @@ pub(super) fn print_raft_log(data_dir: &Path) -> anyhow::Result<()> {
     let mut out = BufWriter::new(io::stdout().lock());
     for entry in entries(&raft_dir(data_dir))? {
         let entry = entry?;
-        match writeln!(out, "{}", printer.line(&entry)) {
+        match writeln!(out, "{}", escaped(&printer.line(&entry).to_string())) {
             Err(e) if e.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             written => written?,
         }

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::read::OUTPUT_BUFFER_BYTES;
+use crate::cli::read::fetcher::Fetched;
 use crate::cli::read::printer::Printer;
 use crate::cli::table::{bytes, print_report};
 use crate::config::record_args::{Isolation, OutputFormat};
@@ -95,7 +96,7 @@ impl Export {
     pub fn run(
         mut self,
         mut printer: Printer,
-        mut responses: mpsc::Receiver<Vec<Chunk>>,
+        mut responses: mpsc::Receiver<Fetched>,
         starts: &Offsets,
         ends: &Offsets,
         json: bool,
@@ -106,7 +107,7 @@ impl Export {
             let percent = (100.0 * (1.0 - export.remaining(ends) as f64 / total as f64)).floor();
             format!("{percent} %: {records} records exported, the files have {}\n", bytes(export.bytes()))
         };
-        while let Some(chunks) = responses.blocking_recv() {
+        while let Some(Fetched { chunks, .. }) = responses.blocking_recv() {
             for chunk in &chunks {
                 let written = self.write(&mut printer, chunk);
                 written.with_context(|| format!("cannot write {}", self.path(chunk.partition).display()))?;
@@ -144,7 +145,7 @@ impl Export {
     fn write(&mut self, printer: &mut Printer, chunk: &Chunk) -> anyhow::Result<()> {
         self.add_partitions(&[(chunk.partition, chunk.offsets.start)].into())?;
         let mut file = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, self.append_to(chunk.partition)?);
-        printer.print(chunk, &mut file)?;
+        printer.print(&self.topic, chunk, &mut file)?;
         file.flush()?;
         let whole_batch = chunk.batches.last().filter(|_| printer.format == OutputFormat::Batches);
         let offset = chunk.offsets.end.max(whole_batch.map_or(0, |batch| batch.offsets().end));

@@ -1,24 +1,28 @@
 //! Runs [`milepost_reader`] with the flags of the command.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use milepost_reader::lookup::Location;
 use milepost_reader::{Bucket, Chunk, LoadError, ReadBytes, Reader, ReaderConfig};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use uuid::Uuid;
 
+use crate::cli::read::TopicRange;
 use crate::cli::table::bytes;
 use crate::config::record_args::ReadArgs;
 use crate::storage::{ObjectKey, ObjectStore, open_for_reading};
 use crate::types::ByteRange;
 
 const NEW_PARTITIONS_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Fetched {
+    pub topic: String,
+    pub chunks: Vec<Chunk>,
+}
 
 struct OwnStore(Arc<dyn ObjectStore>);
 
@@ -32,32 +36,49 @@ impl Bucket for OwnStore {
 pub(super) async fn reader_config(read: &ReadArgs) -> anyhow::Result<ReaderConfig> {
     let mut config = ReaderConfig::default();
     // A few records are not worth whole extents.
-    config.reads_directly = !read.no_direct && read.count.is_none();
+    config.reads_directly = !read.no_direct && read.count.is_none() && read.last.is_none();
     if let Some(store) = &read.store {
         config.bucket = Some(Arc::new(OwnStore(open_for_reading(&store.url).await.context("--store")?)));
     }
     Ok(config)
 }
 
-/// Also sends empty lists, so that an export saves its checkpoint while it waits.
-pub(super) async fn fetch(
+/// Ends early if the output is closed.
+pub(super) async fn fetch_all(
     reader: &Reader,
     read: &ReadArgs,
-    topic_id: Uuid,
-    ranges: Vec<(i32, Range<i64>)>,
-    output: &mpsc::Sender<Vec<Chunk>>,
+    topics: &[TopicRange],
+    output: mpsc::Sender<Fetched>,
 ) -> anyhow::Result<()> {
-    let look_up = || async {
-        let topic = reader.topic(&read.topic.topic).await?;
-        ensure!(topic.id == topic_id, "the topic was deleted");
-        Ok(topic)
+    let fetching = async {
+        for together in topics.chunks(if read.follow { topics.len() } else { 1 }) {
+            try_join_all(together.iter().map(|range| fetch(reader, read, range, &output))).await?;
+        }
+        anyhow::Ok(())
     };
-    let (mut reading, mut listed_at) = (reader.read(&look_up().await?, ranges, read.isolation.into()), Instant::now());
+    tokio::select! {
+        result = fetching => result,
+        () = output.closed() => Ok(()),
+    }
+}
+
+/// Also sends empty lists, so that an export saves its checkpoint while it waits.
+async fn fetch(
+    reader: &Reader,
+    read: &ReadArgs,
+    range: &TopicRange,
+    output: &mpsc::Sender<Fetched>,
+) -> anyhow::Result<()> {
+    let topic = range.look_up(reader).await?;
+    let end = |index: &i32| if read.follow { i64::MAX } else { range.ends[index] };
+    let ranges: Vec<_> = range.starts.iter().map(|(index, start)| (*index, *start..end(index))).collect();
+    let mut reading = reader.read(&topic, ranges, read.isolation.into());
+    let mut listed_at = Instant::now();
     while let Some(chunks) = reading.next().await?
-        && output.send(chunks).await.is_ok()
+        && output.send(Fetched { topic: topic.name.clone(), chunks }).await.is_ok()
     {
         if read.follow && read.topic.partitions.is_none() && listed_at.elapsed() > NEW_PARTITIONS_INTERVAL {
-            look_up().await?.partitions.for_each(|index| reading.add_partition(index, 0..i64::MAX));
+            range.look_up(reader).await?.partitions.for_each(|index| reading.add_partition(index, 0..i64::MAX));
             listed_at = Instant::now();
         }
     }

@@ -3,15 +3,18 @@
 use std::io::Write;
 
 use anyhow::Context;
-use milepost_reader::{Batch, Chunk};
+use milepost_reader::{Batch, Chunk, Record};
 
 use crate::cli::json_record;
-use crate::cli::table::is_hidden;
+use crate::cli::table::escaped;
 use crate::config::record_args::OutputFormat;
 
+#[derive(Clone)]
 pub(super) struct Printer {
     pub format: OutputFormat,
     pub is_terminal: bool,
+    /// Whether JSON has the field `topic`.
+    pub names_topic: bool,
     /// Printed so far.
     pub records: u64,
     pub records_max: u64,
@@ -22,56 +25,64 @@ impl Printer {
         self.records >= self.records_max
     }
 
-    pub fn print(&mut self, chunk: &Chunk, out: &mut impl Write) -> anyhow::Result<()> {
+    pub fn print(&mut self, topic: &str, chunk: &Chunk, out: &mut impl Write) -> anyhow::Result<()> {
         for batch in &chunk.batches {
             if self.format == OutputFormat::Batches {
                 out.write_all(batch.bytes())?;
                 self.records += batch.record_count() as u64;
             } else if !self.is_done() {
                 let place = || format!("partition {}, batch at offset {}", chunk.partition, batch.offsets().start);
-                self.print_records(chunk, batch, out).with_context(place)?;
+                self.print_records(topic, chunk, batch, out).with_context(place)?;
             }
         }
         Ok(())
     }
 
-    fn print_records(&mut self, chunk: &Chunk, batch: &Batch, out: &mut impl Write) -> anyhow::Result<()> {
+    fn print_records(&mut self, topic: &str, chunk: &Chunk, batch: &Batch, out: &mut impl Write) -> anyhow::Result<()> {
         let mut json = Vec::new();
         for record in batch.records() {
             let record = record?;
             if self.is_done() || !chunk.offsets.contains(&record.offset) {
                 continue;
             }
-            let line = if self.format == OutputFormat::Json {
-                json.clear();
-                json_record::encode(&mut json, chunk.partition, &record)?;
-                &json
-            } else {
-                record.value.as_deref().unwrap_or_default()
-            };
-            if self.is_terminal {
-                out.write_all(for_terminal(line).as_bytes())?;
-            } else {
-                out.write_all(line)?;
-            }
-            out.write_all(b"\n")?;
+            self.write_line(topic, chunk.partition, &record, &mut json, out)?;
             self.records += 1;
         }
         Ok(())
     }
+
+    /// Does not count the record. `json` is a buffer.
+    pub fn write_line(
+        &self,
+        topic: &str,
+        partition: i32,
+        record: &Record,
+        json: &mut Vec<u8>,
+        out: &mut impl Write,
+    ) -> anyhow::Result<()> {
+        let line = if self.format == OutputFormat::Json {
+            json.clear();
+            json_record::encode(json, partition, record)?;
+            if self.names_topic {
+                json.pop();
+                write!(json, r#","topic":{}}}"#, serde_json::to_string(topic)?)?;
+            }
+            json.as_slice()
+        } else {
+            record.value.as_deref().unwrap_or_default()
+        };
+        if self.is_terminal {
+            out.write_all(for_terminal(line).as_bytes())?;
+        } else {
+            out.write_all(line)?;
+        }
+        Ok(out.write_all(b"\n")?)
+    }
 }
 
-/// A record must not control the terminal. The escapes are valid in JSON.
+/// A record must not control the terminal.
 fn for_terminal(line: &[u8]) -> String {
-    let mut text = String::new();
-    for c in String::from_utf8_lossy(line).chars() {
-        if is_hidden(c) && !matches!(c, '\t' | '\n') {
-            text += &format!("\\u{:04x}", u32::from(c));
-        } else {
-            text.push(c);
-        }
-    }
-    text
+    escaped(&String::from_utf8_lossy(line))
 }
 
 #[cfg(test)]

@@ -1,11 +1,17 @@
 //! The commands for the daily work, as processes against running brokers.
 
 mod connecting;
+mod diagnosis;
 mod direct_reads;
+mod many_acls;
 mod mirror;
 mod records;
+mod s3_broker;
 mod secured;
+mod several_topics;
+mod typed;
 mod undated;
+mod undo;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -13,7 +13,7 @@ use crate::support::transactional_client::{TransactionalClient, start_coordinato
 use crate::support::{TEST_TIMEOUT, TestClient, TestCluster, shut_down_all, wait_for_replicas};
 
 /// The broker has the topic `t`.
-async fn start() -> (Shell, BrokerServer, TestClient, TempDir) {
+pub(super) async fn start() -> (Shell, BrokerServer, TestClient, TempDir) {
     let (broker, client, dir) = start_coordinator().await;
     (Shell::new(dir.path(), &[("MILEPOST_BOOTSTRAP", &broker.address().to_string())]), broker, client, dir)
 }
@@ -70,6 +70,8 @@ async fn aborted_and_open_transactions_are_read_only_on_request() {
     client.produce(12, "a", producer, 0).await.unwrap();
     assert_eq!(offsets(&shell, "t").await, [0, 1, 6, 7]);
     assert_eq!(offsets(&shell, "t:0 --from-offset 4").await, [6, 7]);
+    assert_eq!(offsets(&shell, "t --last 3").await, [1, 6, 7]);
+    assert_eq!(offsets(&shell, "t --last 3 --isolation read_uncommitted").await, [10, 12, 13]);
     assert_eq!(offsets(&shell, "t --isolation read_uncommitted").await, [0, 1, 3, 4, 6, 7, 9, 10, 12, 13]);
     broker.shut_down().await;
 }
