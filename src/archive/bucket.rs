@@ -29,7 +29,7 @@ use crate::storage::marker::{self, ClusterMarker};
 use crate::storage::store_requests::{retried, visit_listed};
 use crate::storage::{
     KeyPrefix, ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c,
-    contested, crc32c, put_idempotent,
+    contested, crc32c, delete_with_retries, put_idempotent,
 };
 use crate::types::{NodeId, ShardId, Timestamp};
 
@@ -304,7 +304,7 @@ impl ArchiveWriter {
         let keys: Vec<ObjectKey> = objects.iter().map(|object| self.key(*object)).collect();
         let mut result = Ok(());
         for keys in keys.chunks(PAGE_KEYS_MAX) {
-            result = result.and(retried("delete", || self.store.delete(keys)).await);
+            result = result.and(delete_with_retries(&*self.store, keys).await.result);
         }
         result
     }

@@ -11,8 +11,11 @@ use tracing::info;
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
 use crate::lifecycle::referenced_objects::ReferencedObjects;
 use crate::simulated::limit;
-use crate::storage::store_requests::{list_with_retries, retried};
-use crate::storage::{BucketRef, ListedObject, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, buckets};
+use crate::storage::store_requests::list_with_retries;
+use crate::storage::{
+    BucketRef, ListedObject, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, buckets,
+    delete_with_retries,
+};
 use crate::types::ObjectId;
 
 /// A bucket gets no more requests in this pass after so many in a row had no result. Each may take minutes.
@@ -121,12 +124,15 @@ impl<'a> Sweep<'a> {
         for (position, target) in self.buckets.iter().enumerate() {
             let BucketRef { zone, store } = target.bucket;
             if zone.is_some() == is_zonal && target.is_available() {
-                deletes.push(async move { (position, retried("delete", || store.delete(keys)).await) });
+                deletes.push(async move { (position, delete_with_retries(store, keys).await) });
             }
         }
-        for (position, result) in join_all(deletes).await {
-            if self.record(position, result).is_some() && position == listed_in {
-                let (objects, bytes) = (keys.len() as u64, garbage.iter().map(|listed| listed.len).sum::<u64>());
+        for (position, deletion) in join_all(deletes).await {
+            self.record(position, deletion.result);
+            if position == listed_in {
+                let deleted = garbage.iter().filter(|listed| !deletion.remaining.contains(&listed.key));
+                let objects = deleted.clone().count() as u64;
+                let bytes: u64 = deleted.map(|listed| listed.len).sum();
                 self.objects_deleted += objects;
                 self.bytes_deleted += bytes;
                 self.metrics.objects_deleted.fetch_add(objects, Relaxed);

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::storage::{
-    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, ZonalStore,
-    paths,
+    ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
+    ZonalStore, deletion, paths,
 };
 use crate::types::{ByteRange, StorageClass};
 
@@ -83,10 +83,15 @@ impl ObjectStore for ClassRouter {
     }
 
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
+        deletion::expect_none(&self.delete_each(keys).await?)
+    }
+
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
         let (zonal, regional): (Vec<ObjectKey>, Vec<ObjectKey>) =
             keys.iter().cloned().partition(|key| paths::storage_class_of_key(key) == StorageClass::Zonal);
-        self.store_for_class(StorageClass::Zonal).delete(&zonal).await?;
-        self.store_for_class(StorageClass::Regional).delete(&regional).await
+        let mut failed = self.store_for_class(StorageClass::Zonal).delete_each(&zonal).await?;
+        failed.extend(self.store_for_class(StorageClass::Regional).delete_each(&regional).await?);
+        Ok(failed)
     }
 
     async fn now(&self) -> Result<SystemTime, StorageError> {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use crate::storage::http::Observed;
 use crate::storage::layout::{Footer, segment};
 use crate::storage::{
-    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, PAGE_KEYS_MAX,
-    StorageError, paths,
+    ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore,
+    PAGE_KEYS_MAX, StorageError, deletion, paths,
 };
 use crate::types::{ByteRange, ObjectId, TopicId};
 
@@ -233,11 +233,18 @@ impl ObjectStore for CountedStore {
     }
 
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
+        deletion::expect_none(&self.delete_each(keys).await?)
+    }
+
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
+        let mut failed = Vec::new();
         for page in keys.chunks(PAGE_KEYS_MAX) {
-            let attempt = self.begin(StoreOperation::Delete, None);
-            attempt.end(self.inner.delete(page).await)?;
+            let mut attempt = self.begin(StoreOperation::Delete, None);
+            let result = self.inner.delete_each(page).await;
+            attempt.result = if result.as_ref().is_ok_and(Vec::is_empty) { OK } else { ERROR };
+            failed.extend(result?);
         }
-        Ok(())
+        Ok(failed)
     }
 
     async fn now(&self) -> Result<SystemTime, StorageError> {

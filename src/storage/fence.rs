@@ -18,8 +18,8 @@ use tracing::debug;
 use crate::runtime;
 use crate::simulated::has_mutant;
 use crate::storage::{
-    ChunkedBytes, ClassRouter, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, RequestCounters,
-    StorageError, contested,
+    ChunkedBytes, ClassRouter, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore,
+    RequestCounters, StorageError, contested,
 };
 use crate::types::ByteRange;
 
@@ -180,6 +180,15 @@ impl ObjectStore for FencedStore {
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
         self.expect_no_fence().and(self.expect_claim())?;
         self.watch(self.store.delete(keys)).await
+    }
+
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
+        self.expect_no_fence().and(self.expect_claim())?;
+        let failed = self.watch(self.store.delete_each(keys)).await?;
+        if failed.iter().any(|(_, error)| error.is_failure_of_access()) {
+            *self.trouble_at.lock().expect("no holder panics") = Some(Instant::now());
+        }
+        Ok(failed)
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, StorageError> {

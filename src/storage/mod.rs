@@ -29,6 +29,7 @@ mod cloud;
 pub(crate) mod contested;
 mod counted;
 mod crc;
+mod deletion;
 mod directory;
 mod durable;
 mod error;
@@ -65,6 +66,8 @@ pub(crate) use class_router::buckets_of_key;
 pub use class_router::{BucketRef, ClassRouter, CopyState, buckets, copy_states};
 pub use counted::{CountedStore, FetchedContent, RequestCount, RequestCounters, RequestsByObject, StoreOperation};
 pub use crc::{CONCAT_BYTES_MIN, concat_crc32c, crc32c};
+use deletion::FailedKeys;
+pub(crate) use deletion::delete_with_retries;
 pub use directory::DirectoryStore;
 pub(crate) use durable::ChunkProof;
 pub use durable::Durable;
@@ -146,6 +149,12 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
 
     /// Deletes the keys; missing ones count as deleted. After an error some may be gone: repeat the whole call.
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError>;
+
+    /// As [`ObjectStore::delete`], but returns the keys that have failed, if the store reports them. All others are gone.
+    #[doc(hidden)]
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
+        self.delete(keys).await.map(|()| Vec::new())
+    }
 
     /// The router over several buckets, if the store has several.
     fn class_router(&self) -> Option<&ClassRouter> {

@@ -11,7 +11,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
 use crate::storage::{
-    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, S3Store, StorageError,
+    ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, S3Store,
+    StorageError,
 };
 use crate::types::ByteRange;
 
@@ -79,6 +80,11 @@ impl ObjectStore for OwnThreads {
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
         let keys = keys.to_vec();
         self.run(|store| async move { store.delete(&keys).await }).await
+    }
+
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
+        let keys = keys.to_vec();
+        self.run(|store| async move { store.delete_each(&keys).await }).await
     }
 
     fn as_s3(&self) -> Option<&S3Store> {

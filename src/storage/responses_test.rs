@@ -15,8 +15,12 @@ use crate::storage::http::testing::ScriptedServer;
 use crate::storage::http::{Attempt, ErrorResponse, format_crc32c};
 use crate::storage::location::{Location, locate};
 use crate::storage::s3::{self, Credentials, S3Config};
+use crate::storage::zonal::ZoneBucket;
 use crate::storage::zonal::testing::key;
-use crate::storage::{KeyPrefix, ListPage, ListStart, ObjectStore, StorageError, crc32c, diagnose, probe};
+use crate::storage::{
+    ClassRouter, CountedStore, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectStore, StorageError, ZonalStore,
+    crc32c, delete_with_retries, diagnose, probe,
+};
 use crate::types::ByteRange;
 
 const S3: &str = "s3://bucket/p?region=r";
@@ -77,6 +81,7 @@ async fn the_error_of_a_put_tells_its_outcome_and_what_to_change() {
             (400, "IncompleteBody", "Retryable", ""),
             (400, "ThrottlingException", "Retryable", ""),
             (400, "CrcMismatch", "Retryable", ""),
+            (400, "Crc64Mismatch", "Retryable", ""),
             (408, "", "OutcomeUnknown", "408"),
             (500, "OperationTimedOut", "OutcomeUnknown", "request 4711"),
             (200, "InternalError", "OutcomeUnknown", "InternalError"),
@@ -269,6 +274,93 @@ async fn the_result_of_each_key_in_a_batch_counts_and_all_batches_are_sent() {
         expect(delete(401, 1).await, "Retryable", "credentials");
         expect(delete(503, 1).await, "Retryable", "p/k");
     }
+}
+
+/// The numbers of the keys `item-N` in a request.
+fn deleted_items(body: &[u8]) -> Vec<u32> {
+    let text = percent_encoding::percent_decode(body).decode_utf8_lossy();
+    text.split("item-").skip(1).map(|rest| rest[..5].parse().unwrap()).collect()
+}
+
+fn batch_response(url: &str, items: &[u32], mut fails: impl FnMut(u32) -> bool) -> String {
+    let parts = items.iter().enumerate().map(|(position, item)| {
+        let status = if fails(*item) { 500 } else { 204 };
+        let part = |id: String| format!("--b\r\nContent-ID: {id}\r\n\r\nHTTP/1.1 {status} Text\r\n\r\n");
+        match url {
+            GCS => part(format!("<response-b+{position}>")),
+            AZURE => part(position.to_string()),
+            _ if status == 204 => String::new(),
+            _ => format!("<Error><Key>p/item-{item}</Key><Code>InternalError</Code></Error>"),
+        }
+    });
+    let parts: String = parts.collect();
+    if url == S3 { format!("<DeleteResult>{parts}</DeleteResult>") } else { parts + "--b--\r\n" }
+}
+
+#[tokio::test]
+async fn only_the_failed_keys_of_a_batch_are_deleted_again() {
+    let keys: Vec<_> = (10_000..20_000).map(|item| key(&format!("item-{item}"))).collect();
+    for url in [S3, GCS, AZURE] {
+        let (server, store) = start(url).await;
+        let mut failed = std::collections::BTreeSet::new();
+        server.respond(200, &[("content-type", "multipart/mixed; boundary=b")], "");
+        server.respond_with(move |request| {
+            batch_response(url, &deleted_items(&request.body), |item| item % 100 == 7 && failed.insert(item))
+        });
+        let stores: [Arc<dyn ObjectStore>; 3] =
+            [Arc::new(CountedStore::new(store.into())), Arc::new(InMemoryStore::new()), Arc::new(InMemoryStore::new())];
+        let buckets = stores.into_iter().zip(1..).map(|(store, zone)| ZoneBucket { zone: format!("az{zone}"), store });
+        let store = ClassRouter::new(None, ZonalStore::new(buckets.collect(), None));
+        let deletion = delete_with_retries(&store, &keys).await;
+        assert_eq!((deletion.result, deletion.remaining.len()), (Ok(()), 0), "{url}");
+        let sent: Vec<u32> = server.take_requests().iter().flat_map(|request| deleted_items(&request.body)).collect();
+        assert_eq!(sent[10_000..], Vec::from_iter((10_007..20_000).step_by(100)), "{url}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_remains_unless_the_response_shows_that_it_is_deleted() {
+    let keys = [key("a"), key("b"), key("c")];
+    for url in [S3, GCS, AZURE] {
+        let (server, store) = start(url).await;
+        server.fail(404, &[], "NoSuchBucket");
+        assert_eq!(delete_with_retries(&*store, &keys).await.remaining.len(), 3, "{url}");
+    }
+    let (server, store) = start(S3).await;
+    for (name, remaining) in [("p/b", &keys[1..2]), ("p/other", &keys[..]), ("", &keys[..])] {
+        let body = format!("<DeleteResult><Error><Key>{name}</Key><Code>AccessDenied</Code></Error></DeleteResult>");
+        server.respond(200, &[], &body);
+        let deletion = delete_with_retries(&*store, &keys).await;
+        assert_eq!(Vec::from_iter(deletion.remaining), remaining);
+        expect(deletion.result, "Refused", "AccessDenied");
+    }
+}
+
+#[tokio::test]
+async fn an_upload_to_azure_has_a_crc64_with_each_kind_of_credentials() {
+    for (name, value, authorizations) in
+        [("AZURE_STORAGE_KEY", "a2V5", 1), ("AZURE_STORAGE_TOKEN", "token", 1), ("AZURE_STORAGE_SAS_TOKEN", "sig=a", 0)]
+    {
+        let server = ScriptedServer::start().await;
+        let store = open(AZURE, &server, &[(name, value), ("IDENTITY_ENDPOINT", &server.url)]).await.unwrap();
+        server.respond(201, &[("etag", "1")], "");
+        // Azurite 3.37 returns the checksum below for these bytes.
+        let bytes = Bytes::from(BASE64_STANDARD.decode("7TtnQUJUKQ==").unwrap());
+        store.put_if_absent(&key("k"), [bytes.slice(..3), bytes.slice(3..)].into_iter().collect()).await.unwrap();
+        let headers = server.take_requests().remove(0).head.headers;
+        assert_eq!(headers["x-ms-content-crc64"], "mgu7BzR5F4Q=");
+        assert_eq!(headers.get_all("authorization").iter().count(), authorizations);
+    }
+}
+
+#[tokio::test]
+async fn the_error_names_a_connection_string_that_is_not_used() {
+    let server = ScriptedServer::start().await;
+    server.respond(400, &[], "no identity");
+    let name = "AZURE_STORAGE_CONNECTION_STRING";
+    let variables = [(name, "AccountName=name;AccountKey=secret"), ("IDENTITY_ENDPOINT", &server.url)];
+    expect(open(AZURE, &server, &variables).await, "Refused", name);
+    assert!(!server.take_requests().is_empty());
 }
 
 #[tokio::test]

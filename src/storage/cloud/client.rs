@@ -21,6 +21,8 @@ use crate::types::{input, with_causes};
 /// The library does not return the expiry of a token. Metadata servers return one until about four minutes before it.
 const RENEW_EVERY: Duration = Duration::from_secs(120);
 const TOKEN_RETRIES: usize = 3;
+/// Not used: it may be meant for another program, and would replace an identity that works.
+const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
 
 pub trait Client: object_store::ObjectStore + PaginatedListStore {}
 impl<T: object_store::ObjectStore + PaginatedListStore> Client for T {}
@@ -46,6 +48,7 @@ pub async fn open_credentials(
     variables: Variables,
 ) -> Result<Arc<CredentialsCache<Token>>, StorageError> {
     let (provider, service) = (config.provider.clone(), CloudService::Credentials(http.clone()));
+    let has_connection_string = matches!(provider, Provider::Azure { .. }) && variables.contains_key(CONNECTION_STRING);
     let loader = move || {
         let token = match provider {
             Provider::Gcs => gcs_token(variables.clone(), service.clone()).boxed(),
@@ -53,7 +56,13 @@ pub async fn open_credentials(
         };
         async { Ok(Loaded { credentials: token.await?, expiry: None }) }.boxed()
     };
-    CredentialsCache::open(http, RENEW_EVERY, Box::new(loader)).await
+    CredentialsCache::open(http, RENEW_EVERY, Box::new(loader)).await.map_err(|error| match error {
+        StorageError::Refused { operation, reason } if has_connection_string => {
+            let advice = "put its key into AZURE_STORAGE_ACCOUNT_KEY, or its signature into AZURE_STORAGE_SAS_TOKEN";
+            StorageError::refused(operation, format!("{CONNECTION_STRING} is not used: {advice} ({reason})"))
+        }
+        other => other,
+    })
 }
 
 pub fn connect(

@@ -3,6 +3,7 @@
 //! One call makes one attempt, as for S3. Errors are mapped from the response, not from the library's error: that takes a
 //! missing container for a missing object, and every conflict for an existing one.
 
+mod azure_checksum;
 mod client;
 mod service;
 
@@ -18,6 +19,7 @@ use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
 use object_store::{Attribute, Error, GetOptions, GetResult, PutMode, PutOptions};
 
+use self::azure_checksum::AzureChecksum;
 pub use self::client::environment;
 use self::client::{Client, Token, Variables};
 use self::service::Handling;
@@ -26,8 +28,8 @@ use crate::storage::http::{
     date_of_error, find_cause, format_crc32c, header, last_position, one_line, parse_crc32c, read_object,
 };
 use crate::storage::{
-    ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata, ObjectStore,
-    PAGE_KEYS_MAX, StorageError, paths,
+    ChunkedBytes, FailedKeys, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata,
+    ObjectStore, PAGE_KEYS_MAX, StorageError, deletion, paths,
 };
 use crate::types::{ByteRange, with_causes};
 
@@ -124,15 +126,19 @@ impl CloudStore {
         self.client.get_opts(&self.path(key), GetOptions { head: true, ..GetOptions::default() }).await
     }
 
-    /// Returns the errors, of the request or of single keys.
-    async fn delete_batch(&self, keys: &[ObjectKey]) -> Vec<StorageError> {
+    async fn delete_batch(&self, keys: &[ObjectKey]) -> FailedKeys {
         let paths: Vec<_> = keys.iter().map(|key| Ok(self.path(key))).collect();
         let results = self.client.delete_stream(stream::iter(paths).boxed()).collect::<Vec<_>>();
-        let errors = match Attempt::Delete.in_time(results).await {
-            Ok(results) => results.into_iter().filter_map(Result::err),
-            Err(error) => return vec![error],
+        let error_of = |result: Result<Path, Error>| match result {
+            Ok(_) | Err(Error::NotFound { .. }) => None,
+            Err(error) => Some(self.classify(Attempt::Delete, &error)),
         };
-        errors.filter(|e| !matches!(e, Error::NotFound { .. })).map(|e| self.classify(Attempt::Delete, &e)).collect()
+        let errors = match Attempt::Delete.in_time(results).await {
+            Ok(results) => results.into_iter().map(error_of).collect(),
+            Err(error) => vec![Some(error)],
+        };
+        // The library returns a result for each key, in their order, or one error for all.
+        keys.iter().zip(errors.iter().cycle()).filter_map(|(key, error)| Some((key.clone(), error.clone()?))).collect()
     }
 }
 
@@ -142,18 +148,20 @@ impl ObjectStore for CloudStore {
         let expected = crc32c_to_store(key, &bytes);
         let crc32c = format_crc32c(expected);
         let mut options = PutOptions::from(PutMode::Create);
-        match self.provider {
+        match &self.provider {
             Provider::Gcs => {
                 let mut headers = HeaderMap::new();
                 headers.insert("x-goog-hash", format!("crc32c={crc32c}").parse().expect("Base64 is valid in a header"));
                 options.extensions.insert(Handling::AddHeaders(headers));
             }
-            // Azure stores the checksum without comparing it.
+            // Azure stores the CRC-32C without comparing it.
             Provider::Azure { .. } if key.has_batches() && bytes.crc32c() != expected => {
                 return Err(StorageError::refused("put", "the records were damaged in memory"));
             }
-            Provider::Azure { .. } => {
-                drop(options.attributes.insert(Attribute::Metadata("crc32c".into()), crc32c.clone().into()))
+            Provider::Azure { account } => {
+                options.attributes.insert(Attribute::Metadata("crc32c".into()), crc32c.clone().into());
+                let checksum = AzureChecksum::new(&bytes, account, self.credentials.get().await);
+                options.extensions.insert(Handling::AddChecksum(checksum));
             }
         }
         let (attempt, path) = (Attempt::Put { key, len: bytes.len() }, self.path(key));
@@ -206,14 +214,17 @@ impl ObjectStore for CloudStore {
 
     /// A key that cannot be deleted does not keep the others.
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
+        deletion::expect_none(&self.delete_each(keys).await?)
+    }
+
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
         let (batch_keys_max, in_flight_max) = match self.provider {
             // Deletes count towards the bucket's rate of writes.
             Provider::Gcs => (100, 2),
             Provider::Azure { .. } => (256, 1),
         };
         let batches: Vec<_> = keys.chunks(batch_keys_max).map(|keys| self.delete_batch(keys)).collect();
-        let errors = stream::iter(batches).buffer_unordered(in_flight_max).concat().await;
-        errors.into_iter().max_by_key(StorageError::is_transient).map_or(Ok(()), Err)
+        Ok(stream::iter(batches).buffer_unordered(in_flight_max).concat().await)
     }
 
     async fn now(&self) -> Result<SystemTime, StorageError> {

@@ -10,6 +10,7 @@ use object_store::client::{
     self, HttpConnector, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 
+use crate::storage::cloud::azure_checksum::AzureChecksum;
 use crate::storage::http::{ErrorResponse, HttpClient, HttpError, header};
 
 /// Limit for a response that is not an object. A page of the longest keys has 2 MB.
@@ -26,6 +27,7 @@ pub enum CloudService {
 pub enum Handling {
     /// They are not signed.
     AddHeaders(HeaderMap),
+    AddChecksum(AzureChecksum),
     /// The caller limits the length of the body.
     StreamBody,
     /// The library takes any XML or web page for an empty listing, and any page without a token for the last.
@@ -40,12 +42,14 @@ impl HttpConnector for CloudService {
 
 #[async_trait]
 impl HttpService for CloudService {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, client::HttpError> {
-        let (mut head, body) = request.into_parts();
-        let handling = head.extensions.remove();
-        if let Some(Handling::AddHeaders(headers)) = &handling {
-            head.headers.extend(headers.clone());
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, client::HttpError> {
+        let handling = request.extensions_mut().remove::<Handling>();
+        match &handling {
+            Some(Handling::AddHeaders(headers)) => request.headers_mut().extend(headers.clone()),
+            Some(Handling::AddChecksum(checksum)) => checksum.add_to(&mut request).map_err(failure)?,
+            _ => {}
         }
+        let (head, body) = request.into_parts();
         // All bodies are in memory, so this neither waits nor copies.
         let chunks: Vec<_> = body.into_data_stream().try_collect().await?;
         let request = Request::from_parts(head, chunks.into_iter().collect());

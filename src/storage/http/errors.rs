@@ -118,7 +118,12 @@ impl ErrorResponse {
             // The bytes were damaged in transit, the clock has been corrected, or the server is overloaded.
             (
                 _,
-                "BadDigest" | "CrcMismatch" | "XAmzContentChecksumMismatch" | "IncompleteBody" | "RequestTimeout",
+                "BadDigest"
+                | "CrcMismatch"
+                | "Crc64Mismatch"
+                | "XAmzContentChecksumMismatch"
+                | "IncompleteBody"
+                | "RequestTimeout",
                 _,
             )
             | (_, "RequestTimeTooSkewed" | "InternalError" | "ServiceUnavailable", _) => {

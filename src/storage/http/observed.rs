@@ -16,22 +16,31 @@ const REMEMBERED: Duration = Duration::from_secs(3600);
 /// A smaller difference of the clocks is not the reason for a refusal.
 const CLOCK_TOLERANCE_SECONDS: f64 = 5.0;
 
-/// A setting that deletes live objects, or keeps deleted ones.
+const ENCRYPTION: &str = "x-amz-server-side-encryption";
+const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
+
+/// A setting that deletes live objects, keeps deleted ones, or multiplies the price of requests.
 #[derive(Debug, Clone, Copy)]
 pub enum BucketSetting {
     ExpirationRule,
     Versioning,
+    KmsWithoutBucketKey,
 }
 
 impl BucketSetting {
-    const ALL: [BucketSetting; 2] = [Self::ExpirationRule, Self::Versioning];
+    const ALL: [BucketSetting; 3] = [Self::ExpirationRule, Self::Versioning, Self::KmsWithoutBucketKey];
 
     fn find(self, is_put: bool, headers: &HeaderMap) -> Option<&str> {
         let names: &[&str] = match self {
             Self::ExpirationRule => &["x-amz-expiration", "x-goog-expiration", "x-ms-expiry-time"],
-            // An object keeps its version when versioning is turned off.
-            Self::Versioning if !is_put => &[],
+            // An object keeps its version and its encryption when the setting changes.
+            Self::Versioning | Self::KmsWithoutBucketKey if !is_put => &[],
             Self::Versioning => &["x-amz-version-id", "x-ms-version-id"],
+            Self::KmsWithoutBucketKey => {
+                let has_bucket_key = header(headers, BUCKET_KEY).is_some_and(|on| on.eq_ignore_ascii_case("true"));
+                // Also `aws:kms:dsse`.
+                return header(headers, ENCRYPTION).filter(|kind| kind.starts_with("aws:kms") && !has_bucket_key);
+            }
         };
         // Directory buckets send `NotImplemented`.
         names
@@ -48,6 +57,9 @@ impl BucketSetting {
             ),
             Self::Versioning => "versioning is on, so deleted records stay in the bucket and are billed: turn it off, \
                                  or let old versions and delete markers expire"
+                .to_owned(),
+            Self::KmsWithoutBucketKey => "objects are encrypted with KMS without a Bucket Key, so AWS bills a KMS \
+                                          request for each PUT and GET: use SSE-KMS with the bucket's Bucket Key enabled"
                 .to_owned(),
         }
     }
@@ -143,6 +155,23 @@ mod tests {
     use super::*;
     use crate::storage::http::testing::headers;
 
+    #[test]
+    fn kms_is_reported_for_new_objects_without_a_bucket_key() {
+        for (pairs, is_reported) in [
+            (&[(ENCRYPTION, "aws:kms")][..], true),
+            (&[(ENCRYPTION, "aws:kms:dsse")], true),
+            (&[(ENCRYPTION, "aws:kms"), (BUCKET_KEY, "false")], true),
+            (&[(ENCRYPTION, "aws:kms"), (BUCKET_KEY, "true")], false),
+            (&[(ENCRYPTION, "AES256")], false),
+        ] {
+            let observed = Observed::default();
+            observed.record_success(false, &headers(pairs));
+            assert!(observed.warnings().is_empty());
+            observed.record_success(true, &headers(pairs));
+            assert_eq!(observed.warnings().concat().contains("Bucket Key"), is_reported, "{pairs:?}");
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_setting_is_reported_until_no_response_has_shown_it_for_an_hour() {
         for (name, value, is_put, expected) in [
@@ -155,7 +184,8 @@ mod tests {
             ("x-ms-version-id", "2026-01-01T00:00:00Z", true, [false, true]),
         ] {
             let observed = Observed::default();
-            let found = || BucketSetting::ALL.map(|setting| observed.has(setting));
+            let found =
+                || [BucketSetting::ExpirationRule, BucketSetting::Versioning].map(|setting| observed.has(setting));
             for _ in 0..3 {
                 observed.record_success(is_put, &headers(&[(name, value)]));
                 observed.record_success(true, &HeaderMap::new());

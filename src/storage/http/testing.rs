@@ -19,10 +19,13 @@ pub struct Received {
     pub body: Bytes,
 }
 
+type Script = Box<dyn FnMut(&Received) -> String + Send>;
+
 #[derive(Clone, Default)]
 pub struct ScriptedServer {
     pub url: String,
     response: Arc<Mutex<(StatusCode, HeaderMap, String)>>,
+    script: Arc<Mutex<Option<Script>>>,
     requests: Arc<Mutex<Vec<Received>>>,
 }
 
@@ -30,10 +33,13 @@ impl ScriptedServer {
     pub async fn start() -> ScriptedServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = ScriptedServer { url: format!("http://{}", listener.local_addr().unwrap()), ..Default::default() };
-        let ScriptedServer { response, requests, .. } = server.clone();
+        let ScriptedServer { response, script, requests, .. } = server.clone();
         let router = axum::Router::new().fallback(move |ConnectInfo(client), head, body| async move {
-            requests.lock().unwrap().push(Received { client, head, body });
-            response.lock().unwrap().clone()
+            let request = Received { client, head, body };
+            let (status, headers, body) = response.lock().unwrap().clone();
+            let body = script.lock().unwrap().as_mut().map_or(body, |script| script(&request));
+            requests.lock().unwrap().push(request);
+            (status, headers, body)
         });
         tokio::spawn(axum::serve(listener, router.into_make_service_with_connect_info::<SocketAddr>()).into_future());
         server
@@ -42,6 +48,11 @@ impl ScriptedServer {
     /// Sets the response to all later requests.
     pub fn respond(&self, status: u16, pairs: &[(&str, &str)], body: &str) {
         *self.response.lock().unwrap() = (status.try_into().unwrap(), headers(pairs), body.to_owned());
+    }
+
+    /// Computes the bodies of all later responses.
+    pub fn respond_with(&self, script: impl FnMut(&Received) -> String + Send + 'static) {
+        *self.script.lock().unwrap() = Some(Box::new(script));
     }
 
     pub fn fail(&self, status: u16, pairs: &[(&str, &str)], code: &str) {

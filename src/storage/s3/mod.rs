@@ -9,6 +9,7 @@ mod direct;
 mod range_signer;
 mod sdk_http;
 
+use std::collections::HashMap;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -32,8 +33,8 @@ pub(super) use crate::storage::s3::client::connect;
 use crate::storage::s3::direct::{DirectClient, ObjectRequest};
 pub(crate) use crate::storage::s3::range_signer::RangeSigner;
 use crate::storage::{
-    ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata, ObjectStore,
-    PAGE_KEYS_MAX, StorageError, paths,
+    ChunkedBytes, FailedKeys, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata,
+    ObjectStore, PAGE_KEYS_MAX, StorageError, deletion, paths,
 };
 use crate::types::{ByteRange, with_causes};
 
@@ -151,11 +152,11 @@ impl S3Store {
         })
     }
 
-    async fn delete_page(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
+    async fn delete_page(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
         let key =
             |key: &ObjectKey| ObjectIdentifier::builder().key(self.full_key(key)).build().expect("the key is set");
-        let keys: Vec<_> = keys.iter().map(key).collect();
-        let delete = Delete::builder().set_objects(Some(keys)).quiet(true).build().expect("the keys are set");
+        let objects: Vec<_> = keys.iter().map(key).collect();
+        let delete = Delete::builder().set_objects(Some(objects)).quiet(true).build().expect("the keys are set");
         let request = self.client.delete_objects().bucket(&self.bucket).delete(delete);
         let mut request = request.customize();
         // Older servers know none of the checksums that the SDK sends instead. Directory buckets have no MD5.
@@ -166,13 +167,19 @@ impl S3Store {
             });
         }
         let output = self.send(Attempt::Delete, request.send()).await?;
-        let errors = output.errors().iter().filter(|e| e.code() != Some("NoSuchKey")).map(|e| {
+        let by_name: HashMap<String, &ObjectKey> = keys.iter().map(|key| (self.full_key(key), key)).collect();
+        let failed = output.errors().iter().filter(|e| e.code() != Some("NoSuchKey")).map(|e| {
             let code = e.code().unwrap_or_default();
             let message = format!("{}: {}", e.key().unwrap_or("?"), e.message().unwrap_or_default());
-            ErrorResponse::of_key(if code == "AccessDenied" { 403 } else { 400 }, code, &message)
-                .classify(Attempt::Delete)
+            let status = if code == "AccessDenied" { 403 } else { 400 };
+            let error = ErrorResponse::of_key(status, code, &message).classify(Attempt::Delete);
+            match e.key().and_then(|name| by_name.get(name)) {
+                Some(&key) => Ok((key.clone(), error)),
+                // Any key may have failed.
+                None => Err(error),
+            }
         });
-        errors.max_by_key(StorageError::is_transient).map_or(Ok(()), Err)
+        failed.collect()
     }
 }
 
@@ -258,10 +265,15 @@ impl ObjectStore for S3Store {
     }
 
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
+        deletion::expect_none(&self.delete_each(keys).await?)
+    }
+
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
+        let mut failed = Vec::new();
         for page in keys.chunks(PAGE_KEYS_MAX) {
-            self.delete_page(page).await?;
+            failed.extend(self.delete_page(page).await?);
         }
-        Ok(())
+        Ok(failed)
     }
 
     /// Every response has a date. This one is the response to a HEAD of a key that does not exist.

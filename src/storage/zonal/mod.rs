@@ -67,7 +67,8 @@ pub use repair::{CopyRepair, RepairShare};
 use crate::storage::zonal::health::BucketHealth;
 use crate::storage::zonal::missing_copies::MissingCopies;
 use crate::storage::{
-    ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, paths,
+    ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
+    paths,
 };
 use crate::types::ByteRange;
 
@@ -197,6 +198,10 @@ impl ObjectStore for ZonalStore {
     /// Succeeds only if every bucket has deleted the keys: repair would restore the object from a remaining copy.
     async fn delete(&self, keys: &[ObjectKey]) -> Result<(), StorageError> {
         try_join_all(self.buckets().iter().map(|bucket| bucket.store.delete(keys))).await.map(drop)
+    }
+
+    async fn delete_each(&self, keys: &[ObjectKey]) -> Result<FailedKeys, StorageError> {
+        Ok(try_join_all(self.buckets().iter().map(|bucket| bucket.store.delete_each(keys))).await?.concat())
     }
 
     async fn now(&self) -> Result<SystemTime, StorageError> {
