@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::Prices;
-use crate::cost::{CLUSTER, OTHER_TOPICS, TopicUsage};
+use crate::cost::{CLUSTER, Dollars, OTHER_TOPICS, TopicUsage};
 use crate::types::TopicId;
 
 /// The most topics with an account of their own on one broker.
@@ -49,6 +49,8 @@ pub(super) type TopicNames<'a> = &'a dyn Fn(TopicId) -> Option<&'a str>;
 #[derive(Debug, Default)]
 pub(super) struct Account {
     pub usage: TopicUsage,
+    /// For the requests of the times in which KMS was billed.
+    pub kms_dollars: Dollars,
     /// Referenced bytes in the shards that this broker leads.
     pub stored_bytes: u64,
     /// The usage that these bytes cause in each second.

@@ -15,7 +15,7 @@ use crate::cost::limited_producers::{LimitedProducer, LimitedProducers};
 use crate::cost::objects::PendingRequests;
 use crate::cost::stored::{BucketLayout, StoredBytes, stored_by_topic};
 use crate::cost::usage::add_zone_bytes;
-use crate::cost::{MisalignedClient, ObjectAccess, TopicUsage, UNKNOWN_ZONE, Usage, ZoneBytes};
+use crate::cost::{Dollars, MisalignedClient, ObjectAccess, TopicUsage, UNKNOWN_ZONE, Usage, ZoneBytes, kms};
 use crate::metadata::{Cluster, RootState};
 use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
@@ -58,6 +58,7 @@ pub struct CostReport {
 pub struct CostLedger {
     pub(super) store: Arc<dyn ObjectStore>,
     prices: Prices,
+    prices_with_kms: Prices,
     plan_dollars_per_month: Option<f64>,
     zone_mapping: ZoneMapping,
     object_access: Arc<ObjectAccess>,
@@ -114,6 +115,7 @@ impl CostLedger {
         CostLedger {
             store,
             prices: config.prices,
+            prices_with_kms: kms::added_to(config.prices),
             plan_dollars_per_month: config.cost_plan_dollars_per_month,
             zone_mapping: ZoneMapping::from(config),
             object_access: Arc::default(),
@@ -121,8 +123,20 @@ impl CostLedger {
         }
     }
 
+    /// The current prices. They include KMS while the bucket uses it for each request.
     pub fn prices(&self) -> &Prices {
-        &self.prices
+        if kms::is_billed(&*self.store) { &self.prices_with_kms } else { &self.prices }
+    }
+
+    /// The cost of each account since the start. A change of the current prices does not affect earlier requests.
+    pub(super) fn dollars(&self) -> Vec<(String, Dollars)> {
+        let state = self.state();
+        let accounts = state.accounts.by_name.iter().map(|(name, account)| {
+            let mut dollars = account.usage.priced(&self.prices);
+            dollars.add(&account.kms_dollars);
+            (name.clone(), dollars)
+        });
+        accounts.collect()
     }
 
     /// The planned cost of the whole cluster.
@@ -174,7 +188,7 @@ impl CostLedger {
             usage: self.snapshot(),
             stored_bytes: self.stored_bytes(),
             misaligned_clients: self.misaligned_clients(),
-            prices: self.prices,
+            prices: *self.prices(),
             plan_dollars_per_month: self.plan_dollars_per_month,
         };
         RpcResponse::Done(rmp_serde::to_vec_named(&report).expect("all keys are strings").into())
@@ -236,6 +250,11 @@ impl CostLedger {
         state.misaligned.advance(seconds);
         state.limited.advance(seconds);
         let accounts = &mut state.accounts;
+        if kms::is_billed(&*self.store) {
+            for (topic, usage) in &charges.0 {
+                accounts.account(*topic, &names).kms_dollars.add(&kms::dollars(&usage.regional));
+            }
+        }
         accounts.charge(charges, &names);
         accounts.by_name.values_mut().for_each(|account| account.usage.add_scaled(&account.storage_rate, seconds));
         if ticks.is_multiple_of(REVIEW_TICKS) {

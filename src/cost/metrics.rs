@@ -65,6 +65,7 @@ impl CostMetrics {
         for (name, help, setting) in [
             ("store_expiration_rule", "1 if a rule of the bucket will delete objects", BucketSetting::ExpirationRule),
             ("store_versioning", "1 if the bucket keeps versions of deleted objects", BucketSetting::Versioning),
+            ("store_kms_without_bucket_key", "1 if each PUT and GET calls KMS", BucketSetting::KmsWithoutBucketKey),
         ] {
             let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for bucket in buckets(&*self.0.store) {
@@ -122,8 +123,8 @@ impl CostMetrics {
         }
         let help = "Cost of the object store and of traffic between zones";
         let mut metric = encoder.encode_descriptor("cost_dollars", help, None, MetricType::Counter)?;
-        for (topic, usage) in &usage.topics {
-            for (kind, dollars) in usage.priced(self.0.prices()).by_kind() {
+        for (topic, cost) in self.0.dollars() {
+            for (kind, dollars) in cost.by_kind() {
                 ConstCounter::new(dollars)
                     .encode(metric.encode_family(&[("topic", topic.as_str()), ("kind", kind)])?)?;
             }

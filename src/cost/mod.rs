@@ -18,6 +18,7 @@
 
 mod accounts;
 mod clients;
+mod kms;
 mod ledger;
 mod limited_producers;
 mod metrics;

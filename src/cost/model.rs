@@ -93,7 +93,8 @@ const COMMIT_RESULT_BYTES: f64 = 4.0;
 const MEMBER_BYTES_PER_S: f64 = 550.0;
 /// A heartbeat, its response, and a separate TCP acknowledgement.
 const HEARTBEAT_BYTES: f64 = 3.0 * HEADER_BYTES + 20.0;
-const HEARTBEAT_SECONDS: f64 = 0.15;
+/// As the default `heartbeat_interval` in `raft/src/config.rs`.
+const HEARTBEAT_SECONDS: f64 = 0.3;
 /// With the default `archive_interval`, and without transactions or strict topics.
 const SEGMENTS_PER_S_MAX: f64 = 1.0;
 /// As `CHECK_INTERVAL` in `storage/fence.rs`. A HEAD has the price of a GET.
@@ -216,5 +217,14 @@ pub fn kafka(cluster: &ClusterSpec, follower_fetching: bool) -> ClusterCosts {
         cross_zone_bytes: ratio * cluster.bytes_per_second,
         uploaded_bytes: 0.0,
         retrieved_bytes: 0.0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_model_has_the_heartbeat_interval_of_raft() {
+        let raft = milepost_raft::RaftConfig::new(([127, 0, 0, 1], 0).into(), "unused");
+        assert_eq!(raft.heartbeat_interval.as_secs_f64(), super::HEARTBEAT_SECONDS);
     }
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# An expiration rule or versioning is enabled while a broker runs. Its gauge, its log and `config check` must report that
+# An expiration rule, versioning or KMS is enabled while a broker runs. Its gauge, its log and `config check` must report that
 # setting, and must not have reported it before.
 #
 #   tests/stores/bucket_settings.sh [CASE…]
@@ -14,7 +14,7 @@ start_broker_on() { # SERVER
 
 # expect_report SETTING COMMAND…: the command enables the setting.
 expect_report() {
-    local gauge=store_${1/ /_} log=$TEST_DIR/logs/broker-1.log
+    local gauge=${GAUGE:-store_${1/ /_}} log=$TEST_DIR/logs/broker-1.log
     accepted "$CLUSTER_STORE"
     expect_no_line "$1"
     expect_no_line "$1" "$log"
@@ -27,7 +27,7 @@ expect_report() {
     milepost topics create "topic-$RANDOM" || fail "creating a topic"
     eventually metric_exceeds "$gauge" 0
     expect_line "WARN.*$1" "$log"
-    [ "$1" = versioning ] || prints "^critical: An $1" milepost health || fail "milepost health does not name the rule"
+    [ "$1" != 'expiration rule' ] || prints "^critical: An $1" milepost health || fail "milepost health does not name the rule"
 }
 
 put_expiration_rule() { # PREFIX
@@ -55,5 +55,20 @@ gcs() {
     expect_report 'expiration rule' configure '{"put_response_headers": {"x-goog-expiration": "Fri, 01 Jan 2100 00:00:00 GMT"}}'
 }
 
-[ $# -gt 0 ] || set -- minio null_version gcs
+# The price of a thousand PUT requests in the cost report of the broker.
+has_put_price() { # DOLLARS
+    rm -f "$TEST_DIR/bundle.json"
+    milepost support-bundle "$TEST_DIR/bundle.json" && grep -qF "\"put_thousand\": $1," "$TEST_DIR/bundle.json"
+}
+
+kms() {
+    local sse=x-amz-server-side-encryption
+    start_broker_on s3
+    configure "{\"put_response_headers\": {\"$sse\": \"aws:kms\", \"$sse-bucket-key-enabled\": \"true\"}}"
+    has_put_price 0.005 || fail "a PUT does not have its list price"
+    GAUGE=store_kms_without_bucket_key expect_report 'Bucket Key' configure "{\"put_response_headers\": {\"$sse\": \"aws:kms\"}}"
+    has_put_price 0.008 || fail "the price of a PUT lacks KMS"
+}
+
+[ $# -gt 0 ] || set -- minio null_version gcs kms
 run_cases eval "$@"
