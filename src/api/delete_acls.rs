@@ -9,6 +9,7 @@ use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::metadata::RootEntry;
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::{AclBinding, Operation};
+use crate::server::yield_after_long_poll;
 
 /// Kafka's error message.
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
@@ -55,6 +56,8 @@ async fn delete(
             return Err(AdminError::InvalidRequest(message));
         }
         results.push(matching);
+        // A filter without a name reads all ACLs.
+        yield_after_long_poll().await;
     }
     let deadline = default_deadline();
     if !deleted.is_empty() {

@@ -105,6 +105,7 @@ use std::time::Duration;
 
 use kafka_latest::messages::ApiKey as AddedKey;
 
+pub(crate) use common::acls::ACLS_PER_REQUEST_MAX;
 pub(crate) use common::acls::binding as acl_binding;
 pub use common::admin::{AdminConfig, AdminService};
 pub(crate) use common::audit_log::{AuditLog, RequestAudit};

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{AclBinding, AclFilter, PatternType, ResourceType, WILDCARD};
+use crate::{AclBinding, AclFilter, PatternFilter, PatternType, Principal, ResourceType, WILDCARD};
 
 /// The ACLs of each resource name. Lists are sorted, without duplicates.
 type AclsByName = OrdMap<String, Arc<Vec<AclBinding>>>;
@@ -64,8 +64,15 @@ impl AclStore {
         self.version += 1;
     }
 
+    /// Looks up the name and the principal, if the filter has them.
     pub fn matching<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = &'a AclBinding> {
-        self.iter().filter(|acl| filter.matches(acl))
+        let name = filter.resource_name.as_ref().filter(|_| filter.pattern != PatternFilter::Match);
+        let principal: Option<Principal> = filter.principal.as_ref().and_then(|principal| principal.parse().ok());
+        let lists = self.by_resource.values().flat_map(move |names| {
+            let all = name.is_none().then(|| names.values());
+            all.into_iter().flatten().chain(name.and_then(|name| names.get(name)))
+        });
+        lists.flat_map(move |acls| of_principal(acls, principal.as_ref())).filter(|acl| filter.matches(acl))
     }
 
     /// The ACLs whose pattern matches a resource: those with its name, with `*`, and with a prefix of its name.
@@ -96,6 +103,13 @@ impl AclStore {
         });
         named.into_iter().chain(wildcard).chain(prefixed).flat_map(|acls| acls.iter())
     }
+}
+
+/// The ACLs of one resource are sorted by principal.
+fn of_principal<'a>(acls: &'a [AclBinding], principal: Option<&Principal>) -> &'a [AclBinding] {
+    let Some(principal) = principal else { return acls };
+    &acls[acls.partition_point(|acl| acl.principal < *principal)
+        ..acls.partition_point(|acl| acl.principal <= *principal)]
 }
 
 fn common_prefix<'a>(name: &'a str, other: &str) -> &'a str {
@@ -131,7 +145,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Operation, PermissionType, Principal};
+    use crate::{Operation, PermissionType};
 
     pub fn acl(pattern_type: PatternType, name: &str) -> AclBinding {
         AclBinding {
@@ -161,6 +175,24 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_lookup_finds_the_same_acls_as_a_scan(
+            acls in prop::collection::vec((any::<bool>(), "[ab*]{1,2}", "[UV]:[a:]?", "[12]"), 0..60),
+            resource_name in prop::option::of("[ab*]{1,2}"),
+            principal in prop::option::of("[UV]:?[a:]?"),
+        ) {
+            let mut store = AclStore::default();
+            for (is_prefixed, name, principal, host) in acls {
+                let pattern_type = if is_prefixed { PatternType::Prefixed } else { PatternType::Literal };
+                store.insert(AclBinding { principal: principal.parse().unwrap(), host, ..acl(pattern_type, &name) });
+            }
+            let mut filter = AclFilter { resource_name, principal, ..AclFilter::ANY };
+            for pattern in [PatternFilter::Any, PatternFilter::Match, PatternFilter::Only(PatternType::Prefixed)] {
+                filter.pattern = pattern;
+                prop_assert!(store.matching(&filter).eq(store.iter().filter(|acl| filter.matches(acl))));
+            }
+        }
+
         #[test]
         fn the_acls_of_a_resource_are_those_whose_pattern_matches(
             patterns in prop::collection::vec((any::<bool>(), "[aäb*]{1,4}"), 0..20),

@@ -77,10 +77,9 @@ impl TimeSlice {
 /// Ends the current poll of a connection if it has taken a worker's part of a slice. Tokio's own budget counts only
 /// operations on sockets and channels, so one poll could process dozens of expensive requests.
 ///
-/// # Panics
-/// Outside of [`TimeSlice::run`].
-pub(super) async fn yield_after_long_poll() {
-    if POLL_STARTED.get().elapsed() >= SLICE_PER_WORKER {
+/// Handlers call this between the items of a request. It does nothing outside of [`TimeSlice::run`].
+pub(crate) async fn yield_after_long_poll() {
+    if POLL_STARTED.try_with(Instant::elapsed).is_ok_and(|time| time >= SLICE_PER_WORKER) {
         yield_now().await;
     }
 }

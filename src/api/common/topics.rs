@@ -15,6 +15,7 @@ use crate::api::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, P
 use crate::controller::create_missing_shards;
 use crate::dynamic_config::{self, STORAGE_CLASS, topic_class};
 use crate::metadata::{ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
+use crate::server::yield_after_long_poll;
 use crate::shard::group::streams::InternalTopic;
 use crate::types::TopicId;
 
@@ -41,7 +42,14 @@ pub async fn map_concurrently<T, R, F: Future<Output = R>>(
     elements: impl IntoIterator<Item = T>,
     process: impl Fn(T) -> F,
 ) -> Vec<R> {
-    stream::iter(elements).map(process).buffered(CONCURRENT_TOPICS_MAX).collect().await
+    let mut pending = stream::iter(elements).map(process).buffered(CONCURRENT_TOPICS_MAX);
+    let mut results = Vec::new();
+    while let Some(result) = pending.next().await {
+        results.push(result);
+        // Elements that are invalid, unchanged or only validated never wait.
+        yield_after_long_poll().await;
+    }
+    results
 }
 
 /// The partitions that a request selects, by topic.
