@@ -1,10 +1,11 @@
 use std::fmt;
 
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::cli::table::escaped;
 use crate::config::LogFormat;
 use crate::types::BrokerId;
 
@@ -29,9 +30,14 @@ where
         match self.format {
             LogFormat::Text => writeln!(writer, "{line} broker={}", self.broker),
             LogFormat::Json => {
-                let members = line.strip_suffix('}').ok_or(fmt::Error)?;
+                let members = escaped(line.strip_suffix('}').ok_or(fmt::Error)?);
                 writeln!(writer, "{members},\"broker\":{}}}", self.broker)
             }
         }
     }
+}
+
+/// At the level trace, the AWS SDK logs whole requests and responses, with session tokens.
+pub(crate) fn may_have_credentials(metadata: &Metadata<'_>) -> bool {
+    *metadata.level() == Level::TRACE && metadata.target().starts_with("aws_")
 }

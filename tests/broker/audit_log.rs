@@ -20,6 +20,7 @@ use crate::support::{ReservedPort, TestClient, str_bytes, wait_until};
 /// The lines with details.
 fn changes(file: &Path) -> Vec<String> {
     let text = fs::read_to_string(file).unwrap();
+    assert!(!text.contains(['\u{9b}', '\u{202e}']), "{text:?}");
     let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let fields = |line: Value| ["operation", "resource", "reason"].map(|name| line[name].as_str().unwrap()).join(" ");
     lines.filter(|line| line["reason"].is_string()).map(fields).collect()
@@ -36,7 +37,7 @@ async fn add_alice(client: &mut TestClient) {
     let _: AlterUserScramCredentialsResponse = client.request(ApiKey::AlterUserScramCredentials, 0, &request).await;
     let acl = AclCreation::default()
         .with_resource_type(ResourceType::Group.code())
-        .with_resource_name(str_bytes("a\"\nb"))
+        .with_resource_name(str_bytes("a\"\nb\u{9b}\u{202e}"))
         .with_resource_pattern_type(PatternType::Prefixed.code())
         .with_principal(str_bytes("User:alice"))
         .with_host(str_bytes("*"))
@@ -78,7 +79,7 @@ async fn lines_name_what_changes_and_go_to_a_new_file_after_sighup() {
 
     let of_alice = [
         "SetPassword User:alice SCRAM-SHA-256",
-        "CreateAcl Group:a\"\nb Allow Read, Prefixed, for \"User:alice\" from \"*\"",
+        "CreateAcl Group:a\"\nb\u{9b}\u{202e} Allow Read, Prefixed, for \"User:alice\" from \"*\"",
         "SetQuota Quota:user=\"alice\" producer_byte_rate=1000",
     ];
     assert_eq!(changes(&rotated), of_alice);
