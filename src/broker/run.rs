@@ -15,6 +15,7 @@ use crate::broker::bucket_tasks::{claim_bucket, maintain_bucket};
 use crate::broker::compaction_tasks::start_compaction;
 use crate::broker::console_tasks::start_console;
 use crate::broker::controlled_shutdown::move_leadership_and_clients;
+use crate::broker::first_configs::{first_configs, store_first_configs, warn_of_longer_window};
 use crate::broker::join::{BucketWriters, JoinedCluster, join_cluster};
 use crate::broker::late_store::probe_store;
 use crate::broker::listeners::{ClientListeners, open_http};
@@ -36,6 +37,7 @@ use crate::fetch::{DirectReads, FetchService, prefetch};
 use crate::impairment::ImpairmentMonitor;
 use crate::journal::{FlushBudget, Journal, RunningSegments, Segments};
 use crate::lifecycle::{Repairer, advance_settled_watermarks};
+use crate::metadata::Configs;
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
 use crate::mirror::Mirrors;
 use crate::produce::{EarlyAcks, ProduceService};
@@ -103,7 +105,12 @@ impl BrokerServer {
     /// # Errors
     /// As for [`BrokerServer::start`].
     pub async fn start_with_readiness(readiness: Readiness, config: Config) -> Result<BrokerServer, StartError> {
-        Box::pin(Self::join_and_start(config, None, readiness)).await
+        Box::pin(Self::join_and_start(config, None, readiness, Configs::new())).await
+    }
+
+    pub(crate) async fn start_as_program(readiness: Readiness, config: Config) -> Result<BrokerServer, StartError> {
+        let configs = first_configs(&config);
+        Box::pin(Self::join_and_start(config, None, readiness, configs)).await
     }
 
     /// As [`BrokerServer::start`], with an object store that is already open.
@@ -111,7 +118,7 @@ impl BrokerServer {
     /// # Errors
     /// As for [`BrokerServer::start`].
     pub async fn start_with_store(store: Arc<dyn ObjectStore>, config: Config) -> Result<BrokerServer, StartError> {
-        Box::pin(Self::join_and_start(config, Some(store), Readiness::default())).await
+        Box::pin(Self::join_and_start(config, Some(store), Readiness::default(), Configs::new())).await
     }
 
     /// Callers box this future: it is large, and nested too deeply for the compiler's default limit.
@@ -119,6 +126,7 @@ impl BrokerServer {
         config: Config,
         store: Option<Arc<dyn ObjectStore>>,
         readiness: Readiness,
+        configs: Configs,
     ) -> Result<BrokerServer, StartError> {
         // Before the probe, which writes to the store: that may be a part of a data directory that must stay as it is.
         let identity = DirectoryIdentity::load(&config.data_dir).map_err(JoinError::from)?;
@@ -138,6 +146,8 @@ impl BrokerServer {
         let _reporting = crate::restore::report_while_starting(&store, &config);
         let JoinedCluster { cluster, rpc, paths, store, archive, writers } =
             join_cluster(&config, &store, late, &clients, &keys, &report_wait).await?;
+        store_first_configs(&cluster, configs).await;
+        warn_of_longer_window(&cluster, &config);
         let shards: Arc<LocalShards> = Arc::default();
         let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));
         let flushes = FlushBudget::new(config.puts_per_second, config.puts_burst);
@@ -199,7 +209,11 @@ impl BrokerServer {
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let services = Arc::new(services);
         background.push(tokio::spawn(crate::api::write_dead_letters(services.clone(), stopping.clone())));
-        let server = KafkaServer::new(Arc::new(ApiRouter(services)), ServerLimits::from(config));
+        let server = KafkaServer::with_clients(
+            Arc::new(ApiRouter(services)),
+            ServerLimits::from(config),
+            admin.open_clients.clone(),
+        );
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();
         let sources = MetricSources {
@@ -220,7 +234,7 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(sources, fetch, mirrors, &context, rpc, http.as_ref()));
+        background.push(start_console(sources, fetch, mirrors, clients.token_keys(), &context, rpc, http.as_ref()));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
@@ -449,7 +463,7 @@ fn api_services(
     fetch.direct_reads = context.direct_reads.clone();
     admin.direct_reads = context.direct_reads.clone();
     admin.repairer = Some(Arc::new(repairer));
-    admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone())));
+    admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone(), admin.open_clients.clone())));
     admin.auto_restore = config.auto_restore;
     admin.deleted_topic_retention = config.deleted_topic_retention;
     let leaders = (shard_services.sequencers.clone(), shard_services.groups.clone());
@@ -458,6 +472,7 @@ fn api_services(
         cluster.clone(),
         (shards.clone(), replicas, cache.clone()),
         admin.clone(),
+        context.recovery.archive.clone(),
         leaders,
     ));
     admin.mirrors = Some(mirrors.clone());

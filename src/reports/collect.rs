@@ -115,11 +115,14 @@ pub(crate) async fn collect(
         ReportRequest::Settings => encode(status::settings_report(snapshot).await, errors).await,
         ReportRequest::Drain { broker } => encode(drain_status(snapshot, *broker).await, errors).await,
         ReportRequest::Upgrade { level } => encode(upgrade_plan(&snapshot.root, *level)?, errors).await,
+        ReportRequest::Connections(_) => {
+            Err(ReportError::new(ErrorCode::InvalidRequest, "each broker reports its own connections"))
+        }
     }
 }
 
 /// In a blocking task, because a list may have a million offsets.
-async fn encode(
+pub(super) async fn encode(
     content: impl Serialize + Send + 'static,
     broker_errors: BTreeMap<BrokerId, String>,
 ) -> Result<Bytes, ReportError> {

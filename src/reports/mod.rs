@@ -9,9 +9,12 @@
 //! Commands and brokers may be of different releases: names in the JSON stay, and a new field needs a default.
 
 mod collect;
+mod connections;
 mod drain;
 mod request;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,18 +22,22 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 pub(crate) use collect::{ClusterOverview, CostSample, DeletedTopics, Report, UpgradePlan, collect};
+pub(crate) use connections::ConnectionList;
 pub(crate) use drain::{DrainStatus, Remaining};
 pub(crate) use request::ReportRequest;
 
 use crate::api::{ReportError, ReportSource};
+use crate::config::diagnosis_args::ConnectionFilter;
 use crate::metadata::Cluster;
 use crate::protocol::ErrorCode;
+use crate::runtime::spawn_blocking;
 use crate::security::Permissions;
+use crate::server::OpenClients;
 use crate::status::ClusterSnapshot;
 
 /// Twice the longest group id.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// Of topics and groups, which may be large and which every user can request. Reports on the cluster do not wait for them.
+/// Of topics, groups and connections, which may be large. Reports on the cluster do not wait for them.
 const CONCURRENT_REPORTS_MAX: usize = 2;
 /// Longer than in the console, because scripts act on a broker that is reported as silent.
 const BROKER_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,12 +45,22 @@ const BROKER_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Collects reports for the clients of a broker.
 pub(crate) struct Reports {
     cluster: Cluster,
+    clients: Arc<OpenClients>,
     turns: Semaphore,
 }
 
 impl Reports {
-    pub fn new(cluster: Cluster) -> Reports {
-        Reports { cluster, turns: Semaphore::new(CONCURRENT_REPORTS_MAX) }
+    pub fn new(cluster: Cluster, clients: Arc<OpenClients>) -> Reports {
+        Reports { cluster, clients, turns: Semaphore::new(CONCURRENT_REPORTS_MAX) }
+    }
+
+    async fn connections(&self, filter: ConnectionFilter) -> Result<Bytes, ReportError> {
+        let _turn = self.turns.acquire().await.ok();
+        let broker = self.cluster.broker_id();
+        let clients = self.clients.clone();
+        let list = spawn_blocking(move || ConnectionList::of(broker, &clients, &filter)).await;
+        let list = list.map_err(|e| ReportError::new(ErrorCode::UnknownServerError, e))?;
+        collect::encode(list, BTreeMap::new()).await
     }
 }
 
@@ -54,6 +71,9 @@ impl ReportSource for Reports {
         let unknown = || ReportError::new(ErrorCode::InvalidRequest, "the broker's release has no such report");
         let request: ReportRequest = request.ok_or_else(unknown)?;
         request.authorize(permissions)?;
+        if let ReportRequest::Connections(filter) = request {
+            return self.connections(filter).await;
+        }
         let snapshot = ClusterSnapshot::from_broker_within(&self.cluster, BROKER_STATUS_TIMEOUT).await;
         let _turn = if request.is_about_cluster() { None } else { self.turns.acquire().await.ok() };
         collect(&snapshot, &request, permissions).await

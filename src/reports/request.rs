@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::api::ReportError;
+use crate::config::diagnosis_args::ConnectionFilter;
 use crate::protocol::ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
 use crate::security::Operation::{Describe, DescribeConfigs};
 use crate::security::{Permissions, Resource};
@@ -22,6 +23,7 @@ pub(crate) enum ReportRequest {
     Settings,
     Drain { broker: BrokerId },
     Upgrade { level: Option<FormatLevel> },
+    Connections(ConnectionFilter),
 }
 
 impl ReportRequest {

@@ -9,6 +9,7 @@ use milepost_raft::{SocketMeter, WireBytes};
 
 use crate::server::deferred_reads::DeferredReads;
 use crate::server::fetched_ends::FetchedEnds;
+use crate::server::open_clients::ActivityCounters;
 use crate::server::producer_window::ProducerWindow;
 use crate::server::redirects::Redirects;
 use crate::types::{Offset, Partition, TopicId};
@@ -36,6 +37,7 @@ pub struct ClientMeter {
     pub address: IpAddr,
     pub listener: Arc<str>,
     pub(super) socket: Arc<SocketMeter>,
+    pub(crate) activity: ActivityCounters,
     pub(crate) window: ProducerWindow,
     pub(crate) fetched_ends: FetchedEnds,
     pub(crate) deferred_reads: DeferredReads,
@@ -55,6 +57,7 @@ impl ClientMeter {
             listener,
             socket: Arc::default(),
             located_bytes: AtomicU64::new(0),
+            activity: ActivityCounters::new(),
             window: ProducerWindow::default(),
             fetched_ends: FetchedEnds::default(),
             deferred_reads: DeferredReads::default(),

@@ -22,8 +22,8 @@ use crate::server::memory::SharedRequestMemory;
 use crate::server::request_reader::{DECODING_EXPANSION, PENDING_REQUEST_FACTOR};
 use crate::server::time_slice::TimeSlice;
 use crate::server::{
-    ActiveClients, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, Router,
-    SMALL_FRAME_BYTES_MAX, SaslPolicy, ServerLimits, ServerMetrics, sasl_gate, session,
+    ActiveClients, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, OpenClients,
+    Router, SMALL_FRAME_BYTES_MAX, SaslPolicy, ServerLimits, ServerMetrics, sasl_gate, session,
 };
 use crate::tls::ListenerTls;
 use crate::types::ResponseMemoryPool;
@@ -99,6 +99,7 @@ pub struct KafkaServer {
     response_pool: Arc<ResponseMemoryPool>,
     metrics: ServerMetrics,
     active_clients: Arc<ActiveClients>,
+    open_clients: Arc<OpenClients>,
     handshakes: Handshakes,
     time_slice: TimeSlice,
     connections: Arc<AddressCounter>,
@@ -110,6 +111,15 @@ pub struct KafkaServer {
 
 impl KafkaServer {
     pub fn new(router: Arc<dyn Router>, limits: ServerLimits) -> Arc<KafkaServer> {
+        KafkaServer::with_clients(router, limits, Arc::default())
+    }
+
+    /// The server keeps `open_clients` up to date.
+    pub(crate) fn with_clients(
+        router: Arc<dyn Router>,
+        limits: ServerLimits,
+        open_clients: Arc<OpenClients>,
+    ) -> Arc<KafkaServer> {
         let metrics = ServerMetrics::default();
         let memory =
             |bytes, request_bytes_max| SharedRequestMemory::new(bytes, request_bytes_max, metrics.memory_waits.clone());
@@ -133,6 +143,7 @@ impl KafkaServer {
             limits,
             metrics,
             active_clients: Arc::default(),
+            open_clients,
             handshakes: Handshakes::new(),
             time_slice: TimeSlice::new(Handle::current().metrics().num_workers()),
             connections: Arc::default(),
@@ -268,6 +279,7 @@ impl KafkaServer {
             return;
         }
         self.metrics.connections_accepted.fetch_add(1, Relaxed);
+        self.open_clients.add(&client);
         let tls = security.tls.clone();
         sessions.spawn(async move {
             let _open = open;
@@ -376,6 +388,7 @@ impl Drop for OpenConnection {
         self.server.metrics.connections_open.fetch_sub(1, Relaxed);
         self.server.metrics.connections_closed.fetch_add(1, Relaxed);
         self.server.active_clients.add(&self.client.meter);
+        self.server.open_clients.remove(&self.client);
         self.server.router.connection_closed(&self.client);
     }
 }

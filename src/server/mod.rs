@@ -19,7 +19,7 @@
 //!   address cannot keep others from connecting ([`milepost_raft::AddressShares`]).
 //! * Invalid data from a client closes its own connection and affects no other.
 //! * However many connections are busy, they yield to the other tasks of the broker every few milliseconds
-//!   ([`time_slice`]). A single request is not interrupted.
+//!   ([`time_slice`]). A single request is interrupted only where its handler yields.
 //!
 //! **Never:** interprets requests. It only rejects those of clients that have to authenticate first ([`SaslGate`]).
 //!
@@ -52,6 +52,7 @@ mod listener;
 mod memory;
 mod memory_pool;
 mod metrics;
+mod open_clients;
 mod producer_window;
 mod redirects;
 pub(crate) mod request_reader;
@@ -88,9 +89,11 @@ pub(crate) use fetched_ends::FetchedEnd;
 pub use jwks::{Jwks, JwksError};
 pub use listener::{KafkaServer, ListenerSecurity};
 pub use metrics::ServerMetrics;
+pub(crate) use open_clients::{Activity, OpenClients};
 pub(crate) use producer_window::{WindowCause, WindowLimit};
 pub use sasl_gate::SaslGate;
 pub use sasl_policy::SaslPolicy;
+pub(crate) use time_slice::yield_after_long_poll;
 
 use crate::batch::BufList;
 use crate::config::Config;
@@ -194,6 +197,12 @@ impl ClientConnection {
 
     pub fn principal(&self) -> Principal {
         self.identity.lock().expect("no holder panics").principal.clone()
+    }
+
+    /// `None` while the client still has to authenticate.
+    pub(crate) fn authenticated_principal(&self) -> Option<Principal> {
+        let identity = self.identity.lock().expect("no holder panics");
+        identity.unauthenticated.is_none().then(|| identity.principal.clone())
     }
 
     /// The client has authenticated as this principal.

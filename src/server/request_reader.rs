@@ -165,6 +165,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             _ if self.frames.is_bare => RequestHeader { client_id: None, body: bare_sasl::request_body(frame)? },
             _ => RequestHeader::parse(api, version, frame)?,
         };
+        self.client.meter.activity.add_request(api, arriving.bytes);
         self.client.meter.set_client_id(client_id.as_deref().unwrap_or(""));
         let request = KafkaRequest {
             api,

@@ -15,7 +15,9 @@ use crate::server::listener::shutdown_requested;
 use crate::server::request_reader::{RequestCharge, RequestReader, ResponseContext, StartedRequest};
 use crate::server::response_writer::ResponseWriter;
 use crate::server::time_slice::yield_after_long_poll;
-use crate::server::{ClientConnection, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics, bare_sasl};
+use crate::server::{
+    ClientConnection, ClientMeter, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics, bare_sasl,
+};
 
 /// Runs a connection until it is closed. A single task polls reading, the requests in progress and writing
 /// concurrently, so an idle client costs one small task, and none of the three waits for another.
@@ -84,10 +86,7 @@ pub(super) async fn run(
                     }
                 }
             }
-            written = writer.write(), if !writer.is_empty() => {
-                server.metrics().bytes_out.fetch_add(written? as u64, Relaxed);
-                server.active_clients().add(&meter);
-            }
+            written = writer.write(), if !writer.is_empty() => count_sent(&server, &meter, written? as u64),
             request = next(&mut requests), if requests.is_some() => match request {
                 Some(Ok(started)) => {
                     pending.push_back(finish(started));
@@ -111,6 +110,12 @@ pub(super) async fn run(
             }
         }
     }
+}
+
+fn count_sent(server: &KafkaServer, meter: &Arc<ClientMeter>, bytes: u64) {
+    server.metrics().bytes_out.fetch_add(bytes, Relaxed);
+    meter.activity.add_sent(bytes);
+    server.active_clients().add(meter);
 }
 
 async fn until(at: Option<Instant>) {

@@ -1,0 +1,68 @@
+//! The client connections of one broker.
+
+use std::cmp::Reverse;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::diagnosis_args::{CONNECTIONS_MAX, ConnectionFilter};
+use crate::server::{Activity, ClientConnection, OpenClients};
+use crate::types::BrokerId;
+
+/// Clients choose these texts, so longer ones are cut.
+const TEXT_BYTES_MAX: usize = 256;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct ConnectionList {
+    /// Includes those beyond the limit.
+    pub matching: usize,
+    /// Those with the most bytes first.
+    pub connections: Vec<ConnectionReport>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ConnectionReport {
+    pub broker: BrokerId,
+    pub listener: String,
+    pub address: SocketAddr,
+    /// `None` before the client has authenticated.
+    pub user: Option<String>,
+    pub client_id: String,
+    pub software: Option<String>,
+    #[serde(flatten)]
+    pub activity: Activity,
+}
+
+impl ConnectionList {
+    pub(super) fn of(broker: BrokerId, clients: &OpenClients, filter: &ConnectionFilter) -> ConnectionList {
+        let connections: Vec<_> = clients.all().iter().filter_map(|client| describe(broker, client, filter)).collect();
+        let mut list = ConnectionList { matching: connections.len(), connections };
+        list.keep_busiest(filter.limit);
+        list
+    }
+
+    pub fn keep_busiest(&mut self, limit: u16) {
+        self.connections.sort_by_key(|connection| Reverse(connection.activity.bytes()));
+        self.connections.truncate(limit.min(CONNECTIONS_MAX).into());
+    }
+}
+
+/// `None` if the connection does not match the filter.
+fn describe(broker: BrokerId, client: &ClientConnection, filter: &ConnectionFilter) -> Option<ConnectionReport> {
+    let principal = client.authenticated_principal();
+    let user = principal.as_ref().map(|principal| principal.name());
+    let client_id = client.meter.client_id();
+    let matches = filter.user.as_deref().is_none_or(|name| user == Some(name))
+        && filter.client_id.as_deref().is_none_or(|start| client_id.starts_with(start))
+        && filter.address.is_none_or(|address| address.to_canonical() == client.address.ip());
+    let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+    matches.then(|| ConnectionReport {
+        broker,
+        listener: client.listener.to_string(),
+        address: client.address,
+        user: user.map(cut),
+        client_id: cut(client_id),
+        software: client.software.get().map(|software| format!("{} {}", cut(&software.0), cut(&software.1))),
+        activity: client.meter.activity.read(),
+    })
+}
