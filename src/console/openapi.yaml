@@ -4,10 +4,10 @@ info:
   version: "1"
   description: >-
     Each path returns the content of one screen, for the whole cluster. Every broker serves it on the port of
-    metrics_listen. With console_login it requires HTTP Basic, and returns what the ACLs of the user allow.
+    metrics_listen. With console_login it requires HTTP Basic or a token, and returns what the ACLs of the user allow.
     Later releases may add fields. The sentences are for people and may change.
 servers: [{ url: /api/v1 }]
-security: [{}, { basic: [] }]
+security: [{}, { basic: [] }, { token: [] }]
 paths:
   /overview:
     get:
@@ -87,13 +87,21 @@ paths:
         default: *failure
   /records:
     get:
-      summary: Up to 50 committed records, partition by partition. Keys and values are cut after 256 bytes
+      summary: Up to 50 committed records. Keys and values are cut after 256 bytes
       parameters:
         - *name
         - { name: partition, in: query, description: By default all, schema: &natural { type: integer, minimum: 0 } }
         - { name: offset, in: query, description: The first offset in each partition, schema: *natural }
         - { name: time, in: query, description: "Instead of offset: a time, a date or a duration before now", schema: { type: string } }
         - { name: key, in: query, description: "The whole key, as text or as 0x00ff", schema: { type: string } }
+        - { name: text, in: query, description: "A part of the key, the value or a header, in any case", schema: { type: string } }
+        - name: order
+          in: query
+          description: >-
+            partition: one after the other with ascending offsets, beginning with that of the key or of the newest record.
+            newest: all partitions from their ends, merged by timestamp; not with offset or time
+          schema: { enum: [partition, newest], default: partition }
+        - { name: after, in: query, description: "With order=newest, the field tail of a response: only later records", schema: { type: string } }
         - { name: from, in: query, description: The field next of the previous response, schema: { type: string } }
       responses:
         "200": { description: The screen, content: { application/json: { schema: { $ref: "#/components/schemas/Records" } } } }
@@ -139,6 +147,7 @@ paths:
 components:
   securitySchemes:
     basic: { type: http, scheme: basic }
+    token: { type: http, scheme: bearer, bearerFormat: JWT, description: One that a listener with OAUTHBEARER accepts }
   parameters:
     name: { name: name, in: query, required: true, schema: { type: string } }
     window: { name: window, in: query, description: The period of rates and charts, schema: { enum: [5m, 1h, 24h], default: 5m } }
@@ -149,6 +158,7 @@ components:
     Failure:
       description: >-
         400 for an invalid parameter, 401 without a valid login, 403 without permission, 404 for an unknown name,
+        410 if this broker does not have the position in from or after,
         429 after too many failed logins, 503 if the data is not available now (retry)
       content:
         application/json: { schema: { type: object, properties: { answer: &answer { $ref: "#/components/schemas/Answer" } } } }
@@ -589,6 +599,9 @@ components:
             type: object
             properties: { partition: *natural, log_start_offset: *natural, last_stable_offset: *natural, high_watermark: *natural }
         scanned_records: *natural
+        scanned_bytes: { type: integer, description: After decompression }
+        unread_offsets: { type: [integer, "null"], description: What next still has to read. Only with order=newest }
+        tail: { type: [string, "null"], description: For the parameter after. Only with order=newest and without from }
         skipped: { type: [string, "null"], description: A sentence about a batch that is invalid or too large }
         next: { type: [string, "null"], description: "Repeat the request with this as from, even without records. Null at the end" }
     Configs:

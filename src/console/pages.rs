@@ -118,10 +118,11 @@ async fn page<S: Screen>(collector: State<Arc<Collector>>, viewer: Extension<Vie
         let page = Page { section: S::SECTION, question: S::QUESTION, answer, evidence, json_path: S::PATH, refreshes };
         (status, Html(page.render(&collector.cluster, params, &viewer).into_string())).into_response()
     };
-    let params = match authorized_params::<S>(&viewer, &uri) {
+    let mut params = match authorized_params::<S>(&viewer, &uri) {
         Ok(params) => params,
         Err(failure) => return render(failure.status, &failure.answer, html! {}, &Params::default()),
     };
+    S::set_page_defaults(&mut params);
     match S::collect(&collector, &params, &viewer).await {
         Ok(screen) => render(StatusCode::OK, screen.answer(), screen.evidence(&params), &params),
         Err(failure) => render(failure.status, &failure.answer, S::form(&params), &params),

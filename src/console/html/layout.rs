@@ -11,30 +11,28 @@ use crate::metadata::Cluster;
 use crate::security::{Operation, Resource};
 
 pub const STYLE: &str = include_str!("assets/console.css");
-pub const SCRIPT: &str = include_str!("assets/console.js");
+pub const SCRIPT: &str = concat!(include_str!("assets/console.js"), include_str!("assets/records.js"));
 pub const ICON: &str = include_str!("assets/icon.svg");
 
 /// Part of the URLs of these files, so that browsers can keep them until they change.
 static ASSETS_VERSION: LazyLock<u32> =
     LazyLock::new(|| crc_fast::crc32_iscsi([STYLE, SCRIPT, ICON].concat().as_bytes()));
 
-/// Links are relative, so that a proxy can serve the console under any path.
-const SECTIONS: [(&str, &str); 11] = [
-    ("Overview", "./"),
-    ("Zones", "zones"),
-    ("Topics", "topics"),
-    ("Latency", "latency"),
-    ("Groups", "groups"),
-    ("Brokers", "brokers"),
-    ("Recovery", "recovery"),
-    ("Mirrors", "mirrors"),
-    ("Configs", "configs"),
-    ("Users", "users"),
-    ("ACLs", "acls"),
+/// Name and link. Links are relative, so that a proxy can serve the console under any path.
+type Section = (&'static str, &'static str);
+
+/// Six tabs fit into one row of a phone.
+const TABS: [(&str, &[Section]); 6] = [
+    ("Overview", &[("Overview", "./")]),
+    ("Topics", &[("Topics", "topics")]),
+    ("Groups", &[("Groups", "groups")]),
+    ("Traffic", &[("Zones", "zones"), ("Latency", "latency")]),
+    ("Cluster", &[("Brokers", "brokers"), ("Recovery", "recovery"), ("Mirrors", "mirrors"), ("Configs", "configs")]),
+    ("Access", &[("Users", "users"), ("ACLs", "acls")]),
 ];
 
 pub struct Page<'a> {
-    /// A name in [`SECTIONS`].
+    /// The name of a section in [`TABS`].
     pub section: &'a str,
     pub question: &'a str,
     pub answer: &'a Answer,
@@ -47,6 +45,11 @@ pub struct Page<'a> {
 impl Page<'_> {
     pub fn render(&self, cluster: &Cluster, params: &Params, viewer: &Viewer) -> Markup {
         let broker = cluster.broker_id();
+        let tabs = TABS.map(|(tab, sections)| {
+            let listed: Vec<Section> = sections.iter().copied().filter(|(_, path)| is_listed(path, viewer)).collect();
+            (tab, listed, sections.iter().any(|(name, _)| *name == self.section))
+        });
+        let siblings = tabs.iter().find(|(_, listed, is_current)| *is_current && listed.len() > 1);
         let body = html! {
             body data-broker=(broker) data-refreshes[self.refreshes] {
                 header {
@@ -54,20 +57,29 @@ impl Page<'_> {
                     div.inner {
                         (brand())
                         nav aria-label="Screens" {
-                            @for (name, path) in SECTIONS.into_iter().filter(|(_, path)| is_listed(path, viewer)) {
-                                @let current = (name == self.section).then_some("page");
-                                a href=(params.link_to(path)) aria-current=[current] { (name) }
+                            @for (tab, listed, is_current) in &tabs {
+                                @if let Some((_, path)) = listed.first() {
+                                    a href=(params.link_to(path)) aria-current=[is_current.then_some("true")] { (tab) }
+                                }
                             }
                         }
                         div.tools {
                             @if self.refreshes { button id="pause" type="button" { "Pause" } }
                             button id="theme" type="button" { "Theme" }
-                            @if viewer.user.is_some() { form method="post" action="logout" { button { "Log out" } } }
+                            @if viewer.can_log_out { form method="post" action="logout" { button { "Log out" } } }
                         }
                     }
                     p id="lost" role="alert" {}
                 }
                 main.inner id="main" {
+                    @if let Some((tab, listed, _)) = siblings {
+                        nav.segments.sections aria-label=(tab) {
+                            @for (name, path) in listed {
+                                @let current = (*name == self.section).then_some("page");
+                                a href=(params.link_to(path)) aria-current=[current] { (name) }
+                            }
+                        }
+                    }
                     div class={ "answer " (self.answer.severity.class()) } {
                         p.question { (self.question) }
                         h1 aria-live=[(self.section == "Overview").then_some("polite")] { (self.answer.headline) }

@@ -1,8 +1,15 @@
 //! Reads records for the record browser, as a consumer with `read_committed` does.
 //!
 //! - **In**: a [`Query`]. **Out**: [`Found`], with the position at which the next request continues.
-//! - **Limits**: [`SEARCHES_MAX`], [`TIMEOUT`], and those of one search in `scan.rs`.
+//! - **Limits**: [`SEARCHES_MAX`], [`TIMEOUT`], those of one request in `scan.rs`, `forward.rs` and `newest.rs`, and the
+//!   memory of `cursors.rs`. Nothing is read between requests.
 
+mod backward;
+mod cursors;
+pub(crate) mod filter;
+pub(crate) mod formats;
+mod forward;
+mod newest;
 mod partition;
 pub(crate) mod query;
 pub(crate) mod row;
@@ -15,15 +22,15 @@ use axum::http::StatusCode;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use partition::PartitionReader;
-use query::{Position, Query};
+use cursors::Cursors;
+use partition::TopicReader;
+use query::Query;
 pub(super) use scan::Found;
 use scan::Scan;
 
 use crate::console::access::Viewer;
 use crate::console::screens::Failure;
 use crate::fetch::FetchService;
-use crate::runtime::spawn_blocking;
 
 const SEARCHES_MAX: usize = 2;
 /// Includes the wait for other searches.
@@ -33,11 +40,12 @@ pub struct RecordBrowser {
     /// `None` in the routes that an embedding program creates.
     fetch: Option<Arc<FetchService>>,
     turns: Arc<Semaphore>,
+    cursors: Cursors,
 }
 
 impl RecordBrowser {
     pub fn new(fetch: Option<Arc<FetchService>>) -> RecordBrowser {
-        RecordBrowser { fetch, turns: Arc::new(Semaphore::new(SEARCHES_MAX)) }
+        RecordBrowser { fetch, turns: Arc::new(Semaphore::new(SEARCHES_MAX)), cursors: Cursors::default() }
     }
 
     /// For a viewer that may read the topic.
@@ -50,28 +58,14 @@ impl RecordBrowser {
         let fetch = self.fetch.as_deref().ok_or_else(|| unavailable("This console has no read path"))?;
         let topic = fetch.cluster.view().topic_by_name(&query.topic).cloned();
         let topic = topic.ok_or_else(|| Failure::not_found("topic", &query.topic))?;
-        let partitions = query.partitions(topic.live_partitions)?;
         let turn = self.turns.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let mut scan = Scan::new(query.clone(), turn);
-        for partition in query.from.map_or(partitions.start, |from| from.partition)..partitions.end {
-            let reader = PartitionReader { fetch, topic: &topic, partition, viewer };
-            let bounds = reader.bounds(query.time).await?;
-            let mut unread = query.offsets(&bounds, partitions.len());
-            scan.add_partition(bounds, &unread);
-            loop {
-                let is_last = unread.is_empty() && partition + 1 == partitions.end;
-                if scan.is_exhausted() && !is_last {
-                    return Ok(Found { next: Some(Position { partition, offset: unread.start }), ..scan.found });
-                }
-                if unread.is_empty() {
-                    break;
-                }
-                let (data, wanted) = (reader.fetch(unread.start).await?, unread.clone());
-                let decoded = spawn_blocking(move || scan.add_response(data, wanted).map(|next| (scan, next)));
-                (scan, unread.start) = decoded.await.map_err(unavailable)?.map_err(unavailable)?;
-            }
+        let reader = TopicReader { fetch, topic: &topic, viewer };
+        let scan = Scan::new(query, turn);
+        if scan.query.is_newest_first {
+            newest::read(&reader, &self.cursors, scan).await
+        } else {
+            forward::read(&reader, scan).await
         }
-        Ok(scan.found)
     }
 }
 

@@ -1,12 +1,10 @@
 //! Which records a request is for.
 
-use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::{Serialize, Serializer};
-
+use super::filter::Filter;
 use super::partition::Bounds;
 use crate::config::PointInTime;
 use crate::console::screens::{Failure, Params, ROWS_PER_PAGE};
@@ -21,21 +19,34 @@ const LATEST_MIN: usize = 5;
 #[derive(Clone, Default)]
 pub struct Query {
     pub topic: String,
-    /// `None` for all, one after the other.
+    /// `None` for all.
     pub partition: Option<i32>,
     pub offset: Option<i64>,
     pub time: Option<Timestamp>,
-    /// The text of the key, and its bytes if the text is hexadecimal. Empty for all records.
-    pub keys: Vec<Vec<u8>>,
-    /// Where the previous request has stopped.
-    pub from: Option<Position>,
+    pub filter: Filter,
+    /// Otherwise partition by partition.
+    pub is_newest_first: bool,
+    /// Where the previous request has stopped, partition by partition.
+    pub from: Option<Continuation>,
+    /// The same for the order newest first, as the id of a cursor.
+    pub before: Option<String>,
+    /// Only records that have arrived since the request that returned this cursor.
+    pub after: Option<String>,
     /// Only the record at `offset`.
     pub is_single: bool,
     /// Longer keys and values are cut.
     pub field_bytes_max: usize,
 }
 
-/// Written as `PARTITION:OFFSET`.
+/// Written as `PARTITION:OFFSET[:FIRST_PARTITION]`.
+#[derive(Clone, Copy)]
+pub struct Continuation {
+    pub partition: i32,
+    pub offset: i64,
+    /// The list has begun here. Partition 0 follows the last one.
+    pub first_partition: i32,
+}
+
 #[derive(Clone, Copy)]
 pub struct Position {
     pub partition: i32,
@@ -44,7 +55,17 @@ pub struct Position {
 
 impl Query {
     pub fn list(params: &Params) -> Result<Query, Failure> {
-        let key = Some(params.get("key")).filter(|key| !key.is_empty());
+        let is_newest_first = match params.get("order") {
+            "newest" => true,
+            "" | "partition" => false,
+            _ => return Err(Params::invalid("order", "newest or partition")),
+        };
+        let cursor = |name: &str| Some(params.get(name).to_owned()).filter(|id| !id.is_empty());
+        let (from, before) = if is_newest_first {
+            (None, cursor("from"))
+        } else {
+            (optional(params, "from", "the field next of a response", Continuation::parse)?, None)
+        };
         let times = "a time (2026-03-01T08:00Z), a date, milliseconds (13 digits), or a duration before now (90min)";
         let query = Query {
             topic: params.get("name").to_owned(),
@@ -52,13 +73,22 @@ impl Query {
             // Pages show offsets with commas.
             offset: optional(params, "offset", "a number from 0 on", |text| natural(&text.replace(',', "")))?,
             time: optional(params, "time", times, timestamp)?,
-            keys: key.map(Vec::from).into_iter().chain(key.and_then(hex_bytes)).collect(),
-            from: optional(params, "from", "the field next of a response", Position::parse)?,
+            filter: Filter::new(params.get("key"), input::trim(params.get("text"))),
+            is_newest_first,
+            from,
+            before,
+            after: cursor("after"),
             is_single: false,
             field_bytes_max: PREVIEW_BYTES,
         };
         if query.offset.is_some() && query.time.is_some() {
             return Err(Params::invalid("time", "either an offset or a time"));
+        }
+        if is_newest_first && query.offset.or(query.time).is_some() {
+            return Err(Params::invalid("order", "order=partition with an offset or a time"));
+        }
+        if !is_newest_first && query.after.is_some() {
+            return Err(Params::invalid("after", "it with order=newest"));
         }
         Ok(query)
     }
@@ -76,23 +106,19 @@ impl Query {
             Some(partition) if partition < count => partition..partition + 1,
             Some(_) => return Err(Params::invalid("partition", &format!("a number below {count}"))),
         };
-        if self.from.is_some_and(|from| !partitions.contains(&from.partition)) {
+        if self.from.is_some_and(|from| !partitions.contains(&from.partition) || from.first_partition >= count) {
             return Err(Params::invalid("from", "the field next of a response"));
         }
         Ok(partitions)
     }
 
-    /// What to read in one of `partitions`. By default, a key is searched from the beginning, and a list has the end.
+    /// What to read in one of `partitions`. By default, a search begins at the start, and a list has the end.
     pub(super) fn offsets(&self, bounds: &Bounds, partitions: usize) -> Range<i64> {
         let end = bounds.last_stable_offset;
-        let latest = self.keys.is_empty().then(|| end - (ROWS_PER_PAGE / partitions).max(LATEST_MIN) as i64);
+        let latest = (!self.filter.is_set()).then(|| end - (ROWS_PER_PAGE / partitions).max(LATEST_MIN) as i64);
         let continued = self.from.filter(|from| from.partition == bounds.partition).map(|from| from.offset);
         let start = continued.or(self.offset).or(bounds.offset_of_time).or(latest).unwrap_or(0);
         start.max(bounds.log_start_offset)..if self.is_single { end.min(start.saturating_add(1)) } else { end }
-    }
-
-    pub(super) fn matches(&self, key: Option<&[u8]>) -> bool {
-        self.keys.is_empty() || self.keys.iter().any(|wanted| Some(wanted.as_slice()) == key)
     }
 }
 
@@ -116,27 +142,14 @@ fn timestamp(text: &str) -> Option<Timestamp> {
     (time != PointInTime::BeforeNow(Duration::ZERO)).then(|| time.timestamp(now_ms()))
 }
 
-fn hex_bytes(text: &str) -> Option<Vec<u8>> {
-    let (pairs, []) = text.strip_prefix("0x")?.as_bytes().as_chunks() else { return None };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    pairs.iter().map(|&[high, low]: &[u8; 2]| Some((digit(high)? * 16 + digit(low)?) as u8)).collect()
-}
-
-impl Position {
-    fn parse(text: &str) -> Option<Position> {
-        let (partition, offset) = text.split_once(':')?;
-        Some(Position { partition: natural(partition)?, offset: natural(offset)? })
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.partition, self.offset)
-    }
-}
-
-impl Serialize for Position {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+impl Continuation {
+    fn parse(text: &str) -> Option<Continuation> {
+        let (partition, rest) = text.split_once(':')?;
+        let (offset, first) = rest.split_once(':').unwrap_or((rest, "0"));
+        Some(Continuation {
+            partition: natural(partition)?,
+            offset: natural(offset)?,
+            first_partition: natural(first)?,
+        })
     }
 }

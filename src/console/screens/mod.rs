@@ -3,6 +3,7 @@
 
 pub(super) mod acls;
 pub(super) mod brokers;
+mod commands;
 pub(super) mod configs;
 mod findings;
 pub(super) mod group;
@@ -55,6 +56,9 @@ pub trait Screen: Serialize + Sized + Send + 'static {
     fn authorize(viewer: &Viewer, _: &Params) -> Result<(), Failure> {
         viewer.require_cluster()
     }
+
+    /// Sets the parameters whose default on the page differs from that in the API.
+    fn set_page_defaults(_: &mut Params) {}
 
     /// Shown with a failure, so that the input can be corrected.
     fn form(_: &Params) -> Markup {
@@ -143,7 +147,21 @@ pub struct Params {
 impl Params {
     /// Ignores unknown names.
     pub fn parse(query: &str) -> Result<Params, Failure> {
-        let known = ["from", "key", "name", "offset", "page", "partition", "search", "sort", "time", "window"];
+        let known = [
+            "after",
+            "from",
+            "key",
+            "name",
+            "offset",
+            "order",
+            "page",
+            "partition",
+            "search",
+            "sort",
+            "text",
+            "time",
+            "window",
+        ];
         let pairs = form_urlencoded::parse(query.as_bytes()).into_owned();
         let values: BTreeMap<String, String> = pairs.filter(|(name, _)| known.contains(&name.as_str())).collect();
         let window = values

@@ -2,9 +2,11 @@
 
 mod login;
 mod mirrors;
+mod newest;
 mod permissions;
 mod records;
 mod recovery;
+mod tokens;
 
 use std::path::Path;
 use std::sync::Arc;

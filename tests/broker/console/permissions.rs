@@ -78,6 +78,12 @@ async fn every_route_needs_a_login_and_shows_only_the_resources_of_its_user() {
         [&all["history"][0]["lag"], &own["summary"]["lag"], &own["history"]],
         [&json!(4), &json!(2), &json!([])]
     );
+    let cursor = admin.json("records?name=foreign&order=newest").await["tail"].as_str().unwrap().to_owned();
+    for (name, status) in [("foreign", 403), ("mine", 410)] {
+        assert_eq!(script.get(&format!("/api/v1/records?name={name}&order=newest&from={cursor}")).await.status, status);
+    }
+    let page = alice.get("/group?name=mine").await.body;
+    assert!(page.contains("milepost groups reset mine") && !page.contains("groups delete"), "{page}");
     assert_eq!(script.json("groups").await["paging"]["rows"], 1);
     assert_eq!(script.get("/api/v1/configs").await.status, 403);
 

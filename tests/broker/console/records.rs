@@ -13,7 +13,7 @@ use crate::support::transactional_client::{BROKER_ARGS, TransactionalClient};
 use crate::support::{ReservedPort, T0, TRANSACTION_KEY, TestClient, TestTopic, start_broker_in, wait_until};
 
 /// With the topic `t`.
-async fn start(partitions: usize) -> (BrokerServer, TestClient, Shell, Http, (TempDir, ReservedPort)) {
+pub(super) async fn start(partitions: usize) -> (BrokerServer, TestClient, Shell, Http, (TempDir, ReservedPort)) {
     let (dir, port) = (tempfile::tempdir().unwrap(), ReservedPort::new());
     let (broker, client) = start_broker_in(dir.path(), &[BROKER_ARGS, &[listen_flag(&port).as_str()]].concat()).await;
     let shell = Shell::new(dir.path(), &[("MILEPOST_BOOTSTRAP", &broker.address().to_string())]);
@@ -22,7 +22,7 @@ async fn start(partitions: usize) -> (BrokerServer, TestClient, Shell, Http, (Te
 }
 
 /// The offsets of the records on each page.
-async fn pages(http: &Http, query: &str) -> Vec<Vec<i64>> {
+pub(super) async fn pages(http: &Http, query: &str) -> Vec<Vec<i64>> {
     let (mut pages, mut from) = (Vec::new(), Some(String::new()));
     while let Some(position) = from {
         let page = http.json(&format!("records?name=t&{query}&from={position}")).await;
@@ -49,8 +49,10 @@ async fn records_are_found_by_offset_time_and_key() {
     for query in ["time=2999-01-01", "offset=+1,000", "offset=9223372036854775807", "key=k"] {
         assert!(pages(&http, &format!("partition=0&{query}")).await.concat().is_empty(), "{query}");
     }
+    // It begins with the partition of the key, so 69 comes before 0.
     let by_key = pages(&http, "key=k7").await;
-    assert!(by_key.len() > 1 && by_key.concat() == [7, 57, 107, 0], "{by_key:?}");
+    assert!(by_key.len() > 1 && by_key.concat() == [0, 7, 57, 107], "{by_key:?}");
+    assert_eq!(http.json("records?name=t&key=k7&from=0:8").await["records"][0]["offset"], 57);
     shell.ok("topics trim t:0 --to-offset 10 --execute").await;
     assert_eq!(pages(&http, "partition=0&key=0x6B37").await, [[57, 107]]);
     assert_eq!(http.get("/record?name=t&partition=0&offset=9").await.status, 404);
@@ -81,7 +83,9 @@ async fn markup_binary_data_and_large_values_stay_text() {
         json!({ "key": "", "value": large }),
     ];
     shell.feed("write t --format json", &lines.map(|line| line.to_string()).join("\n")).await;
-    let page = http.get("/records?name=t").await.body;
+    let list = http.get("/records?name=t&text=%3Ci%3E").await.body;
+    assert!(!list.contains("<i>") && list.contains("&lt;i&gt;\u{fffd}"), "{list}");
+    let page = http.get("/record?name=t&partition=0&offset=0").await.body;
     assert!(!page.contains("<i>") && page.contains("&lt;i&gt;\u{fffd}") && page.contains("968 more headers"), "{page}");
     let records = &http.json("records?name=t").await["records"];
     assert_eq!(records[1]["key"], json!({ "encoding": "hex", "content": "00ff", "bytes": 2, "truncated": false }));
@@ -104,6 +108,7 @@ async fn a_request_decompresses_a_limited_amount_and_names_a_batch_that_is_too_l
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
     assert_eq!(pages(&http, "key=k").await, [vec![0, 1], vec![], vec![3]]);
+    assert_eq!(pages(&http, "key=k&order=newest").await.concat(), [3, 1, 0]);
     assert!(http.get("/records?name=t&offset=2").await.body.contains("offsets 2 to 2 of partition 0 cannot be shown"));
     broker.shut_down().await;
 }
@@ -123,6 +128,7 @@ async fn aborted_and_open_transactions_are_left_out() {
         let expected = Vec::from_iter([0, 1, 6, 7].into_iter().filter(|offset| *offset >= start));
         assert_eq!(pages(&http, &format!("offset={start}")).await, [expected]);
     }
+    assert_eq!(pages(&http, "order=newest").await.concat(), [7, 6, 1, 0]);
     assert!(http.get("/records?name=t").await.body.contains("An open transaction hides the end of partition 0"));
     broker.shut_down().await;
 }
