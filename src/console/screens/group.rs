@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use serde::Serialize;
 
+use super::commands::Commands;
 use super::groups::{GroupRow, lag_cells};
 use super::open_transactions::OpenTransactions;
 use super::{Answer, Failure, Paging, Params, Screen};
@@ -30,6 +31,8 @@ pub struct GroupDetail {
     /// Those that are behind come first.
     partitions: Vec<PartitionRow>,
     paging: Paging,
+    #[serde(skip)]
+    commands: Commands,
 }
 
 #[derive(Serialize)]
@@ -83,6 +86,7 @@ impl Screen for GroupDetail {
         let history = if visible.is_whole { collector.lag_history().samples(name) } else { Vec::new() };
         let open_transactions =
             OpenTransactions::of_group(report, &state.snapshot.root, &histories, &viewer.permissions);
+        let commands = Commands::new(Resource::Group(name), &collector.bootstrap(&state), viewer);
         Ok(GroupDetail {
             answer: summary.answer(detail(report) + &open_transactions.sentence()),
             open_transactions,
@@ -91,6 +95,8 @@ impl Screen for GroupDetail {
             members: members.iter().take(MEMBERS_MAX).cloned().collect(),
             partitions: rows.collect(),
             paging,
+            // `groups reset` does not change share groups.
+            commands: if report.group_type == "share" { Commands::default() } else { commands },
         })
     }
 
@@ -135,6 +141,7 @@ impl Screen for GroupDetail {
             html! { th { "Client and member id" } th.wide { "Address" } th.wide { "Rack" } th.n { "Partitions" } };
         let cut = html! { @if self.summary.member_count > MEMBERS_MAX { span.note { "The first " (MEMBERS_MAX) } } };
         html! {
+            (self.commands.card("Change this group", "A time is 2h or 2026-03-01T08:00Z. Stop all members first."))
             @if !self.history.is_empty() {
                 div.columns {
                     (self.age_chart())

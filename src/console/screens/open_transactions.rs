@@ -16,7 +16,7 @@ use crate::types::Partition;
 const ROWS_MAX: usize = 20;
 
 /// Oldest first.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(super) struct OpenTransactions(Vec<TransactionRow>);
 
 #[derive(Serialize)]

@@ -3,14 +3,15 @@
 use maud::{Markup, html};
 use serde::Serialize;
 
-use super::problems::{Problem, Problems};
+use super::open_transactions::OpenTransactions;
+use super::problems::{Problem, Problems, groups_behind};
 use super::shards::ShardHealth;
 use super::zone_loss::zone_loss_answer;
 use super::{Answer, Coverage, Failure, Params, Screen, Severity};
 use crate::config::StoreScope;
 use crate::console::access::Viewer;
 use crate::console::collector::Collector;
-use crate::console::history::Event;
+use crate::console::history::{Event, HistoryRequest};
 use crate::console::html::chart::{Line, TimeChart};
 use crate::console::html::parts::{badge, command, stat, window_picker};
 use crate::console::html::units::{byte_rate, clock, count, number, round_dollars, timestamp};
@@ -53,7 +54,7 @@ impl Screen for Overview {
     async fn collect(collector: &Collector, params: &Params, viewer: &Viewer) -> Result<Overview, Failure> {
         let state = collector.state().await?;
         let (histories, groups, recovery, mirrors) = tokio::join!(
-            collector.histories(&state, params.history()),
+            collector.histories(&state, HistoryRequest { with_transactions: true, ..params.history() }),
             collector.group_list(&state),
             collector.recovery(&state),
             collector.mirrors()
@@ -75,7 +76,11 @@ impl Screen for Overview {
         }
         problems.check_producers(&histories, viewer);
         problems.check_cost(&histories);
-        problems.check_clients(&histories, &groups.as_deref().map(|list| viewer.groups(list)).unwrap_or_default());
+        let groups = groups.as_deref().map(|list| viewer.groups(list)).unwrap_or_default();
+        let behind = groups_behind(&groups);
+        let root = &state.snapshot.root;
+        let open = behind.first().map(|group| OpenTransactions::of_group(group, root, &histories, &viewer.permissions));
+        problems.check_clients(&histories, &behind, &open.unwrap_or_default());
         let mut problems = problems.found;
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
         let topics = state.snapshot.root.live_topics().filter(|topic| !is_internal(&topic.name));

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::Severity::{Critical, Info, Warning};
+use super::open_transactions::OpenTransactions;
 use super::shards::{ShardHealth, shard_names};
 use super::{Severity, capitalized, query, verb};
 use crate::console::access::VisibleGroup;
 use crate::console::collector::{BEHIND_SECONDS, Histories};
 use crate::console::history::BrokerHealth;
 use crate::console::html::units::{count, duration, list, named, quoted, round_dollars};
-use crate::status::{BrokerReport, ClusterReport};
+use crate::status::{BrokerReport, ClusterReport, GroupReport};
 use crate::types::{BrokerId, ROOT_SHARD};
 
 #[derive(Debug, Clone, Serialize)]
@@ -193,15 +194,18 @@ impl Problems {
         }
     }
 
-    pub fn check_clients(&mut self, histories: &Histories, groups: &[VisibleGroup<'_>]) {
-        let groups = groups.iter().map(|group| &group.report);
-        let behind: Vec<_> = groups.filter(|g| g.member_count > 0 && g.lag_seconds >= Some(BEHIND_SECONDS)).collect();
+    /// `behind` is the result of [`groups_behind`]. `transactions` are those of the first.
+    pub fn check_clients(&mut self, histories: &Histories, behind: &[&GroupReport], transactions: &OpenTransactions) {
         if let Some(group) = behind.first() {
             let lag = duration(group.lag_seconds.unwrap_or_default());
             let title = format!("Group {} is {lag} behind.", quoted(&group.group));
-            let mut advice = "Its members commit records long after they were produced.".to_owned();
+            let mut advice = transactions.sentence().trim_start().to_owned();
+            if advice.is_empty() {
+                advice += "Its members commit records long after they were produced.";
+            }
             if behind.len() > 1 {
-                advice += &format!(" The same applies to {}.", count(behind.len() - 1, "other group"));
+                let others = behind.len() - 1;
+                advice += &format!(" {} {} behind too.", count(others, "other group"), verb(others, "is", "are"));
             }
             self.add(Info, title, &advice, None).link = Some(query("group", [("name", group.group.as_str())]));
         }
@@ -211,6 +215,12 @@ impl Problems {
             self.add(Info, title, "One setting of each client avoids this cost.", None).link = Some("zones".to_owned());
         }
     }
+}
+
+/// Those that lag although they have members.
+pub(super) fn groups_behind<'a>(groups: &'a [VisibleGroup<'_>]) -> Vec<&'a GroupReport> {
+    let reports = groups.iter().map(|group| &*group.report);
+    reports.filter(|group| group.member_count > 0 && group.lag_seconds >= Some(BEHIND_SECONDS)).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use serde::Serialize;
 
+use super::commands::Commands;
 use super::topics::{cost_stats, largest_kind};
 use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity, query};
 use crate::console::access::Viewer;
@@ -13,7 +14,7 @@ use crate::console::html::parts::{group_link, pager, table, window_picker};
 use crate::console::html::units::{byte_rate, bytes, count, duration, number, quoted, round_dollars, shortened};
 use crate::cost::{Dollars, SECONDS_PER_MONTH};
 use crate::dynamic_config::{self, ConfigSource, LATENCY, STORAGE_CLASS};
-use crate::metadata::{Configs, RootState};
+use crate::metadata::{Configs, RootState, is_internal};
 use crate::protocol::ApiKey;
 use crate::security::{Operation, Resource};
 use crate::status::{GroupList, PartitionReport, PartitionStatus, TopicReport};
@@ -40,6 +41,8 @@ pub struct TopicDetail {
     /// Labels and paths of the further screens that the viewer may open.
     #[serde(skip)]
     links: Vec<(&'static str, &'static str)>,
+    #[serde(skip)]
+    commands: Commands,
 }
 
 /// A group with committed offsets in the topic.
@@ -95,6 +98,7 @@ impl Screen for TopicDetail {
         let mut configs = configs(collector, root, &topic.configs);
         configs.retain(|config| sees_configs && (config.source != "default" || MAIN_CONFIGS.contains(&config.name)));
         let links = LINKS.into_iter().filter(|(operation, _)| viewer.sees_private(*operation, Resource::Topic(name)));
+        let commands = Commands::new(Resource::Topic(name), &collector.bootstrap(&state), viewer);
         Ok(TopicDetail {
             answer: answer(&report, detail),
             topic: report.topic.clone(),
@@ -106,6 +110,7 @@ impl Screen for TopicDetail {
             groups: groups.map(|groups| readers(&groups, name, viewer)).unwrap_or_default(),
             configs,
             links: links.map(|(_, link)| link).collect(),
+            commands: if is_internal(name) { Commands::default() } else { commands },
             partitions: partitions.to_vec(),
             paging,
         })
@@ -146,6 +151,7 @@ impl Screen for TopicDetail {
                 (table("Groups", html! {}, html! { th { "Group" } th.n { "Lag in records" } th.n { "Behind" } },
                     groups))
             }
+            (self.commands.card("Change this topic", "A time is 7d or 2026-03-01T08:00Z."))
             (self.partition_table())
             (pager(params, &self.paging))
         }
