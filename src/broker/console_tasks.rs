@@ -9,12 +9,14 @@ use crate::broker::service::RpcService;
 use crate::console::{self, HistoryRecorder, HttpServer, MetricSources, SelfChecker};
 use crate::fetch::FetchService;
 use crate::mirror::Mirrors;
+use crate::server::Jwks;
 
 /// A broker without an HTTP port also keeps its history, for the consoles of the others.
 pub(super) fn start_console(
     sources: MetricSources,
     fetch: Arc<FetchService>,
     mirrors: Arc<Mirrors>,
+    token_keys: Vec<Arc<Jwks>>,
     context: &BrokerContext,
     rpc: &RpcService,
     http: Option<&HttpServer>,
@@ -33,7 +35,7 @@ pub(super) fn start_console(
     rpc.set_history(history.clone());
     if let Some(http) = http {
         let archive = Some(context.recovery.archive.clone());
-        http.attach(console::all_routes(sources, history.clone(), archive, Some(fetch), Some(mirrors)));
+        http.attach(console::all_routes(sources, history.clone(), archive, Some(fetch), Some(mirrors), token_keys));
     }
     tokio::spawn(history.run())
 }

@@ -39,6 +39,11 @@ impl ClientListeners {
         Ok(bound)
     }
 
+    /// Of the listeners with OAUTHBEARER.
+    pub fn token_keys(&self) -> Vec<Arc<Jwks>> {
+        self.listeners.iter().filter_map(|(_, _, security)| security.sasl.as_ref()?.jwks.clone()).collect()
+    }
+
     /// The registration of this broker, still without a node.
     pub fn registration(&self, config: &Config) -> RegistrationRequest {
         // With a configured port 0, the bound port is advertised.

@@ -37,6 +37,7 @@ use tracing::warn;
 use crate::archive::Archive;
 use crate::fetch::FetchService;
 use crate::mirror::Mirrors;
+use crate::server::Jwks;
 
 pub(crate) use collector::Histories;
 pub(crate) use history::BrokerHistory;
@@ -55,18 +56,19 @@ pub(crate) const LISTENER: &str = "console";
 
 /// The routes of a running broker, for [`HttpServer::attach`].
 pub fn routes(sources: MetricSources, history: Arc<HistoryRecorder>) -> Router {
-    all_routes(sources, history, None, None, None)
+    all_routes(sources, history, None, None, None, Vec::new())
 }
 
-/// As [`routes`], with the metrics of the log archive, with records and with mirrors.
+/// As [`routes`], with the metrics of the log archive, with records, with mirrors and with the tokens of the listeners.
 pub(crate) fn all_routes(
     sources: MetricSources,
     history: Arc<HistoryRecorder>,
     archive: Option<Arc<Archive>>,
     fetch: Option<Arc<FetchService>>,
     mirrors: Option<Arc<Mirrors>>,
+    token_keys: Vec<Arc<Jwks>>,
 ) -> Router {
-    let gate = access::Gate::new(&sources);
+    let gate = access::Gate::new(&sources, token_keys);
     let config = &sources.config;
     let is_exposed = config.metrics_listen.as_ref().is_some_and(|address| !address.is_loopback());
     if is_exposed && config.console && !config.console_login && !gate.is_secured() {

@@ -15,13 +15,13 @@ use tempfile::TempDir;
 use crate::support::{TestClient, config, str_bytes};
 
 /// Signs tokens. The directory has its public key, and the data of the broker.
-struct Issuer {
+pub struct Issuer {
     key: KeyPair,
     dir: TempDir,
 }
 
 impl Issuer {
-    fn new() -> Issuer {
+    pub fn new() -> Issuer {
         let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
         let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key.public_key_raw()) });
         let dir = tempfile::tempdir().unwrap();
@@ -30,17 +30,20 @@ impl Issuer {
     }
 
     /// A token of `alice` that is valid for this time.
-    fn token(&self, seconds: i64) -> String {
+    pub fn token(&self, seconds: i64) -> String {
+        self.token_of("alice", seconds)
+    }
+
+    pub fn token_of(&self, user: &str, seconds: i64) -> String {
         let now = now_ms() / 1000;
-        let claims =
-            json!({ "iss": "https://issuer", "aud": "kafka", "sub": "alice", "iat": now, "exp": now + seconds });
+        let claims = json!({ "iss": "https://issuer", "aud": "kafka", "sub": user, "iat": now, "exp": now + seconds });
         let signed = [json!({ "alg": "EdDSA" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
         let signature = self.key.sign(signed.as_bytes()).unwrap();
         format!("{signed}.{}", BASE64.encode(signature))
     }
 
     /// Starts a broker that accepts the tokens. Only `alice` may use it.
-    async fn start_broker(&self) -> BrokerServer {
+    pub async fn start_broker(&self, more_flags: &[&str]) -> BrokerServer {
         let keys = format!("--sasl-oauthbearer-jwks-endpoint-url=file://{}/keys.json", self.dir.path().display());
         let flags = [
             "--listeners=SASL_PLAINTEXT://127.0.0.1:0",
@@ -51,7 +54,7 @@ impl Issuer {
             "--super-users=User:alice",
             &keys,
         ];
-        BrokerServer::start(config(&self.dir.path().join("data"), &flags)).await.unwrap()
+        BrokerServer::start(config(&self.dir.path().join("data"), &[&flags[..], more_flags].concat())).await.unwrap()
     }
 }
 
@@ -70,7 +73,7 @@ async fn send_message(client: &mut TestClient, message: String) -> SaslAuthentic
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_lasts_as_long_as_its_token_and_is_renewed_with_another() {
     let issuer = Issuer::new();
-    let broker = issuer.start_broker().await;
+    let broker = issuer.start_broker(&[]).await;
     let mut client = TestClient::connect(&broker).await;
     for (topic, seconds) in [("first", 600), ("second", 1200)] {
         let response = log_in(&mut client, &issuer.token(seconds)).await;
@@ -85,7 +88,7 @@ async fn a_session_lasts_as_long_as_its_token_and_is_renewed_with_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_of_another_issuer_is_rejected() {
     let issuer = Issuer::new();
-    let broker = issuer.start_broker().await;
+    let broker = issuer.start_broker(&[]).await;
     let mut client = TestClient::connect(&broker).await;
     let response = log_in(&mut client, &Issuer::new().token(600)).await;
     assert_eq!((response.error_code, &response.auth_bytes[..]), (0, &br#"{"status":"invalid_token"}"#[..]));

@@ -1,6 +1,7 @@
 //! The login form, and the routes that start and end a login.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -18,7 +19,6 @@ use super::request::{Credentials, LOGIN_BYTES_MAX, cookie, is_cross_origin, loca
 use crate::console::html::layout::bare_page;
 use crate::console::html::units::shortened;
 use crate::console::screens::Failure;
-use crate::console::tls_listener::Peer;
 
 pub fn routes(gate: &Arc<Gate>) -> Router {
     if !gate.requires_login {
@@ -31,7 +31,7 @@ pub fn routes(gate: &Arc<Gate>) -> Router {
 }
 
 /// Takes the place of the page `target`.
-pub(super) fn form(reason: Failure, target: &str, user: &str) -> Response {
+pub(super) fn form(gate: &Gate, reason: Failure, target: &str, user: &str) -> Response {
     let content = html! {
         div.answer.info { h1 { (reason.answer.headline) } p.detail { (reason.answer.detail) } }
         form.card.fields method="post" action="login" {
@@ -47,6 +47,13 @@ pub(super) fn form(reason: Failure, target: &str, user: &str) -> Response {
             }
             button.primary { "Log in" }
         }
+        @if gate.tokens.are_accepted() {
+            form.card.fields method="post" action="login" {
+                input type="hidden" name="next" value=(local_target(target));
+                label { "Token (JWT)" input type="password" name="token" autocomplete="off" required; }
+                button { "Log in with the token" }
+            }
+        }
     };
     (reason.status, Html(bare_page("Log in", content).into_string())).into_response()
 }
@@ -59,20 +66,27 @@ async fn require_own_origin(request: Request, next: Next) -> Response {
 }
 
 async fn log_in(State(gate): State<Arc<Gate>>, request: Request) -> Response {
-    let peer = Peer::of(&request);
+    let peer = gate.client(&request);
     let (head, body) = request.into_parts();
     let Ok(body) = to_bytes(body, LOGIN_BYTES_MAX).await else {
-        return form(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "The user or the password is too long.", ""), "", "");
+        return form(&gate, Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "The credentials are too long.", ""), "", "");
     };
-    let [user, password, target] = ["user", "password", "next"]
+    let [user, password, bearer, target] = ["user", "password", "token", "next"]
         .map(|name| form_urlencoded::parse(&body).find(|(own, _)| own == name).unwrap_or_default().1.into_owned());
     let view = gate.cluster.view();
-    let credentials = Credentials { user: user.clone(), password };
-    if let Err(failure) = gate.passwords.check(credentials, view.clone(), gate.audit(peer, None)).await {
-        return form(failure, &target, &user);
-    }
-    gate.audit(peer, Some(&user)).log_details("Login", format!("User:{}", shortened(&user)), "password".to_owned());
-    let token = gate.sessions.start(&user, view.scram_credentials());
+    let audit = gate.audit(peer, None);
+    let (method, checked) = if gate.tokens.are_accepted() && !bearer.is_empty() {
+        ("token", gate.tokens.check(&bearer, audit).await)
+    } else {
+        let credentials = Credentials { user: user.clone(), password };
+        ("password", gate.passwords.check(credentials, view.clone(), audit).await.map(|user| (user, Duration::MAX)))
+    };
+    let (user, lifetime_max) = match checked {
+        Ok(login) => login,
+        Err(failure) => return form(&gate, failure, &target, &user),
+    };
+    gate.audit(peer, Some(&user)).log_details("Login", format!("User:{}", shortened(&user)), method.to_owned());
+    let token = gate.sessions.start(&user, view.scram_credentials(), lifetime_max);
     replace_login(&gate, &head.headers, Some(&token), &local_target(&target))
 }
 

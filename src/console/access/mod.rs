@@ -1,14 +1,16 @@
 //! Authentication and authorization of console requests.
 //!
-//! - **In**: the cookie of a login, or HTTP Basic. **Out**: a [`Viewer`] with the current ACLs, or a refusal.
+//! - **In**: the cookie of a login, HTTP Basic, or a bearer token. **Out**: a [`Viewer`] with the current ACLs, or a refusal.
 //! - **Promises**: needs no quorum. A login ends as soon as this broker has applied a change of the user's passwords.
 //! - **Never**: keeps a password; accepts one without TLS if the console has a certificate.
 
 mod failure_limit;
 pub(super) mod login;
 mod passwords;
+pub(crate) mod proxies;
 pub(crate) mod request;
 mod sessions;
+mod tokens;
 mod viewer;
 
 use std::sync::Arc;
@@ -18,10 +20,12 @@ use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ipnet::IpNet;
 
 use passwords::Passwords;
 use request::Credentials;
 use sessions::Sessions;
+use tokens::Tokens;
 pub(super) use viewer::{Viewer, VisibleGroup};
 
 use crate::api::{AuditLog, RequestAudit};
@@ -32,32 +36,42 @@ use crate::console::{LISTENER, MetricSources};
 use crate::metadata::Cluster;
 use crate::protocol::ApiKey;
 use crate::security::{Authorizer, AuthorizerMode, Permissions, Principal};
-use crate::server::ClientConnection;
+use crate::server::{ClientConnection, Jwks};
 
 pub(super) struct Gate {
     cluster: Cluster,
     authorizer: Arc<Authorizer>,
     audit_log: Arc<AuditLog>,
     passwords: Arc<Passwords>,
+    tokens: Tokens,
     sessions: Sessions,
+    trusted_proxies: Vec<IpNet>,
     requires_login: bool,
     requires_tls: bool,
     has_secured_listener: bool,
 }
 
 impl Gate {
-    pub fn new(sources: &MetricSources) -> Arc<Gate> {
+    pub fn new(sources: &MetricSources, token_keys: Vec<Arc<Jwks>>) -> Arc<Gate> {
         let MetricSources { config, cluster, admin, .. } = sources;
         Arc::new(Gate {
             cluster: cluster.clone(),
             authorizer: Arc::new(config.authorizer.clone()),
             audit_log: admin.audit_log.clone(),
             passwords: Arc::new(Passwords::new(admin)),
+            tokens: Tokens(token_keys),
             sessions: Sessions::new(config.console_login_lifetime),
+            trusted_proxies: config.trusted_proxies(),
             requires_login: config.console_login,
             requires_tls: config.console_tls.is_some(),
             has_secured_listener: config.client_listeners.iter().any(|own| own.protocol != SecurityProtocol::Plaintext),
         })
+    }
+
+    fn client(&self, request: &Request) -> Peer {
+        let mut peer = Peer::of(request);
+        peer.address.set_ip(proxies::forwarded_client(peer.address.ip(), request.headers(), &self.trusted_proxies));
+        peer
     }
 
     fn audit(&self, peer: Peer, user: Option<&str>) -> RequestAudit {
@@ -96,7 +110,8 @@ impl Gate {
             }
             _ => None,
         };
-        Viewer { login_reason, user, permissions, connection, log }
+        let can_log_out = user.is_some() && request::cookie(headers, &self.cookie_name()).is_some();
+        Viewer { login_reason, user, can_log_out, permissions, connection, log }
     }
 
     /// Browsers send a cookie to all ports of a host, so the name has the broker. The prefix keeps other hosts and
@@ -107,17 +122,34 @@ impl Gate {
 
     fn user_of_cookie(&self, headers: &HeaderMap) -> Result<String, Failure> {
         let token = request::cookie(headers, &self.cookie_name());
-        let token = token.ok_or_else(|| unauthorized("Log in to continue.", "Use the password of a Kafka user."))?;
+        let means = if self.tokens.are_accepted() { "the password or a token" } else { "the password" };
+        let token =
+            token.ok_or_else(|| unauthorized("Log in to continue.", &format!("Use {means} of a Kafka user.")))?;
         let causes = "It has expired, the password has changed, or the broker has restarted.";
         let user = self.sessions.user(token, self.cluster.view().scram_credentials());
         user.ok_or_else(|| unauthorized("Your login has ended.", causes))
     }
 
+    /// `None` without a token, or if no listener accepts any.
+    async fn user_of_token(&self, peer: Peer, headers: &HeaderMap) -> Option<Result<String, Failure>> {
+        let token = request::bearer_token(headers).filter(|_| self.tokens.are_accepted())?;
+        Some(self.tokens.check(token, self.audit(peer, None)).await.map(|(user, _)| user))
+    }
+
+    /// A proxy for single sign-on adds a token to each request. It may be for another service, so a login comes first.
+    async fn user_of_page(&self, peer: Peer, headers: &HeaderMap) -> Result<String, Failure> {
+        let login = self.user_of_cookie(headers);
+        if login.is_ok() { login } else { self.user_of_token(peer, headers).await.unwrap_or(login) }
+    }
+
     async fn user_of_script(&self, peer: Peer, headers: &HeaderMap) -> Result<String, Failure> {
+        if let Some(user) = self.user_of_token(peer, headers).await {
+            return user;
+        }
         let Some(header) = headers.get(AUTHORIZATION) else { return self.user_of_cookie(headers) };
         let credentials = Credentials::from_basic(header.as_bytes());
-        let credentials =
-            credentials.ok_or_else(|| unauthorized("The credentials are malformed.", "Use HTTP Basic."))?;
+        let advice = "Use HTTP Basic, or a bearer token if a listener has OAUTHBEARER.";
+        let credentials = credentials.ok_or_else(|| unauthorized("The credentials are malformed.", advice))?;
         self.passwords.check(credentials, self.cluster.view(), self.audit(peer, None)).await
     }
 }
@@ -146,7 +178,8 @@ pub(super) async fn require_tls(State(gate): State<Arc<Gate>>, request: Request,
 
 /// Adds the [`Viewer`] to a request for a page or for the API.
 pub(super) async fn identify(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) -> Response {
-    let peer = Peer::of(&request);
+    // A page can send any header, so the check for DNS rebinding needs the address of the socket.
+    let peer = if gate.requires_login { gate.client(&request) } else { Peer::of(&request) };
     let user = if !gate.requires_login {
         None
     } else if request.uri().path().starts_with("/api/") {
@@ -155,9 +188,9 @@ pub(super) async fn identify(State(gate): State<Arc<Gate>>, mut request: Request
             Err(failure) => return refuse_script(failure, request.headers()),
         }
     } else {
-        match gate.user_of_cookie(request.headers()) {
+        match gate.user_of_page(peer, request.headers()).await {
             Ok(user) => Some(user),
-            Err(failure) => return login::form(failure, &request.uri().to_string(), ""),
+            Err(failure) => return login::form(&gate, failure, &request.uri().to_string(), ""),
         }
     };
     let viewer = gate.viewer(peer, user, request.headers());
@@ -167,7 +200,7 @@ pub(super) async fn identify(State(gate): State<Arc<Gate>>, mut request: Request
 
 /// Metrics name all topics and groups. So do DescribeLogDirs and ListGroups, with the same permission.
 pub(super) async fn guard_metrics(State(gate): State<Arc<Gate>>, request: Request, next: Next) -> Response {
-    let peer = Peer::of(&request);
+    let peer = gate.client(&request);
     let viewer =
         gate.user_of_script(peer, request.headers()).await.map(|user| gate.viewer(peer, Some(user), request.headers()));
     match viewer.and_then(|viewer| viewer.require_cluster()) {

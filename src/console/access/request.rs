@@ -1,7 +1,7 @@
 //! The parts of a request that a login depends on.
 
 use axum::http::HeaderMap;
-use axum::http::header::{ACCEPT, COOKIE, HOST, ORIGIN};
+use axum::http::header::{ACCEPT, AUTHORIZATION, COOKIE, HOST, ORIGIN};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use url::Url;
@@ -31,6 +31,12 @@ impl Credentials {
         let (user, password) = text.split_once(':')?;
         Some(Credentials { user: user.to_owned(), password: password.to_owned() })
     }
+}
+
+/// RFC 6750.
+pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    (scheme.eq_ignore_ascii_case("bearer") && token.len() <= LOGIN_BYTES_MAX).then_some(token)
 }
 
 /// The cookies of other programs on the host need not be text.

@@ -26,7 +26,7 @@ struct Session {
     token_hash: [u8; 32],
     user: String,
     stored_keys: [Option<Vec<u8>>; 2],
-    started: Instant,
+    ends: Instant,
 }
 
 impl Sessions {
@@ -35,7 +35,7 @@ impl Sessions {
     }
 
     /// Returns the token. `users` are those that the password was checked against.
-    pub fn start(&self, user: &str, users: &ScramStore) -> String {
+    pub fn start(&self, user: &str, users: &ScramStore, lifetime_max: Duration) -> String {
         let random = generate::<[u8; 32]>(&SystemRandom::new()).expect("the system has random numbers");
         let token = URL_SAFE_NO_PAD.encode(random.expose());
         let mut open = self.open.lock().expect("no holder panics");
@@ -46,7 +46,8 @@ impl Sessions {
             open.remove(0);
         }
         let stored_keys = stored_keys(user, users);
-        open.push(Session { token_hash: hash(&token), user: user.to_owned(), stored_keys, started: Instant::now() });
+        let ends = Instant::now() + self.lifetime.min(lifetime_max);
+        open.push(Session { token_hash: hash(&token), user: user.to_owned(), stored_keys, ends });
         token
     }
 
@@ -54,8 +55,8 @@ impl Sessions {
     pub fn user(&self, token: &str, users: &ScramStore) -> Option<String> {
         let token_hash = hash(token);
         let open = self.open.lock().expect("no holder panics");
-        let Session { user, stored_keys: keys, started, .. } = open.iter().find(|own| own.token_hash == token_hash)?;
-        (started.elapsed() < self.lifetime && *keys == stored_keys(user, users)).then(|| user.clone())
+        let Session { user, stored_keys: keys, ends, .. } = open.iter().find(|own| own.token_hash == token_hash)?;
+        (Instant::now() < *ends && *keys == stored_keys(user, users)).then(|| user.clone())
     }
 
     pub fn end(&self, token: &str) {
@@ -81,7 +82,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn use_does_not_extend_a_login() {
         let (sessions, users) = (Sessions::new(2 * HOUR), ScramStore::default());
-        let token = sessions.start("alice", &users);
+        let token = sessions.start("alice", &users, Duration::MAX);
         for expected in [Some("alice"), None] {
             tokio::time::sleep(HOUR).await;
             assert_eq!(sessions.user(&token, &users).as_deref(), expected);
@@ -91,11 +92,11 @@ mod tests {
     #[test]
     fn logins_are_limited_and_one_user_cannot_displace_another() {
         let (sessions, users) = (Sessions::new(HOUR), ScramStore::default());
-        let token = sessions.start("alice", &users);
-        (0..SESSIONS_MAX).for_each(|_| drop(sessions.start("bob", &users)));
+        let token = sessions.start("alice", &users, HOUR);
+        (0..SESSIONS_MAX).for_each(|_| drop(sessions.start("bob", &users, HOUR)));
         assert!(sessions.user(&token, &users).is_some());
         assert_eq!(sessions.open.lock().unwrap().len(), 1 + PER_USER_MAX);
-        (0..SESSIONS_MAX).for_each(|user| drop(sessions.start(&user.to_string(), &users)));
+        (0..SESSIONS_MAX).for_each(|user| drop(sessions.start(&user.to_string(), &users, HOUR)));
         assert_eq!(sessions.open.lock().unwrap().len(), SESSIONS_MAX);
     }
 }

@@ -20,6 +20,8 @@ use crate::status::{GroupList, GroupReport};
 pub struct Viewer {
     /// `None` if the console has no login.
     pub user: Option<String>,
+    /// False if each request has credentials.
+    pub can_log_out: bool,
     pub permissions: Permissions,
     pub connection: Arc<ClientConnection>,
     /// Why private screens need a login, which the console does not have.

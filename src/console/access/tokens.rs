@@ -1,0 +1,51 @@
+//! Checks tokens as the listeners with OAUTHBEARER do, with their keys and rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::unauthorized;
+use crate::api::RequestAudit;
+use crate::console::screens::Failure;
+use crate::runtime::now;
+use crate::security::{Credentials, SaslError, SaslMechanism, SaslResponse, SaslSession, ScramStore, TokenVerifier};
+use crate::server::Jwks;
+
+pub(super) struct Tokens(pub Vec<Arc<Jwks>>);
+
+impl Tokens {
+    pub fn are_accepted(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Returns the user, and the time until the token expires. A signature cannot be guessed, so failures have no limit.
+    pub async fn check(&self, token: &str, audit: RequestAudit) -> Result<(String, Duration), Failure> {
+        let message = format!("n,,\x01auth=Bearer {}\x01\x01", token.trim()).into_bytes();
+        let mut reasons = Vec::new();
+        for jwks in &self.0 {
+            let verifier = jwks.verifier_for(&message).await;
+            match authenticate(&message, &verifier) {
+                Ok(SaslResponse { principal: Some(user), lifetime: Some(lifetime), .. }) => {
+                    return Ok((user.name().to_owned(), lifetime));
+                }
+                Err(SaslError::InvalidToken { reason }) => reasons.push(reason),
+                _ => reasons.push("the token is malformed".to_owned()),
+            }
+        }
+        reasons.dedup();
+        audit.log_failed_login(None, &reasons.join("; "));
+        Err(unauthorized("The token is not valid.", "It may have expired. The audit log has the reason."))
+    }
+}
+
+fn authenticate(message: &[u8], verifier: &TokenVerifier) -> Result<SaslResponse, SaslError> {
+    let mut session = SaslSession::new(vec![SaslMechanism::OAuthBearer], None);
+    let users = ScramStore::default();
+    let credentials = || Credentials { users: &users, tokens: Some(verifier), time: now() };
+    let instant = Instant::now().into_std();
+    session.handshake(SaslMechanism::OAuthBearer.name(), instant)?;
+    let response = session.authenticate(message, credentials(), instant)?;
+    // A rejection takes one more message (RFC 7628, 3.2.3).
+    if response.principal.is_some() { Ok(response) } else { session.authenticate(b"\x01", credentials(), instant) }
+}
