@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { checkAppearance, checkSchema, headline, open, page, run } from "./page.js";
 
-const { CONSOLE, OTHER_CONSOLE } = process.env;
+const { CONSOLE, OTHER_CONSOLE, TOKEN } = process.env;
 const MARKUP = "</code><img src=x onerror=alert(1)><script>alert(2)</script>";
 const api = (path) => page.evaluate(async (url) => (await fetch(url)).text(), `api/v1/${path}`);
 const click = (role, name) => Promise.all([page.waitForEvent("load"), page.getByRole(role, { name, exact: true }).click()]);
@@ -38,20 +38,26 @@ async function checkLogin() {
 async function checkRecords() {
   await click("link", "Browse records");
   await checkPage("records", "6 records of “orders”.");
-  assert.deepEqual(await page.locator("article").nth(1).locator("code").allTextContents(), Array(4).fill(MARKUP));
+  const rows = page.locator("tbody tr");
+  assert.deepEqual(await rows.nth(4).locator("code").allTextContents(), Array(2).fill(MARKUP));
+  await rows.nth(4).getByRole("link").click();
+  await headline("This record");
+  assert.deepEqual(await page.locator("article code").allTextContents(), Array(4).fill(MARKUP));
+  await page.goBack();
   for (const [label, text, found] of [["Key", "order-1", 2], ["Key", "0x00ff", 1], ["Key", MARKUP, 1], ["From offset", "3", 3], ["time", "1h", 6]]) {
     await page.getByLabel(label).fill(text);
     await click("button", "Show");
-    assert.equal(await page.locator("article").count(), found, text);
+    await page.getByText("Reached the end.").waitFor();
+    assert.equal(await rows.count(), found, text);
     await page.getByLabel(label).clear();
   }
   const text = Buffer.alloc(1e6, MARKUP);
   const binary = Buffer.from(Array.from({ length: 1e6 }, (_, index) => index % 250));
-  for (const [key, value, shown] of [["large-text", text, text.toString("utf8", 0, 64e3)], ["large-binary", binary, `0x${binary.toString("hex", 0, 64e3)}`]]) {
+  for (const [key, value, shown] of [["large-text", text, text.toString("utf8", 0, 64e3)], ["large-binary", binary, binary.toString("hex", 0, 64e3).replace(/../g, "$& ")]]) {
     await open(`records?name=orders&key=${key}`);
-    await click("link", "Open");
+    await rows.getByRole("link").click();
     await checkPage(`record-${key}`, "a value of 1,000,000 bytes");
-    assert.ok((await page.textContent("code.long")) === shown);
+    assert.ok((await page.textContent("code.long, .dump code")) === shown);
     const [download] = await Promise.all([page.waitForEvent("download"), page.getByText("Download value").click()]);
     assert.ok(readFileSync(await download.path()).equals(value));
   }
@@ -75,7 +81,12 @@ async function checkAdministrator() {
   await logIn("admin");
   await page.getByText("The transaction of “<payroll-job>” has been open").waitFor();
   await checkPage("open-transaction", "“billing” is");
-  for (const [link, text] of [["Configs", "set for the brokers"], ["ACLs", "3 ACLs are enforced."], ["Users", "2 users have a password."]]) {
+  await click("link", "Overview");
+  await page.getByText("The transaction of “<payroll-job>” has been open").waitFor();
+  assert.doesNotMatch(await page.content(), /Its members commit/);
+  await checkAppearance("open-transaction-overview");
+  for (const [tab, link, text] of [["Cluster", "Configs", "set for the brokers"], ["Access", "ACLs", "3 ACLs are enforced."], ["Access", "Users", "2 users have a password."]]) {
+    await click("link", tab);
     await click("link", link);
     await checkPage(link.toLowerCase(), text);
   }
@@ -102,10 +113,22 @@ async function checkExpiryAndLimit() {
   await headline("2 users");
 }
 
+async function checkToken() {
+  await click("button", "Log out");
+  for (const [token, answer] of [[MARKUP, "The token is not valid."], [TOKEN, "6 records of “orders”."]]) {
+    await open("records?name=orders");
+    await page.getByLabel("Token").fill(token);
+    await click("button", "Log in with the token");
+    await headline(answer);
+  }
+  await page.getByText("Logged in as alice").waitFor();
+}
+
 await run(async () => {
   await checkLogin();
   await checkRecords();
   await checkHiddenTransactionAndLogout();
   await checkAdministrator();
   await checkExpiryAndLimit();
+  await checkToken();
 });

@@ -25,6 +25,8 @@ export async function checkAppearance(name) {
   for (const width of [390, 1280]) {
     await page.setViewportSize({ width, height: 800 });
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is wider than ${width} px`);
+    const tabs = await page.locator("header nav a").evaluateAll((links) => links.map((link) => link.getBoundingClientRect().toJSON()));
+    assert.ok(tabs.every(({ top, right }) => top === tabs[0].top && right <= width), `the navigation is not one row at ${width} px`);
     for (const colorScheme of ["dark", "light"]) {
       await page.emulateMedia({ colorScheme });
       if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${name}-${width}-${colorScheme}.png`, fullPage: true });
