@@ -16,7 +16,7 @@ pub(super) fn start_console(
     sources: MetricSources,
     fetch: Arc<FetchService>,
     mirrors: Arc<Mirrors>,
-    token_keys: Vec<Arc<Jwks>>,
+    token_keys: Option<Arc<Jwks>>,
     context: &BrokerContext,
     rpc: &RpcService,
     http: Option<&HttpServer>,

@@ -39,9 +39,11 @@ impl ClientListeners {
         Ok(bound)
     }
 
-    /// Of the listeners with OAUTHBEARER.
-    pub fn token_keys(&self) -> Vec<Arc<Jwks>> {
-        self.listeners.iter().filter_map(|(_, _, security)| security.sasl.as_ref()?.jwks.clone()).collect()
+    /// Those of `console_token_listener`.
+    pub fn token_keys(&self, config: &Config) -> Option<Arc<Jwks>> {
+        let listener = config.token_listener()?;
+        let (_, _, security) = self.listeners.iter().find(|(name, ..)| *name == listener.name)?;
+        security.sasl.as_ref()?.jwks.clone()
     }
 
     /// The registration of this broker, still without a node.

@@ -234,7 +234,7 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(sources, fetch, mirrors, clients.token_keys(), &context, rpc, http.as_ref()));
+        background.push(start_console(sources, fetch, mirrors, clients.token_keys(config), &context, rpc, http.as_ref()));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;

@@ -223,7 +223,7 @@ fn settings_have_the_same_name_in_all_sources() {
     let command = Cli::command();
     let serve = command.find_subcommand("serve").unwrap();
     // The price of PUT requests cannot be combined with their number.
-    let separate = [&["config", "put_dollars_per_month"][..], &password_files::NAMES].concat();
+    let separate = [&["config", "put_dollars_per_month"][..], &password_files::NAMES, &console_access::NAMES].concat();
     let settings = serve.get_arguments().filter(|argument| !separate.contains(&argument.get_id().as_str()));
     assert_eq!(settings.count(), VALUES.len() + LISTENER_VALUES.len(), "a setting is missing from this test");
 }

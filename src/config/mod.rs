@@ -17,6 +17,7 @@ mod cli;
 pub(crate) mod command_line;
 pub(crate) mod command_values;
 mod console;
+mod console_access;
 mod cost_args;
 pub(crate) mod diagnosis_args;
 mod effective;
@@ -41,7 +42,6 @@ mod store_scope;
 mod text;
 mod tokens;
 mod topics_command;
-mod trusted_proxies;
 pub(crate) mod undo_args;
 mod values;
 mod version;
@@ -248,7 +248,7 @@ impl Config {
     ) -> Result<Config, ConfigError> {
         let mut environment = Vec::from_iter(environment);
         let mut added_variables = password_files::take_variables(&mut environment);
-        added_variables.extend(trusted_proxies::take_variable(&mut environment)?);
+        added_variables.extend(console_access::take_variables(&mut environment)?);
         let (from_environment, ignored_environment) = sources::from_environment(environment)?;
         let path = args.config.or(from_environment.config).map(Setting::trimmed);
         let (from_file, added_keys) = path.as_deref().map(sources::from_file).transpose()?.unwrap_or_default();

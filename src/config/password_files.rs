@@ -1,5 +1,6 @@
 //! The settings that name the files with the passwords of keystores. `PartialConfig` and `ListenerSettings` are released
-//! and cannot gain fields, so the values are only in [`Config::settings`].
+//! and cannot gain fields, so the values are only in [`Config::settings`]. The flags and the effective values also
+//! include the settings of `console_access.rs`.
 
 use std::marker::PhantomData;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::parse::{FlagParser, Setting};
 use super::text::SettingText;
-use super::{Config, ConfigError, ENVIRONMENT_PREFIX, EffectiveSetting, SettingSource};
+use super::{Config, ConfigError, ENVIRONMENT_PREFIX, EffectiveSetting, SettingSource, console_access};
 use crate::types::input;
 
 pub(crate) const KEYSTORE: &str = "ssl_keystore_password_file";
@@ -62,7 +63,10 @@ pub(super) fn with_flags(command: Command) -> Command {
         return command.mut_subcommands(with_flags);
     };
     let position = other.get_display_order();
-    command.args(flags().map(|flag| flag.display_order(position)))
+    let login = command.get_arguments().find(|flag| flag.get_id() == "console_login_lifetime");
+    let login = login.map_or(position, Arg::get_display_order);
+    let of_console = console_access::flags().map(|flag| flag.display_order(login));
+    command.args(flags().map(|flag| flag.display_order(position))).args(of_console)
 }
 
 pub(crate) fn from_flags(matches: &ArgMatches) -> Vec<EffectiveSetting> {
@@ -70,7 +74,7 @@ pub(crate) fn from_flags(matches: &ArgMatches) -> Vec<EffectiveSetting> {
         return from_flags(inner);
     }
     let flag = |name| Some(setting(name, matches.try_get_one::<PathBuf>(name).ok()??, SettingSource::Flag));
-    NAMES.into_iter().filter_map(flag).collect()
+    NAMES.into_iter().filter_map(flag).chain(console_access::from_flags(matches)).collect()
 }
 
 /// Removes the variables of these settings.
@@ -114,6 +118,7 @@ pub(super) fn take_keys(file: &mut DeTable<'_>) -> Result<Vec<EffectiveSetting>,
 pub(super) fn effective(file: Vec<EffectiveSetting>, variables: Vec<EffectiveSetting>) -> Vec<EffectiveSetting> {
     let unset = |name: &str| EffectiveSetting { name: name.to_owned(), value: None, source: SettingSource::Default };
     let mut settings = NAMES.map(unset).to_vec();
+    settings.extend(console_access::NAMES.map(unset));
     replace(&mut settings, [file, variables].concat());
     settings
 }

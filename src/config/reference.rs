@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::{Arg, Args, Command, CommandFactory};
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
-use super::{Cli, ENVIRONMENT_PREFIX, ListenerSettings, PartialConfig, password_files};
+use super::{Cli, ENVIRONMENT_PREFIX, ListenerSettings, PartialConfig, console_access, password_files};
 
 /// The text before the settings in docs/configuration.md.
 const INTRODUCTION: &str = include_str!("reference_introduction.md");
@@ -68,6 +68,8 @@ pub(super) fn declarations() -> Vec<Declaration> {
         declarations.push(Declaration::new(flag));
         if flag.get_id() == "ssl_truststore_location" {
             declarations.extend(password_files::flags().iter().map(Declaration::new));
+        } else if flag.get_id() == "console_login_lifetime" {
+            declarations.extend(console_access::flags().iter().map(Declaration::new));
         }
     }
     declarations

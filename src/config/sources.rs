@@ -7,7 +7,9 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer};
 
-use super::{ConfigError, ENVIRONMENT_PREFIX, EffectiveSetting, PartialConfig, ServeArgs, password_files};
+use super::{
+    ConfigError, ENVIRONMENT_PREFIX, EffectiveSetting, PartialConfig, ServeArgs, console_access, password_files,
+};
 use crate::types::input;
 
 /// An empty zone means none. An empty issuer or audience must not disable the check of tokens.
@@ -121,7 +123,8 @@ pub(super) fn from_file(path: &Path) -> Result<(PartialConfig, Vec<EffectiveSett
     let text = input::read_text(path).map_err(|cause| ConfigError::Unreadable { path: path.to_owned(), cause })?;
     let invalid = |error| ConfigError::File { path: path.to_owned(), reason: file_error(&text, &error) };
     let mut table = DeTable::parse(&text).map_err(invalid)?;
-    let added = password_files::take_keys(table.get_mut())?;
+    let mut added = password_files::take_keys(table.get_mut())?;
+    added.extend(console_access::take_keys(table.get_mut())?);
     Ok((PartialConfig::deserialize(Deserializer::from(table)).map_err(invalid)?, added))
 }
 
@@ -157,6 +160,6 @@ fn similar_setting(key: &str) -> Option<&'static str> {
     let key = key.trim_start_matches(ENVIRONMENT_PREFIX).to_lowercase().replace(['.', '-'], "_");
     let key =
         ["_ms", "_minutes", "_enable"].into_iter().fold(key.trim_matches('_'), |key, end| key.trim_end_matches(end));
-    let mut names = PartialConfig::default().texts().into_iter().map(|(name, _)| name).chain(password_files::NAMES);
-    names.find(|name| *name == key || name.strip_suffix("_file") == Some(key))
+    let names = PartialConfig::default().texts().into_iter().map(|(name, _)| name).chain(password_files::NAMES);
+    names.chain(console_access::NAMES).find(|name| *name == key || name.strip_suffix("_file") == Some(key))
 }

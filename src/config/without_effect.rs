@@ -43,6 +43,10 @@ fn of_broker(name: &str, config: &Config) -> Option<&'static str> {
         }
         "console_login" if !config.console => "while console is false",
         "console_login_lifetime" if !config.console_login => "without console_login",
+        "console_trusted_proxies" | "console_token_listener" if !config.console_login && !config.metrics_login => {
+            "without console_login or metrics_login"
+        }
+        "console_token_listener" if config.token_listener().is_none() => "unless it names a listener with OAUTHBEARER",
         "initial_credentials_file" if !has_logins => "on clients without a listener with SASL",
         "listener_security_protocol_map" if !is_set("listeners", config) => "without listeners",
         "store_compare_every" if config.store.zonal.is_empty() => "without zonal buckets",

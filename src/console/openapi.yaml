@@ -147,7 +147,7 @@ paths:
 components:
   securitySchemes:
     basic: { type: http, scheme: basic }
-    token: { type: http, scheme: bearer, bearerFormat: JWT, description: One that a listener with OAUTHBEARER accepts }
+    token: { type: http, scheme: bearer, bearerFormat: JWT, description: Needs the setting console_token_listener }
   parameters:
     name: { name: name, in: query, required: true, schema: { type: string } }
     window: { name: window, in: query, description: The period of rates and charts, schema: { enum: [5m, 1h, 24h], default: 5m } }

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
+use milepost::config::Config;
 use milepost::protocol::ErrorCode;
 use milepost::runtime::now_ms;
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey};
@@ -42,8 +43,12 @@ impl Issuer {
         format!("{signed}.{}", BASE64.encode(signature))
     }
 
-    /// Starts a broker that accepts the tokens. Only `alice` may use it.
-    pub async fn start_broker(&self, more_flags: &[&str]) -> BrokerServer {
+    async fn start_broker(&self) -> BrokerServer {
+        BrokerServer::start(self.config(&[])).await.unwrap()
+    }
+
+    /// Of a broker that accepts the tokens. Only `alice` may use it.
+    pub fn config(&self, more_flags: &[&str]) -> Config {
         let keys = format!("--sasl-oauthbearer-jwks-endpoint-url=file://{}/keys.json", self.dir.path().display());
         let flags = [
             "--listeners=SASL_PLAINTEXT://127.0.0.1:0",
@@ -54,7 +59,7 @@ impl Issuer {
             "--super-users=User:alice",
             &keys,
         ];
-        BrokerServer::start(config(&self.dir.path().join("data"), &[&flags[..], more_flags].concat())).await.unwrap()
+        config(&self.dir.path().join("data"), &[&flags[..], more_flags].concat())
     }
 }
 
@@ -73,7 +78,7 @@ async fn send_message(client: &mut TestClient, message: String) -> SaslAuthentic
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_lasts_as_long_as_its_token_and_is_renewed_with_another() {
     let issuer = Issuer::new();
-    let broker = issuer.start_broker(&[]).await;
+    let broker = issuer.start_broker().await;
     let mut client = TestClient::connect(&broker).await;
     for (topic, seconds) in [("first", 600), ("second", 1200)] {
         let response = log_in(&mut client, &issuer.token(seconds)).await;
@@ -88,7 +93,7 @@ async fn a_session_lasts_as_long_as_its_token_and_is_renewed_with_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_of_another_issuer_is_rejected() {
     let issuer = Issuer::new();
-    let broker = issuer.start_broker(&[]).await;
+    let broker = issuer.start_broker().await;
     let mut client = TestClient::connect(&broker).await;
     let response = log_in(&mut client, &Issuer::new().token(600)).await;
     assert_eq!((response.error_code, &response.auth_bytes[..]), (0, &br#"{"status":"invalid_token"}"#[..]));

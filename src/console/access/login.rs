@@ -75,7 +75,7 @@ async fn log_in(State(gate): State<Arc<Gate>>, request: Request) -> Response {
         .map(|name| form_urlencoded::parse(&body).find(|(own, _)| own == name).unwrap_or_default().1.into_owned());
     let view = gate.cluster.view();
     let audit = gate.audit(peer, None);
-    let (method, checked) = if gate.tokens.are_accepted() && !bearer.is_empty() {
+    let (method, checked) = if !bearer.is_empty() {
         ("token", gate.tokens.check(&bearer, audit).await)
     } else {
         let credentials = Credentials { user: user.clone(), password };

@@ -52,7 +52,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub fn new(sources: &MetricSources, token_keys: Vec<Arc<Jwks>>) -> Arc<Gate> {
+    pub fn new(sources: &MetricSources, token_keys: Option<Arc<Jwks>>) -> Arc<Gate> {
         let MetricSources { config, cluster, admin, .. } = sources;
         Arc::new(Gate {
             cluster: cluster.clone(),
@@ -130,25 +130,19 @@ impl Gate {
         user.ok_or_else(|| unauthorized("Your login has ended.", causes))
     }
 
-    /// `None` without a token, or if no listener accepts any.
-    async fn user_of_token(&self, peer: Peer, headers: &HeaderMap) -> Option<Result<String, Failure>> {
-        let token = request::bearer_token(headers).filter(|_| self.tokens.are_accepted())?;
-        Some(self.tokens.check(token, self.audit(peer, None)).await.map(|(user, _)| user))
-    }
-
     /// A proxy for single sign-on adds a token to each request. It may be for another service, so a login comes first.
     async fn user_of_page(&self, peer: Peer, headers: &HeaderMap) -> Result<String, Failure> {
         let login = self.user_of_cookie(headers);
-        if login.is_ok() { login } else { self.user_of_token(peer, headers).await.unwrap_or(login) }
+        let token = request::bearer_token(headers).filter(|_| login.is_err() && self.tokens.are_accepted());
+        let Some(token) = token else { return login };
+        self.tokens.check(token, self.audit(peer, None)).await.map(|(user, _)| user)
     }
 
     async fn user_of_script(&self, peer: Peer, headers: &HeaderMap) -> Result<String, Failure> {
-        if let Some(user) = self.user_of_token(peer, headers).await {
-            return user;
-        }
-        let Some(header) = headers.get(AUTHORIZATION) else { return self.user_of_cookie(headers) };
+        let header = headers.get(AUTHORIZATION).filter(|_| request::bearer_token(headers).is_none());
+        let Some(header) = header else { return self.user_of_page(peer, headers).await };
         let credentials = Credentials::from_basic(header.as_bytes());
-        let advice = "Use HTTP Basic, or a bearer token if a listener has OAUTHBEARER.";
+        let advice = "Use HTTP Basic, or a bearer token if console_token_listener is set.";
         let credentials = credentials.ok_or_else(|| unauthorized("The credentials are malformed.", advice))?;
         self.passwords.check(credentials, self.cluster.view(), self.audit(peer, None)).await
     }

@@ -1,4 +1,4 @@
-//! Checks tokens as the listeners with OAUTHBEARER do, with their keys and rules.
+//! Checks tokens as the listener `console_token_listener` does, with its keys and rules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,29 +12,25 @@ use crate::runtime::now;
 use crate::security::{Credentials, SaslError, SaslMechanism, SaslResponse, SaslSession, ScramStore, TokenVerifier};
 use crate::server::Jwks;
 
-pub(super) struct Tokens(pub Vec<Arc<Jwks>>);
+pub(super) struct Tokens(pub Option<Arc<Jwks>>);
 
 impl Tokens {
     pub fn are_accepted(&self) -> bool {
-        !self.0.is_empty()
+        self.0.is_some()
     }
 
     /// Returns the user, and the time until the token expires. A signature cannot be guessed, so failures have no limit.
     pub async fn check(&self, token: &str, audit: RequestAudit) -> Result<(String, Duration), Failure> {
         let message = format!("n,,\x01auth=Bearer {}\x01\x01", token.trim()).into_bytes();
-        let mut reasons = Vec::new();
-        for jwks in &self.0 {
-            let verifier = jwks.verifier_for(&message).await;
-            match authenticate(&message, &verifier) {
-                Ok(SaslResponse { principal: Some(user), lifetime: Some(lifetime), .. }) => {
-                    return Ok((user.name().to_owned(), lifetime));
-                }
-                Err(SaslError::InvalidToken { reason }) => reasons.push(reason),
-                _ => reasons.push("the token is malformed".to_owned()),
+        let jwks = self.0.as_ref().ok_or_else(|| unauthorized("Tokens are not accepted.", ""))?;
+        let verifier = jwks.verifier_for(&message).await;
+        match authenticate(&message, &verifier) {
+            Ok(SaslResponse { principal: Some(user), lifetime: Some(lifetime), .. }) => {
+                return Ok((user.name().to_owned(), lifetime));
             }
+            Err(SaslError::InvalidToken { reason }) => audit.log_failed_login(None, &reason),
+            _ => audit.log_failed_login(None, "the token is malformed"),
         }
-        reasons.dedup();
-        audit.log_failed_login(None, &reasons.join("; "));
         Err(unauthorized("The token is not valid.", "It may have expired. The audit log has the reason."))
     }
 }

@@ -95,8 +95,7 @@ impl Screen for GroupDetail {
             members: members.iter().take(MEMBERS_MAX).cloned().collect(),
             partitions: rows.collect(),
             paging,
-            // `groups reset` does not change share groups.
-            commands: if report.group_type == "share" { Commands::default() } else { commands },
+            commands,
         })
     }
 

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use milepost::broker::BrokerServer;
 use tokio::net::TcpStream;
 
 use super::{Http, listen_flag};
@@ -10,12 +11,29 @@ use crate::commands::Shell;
 use crate::support::{ReservedPort, wait_until};
 use crate::tokens::Issuer;
 
+async fn start(issuer: &Issuer, port: &ReservedPort, settings: &str) -> BrokerServer {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, format!("console_login=true\nmetrics_login=true\nallow_login_without_tls=true\n{settings}")).unwrap();
+    let (listen, config) = (listen_flag(port), format!("--config={}", file.path().display()));
+    BrokerServer::start(issuer.config(&[listen.as_str(), config.as_str()])).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_the_setting_a_token_opens_nothing() {
+    let (issuer, port) = (Issuer::new(), ReservedPort::new());
+    let broker = start(&issuer, &port, "").await;
+    let (http, token) = (Http::plain(&port), issuer.token(600));
+    for path in ["/users", "/api/v1/users", "/metrics"] {
+        assert_eq!(http.with(&format!("Authorization: Bearer {token}")).get(path).await.status, 401, "{path}");
+    }
+    assert_eq!(http.post("/login", &format!("token={token}")).await.status, 401);
+    broker.shut_down().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_of_a_listener_logs_in_until_it_expires_and_acls_apply() {
     let (issuer, port) = (Issuer::new(), ReservedPort::new());
-    let listen = listen_flag(&port);
-    let flags = [listen.as_str(), "--console-login=true", "--metrics-login=true", "--allow-login-without-tls=true"];
-    let broker = issuer.start_broker(&flags).await;
+    let broker = start(&issuer, &port, "console_token_listener = 'sasl_plaintext'").await;
     let http = Http::plain(&port);
     for (token, status) in [
         (issuer.token(600), 200),
@@ -33,7 +51,9 @@ async fn a_token_of_a_listener_logs_in_until_it_expires_and_acls_apply() {
     }
     let login = http.post("/login", &format!("token=+{}%0A", issuer.token(10))).await;
     let alice = http.with(&format!("Cookie: {}", login.header("set-cookie").unwrap().split(';').next().unwrap()));
-    assert!(alice.with("Authorization: Bearer of-another-service").get("/users").await.body.contains("Log out"));
+    let proxied = alice.with("Authorization: Bearer of-another-service");
+    proxied.json("users").await;
+    assert!(proxied.get("/users").await.body.contains("Log out"));
     wait_until("the end of the login", async || alice.get("/users").await.status == 401).await;
     broker.shut_down().await;
 }
