@@ -160,9 +160,6 @@ impl FetchService {
         });
         let mut lookups =
             RequestTrace::measure_wait(wait_for_data(&self.replicas, &params, &locations, deadline)).await;
-        let has_nothing = |lookup: &LookupResult| {
-            lookup.as_ref().is_ok_and(|fetched| fetched.pointers.is_empty() && !fetched.is_ahead)
-        };
         let has_no_data = lookups.iter().all(has_nothing);
         let extents = self.locate_extents(lookup, &mut params, &locations, &mut lookups, client).await;
         self.limit_replays(&mut params, &mut lookups);
@@ -171,10 +168,7 @@ impl FetchService {
             // The pool grants fewer bytes only if these are too large a share of its memory.
             params.bytes_max = memory.acquire(bytes, is_catching_up).await;
         }
-        if bytes > 0 && !is_catching_up {
-            self.served_bytes.mark_live();
-        }
-        let yields = is_catching_up && is_replay(&lookups) && self.served_bytes.has_live_clients();
+        let yields = bytes > 0 && self.must_yield(is_catching_up, &lookups);
         let mut partitions = {
             let read = pin!(self.read_partitions(&params, &locations, lookups, client));
             if yields { Box::pin(with_low_priority(read)).await } else { read.await }
@@ -292,6 +286,16 @@ impl FetchService {
             Err(error) => error_response(error),
         };
         fetch::encode(version, response)
+    }
+
+    /// Records a read at the end of the log. Only readers of extents yield to these, not one that is seconds behind.
+    fn must_yield(&self, is_catching_up: bool, lookups: &[LookupResult]) -> bool {
+        if !is_catching_up {
+            self.served_bytes.mark_live();
+            return false;
+        }
+        let is_replay = lookups.iter().flatten().all(|of| of.pointers.is_empty() || begins_with_extent(of));
+        is_replay && self.served_bytes.has_live_clients()
     }
 
     fn limit_replays(&self, params: &mut FetchParams, lookups: &mut [LookupResult]) {
@@ -476,9 +480,8 @@ fn expected_bytes(params: &FetchParams, lookups: &[LookupResult]) -> (usize, boo
     (bytes.min(params.bytes_max), found().any(|(_, fetched)| fetched.is_catching_up()))
 }
 
-/// Whether all partitions with records begin with extents. A consumer that is only seconds behind has none.
-fn is_replay(lookups: &[LookupResult]) -> bool {
-    lookups.iter().flatten().all(|fetched| fetched.pointers.is_empty() || begins_with_extent(fetched))
+fn has_nothing(lookup: &LookupResult) -> bool {
+    lookup.as_ref().is_ok_and(|fetched| fetched.pointers.is_empty() && !fetched.is_ahead)
 }
 
 /// The total length of the pointers' batches.
