@@ -65,7 +65,7 @@ pub(crate) struct Archive {
     /// Set when this start of the broker has claimed the bucket.
     owner: OnceLock<Owner>,
     keys: ArchiveKeys,
-    config: Config,
+    pub config: Config,
     shared: Mutex<Shared>,
     requested: Notify,
 }

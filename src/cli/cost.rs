@@ -111,6 +111,8 @@ struct PlannedCost {
     systems: Vec<SystemCost>,
     /// In the regional bucket.
     storage_dollars_per_month_and_day_retained: f64,
+    /// Each record becomes garbage twice: after object compaction, and after its retention.
+    storage_dollars_per_month_and_day_of_restore_window: f64,
 }
 
 /// Traffic and requests.
@@ -174,7 +176,12 @@ fn planned_cost(cluster: ClusterSpec, cloud: Cloud, prices: &Prices) -> PlannedC
     let mut day_retained = TopicUsage::default();
     day_retained.regional.stored_byte_seconds = model::milepost(&cluster).uploaded_bytes * 86_400.0;
     let storage_dollars_per_month_and_day_retained = monthly(&day_retained).storage;
-    PlannedCost { cluster, systems: systems.collect(), storage_dollars_per_month_and_day_retained }
+    PlannedCost {
+        cluster,
+        systems: systems.collect(),
+        storage_dollars_per_month_and_day_retained,
+        storage_dollars_per_month_and_day_of_restore_window: 2.0 * storage_dollars_per_month_and_day_retained,
+    }
 }
 
 fn format_planned(planned: &PlannedCost) -> String {
@@ -191,11 +198,13 @@ fn format_planned(planned: &PlannedCost) -> String {
     format!(
         "Requests and cross-zone traffic cost ${:.2} a month (MB/s: {}, brokers: {brokers}, zones: {zones}).\n\n{}\n\
          Each day of retention adds ${:.2} a month for storage.\n\
+         Each day of the restore window adds ${:.2}; a new cluster has one day.\n\
          Not included: machines, Kafka's disks, log cleaning, replays.\n{remark}",
         planned.systems[0].dollars_per_month,
         bytes_per_second / 1e6,
         table(&["SYSTEM", "$/MONTH", "PUT", "GET", "CROSS-ZONE", "$/GB", "PUTS/S"], &rows.collect::<Vec<_>>()),
         planned.storage_dollars_per_month_and_day_retained,
+        planned.storage_dollars_per_month_and_day_of_restore_window,
     )
 }
 

@@ -30,6 +30,7 @@ macro_rules! calls {
 
 calls! {
     AlterClientQuotasRequest 0..=1,
+    AlterShareGroupOffsetsRequest 0..=0,
     AlterUserScramCredentialsRequest 0..=0,
     CreateAclsRequest 1..=3,
     CreatePartitionsRequest 1..=3,

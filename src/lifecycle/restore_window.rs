@@ -4,6 +4,8 @@
 //! there on needs an object that the cycle has found unreferenced. When the cycle is older than `restore_window`, that segment
 //! becomes the **horizon**, first in the archive. Only then are these objects deleted. So a fenced cluster, which cannot write
 //! the archive, deletes nothing that its restore needs, however late its requests arrive.
+//!
+//! The horizon does not pass a point from which a topic is being restored.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -41,7 +43,9 @@ impl RestoreWindow {
             None => None,
         };
         let is_stored = stored.is_some();
+        let in_use = self.cluster.view().unfinished_restores().map(|point| point.segment.time).min();
         let oldest = stored.unwrap_or_else(|| previous.cloned());
+        let oldest = oldest.filter(|oldest| in_use.is_none_or(|time| oldest.archived.time <= time));
         let horizon = oldest.as_ref().map(|oldest| oldest.archived).unwrap_or_default();
         Maintenance { horizon, damaged: None }.request(&self.cluster).await;
         let Some(head) = self.archive_all().await? else { return Ok(oldest) };

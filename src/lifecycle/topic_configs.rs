@@ -48,7 +48,7 @@ impl<T: Clone> TopicConfigs<T> {
         let writer_changes =
             view.changed_mirror_topics(&self.view).into_iter().map(|id| (view.topic(id), view.topic(id)));
         for (old, new) in view.changed_topics(&self.view).chain(writer_changes) {
-            let new = new.filter(|topic| !self.ignored.contains(&view.writer(topic.id)));
+            let new = new.filter(|topic| !self.ignored.contains(&writer_of(&view, topic)));
             let resolved = Arc::make_mut(&mut self.resolved);
             match new.and_then(|topic| Some((topic.id, (self.resolve)(topic, resolver)?))) {
                 Some((id, config)) => drop(resolved.insert(id, config)),
@@ -58,4 +58,10 @@ impl<T: Clone> TopicConfigs<T> {
         self.view = view;
         self.resolved.clone()
     }
+}
+
+/// A restored topic keeps all its records also while it is copied.
+fn writer_of(view: &RootState, topic: &Topic) -> Writer {
+    let is_restored = view.mirror_topic(topic.id).is_some_and(|copy| copy.restored_from.is_some());
+    if is_restored { Writer::Nobody } else { view.writer(topic.id) }
 }

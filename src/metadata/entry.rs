@@ -398,6 +398,9 @@ impl RootEntry {
             | RootEntry::AlterScramCredentials { .. }
             | RootEntry::SetServing { .. }
             | RootEntry::SetLoads { .. } => FormatLevel::FIRST,
+            RootEntry::Mirror(MirrorChange::CreateTopic { copy, .. }) if copy.restored_from.is_some() => {
+                FormatLevel::THIRD
+            }
             RootEntry::SkipBrokerEpochs { .. }
             | RootEntry::DeleteAndRetainTopic { .. }
             | RootEntry::PurgeTopics { .. }

@@ -56,7 +56,8 @@ pub use register::{BrokerStart, RegistrationError};
 pub(crate) use state::deleted::Deletion;
 pub(crate) use state::impaired::{AVOID_IMPAIRED_CONFIG, Impairment};
 pub(crate) use state::mirrors::{
-    EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, REVOKED_ACL_PREFIX,
+    EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, PointId, Promotion,
+    REVOKED_ACL_PREFIX,
 };
 pub(crate) use state::recovery::{
     ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, Checkpoint, RESTORE_WINDOW_CONFIG, RoundId, STRICT_CONFIG, Secrets,

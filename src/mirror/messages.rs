@@ -64,6 +64,7 @@ pub(crate) enum MirrorRequest {
         mirror: Option<String>,
         topics: String,
     },
+    Undo(super::undo::UndoRequest),
     /// Deletes read-only topics, so that the mirror copies them again.
     Recopy {
         mirror: String,

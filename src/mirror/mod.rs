@@ -49,6 +49,7 @@ mod stale;
 mod stored_offsets;
 mod topics;
 mod trial_fetch;
+pub(crate) mod undo;
 mod uploader;
 mod writers;
 
@@ -69,6 +70,7 @@ pub(crate) use name_pattern::NamePattern;
 pub(crate) use uploader::ObjectWriter;
 
 use crate::api::AdminService;
+use crate::archive::Archive;
 use crate::cache::Cache;
 use crate::commit::{Sequencers, with_shard};
 use crate::config::Config;
@@ -109,6 +111,8 @@ pub(crate) struct Mirrors {
     memory_bytes: usize,
     object_bytes: usize,
     cache: Arc<Cache>,
+    archive: Arc<Archive>,
+    undo_plans: undo::Plans,
     findings: Findings,
     authorizer: Authorizer,
     comparisons: Semaphore,
@@ -125,6 +129,7 @@ impl Mirrors {
         cluster: Cluster,
         (shards, replicas, cache): (Arc<LocalShards>, Arc<ReplicaReader>, Arc<Cache>),
         admin: AdminService,
+        archive: Arc<Archive>,
         (sequencers, coordinators): (Arc<Sequencers>, Arc<GroupCoordinators>),
     ) -> Mirrors {
         let memory_bytes = config.memory_bytes_max / 4;
@@ -142,6 +147,8 @@ impl Mirrors {
             memory_bytes,
             object_bytes: config.object_bytes.min(memory_bytes / 2),
             cache,
+            archive,
+            undo_plans: undo::Plans::default(),
             authorizer: config.authorizer.clone(),
             comparisons: Semaphore::new(CONCURRENT_COMPARISONS),
             name_lookups: Semaphore::new(CONCURRENT_NAME_LOOKUPS),
@@ -154,7 +161,15 @@ impl Mirrors {
     pub async fn run(self: Arc<Self>, writer: ObjectWriter) {
         let (uploads, fetched) = mpsc::unbounded_channel();
         let apply_writers = self.as_controller(|_| self.apply_writers());
-        tokio::join!(self.upload(Arc::new(writer), fetched), apply_writers, self.follow_mirrors(uploads));
+        let served_bytes = writer.served_bytes.clone();
+        let restores =
+            self.as_controller(|_| undo::follow_restores(self.clone(), uploads.clone(), served_bytes.clone()));
+        tokio::join!(
+            self.upload(Arc::new(writer), fetched),
+            apply_writers,
+            restores,
+            self.follow_mirrors(uploads.clone())
+        );
     }
 
     /// Handles a request of another broker, if this one has started.

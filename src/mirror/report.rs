@@ -70,7 +70,9 @@ impl Mirrors {
     pub async fn report(&self) -> MirrorsReport {
         let (mut findings, mut problems) = (Vec::new(), Vec::new());
         let view = self.cluster.view();
-        if view.mirrors().next().is_some() || view.mirror_topics().any(|(_, copy)| !copy.is_applied) {
+        if view.mirrors().next().is_some()
+            || view.mirror_topics().any(|(_, copy)| !copy.is_applied || copy.unfinished_restore().is_some())
+        {
             for (broker, response) in self.call_brokers(&StatusRequest::Findings, FINDINGS_TIMEOUT).await {
                 match response {
                     Ok(of_broker) => findings.push((broker, of_broker)),
@@ -165,7 +167,7 @@ fn topic_report(topic: &Topic, copy: &MirrorTopic, found: TopicFindings, is_paus
     let mut report = TopicReport { name: topic.name.clone(), ..TopicReport::default() };
     report.state = match &copy.state {
         _ if !copy.is_applied => TopicState::Switching,
-        MirrorState::Mirroring if is_paused => TopicState::Paused,
+        MirrorState::Mirroring if is_paused && copy.restored_from.is_none() => TopicState::Paused,
         MirrorState::Mirroring if found.has_backlog || found.caught_up_at.is_none() || !topic.is_live() => {
             TopicState::Copying
         }

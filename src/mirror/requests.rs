@@ -80,6 +80,14 @@ impl Mirrors {
             MirrorRequest::Origins { topics } => {
                 Ok(to_value(origins(&self.cluster.view(), &context.permissions, topics))?)
             }
+            MirrorRequest::Undo(request) => {
+                if request.is_for_operators() {
+                    require(Operation::Alter)?;
+                    ensure!(may_change, "a restore needs IncrementalAlterConfigs");
+                }
+                ensure!(bytes.len() <= CHANGE_BYTES_MAX, "the request has more than {CHANGE_BYTES_MAX} bytes");
+                self.handle_undo(context, request).await
+            }
             MirrorRequest::CheckExclusions => {
                 require(Operation::Describe)?;
                 self.check_exclusions().await.map(|()| Value::Null)
@@ -131,6 +139,7 @@ impl Mirrors {
             MirrorRequest::Describe { .. }
             | MirrorRequest::Origins { .. }
             | MirrorRequest::Compare { .. }
+            | MirrorRequest::Undo(_)
             | MirrorRequest::CheckExclusions => bail!("the request changes nothing"),
             MirrorRequest::ReturnGroup { group, topic } => {
                 self.return_group(&group, &topic).await.map(|()| vec![topic])?
@@ -310,7 +319,9 @@ fn promote(
         (MirrorState::Promoted, _) => Ok(None),
         // Its partitions would have different writers before the promotion.
         _ if !copy.is_applied => bail!("its writer is being changed: try again"),
+        _ if copy.unfinished_restore().is_some() => bail!("it is still being restored"),
         (_, None) => Ok(Some(copy.with_state(MirrorState::Promoted))),
+        _ if copy.restored_from.is_some() => bail!("it is a restored topic, and only --force makes it writable"),
         (MirrorState::Failed(reason), _) => {
             bail!("it has failed, and needs --force or `milepost mirror recopy`: {reason}")
         }

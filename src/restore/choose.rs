@@ -72,7 +72,10 @@ impl Restore<'_> {
 
     /// The last point before this time, with the archive that has it. Until the horizon of an incarnation advances, all
     /// objects of the previous one exist. So a restore to a wrong time can be corrected.
-    async fn point_at(&self, time: Timestamp) -> Result<(Self, BTreeSet<SegmentId>, SegmentId), RestoreError> {
+    pub(super) async fn point_at(
+        &self,
+        time: Timestamp,
+    ) -> Result<(Self, BTreeSet<SegmentId>, SegmentId), RestoreError> {
         let requested = format_time(time);
         if time > now_ms() {
             return refuse(format!("{requested} is in the future: times are in UTC"));

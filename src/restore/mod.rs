@@ -19,6 +19,7 @@ mod dropped;
 mod gaps;
 mod journal;
 mod objects;
+mod past;
 mod point;
 mod rebuild;
 mod rehearsal;
@@ -31,6 +32,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use automatic::{report_while_starting, restore_when_lost};
+pub(crate) use past::{PastCluster, Wanted};
 pub(crate) use rehearsal::rehearse_regularly;
 pub(crate) use report::format_time;
 pub use report::{PartitionGap, RestoreReport};

@@ -53,6 +53,7 @@ class Cluster:
         self.processes = {}
         self.store_delay = lambda _: 0
         self.is_relay_down = False
+        self.refused_requests = None  # a pattern, for the relay
         self.healed = threading.Event()
         self.witness = 1  # has no fault
         endpoint = f"http://{host(0)}:{RELAY if case.store == 'relay' else STORE}"
@@ -197,6 +198,8 @@ class Cluster:
         def pump(source, target, address):
             with contextlib.suppress(OSError):
                 while (data := source.recv(1 << 20)) and not self.is_relay_down:
+                    if (refused := self.refused_requests) and re.match(refused, data):
+                        break
                     if data.startswith(b"HTTP/1.1"):
                         self.healed.wait(self.store_delay(address))
                     target.sendall(data)

@@ -6,7 +6,7 @@ mod copy_back;
 mod describe;
 mod logs;
 mod promote;
-mod requests;
+pub(super) mod requests;
 mod scan;
 mod verify;
 
@@ -19,7 +19,8 @@ use crate::config::mirror_args::{AlterMirrorArgs, CreateMirrorArgs, MirrorComman
 use crate::config::{ByteSize, ChangeArgs};
 use crate::mirror::{MirrorOptions, MirrorRequest, Preview, TopicState};
 use crate::types::with_causes;
-use requests::{change, read_mirrors};
+use requests::change;
+pub(super) use requests::read_mirrors;
 
 pub(crate) async fn run(command: MirrorCommand) -> anyhow::Result<()> {
     let paused = |is_paused| MirrorOptions { is_paused: Some(is_paused), ..MirrorOptions::default() };

@@ -12,7 +12,10 @@ use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::check_error;
 use crate::mirror::{MirrorRequest, MirrorsReport, NamePattern};
 
-pub(super) async fn change<T: DeserializeOwned>(broker: &AnyBroker, request: &MirrorRequest) -> anyhow::Result<T> {
+pub(in crate::cli) async fn change<T: DeserializeOwned>(
+    broker: &AnyBroker,
+    request: &MirrorRequest,
+) -> anyhow::Result<T> {
     if patterns(request).into_iter().flatten().any(|text| NamePattern::parse(text).is_ok_and(|of| of.has_exclusions()))
     {
         let checked = read::<()>(broker, &MirrorRequest::CheckExclusions).await;
@@ -34,11 +37,14 @@ fn patterns(request: &MirrorRequest) -> [Option<&String>; 2] {
     }
 }
 
-pub(super) async fn read_mirrors(broker: &AnyBroker, mirror: Option<&str>) -> anyhow::Result<MirrorsReport> {
+pub(in crate::cli) async fn read_mirrors(broker: &AnyBroker, mirror: Option<&str>) -> anyhow::Result<MirrorsReport> {
     read(broker, &MirrorRequest::Describe { mirror: mirror.map(str::to_owned), confirms_groups: false }).await
 }
 
-pub(super) async fn read<T: DeserializeOwned>(broker: &AnyBroker, request: &MirrorRequest) -> anyhow::Result<T> {
+pub(in crate::cli) async fn read<T: DeserializeOwned>(
+    broker: &AnyBroker,
+    request: &MirrorRequest,
+) -> anyhow::Result<T> {
     let field = serde_json::to_vec(request)?.into();
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(MIRROR_TAG, field);
     let response = broker.retry(|| broker.send(&request)).await?;

@@ -14,7 +14,7 @@ use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use super::{RootState, Topic};
-use crate::metadata::{NewTopic, RootRejection, RootResponse};
+use crate::metadata::{NewTopic, RootRejection, RootResponse, SegmentId};
 use crate::security::AclBinding;
 use crate::shard::{MirrorEntry, SetWriter, ShardEntry, Writer};
 use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, arc_map};
@@ -56,7 +56,7 @@ pub struct MirrorSettings {
 /// It is no config of the topic, because AlterConfigs would remove it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopic {
-    /// Empty for a demoted topic that was never copied. The mirror may have been deleted.
+    /// Empty for a restored topic, and a demoted one that was never copied. The mirror may have been deleted.
     pub(crate) mirror: String,
     pub(crate) source_id: TopicId,
     pub(crate) state: MirrorState,
@@ -72,6 +72,16 @@ pub struct MirrorTopic {
     pub(crate) promoted_at: Timestamp,
     /// All that the source had at this time is copied; at first the start of the copy. Only updated for compacted topics.
     pub(crate) caught_up_at: Timestamp,
+    /// Set until the promotion if the source is a restore point. Needs format level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restored_from: Option<Box<PointId>>,
+}
+
+/// Names a restore point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PointId {
+    pub incarnation: u32,
+    pub segment: SegmentId,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,7 +153,16 @@ impl MirrorTopic {
         if next.state.writer() != self.state.writer() {
             (next.revision, next.is_applied) = (version, false);
         }
+        if next.state.writer() == Writer::Clients || self.state == MirrorState::ReadOnly && next.state.follows_source()
+        {
+            next.restored_from = None;
+        }
         next
+    }
+
+    /// The restore point that is being copied.
+    pub(crate) fn unfinished_restore(&self) -> Option<PointId> {
+        self.restored_from.as_deref().copied().filter(|_| self.state.follows_source())
     }
 
     pub(crate) fn is_writable(&self) -> bool {
@@ -180,6 +199,11 @@ impl RootState {
     pub(crate) fn mirror_topics(&self) -> impl Iterator<Item = (&Arc<Topic>, &Arc<MirrorTopic>)> {
         let copies = self.mirrors.iter().flat_map(|mirrors| &mirrors.topics);
         copies.filter_map(|(id, copy)| Some((self.active_topic(*id)?, copy)))
+    }
+
+    /// The points from which topics are being restored.
+    pub(crate) fn unfinished_restores(&self) -> impl Iterator<Item = PointId> {
+        self.mirror_topics().filter_map(|(_, copy)| copy.unfinished_restore())
     }
 
     /// Who may write the topic. Nobody may until the shards have applied a promotion.
@@ -241,7 +265,14 @@ impl RootState {
     }
 
     fn create_copy(&mut self, topic: NewTopic, copy: MirrorTopic, epoch_base: LeaderEpoch) -> RootResponse {
-        if self.mirror(&copy.mirror).is_none_or(|mirror| mirror.promoted_topics.contains(&topic.name)) {
+        let has_source = match &copy.restored_from {
+            // Until the horizon of an incarnation advances, the points of the previous one exist.
+            Some(point) => self
+                .archive_head()
+                .is_some_and(|head| head.horizon.term == 0 || head.horizon.time <= point.segment.time),
+            None => self.mirror(&copy.mirror).is_some_and(|mirror| !mirror.promoted_topics.contains(&topic.name)),
+        };
+        if !has_source {
             return RootResponse::Rejected(RootRejection::ConfigsChanged);
         }
         // The floor stays above the epochs of all topics. A restore relies on that.

@@ -97,3 +97,24 @@ fn entries_and_state_of_mirrors_keep_their_bytes() {
     write_state(&view, &mut snapshot).unwrap();
     assert_eq!(RootStateMachine::read_snapshot(&snapshot[..]).unwrap(), view);
 }
+
+#[test]
+fn a_restored_topic_needs_a_point_from_the_horizon_on() {
+    let mut view = with_copies();
+    let at = |time| SegmentId { term: 1, time, number: 2 };
+    view.apply(RootEntry::AdvanceArchive(ArchiveHead { segment: at(20), horizon: at(10), ..ArchiveHead::default() }));
+    let [late, entry] = [9, 10].map(|time| {
+        let MirrorChange::CreateTopic { topic, copy, epoch_base } = create_copy(3, "c") else { unreachable!() };
+        let restored_from = Some(Box::new(PointId { incarnation: 1, segment: at(time) }));
+        let copy = MirrorTopic { mirror: String::new(), restored_from, ..copy };
+        RootEntry::Mirror(MirrorChange::CreateTopic { topic, copy, epoch_base })
+    });
+    assert_eq!(view.apply(late), CHANGED);
+    assert_eq!(entry.min_level(), crate::types::FormatLevel::THIRD);
+    golden::check("metadata/restored_topic", &entry.encode());
+    view.apply(RootEntry::decode(&entry.encode()).unwrap());
+    let mut snapshot = Vec::new();
+    write_state(&view, &mut snapshot).unwrap();
+    let read = RootStateMachine::read_snapshot(&snapshot[..]).unwrap();
+    assert_eq!(Vec::from_iter(read.unfinished_restores().map(|point| point.segment)), [at(10)]);
+}

@@ -1,0 +1,70 @@
+//! `milepost groups restore`: a reset to the offsets of a restore point.
+
+use anyhow::{Context, ensure};
+
+use super::load;
+use crate::cli::any_broker::AnyBroker;
+use crate::cli::partitions::Partitions;
+use crate::cli::reset_offsets::{Group, PartitionReset, apply, read_group};
+use crate::cli::table::warn;
+use crate::config::TopicSelection;
+use crate::config::record_args::Isolation;
+use crate::config::undo_args::GroupRestore;
+use crate::mirror::undo::{PastGroup, PastOffset, UndoRequest};
+use crate::restore::format_time;
+use crate::runtime::now_ms;
+
+pub(crate) async fn restore_group(GroupRestore::Restore { group: id, undo }: GroupRestore) -> anyhow::Result<()> {
+    let request = UndoRequest::Group { group: id.clone(), time: undo.to.timestamp(now_ms()) };
+    let broker = AnyBroker::connect(&undo.args).await?;
+    let past: PastGroup = load(&broker, request).await.with_context(|| format!("cannot restore group {id:?}"))?;
+    eprintln!("restore point: {}", format_time(past.time_ms));
+    for topic in &past.deleted_topics {
+        warn(format!("topic {topic} is left out, because it was deleted since"));
+    }
+    ensure!(!past.offsets.is_empty(), "all topics of group {id:?} were deleted since");
+    let mut group =
+        broker.retry(|| read_group(&broker, &id)).await.with_context(|| format!("cannot read group {id:?}"))?;
+    let has_same_type = group.state.is_none() || group.is_share_group == past.is_share_group;
+    ensure!(has_same_type, "a group of another type has the id {id:?} now: delete it first");
+    group.is_share_group = past.is_share_group;
+    let mut resets = Vec::new();
+    for of_topic in past.offsets.chunk_by(|a, b| a.topic == b.topic) {
+        resets.extend(plan(&broker, of_topic, &group).await?);
+    }
+    let replaced = resets.iter().filter(|reset| reset.committed_offset.is_some()).count();
+    let later = group.offsets.values().flatten().count() - replaced;
+    if later > 0 {
+        warn(format!(
+            "{later} partitions had no offset at that time, and keep theirs: see `milepost groups delete --topic`"
+        ));
+    }
+    apply(&broker, &id, group, resets, undo.execute, undo.args.json).await
+}
+
+async fn plan(broker: &AnyBroker, past: &[PastOffset], group: &Group) -> anyhow::Result<Vec<PartitionReset>> {
+    let topic = &past[0].topic;
+    let indexes = Some(past.iter().map(|of| of.partition).collect());
+    let partitions = Partitions::select(broker, &TopicSelection { topic: topic.clone(), partitions: indexes }).await?;
+    let starts = partitions.starts(broker).await?;
+    let ends = partitions.ends(broker, Isolation::ReadUncommitted).await?;
+    let deleted: i64 = past.iter().map(|of| (starts[&of.partition] - of.offset.0).max(0)).sum();
+    if deleted > 0 {
+        warn(format!(
+            "up to {deleted} unread records of {topic} are deleted, and will be skipped: see `milepost topics restore`"
+        ));
+    }
+    let resets = past.iter().map(|of| {
+        // Below the log start, a consumer with default settings would jump to the end.
+        let new_offset = of.offset.0.max(starts[&of.partition]);
+        PartitionReset {
+            topic: topic.clone(),
+            partition: of.partition,
+            committed_offset: group.offsets.get(topic).and_then(|offsets| offsets.get(&of.partition)).copied(),
+            new_offset,
+            new_lag: (ends[&of.partition] - new_offset).max(0),
+            metadata: of.metadata.clone(),
+        }
+    });
+    Ok(resets.collect())
+}

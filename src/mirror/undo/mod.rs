@@ -1,0 +1,158 @@
+//! Undoes a mistake in one topic or group while the cluster runs. A restored topic is a copy whose source is a restore point.
+//!
+//! - **In**: [`UndoRequest`]s; the log archive, and the objects that it references.
+//! - **Out**: a new topic, which is read-only until it is promoted; the former offsets of a group.
+//! - **Promises**: records keep their offsets, timestamps and transactions. The next controller continues a copy. A copy that
+//!   lacks an object fails.
+//! - **Never**: changes an existing topic; references an old object, because garbage must stay garbage.
+//! - **Limits**: [`RESTORES_MAX`] copies at a time, each with one shard in memory. They hold up garbage collection, so they fail
+//!   after a day.
+
+mod copy;
+mod messages;
+mod plan;
+mod rounds;
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use serde_json::{Value, to_value};
+use tokio::time::timeout;
+
+pub(super) use copy::follow_restores;
+pub(crate) use messages::*;
+
+use super::Mirrors;
+use crate::api::RequestContext;
+use crate::metadata::{
+    ArchivePhase, MetadataError, MirrorChange, MirrorState, MirrorTopic, RootRejection, is_internal,
+};
+use crate::restore::format_time;
+use crate::runtime::now_ms;
+use crate::types::{FormatLevel, LeaderEpoch, Timestamp};
+use plan::{Loads, TopicPlan, find_group, find_topic};
+
+const RESTORES_MAX: usize = 4;
+/// A destructive command waits for this, and may be the fix for a stalled archive.
+const POINT_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Plans {
+    topics: Loads<TopicPlan>,
+    groups: Loads<PastGroup>,
+}
+
+impl Mirrors {
+    /// The caller has checked the permission.
+    pub(super) async fn handle_undo(&self, context: &RequestContext, request: UndoRequest) -> anyhow::Result<Value> {
+        let details = serde_json::to_string(&request)?;
+        match request {
+            UndoRequest::Point => Ok(to_value(self.current_point().await?)?),
+            UndoRequest::Progress { topic } => Ok(to_value(self.restore_progress(&topic).await)?),
+            UndoRequest::Group { group, time } => {
+                self.expect_archive()?;
+                let load = Box::pin(find_group(self.archive.clone(), self.cluster.clone(), group.clone(), time));
+                let Some(past) = self.undo_plans.groups.poll((group.clone(), time), load).await? else {
+                    return Ok(Value::Null);
+                };
+                context.audit.log_details("RestoreGroup", format!("Group:{group}"), details);
+                Ok(to_value(past)?)
+            }
+            UndoRequest::Topic { topic, time, new_name, execute } => {
+                let has_level = self.cluster.format_level() >= FormatLevel::THIRD;
+                ensure!(has_level, "this needs format level 3: run `milepost finalize-upgrade`");
+                self.expect_archive()?;
+                ensure!(!is_internal(&topic), "{topic} stores no records: see `milepost groups restore`");
+                let load = Box::pin(find_topic(self.archive.clone(), topic.clone(), time));
+                let Some(plan) = self.undo_plans.topics.poll((topic.clone(), time), load).await? else {
+                    return Ok(Value::Null);
+                };
+                if let Some(change) = self.prepare_restore(&plan, &new_name).await?.filter(|_| execute) {
+                    context.audit.log_details("RestoreTopic", format!("Topic:{topic}"), details);
+                    self.change(change).await.map_err(|e| match e.downcast_ref() {
+                        Some(MetadataError::Rejected(RootRejection::ConfigsChanged)) => {
+                            anyhow::anyhow!("that time has just left the window")
+                        }
+                        _ => e,
+                    })?;
+                }
+                Ok(to_value(plan.report)?)
+            }
+        }
+    }
+
+    fn expect_archive(&self) -> anyhow::Result<()> {
+        let is_enabled = self.cluster.view().is_archive_enabled();
+        ensure!(is_enabled, "there is no log archive: it needs format level 2 and milepost.archive.enable");
+        Ok(())
+    }
+
+    async fn current_point(&self) -> anyhow::Result<Option<Timestamp>> {
+        let shards = Vec::from_iter(self.cluster.view().shards_of(|topic| !topic.deleting));
+        timeout(POINT_TIMEOUT, self.cluster.wait_for_archive(&shards))
+            .await
+            .ok()
+            .context("the log archive is behind")?;
+        let view = self.cluster.view();
+        let head =
+            view.archive_head().filter(|head| view.is_archive_enabled() && head.phase == ArchivePhase::Restorable);
+        Ok(head.map(|head| head.segment.time))
+    }
+
+    /// `None` if an equal request has created the topic.
+    async fn prepare_restore(&self, plan: &TopicPlan, name: &str) -> anyhow::Result<Option<MirrorChange>> {
+        let view = self.cluster.view();
+        if let Some(existing) = view.topic_colliding_with(name) {
+            let copy =
+                view.mirror_topic(existing.id).filter(|copy| copy.source_id == plan.topic.id && existing.name == name);
+            match copy.and_then(|copy| copy.restored_from.as_deref()) {
+                Some(point) if *point == plan.point => return Ok(None),
+                Some(point) => {
+                    bail!("the name {name:?} is taken by a restore with --to {}", format_time(point.segment.time))
+                }
+                None => bail!("the name {name:?} is taken by the topic {}: choose another with --as", existing.name),
+            }
+        }
+        ensure!(!self.will_copy(name).await, "the name {name:?} is taken by a mirror: choose another with --as");
+        ensure!(
+            view.unfinished_restores().count() < RESTORES_MAX,
+            "{RESTORES_MAX} topics are being restored: wait for one of them"
+        );
+        let topic =
+            self.admin.prepare_copy(name, plan.topic.placement.len() as i32, plan.topic.configs.clone()).await?;
+        let copy = MirrorTopic {
+            source_id: plan.topic.id,
+            version: 1,
+            revision: 1,
+            // The controller sets the writer before the partitions are live.
+            is_applied: true,
+            caught_up_at: now_ms(),
+            restored_from: Some(Box::new(plan.point)),
+            ..MirrorTopic::default()
+        };
+        // `local_offsets` needs an unused epoch below the base.
+        Ok(Some(MirrorChange::CreateTopic {
+            topic,
+            copy,
+            epoch_base: LeaderEpoch(plan.last_epoch.0.saturating_add(2)),
+        }))
+    }
+
+    async fn restore_progress(&self, name: &str) -> Progress {
+        let view = self.cluster.view();
+        let Some(topic) = view.topic_by_name(name) else { return Progress::Unknown };
+        let Some(copy) = view.mirror_topic(topic.id) else { return Progress::Unknown };
+        match &copy.state {
+            MirrorState::Failed(reason) => return Progress::Failed(reason.clone()),
+            MirrorState::ReadOnly | MirrorState::Promoted if copy.is_applied => return Progress::Complete,
+            _ => {}
+        }
+        let offsets = self.offsets_of_topics(&[topic]).await.remove(0).unwrap_or_default();
+        let mut problems = Vec::new();
+        if let Some(report) = self.report().await.mirrors.into_iter().find(|mirror| mirror.name.is_empty()) {
+            problems = report.problems;
+            problems.extend(report.topics.into_iter().filter(|of| of.name == name).flat_map(|of| of.problems));
+        }
+        Progress::Copying { ends: offsets.iter().map(|of| of.end).collect(), problems }
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds a topic or a group in a restore point.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::{PastGroup, PastOffset, PastPartition, PastTopic};
+use crate::archive::Archive;
+use crate::coordinator::coordinator_partition;
+use crate::metadata::{CONSUMER_OFFSETS, Cluster, PointId, Topic};
+use crate::restore::{PastCluster, Wanted, format_time};
+use crate::types::{LeaderEpoch, Timestamp};
+
+/// Each has a shard in memory.
+const LOADS_MAX: usize = 4;
+/// Far below the timeout of a request.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// By name and time. Listing the archive of a week takes longer than a request may.
+pub(super) struct Loads<T>(Mutex<BTreeMap<(String, Timestamp), Load<T>>>);
+
+type Load<T> = JoinHandle<anyhow::Result<T>>;
+
+impl<T> Default for Loads<T> {
+    fn default() -> Self {
+        Loads(Mutex::default())
+    }
+}
+
+impl<T: Send + 'static> Loads<T> {
+    /// Continues the load with this key, or starts it. `None` if it has not ended yet.
+    pub async fn poll(
+        &self,
+        key: (String, Timestamp),
+        load: impl Future<Output = anyhow::Result<T>> + Send + 'static,
+    ) -> anyhow::Result<Option<T>> {
+        let mut task = {
+            let mut tasks = self.0.lock().expect("no holder panics");
+            let running = tasks.remove(&key);
+            tasks.retain(|_, task| !task.is_finished());
+            ensure!(
+                running.is_some() || tasks.len() < LOADS_MAX,
+                "{LOADS_MAX} restore points are being loaded: try again"
+            );
+            running.unwrap_or_else(|| tokio::spawn(load))
+        };
+        let Ok(result) = timeout(WAIT_MAX, &mut task).await else {
+            self.0.lock().expect("no holder panics").insert(key, task);
+            return Ok(None);
+        };
+        result?.map(Some)
+    }
+}
+
+pub(super) struct TopicPlan {
+    pub point: PointId,
+    pub topic: Arc<Topic>,
+    pub last_epoch: LeaderEpoch,
+    pub report: PastTopic,
+}
+
+pub(super) async fn find_topic(archive: Arc<Archive>, name: String, time: Timestamp) -> anyhow::Result<TopicPlan> {
+    let mut past = PastCluster::load(&archive, Wanted::Time(time)).await?;
+    let time_ms = past.id.segment.time;
+    let deleted =
+        Vec::from_iter(past.root.topics().filter(|of| of.name == name && !past.root.is_purged(of.id)).cloned());
+    let live = past.root.topic_by_name(&name);
+    ensure!(
+        live.is_some() || deleted.len() < 2,
+        "several deleted topics had that name: choose a time before the deletion"
+    );
+    let topic = live.or(deleted.first()).cloned();
+    let topic = topic.with_context(|| format!("there was no topic {name:?} at {}", format_time(time)))?;
+    let mut partitions = vec![PastPartition::default(); topic.placement.len()];
+    let mut last_epoch = LeaderEpoch(0);
+    for shard in BTreeSet::from_iter(topic.placement.clone()) {
+        for of in past.take_shard(shard).await?.partitions().filter(|of| of.id.topic == topic.id) {
+            let Some(partition) = partitions.get_mut(of.id.index as usize) else { continue };
+            let bytes = of.pointers.stored_bytes();
+            *partition =
+                PastPartition { log_start_offset: of.log_start_offset, high_watermark: of.high_watermark, bytes };
+            last_epoch = of.leader_epochs.last().map_or(last_epoch, |(epoch, _)| last_epoch.max(*epoch));
+        }
+    }
+    Ok(TopicPlan { point: past.id, topic, last_epoch, report: PastTopic { time_ms, partitions } })
+}
+
+pub(super) async fn find_group(
+    archive: Arc<Archive>,
+    cluster: Cluster,
+    id: String,
+    time: Timestamp,
+) -> anyhow::Result<PastGroup> {
+    let mut past = PastCluster::load(&archive, Wanted::Time(time)).await?;
+    let missing = || format!("group {id:?} had no offsets at {}", format_time(time));
+    let coordinator = past.root.topic_by_name(CONSUMER_OFFSETS).and_then(|topic| coordinator_partition(topic, &id));
+    let (own_shard, coordinator) = coordinator.with_context(missing)?;
+    let own = past.take_shard(own_shard).await?;
+    let group = own.slot_of(&coordinator).and_then(|slot| own.groups().get(slot, &id)).with_context(missing)?;
+    let is_share_group = group.share().is_some();
+    let mut found =
+        Vec::from_iter(group.offsets.iter().map(|(partition, of)| (*partition, of.offset, of.metadata.clone())));
+    if is_share_group {
+        for shard in past.root.archived_shards() {
+            let state = if shard == own_shard { own.clone() } else { past.take_shard(shard).await? };
+            let starts = state.share_partitions().of_group(&id);
+            found
+                .extend(starts.filter_map(|(slot, of)| {
+                    Some((state.partition_in_slot(slot)?.id, of.start_offset, String::new()))
+                }));
+        }
+    }
+    found.retain(|(_, offset, _)| offset.0 >= 0);
+    ensure!(!found.is_empty(), missing());
+    let view = cluster.view();
+    let (mut offsets, mut deleted) = (Vec::new(), BTreeSet::new());
+    for (partition, offset, metadata) in found {
+        match view.active_topic(partition.topic) {
+            Some(topic) => {
+                offsets.push(PastOffset { topic: topic.name.clone(), partition: partition.index, offset, metadata })
+            }
+            None => deleted.extend(past.root.topic(partition.topic).map(|topic| topic.name.clone())),
+        }
+    }
+    offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(PastGroup { time_ms: past.id.segment.time, is_share_group, offsets, deleted_topics: Vec::from_iter(deleted) })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    async fn load(seconds: u64) -> anyhow::Result<u64> {
+        sleep(Duration::from_secs(seconds)).await;
+        Ok(seconds)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_request_continues_its_load() {
+        let loads = Loads::default();
+        assert_eq!(loads.poll(("a".into(), 1), load(8)).await.unwrap(), None);
+        assert_eq!(loads.poll(("a".into(), 2), load(1)).await.unwrap(), Some(1));
+        assert_eq!(loads.poll(("a".into(), 1), load(9)).await.unwrap(), Some(8));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn abandoned_loads_count_only_until_they_end() {
+        let loads = Loads::default();
+        for time in 0..LOADS_MAX as i64 {
+            loads.poll(("a".into(), time), load(100)).await.unwrap();
+        }
+        assert!(loads.poll(("b".into(), 0), load(1)).await.is_err());
+        sleep(Duration::from_secs(100)).await;
+        assert_eq!(loads.poll(("b".into(), 0), load(1)).await.unwrap(), Some(1));
+    }
+}

@@ -1,0 +1,77 @@
+//! Reads a restore point of the running cluster, to undo a mistake in one topic or group. It writes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use super::point::RestorePoint;
+use super::{Restore, RestoreError, RestoreOptions, format_time, refuse};
+use crate::archive::{Archive, ArchiveBucket};
+use crate::metadata::{ArchivePhase, Incarnation, PointId, RootState};
+use crate::runtime::spawn_blocking;
+use crate::shard::{ShardRestore, ShardState};
+use crate::storage::ResponsiveBuckets;
+use crate::types::{ShardId, Timestamp};
+
+static OPTIONS: LazyLock<RestoreOptions> = LazyLock::new(RestoreOptions::default);
+
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted {
+    /// The last point up to this time.
+    Time(Timestamp),
+    Point(PointId),
+}
+
+pub(crate) struct PastCluster<'a> {
+    pub id: PointId,
+    pub root: RootState,
+    source: Restore<'a>,
+    point: RestorePoint,
+}
+
+impl<'a> PastCluster<'a> {
+    pub async fn load(archive: &'a Archive, wanted: Wanted) -> Result<PastCluster<'a>, RestoreError> {
+        let store = ResponsiveBuckets::new(archive.bucket.store.clone(), archive.config.zone.as_deref()).store;
+        let newest = Restore::open(store.clone(), &archive.config, &OPTIONS, &drop).await?;
+        let (source, segments, segment) = match wanted {
+            Wanted::Time(time) => newest.point_at(time).await?,
+            Wanted::Point(id) => {
+                let bucket = ArchiveBucket::new(store, &newest.paths, Incarnation(id.incarnation));
+                let segments = bucket.segments().await?;
+                (Restore { bucket, ..newest }, segments, id.segment)
+            }
+        };
+        let mut point = source.load_point(segment, &segments).await?;
+        if point.manifest.phase != ArchivePhase::Restorable {
+            return refuse(format!("the log archive was incomplete at {}", format_time(segment.time)));
+        }
+        let root = source.load_root(&mut point).await?.state;
+        Ok(PastCluster { id: PointId { incarnation: source.bucket.incarnation.0, segment }, root, source, point })
+    }
+
+    /// Its open transactions are ended as by a restore of the cluster, with the same result on every broker. Each shard can be
+    /// taken once.
+    pub async fn take_shard(&mut self, shard: ShardId) -> Result<ShardState, RestoreError> {
+        let mut state = self.source.load_shard(&mut self.point, shard).await?;
+        let commits = self.point.manifest.commits.iter().map(|commit| (commit.producer_id, commit.txn_no)).collect();
+        let time = self.id.segment.time;
+        let broker_epoch = self.source.next.incarnation.first_epoch();
+        let mut root = self.root.clone();
+        let ending = spawn_blocking(move || {
+            let last_epochs = state.partitions().filter_map(|of| Some(of.leader_epochs.last()?.0));
+            let changes = ShardRestore {
+                time,
+                epoch_base: last_epochs.max().unwrap_or_default(),
+                broker_epoch,
+                commits: &commits,
+                is_exact: true,
+                uncertain: BTreeSet::new(),
+                lost: BTreeMap::new(),
+                gaps: BTreeMap::new(),
+                tails: BTreeMap::new(),
+            };
+            state.restore(&changes, || root.issue_producer_id());
+            state
+        });
+        ending.await.or_else(|_| refuse(format!("the archived state of shard {shard} is invalid")))
+    }
+}
