@@ -55,6 +55,8 @@ fn describe(broker: BrokerId, client: &ClientConnection, filter: &ConnectionFilt
     let matches = filter.user.as_deref().is_none_or(|name| user == Some(name))
         && filter.client_id.as_deref().is_none_or(|start| client_id.starts_with(start))
         && filter.address.is_none_or(|address| address.to_canonical() == client.address.ip());
+    // Old versions of ApiVersions have no name.
+    let software = client.software.get().filter(|software| !software.0.is_empty());
     let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
     matches.then(|| ConnectionReport {
         broker,
@@ -62,7 +64,7 @@ fn describe(broker: BrokerId, client: &ClientConnection, filter: &ConnectionFilt
         address: client.address,
         user: user.map(cut),
         client_id: cut(client_id),
-        software: client.software.get().map(|software| format!("{} {}", cut(&software.0), cut(&software.1))),
+        software: software.map(|software| format!("{} {}", cut(&software.0), cut(&software.1))),
         activity: client.meter.activity.read(),
     })
 }
