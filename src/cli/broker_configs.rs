@@ -26,13 +26,22 @@ pub(crate) async fn run(command: DynamicConfigCommand) -> anyhow::Result<()> {
     match command {
         DynamicConfigCommand::Get { keys, scope } => get(&ConfigsOf::Broker.names(&keys), &scope).await,
         DynamicConfigCommand::Set { configs, scope } => {
-            let configs = ConfigsOf::Broker.values(&configs, warn).map_err(anyhow::Error::msg)?;
+            let configs = translated(ConfigsOf::Broker, &configs)?;
             change(configs.into_iter().map(|(key, value)| (key, Some(value))).collect(), &scope).await
         }
         DynamicConfigCommand::Unset { keys, scope } => {
             change(ConfigsOf::Broker.deletions(&keys, warn).into_iter().map(|key| (key, None)).collect(), &scope).await
         }
     }
+}
+
+/// The configs in Kafka's forms. Shows those that were typed differently.
+pub(super) fn translated(kind: ConfigsOf, typed: &[(String, String)]) -> anyhow::Result<Vec<(String, String)>> {
+    let configs = kind.values(typed, warn).map_err(anyhow::Error::msg)?;
+    for (name, value) in configs.iter().filter(|config| !typed.contains(config)) {
+        eprintln!("using {name}={}", value.escape_debug());
+    }
+    Ok(configs)
 }
 
 async fn get(keys: &[String], scope: &ConfigScope) -> anyhow::Result<()> {

@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use crate::api::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::broker_configs::translated;
 use crate::cli::kafka_client::{DELETE, NO_RESULT, REQUEST_TIMEOUT_MS, SET, TOPIC_RESOURCE, check_error, string};
 use crate::cli::report_client::read_report;
 use crate::cli::table::{print_report, warn};
@@ -91,7 +92,7 @@ fn preview(selected: &BTreeSet<String>, verb: &str, args: &ChangeArgs) -> anyhow
 }
 
 pub(super) async fn create(mut create: CreateTopicArgs) -> anyhow::Result<()> {
-    create.configs = ConfigsOf::Topic.values(&create.configs, warn).map_err(anyhow::Error::msg)?;
+    create.configs = translated(ConfigsOf::Topic, &create.configs)?;
     let names = TopicNames::parse(&create.name)?;
     let selected = names.named()?;
     let broker = AnyBroker::connect(&create.args).await?;
@@ -134,7 +135,7 @@ async fn create_one(
 }
 
 pub(super) async fn alter(mut alter: AlterTopicArgs, execute: bool) -> anyhow::Result<()> {
-    alter.configs = ConfigsOf::Topic.values(&alter.configs, warn).map_err(anyhow::Error::msg)?;
+    alter.configs = translated(ConfigsOf::Topic, &alter.configs)?;
     alter.deleted_configs = ConfigsOf::Topic.deletions(&alter.deleted_configs, warn);
     let names = TopicNames::parse(&alter.name)?;
     let broker = AnyBroker::connect(&alter.args).await?;

@@ -7,6 +7,7 @@ use anyhow::{bail, ensure};
 
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::metadata_request;
+use crate::cli::table::warn;
 use crate::config::mistakes::{SHELL_PATTERN, is_shell_pattern, is_topic_character};
 use crate::metadata::is_internal;
 use crate::mirror::NamePattern;
@@ -23,7 +24,7 @@ impl TopicNames {
     pub fn parse(text: &str) -> anyhow::Result<TopicNames> {
         ensure!(input::items(text, ',').next().is_some(), "the name of the topic is empty");
         ensure!(!is_shell_pattern(text), "{text:?} {SHELL_PATTERN}");
-        let mut exclusions = items(text).skip_while(|item| !item.contains('!'));
+        let mut exclusions = items(text, ',').skip_while(|item| !item.contains('!'));
         ensure!(
             exclusions.all(|item| item.rfind('!') == Some(0) && item != "!"),
             "{text:?}: exclusions come last, and each has its own ! and a name, as in 'shop-.*,!shop-a,!shop-b'"
@@ -32,7 +33,7 @@ impl TopicNames {
             let is_name = item.trim_start_matches(['!', ' ']).chars().all(is_topic_character);
             if is_name { item.replace('.', r"\.") } else { item.to_owned() }
         };
-        let expressions: Vec<String> = items(text).map(expression).collect();
+        let expressions: Vec<String> = items(text, ',').map(expression).collect();
         let pattern = text.contains(OPERATORS).then(|| NamePattern::parse(&expressions.join(","))).transpose()?;
         Ok(TopicNames { text: text.to_owned(), pattern })
     }
@@ -67,12 +68,27 @@ impl TopicNames {
         Ok(())
     }
 
-    /// The matches without internal topics, at least one. Each item must match, because a mistyped exclusion selects its topic.
+    /// The matches without internal topics, at least one.
+    ///
+    /// # Errors
+    /// Also if an exclusion has no effect, because a mistyped one leaves its topic selected.
     pub fn among(&self, existing: impl IntoIterator<Item = String>) -> anyhow::Result<BTreeSet<String>> {
         let existing = Vec::from_iter(existing);
-        for item in items(&self.text).map(|item| item.trim_start_matches('!')) {
-            let part = TopicNames::parse(item)?;
-            ensure!(existing.iter().any(|name| part.matches(name)), "no topic matches {item:?}");
+        let mut included: Vec<&String> = Vec::new();
+        for item in items(&self.text, ',') {
+            if let Some(exclusion) = item.strip_prefix('!') {
+                for choice in items(exclusion, '|') {
+                    let part = TopicNames::parse(choice)?;
+                    let has_effect = included.iter().any(|name| part.matches(name));
+                    ensure!(has_effect, "no topic matches both the exclusion {choice:?} and the items before it");
+                }
+            } else {
+                let part = TopicNames::parse(item)?;
+                if item != self.text && !existing.iter().any(|name| part.matches(name)) {
+                    warn(format!("no topic matches {item:?}"));
+                }
+                included.extend(existing.iter().filter(|name| part.matches(name)));
+            }
         }
         let names: BTreeSet<_> = existing.into_iter().filter(|name| self.matches(name) && !is_internal(name)).collect();
         ensure!(!names.is_empty(), "no topic matches {:?}", self.text);
@@ -85,12 +101,12 @@ impl TopicNames {
     }
 }
 
-/// Splits at the commas outside of brackets.
-fn items(text: &str) -> impl Iterator<Item = &str> {
+/// Splits outside of brackets.
+fn items(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut depth = 0;
     let is_separator = move |c: char| {
         depth += i32::from("([{".contains(c)) - i32::from(")]}".contains(c));
-        c == ',' && depth == 0
+        c == separator && depth == 0
     };
     text.split(is_separator).map(input::trim).filter(|item| !item.is_empty())
 }
@@ -112,13 +128,14 @@ mod tests {
             ("a.b", "a.b"),
             (" a.b, a-b,a.b,", "a-b a.b"),
             ("a.b,c.*", "a.b ca-b"),
+            ("a.*,other.*,!a-b|a-bb", "a.b"),
             ("a-[b]{1,2}", "a-b a-bb"),
             (".*,!a.b", "a-b a-bb ca-b"),
         ] {
             let names = TopicNames::parse(text).unwrap().among(existing.clone()).unwrap();
             assert_eq!(Vec::from_iter(names).join(" "), expected);
         }
-        for text in ["", " , ", "*", "a*", "a(", "!a", "a.*,!", "a.*|!a-b", "a.*,!a-b,a-bb", "a.*,!A-B", "a.*,typo"] {
+        for text in ["", " , ", "*", "a*", "a(", "!a", "a.*,!", "a.*|!a-b", "a.*,!a-b,a-bb", "a.*,!A-B", "a.*,!ca-b", "a.*,!a-b|typo"] {
             assert!(TopicNames::parse(text).and_then(|names| names.among(existing.clone())).is_err(), "{text}");
         }
     }

@@ -76,6 +76,9 @@ fn mistake(command: &str, id: &str, value: &str) -> Option<&'static str> {
         ("mirror", "quiet" | "timeout") => has_ambiguous_unit(value).then_some("means months: write min for minutes"),
         ("mirror", "rate") => low_rate(value),
         (_, "quotas") => low_rate(value.split_once('=').filter(|(key, _)| key.to_lowercase().contains("byte"))?.1),
+        ("topics", "to_time") if value.strip_suffix('m').is_some_and(|rest| rest.parse::<f64>().is_ok()) => {
+            Some("means minutes: write min or months")
+        }
         (_, "from" | "to_time") => (timestamp(input::trim(value))? > now_ms())
             .then_some("is in the future: a time without an offset is in UTC"),
         _ => None,
@@ -114,6 +117,7 @@ mod tests {
             ("quotas set --client-id app,zone=a producer_byte_rate=10,request_percentage=10%", "bytes per second"),
             ("groups reset a,b --to-time -2h", "not a list"),
             ("topics trim t --to-time 2999-01-01", "future"),
+            ("topics trim t --to-time 6m", "means minutes"),
             ("mirror create m --topics orders* --rate 1MiB/s", "orders.*"),
             ("mirror alter m --rate 200", "bytes per second"),
             ("mirror promote --topics .* --quiet 1M", "months"),

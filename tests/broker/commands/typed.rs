@@ -44,7 +44,7 @@ async fn configs_quotas_and_names_are_understood_or_reported() {
     admin.ok("topics alter t --delete-config Retention.ms,milepost.storage.class -c retention.bytes=1KiB").await;
     assert_eq!(admin.json("topic t").await["configs"], json!({ "retention.bytes": "1024" }));
     admin.fails("config set log.retention.hours=24", "log.retention.ms=24h").await;
-    admin.ok("config set log.retention.ms=24h").await;
+    admin.warns("config set log.retention.ms=24h", "", "using log.retention.ms=86400000").await;
     assert_eq!(admin.json("config get LOG_RETENTION_MS").await["configs"][0]["value"], "86400000");
 
     admin.ok("quotas set --user (default) producer_byte_rate=10MB/s,request_percentage=500%").await;
