@@ -6,7 +6,7 @@ import { checkAppearance, checkSchema, headline, open, page, run } from "./page.
 const { CONSOLE, OTHER_CONSOLE, TOKEN } = process.env;
 const MARKUP = "</code><img src=x onerror=alert(1)><script>alert(2)</script>";
 const api = (path) => page.evaluate(async (url) => (await fetch(url)).text(), `api/v1/${path}`);
-const click = (role, name) => Promise.all([page.waitForEvent("load"), page.getByRole(role, { name, exact: true }).click()]);
+const click = (role, name, within = page) => Promise.all([page.waitForEvent("load"), within.getByRole(role, { name, exact: true }).click()]);
 
 async function logIn(user, password = `${user}-secret`) {
   await page.getByLabel("User").fill(user);
@@ -87,7 +87,7 @@ async function checkAdministrator() {
   await checkAppearance("open-transaction-overview");
   for (const [tab, link, text] of [["Cluster", "Configs", "set for the brokers"], ["Access", "ACLs", "3 ACLs are enforced."], ["Access", "Users", "2 users have a password."]]) {
     await click("link", tab);
-    await click("link", link);
+    await click("link", link, page.getByRole("navigation", { name: tab }));
     await checkPage(link.toLowerCase(), text);
   }
   const openapi = await api("openapi.yaml");

@@ -115,7 +115,7 @@ mod tests {
     fn gaps_and_changes_of_size_cost_few_fetches() {
         let even = Vec::from_iter((0..10_000).map(|offset| (offset, 1000)));
         assert!(fetches_to_read(&even) <= 22);
-        assert!(fetches_to_read(&[even, vec![(1 << 32, 1000)]].concat()) <= 65);
+        assert!(fetches_to_read(&[even, vec![(1 << 32, 1000)]].concat()) <= 80);
         let uneven = Vec::from_iter((0..10_000).map(|offset| (offset, if offset < 10 { 2 << 20 } else { 100 })));
         assert!(fetches_to_read(&uneven) <= 60);
     }

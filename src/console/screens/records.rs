@@ -15,8 +15,8 @@ use crate::security::{Operation, Resource};
 
 /// Parameter, label and placeholder.
 const INPUTS: [(&str, &str, &str); 5] = [
-    ("text", "Contains", "text in key, value or headers"),
-    ("key", "Key", "exact text, or 0x00ff"),
+    ("text", "Contains", "text in any field"),
+    ("key", "Key", "exact, or 0x00ff"),
     ("partition", "Partition", "all"),
     ("offset", "From offset", ""),
     ("time", "Or from time (UTC)", "2026-03-01 08:00, or 15min"),

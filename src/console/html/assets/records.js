@@ -55,11 +55,11 @@ addEventListener("DOMContentLoaded", () => {
     return { ...part.dataset, rows: [...part.querySelector("tbody").rows] };
   }
 
-  async function search(signal, rowsBefore) {
+  async function search(signal, before) {
     const deadline = Date.now() + SEARCH_MS;
-    const bytesMax = read.bytes + SEARCH_BYTES;
+    const bytesMax = before.bytes + SEARCH_BYTES;
     const limit = `${size(SEARCH_BYTES)} or ${SEARCH_MS / 1000}\u00a0s`;
-    while (next && body.rows.length < rowsBefore + SEARCH_ROWS) {
+    while (next && body.rows.length < before.rows + SEARCH_ROWS) {
       if (read.bytes >= bytesMax || Date.now() >= deadline) return `Stopped at the limit of ${limit}.`;
       showState(`Searching, for up to ${limit}…`);
       const part = await load(next, signal);
@@ -103,11 +103,11 @@ addEventListener("DOMContentLoaded", () => {
     showState(state);
   }
 
-  async function run(task, rowsBefore) {
+  async function run(task, before) {
     setRunning(new AbortController(), task === followTail);
     const { signal } = running;
     const failed = (error) => `Stopped. ${error.name === "Error" ? error.message : "The broker does not respond."}`;
-    const state = await task(signal, rowsBefore).catch(failed);
+    const state = await task(signal, before).catch(failed);
     if (!signal.aborted) end(state);
   }
 
@@ -115,8 +115,8 @@ addEventListener("DOMContentLoaded", () => {
   follow.addEventListener("click", () => (follow.matches("[aria-pressed=true]") ? end("Stopped.") : run(followTail)));
   more.addEventListener("click", (event) => {
     event.preventDefault();
-    run(search, body.rows.length);
+    run(search, { rows: body.rows.length, bytes: read.bytes });
   });
   follow.hidden = !tail;
-  run(search, 0);
+  run(search, { rows: 0, bytes: 0 });
 });

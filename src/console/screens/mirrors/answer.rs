@@ -33,6 +33,11 @@ impl Problems {
                 add(format!("The source of mirror {name} has late writes in {}.", subject(&late)), advice);
             }
             if let Some(failed) = topics(mirror, |topic| topic.state == TopicState::Failed) {
+                if mirror.name.is_empty() {
+                    let advice = "Delete the incomplete topic. A restore to another time may succeed.";
+                    add(format!("The restore of {} has failed.", subject(&failed)), advice);
+                    continue;
+                }
                 let advice = "A failed copy stays readable, but gets no more records. Copy it again with “mirror \
                               recopy”, or keep it as it is with “mirror promote --force”.";
                 add(format!("Mirror {name} has failed to copy {}.", subject(&failed)), advice);
