@@ -146,7 +146,6 @@ impl BrokerServer {
         let _reporting = crate::restore::report_while_starting(&store, &config);
         let JoinedCluster { cluster, rpc, paths, store, archive, writers } =
             join_cluster(&config, &store, late, &clients, &keys, &report_wait).await?;
-        store_first_configs(&cluster, configs).await;
         warn_of_longer_window(&cluster, &config);
         let shards: Arc<LocalShards> = Arc::default();
         let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));
@@ -165,7 +164,7 @@ impl BrokerServer {
             served_bytes: Arc::default(),
             readiness,
         };
-        Self::start_services(context, &rpc, writers, segments, clients, http).await
+        Self::start_services(context, &rpc, writers, segments, clients, http, configs).await
     }
 
     /// Starts all components, from the shards to the client listeners.
@@ -176,12 +175,14 @@ impl BrokerServer {
         segments: RunningSegments,
         clients: ClientListeners,
         http: Option<HttpServer>,
+        configs: Configs,
     ) -> Result<BrokerServer, StartError> {
         let BrokerContext { config, cluster, shards, cost, readiness, recovery, .. } = &context;
         let shard_services = ShardServices::new(&context);
         let in_flight = Arc::new(InFlightBarrier::default());
         let settled = Arc::new(SettledTracker::default());
         rpc.set_handlers(rpc_handlers(&context, &shard_services, &in_flight, &settled));
+        store_first_configs(cluster, configs).await;
         let (incoming, entries) = mpsc::channel(INCOMING_QUEUE);
         let (stop, stopping) = watch::channel(false);
         let mut background = vec![tokio::spawn(recovery.clone().run(stop.clone(), readiness.clone()))];
@@ -234,7 +235,15 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(sources, fetch, mirrors, clients.token_keys(config), &context, rpc, http.as_ref()));
+        background.push(start_console(
+            sources,
+            fetch,
+            mirrors,
+            clients.token_keys(config),
+            &context,
+            rpc,
+            http.as_ref(),
+        ));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;

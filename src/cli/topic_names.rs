@@ -135,7 +135,20 @@ mod tests {
             let names = TopicNames::parse(text).unwrap().among(existing.clone()).unwrap();
             assert_eq!(Vec::from_iter(names).join(" "), expected);
         }
-        for text in ["", " , ", "*", "a*", "a(", "!a", "a.*,!", "a.*|!a-b", "a.*,!a-b,a-bb", "a.*,!A-B", "a.*,!ca-b", "a.*,!a-b|typo"] {
+        for text in [
+            "",
+            " , ",
+            "*",
+            "a*",
+            "a(",
+            "!a",
+            "a.*,!",
+            "a.*|!a-b",
+            "a.*,!a-b,a-bb",
+            "a.*,!A-B",
+            "a.*,!ca-b",
+            "a.*,!a-b|typo",
+        ] {
             assert!(TopicNames::parse(text).and_then(|names| names.among(existing.clone())).is_err(), "{text}");
         }
     }

@@ -111,6 +111,7 @@ def undo_topics(cluster):
     refused(cluster, "topics restore expired --to 1s --as other --execute", "is taken")
     refused(cluster, "topics restore expired --to 2h --as old-before --execute", "before the oldest restore point")
     refused(cluster, "topics restore missing --to 1s --as missing-before --execute", "there was no topic")
+    refused(cluster, "topics restore expired --to 1s --as __consumer_offsets --execute", "choose another")
     assert "-before" not in cluster.must("topics list")
 
     with ThreadPoolExecutor(3) as pool:
@@ -205,13 +206,18 @@ def undo_after_restore(cluster):
     cluster.must("groups reset billing --topic audit --to-offset 5 --execute")
     expected = contents(cluster, "orders")
     commands = [printed_command(run(cluster, words)) for words in ("topics delete orders --purge", "groups delete billing")]
-    time.sleep(3)  # the mistakes are archived
+    # The restore of the cluster replays these entries of the root shard.
+    run(cluster, commands[0].replace("orders-before", "first-copy"))
+    cluster.must(f"topics create later --partitions {PARTITIONS}")
+    write(Producer(cluster.client(ZONES[0])), ["later"], "x", 60)
+    time.sleep(3)  # the records are archived
     cluster.stop_brokers(*cluster.all)
     run(cluster, f"restore --execute --force --offset-gap 5000000000 --accept-loss --store {cluster.store}")
     cluster.restart(*cluster.all)
     write_transactions(transactional(cluster), ["audit"])
     with_gap = contents(cluster, "audit")
     assert with_gap[-1][1] > 5000000000
+    assert (contents(cluster, "first-copy"), len(contents(cluster, "later"))) == (expected, 60)
     for words in commands:
         run(cluster, words)
     run(cluster, printed_command(run(cluster, "topics trim audit --to-latest --execute")))

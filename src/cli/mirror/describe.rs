@@ -62,7 +62,7 @@ fn format_list(report: &MirrorsReport) -> String {
 
 fn title(mirror: &MirrorReport) -> String {
     match (mirror.name.as_str(), &mirror.options) {
-        ("", _) => "demoted topics without a mirror".to_owned(),
+        ("", _) => "restored or demoted topics without a mirror".to_owned(),
         (name, None) => format!("deleted mirror {name}"),
         (name, Some(_)) => format!("mirror {name}"),
     }

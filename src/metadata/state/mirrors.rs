@@ -265,14 +265,8 @@ impl RootState {
     }
 
     fn create_copy(&mut self, topic: NewTopic, copy: MirrorTopic, epoch_base: LeaderEpoch) -> RootResponse {
-        let has_source = match &copy.restored_from {
-            // Until the horizon of an incarnation advances, the points of the previous one exist.
-            Some(point) => self
-                .archive_head()
-                .is_some_and(|head| head.horizon.term == 0 || head.horizon.time <= point.segment.time),
-            None => self.mirror(&copy.mirror).is_some_and(|mirror| !mirror.promoted_topics.contains(&topic.name)),
-        };
-        if !has_source {
+        let has_mirror = self.mirror(&copy.mirror).is_some_and(|mirror| !mirror.promoted_topics.contains(&topic.name));
+        if !has_mirror && copy.restored_from.is_none() {
             return RootResponse::Rejected(RootRejection::ConfigsChanged);
         }
         // The floor stays above the epochs of all topics. A restore relies on that.

@@ -99,17 +99,16 @@ fn entries_and_state_of_mirrors_keep_their_bytes() {
 }
 
 #[test]
-fn a_restored_topic_needs_a_point_from_the_horizon_on() {
+fn a_restored_topic_is_created_whatever_the_state_knows_of_the_archive() {
     let mut view = with_copies();
     let at = |time| SegmentId { term: 1, time, number: 2 };
-    view.apply(RootEntry::AdvanceArchive(ArchiveHead { segment: at(20), horizon: at(10), ..ArchiveHead::default() }));
-    let [late, entry] = [9, 10].map(|time| {
-        let MirrorChange::CreateTopic { topic, copy, epoch_base } = create_copy(3, "c") else { unreachable!() };
-        let restored_from = Some(Box::new(PointId { incarnation: 1, segment: at(time) }));
-        let copy = MirrorTopic { mirror: String::new(), restored_from, ..copy };
-        RootEntry::Mirror(MirrorChange::CreateTopic { topic, copy, epoch_base })
-    });
-    assert_eq!(view.apply(late), CHANGED);
+    let MirrorChange::CreateTopic { topic, copy, epoch_base } = create_copy(3, "c") else { unreachable!() };
+    let restored_from = Some(Box::new(PointId { incarnation: 1, segment: at(10) }));
+    let copy = MirrorTopic { mirror: String::new(), restored_from, ..copy };
+    let entry = RootEntry::Mirror(MirrorChange::CreateTopic { topic, copy, epoch_base });
+    let mut later = view.clone();
+    later.apply(RootEntry::AdvanceArchive(ArchiveHead { segment: at(20), horizon: at(20), ..ArchiveHead::default() }));
+    assert_eq!(later.apply(entry.clone()), RootResponse::Topic(topic_id(3)));
     assert_eq!(entry.min_level(), crate::types::FormatLevel::THIRD);
     golden::check("metadata/restored_topic", &entry.encode());
     view.apply(RootEntry::decode(&entry.encode()).unwrap());

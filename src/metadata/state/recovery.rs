@@ -180,6 +180,7 @@ impl RootState {
         !is_internal(&topic.name) && (is_recent(topic.id) || is_recent(TopicId::ZERO) && !topic.is_strict())
     }
 
+    /// No entry may depend on this. The archive lacks `AdvanceArchive`, so a restore would get another result.
     pub(crate) fn archive_head(&self) -> Option<&ArchiveHead> {
         self.recovery.as_ref()?.archive.as_ref()
     }

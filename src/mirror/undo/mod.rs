@@ -24,9 +24,7 @@ pub(crate) use messages::*;
 
 use super::Mirrors;
 use crate::api::RequestContext;
-use crate::metadata::{
-    ArchivePhase, MetadataError, MirrorChange, MirrorState, MirrorTopic, RootRejection, is_internal,
-};
+use crate::metadata::{ArchivePhase, MirrorChange, MirrorState, MirrorTopic, is_internal};
 use crate::restore::format_time;
 use crate::runtime::now_ms;
 use crate::types::{FormatLevel, LeaderEpoch, Timestamp};
@@ -69,12 +67,7 @@ impl Mirrors {
                 };
                 if let Some(change) = self.prepare_restore(&plan, &new_name).await?.filter(|_| execute) {
                     context.audit.log_details("RestoreTopic", format!("Topic:{topic}"), details);
-                    self.change(change).await.map_err(|e| match e.downcast_ref() {
-                        Some(MetadataError::Rejected(RootRejection::ConfigsChanged)) => {
-                            anyhow::anyhow!("that time has just left the window")
-                        }
-                        _ => e,
-                    })?;
+                    self.change(change).await?;
                 }
                 Ok(to_value(plan.report)?)
             }
@@ -113,6 +106,10 @@ impl Mirrors {
                 None => bail!("the name {name:?} is taken by the topic {}: choose another with --as", existing.name),
             }
         }
+        // Until the horizon of an incarnation advances, the points of the previous one exist.
+        let horizon = view.archive_head().map(|head| head.horizon).unwrap_or_default();
+        ensure!(horizon.term == 0 || horizon.time <= plan.point.segment.time, "that time has just left the window");
+        ensure!(!is_internal(name), "the name {name:?} is reserved: choose another with --as");
         ensure!(!self.will_copy(name).await, "the name {name:?} is taken by a mirror: choose another with --as");
         ensure!(
             view.unfinished_restores().count() < RESTORES_MAX,

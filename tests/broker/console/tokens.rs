@@ -13,7 +13,8 @@ use crate::tokens::Issuer;
 
 async fn start(issuer: &Issuer, port: &ReservedPort, settings: &str) -> BrokerServer {
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, format!("console_login=true\nmetrics_login=true\nallow_login_without_tls=true\n{settings}")).unwrap();
+    fs::write(&file, format!("console_login=true\nmetrics_login=true\nallow_login_without_tls=true\n{settings}"))
+        .unwrap();
     let (listen, config) = (listen_flag(port), format!("--config={}", file.path().display()));
     BrokerServer::start(issuer.config(&[listen.as_str(), config.as_str()])).await.unwrap()
 }
