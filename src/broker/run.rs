@@ -210,11 +210,8 @@ impl BrokerServer {
         background.push(tokio::spawn(admin.advertised_brokers.clone().track_liveness(cluster.clone())));
         let services = Arc::new(services);
         background.push(tokio::spawn(crate::api::write_dead_letters(services.clone(), stopping.clone())));
-        let server = KafkaServer::with_clients(
-            Arc::new(ApiRouter(services)),
-            ServerLimits::from(config),
-            admin.open_clients.clone(),
-        );
+        let router = Arc::new(ApiRouter(services));
+        let server = KafkaServer::with_clients(router, ServerLimits::from(config), admin.open_clients.clone());
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();
         let sources = MetricSources {
@@ -235,15 +232,8 @@ impl BrokerServer {
             cost: cost.clone(),
             admin,
         };
-        background.push(start_console(
-            sources,
-            fetch,
-            mirrors,
-            clients.token_keys(config),
-            &context,
-            rpc,
-            http.as_ref(),
-        ));
+        let token_keys = clients.token_keys(config);
+        background.push(start_console(sources, fetch, mirrors, token_keys, &context, rpc, http.as_ref()));
         let address = clients.addresses[0];
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
