@@ -22,6 +22,8 @@ type Files = BTreeMap<ObjectId, u64>;
 pub struct JournalChecker {
     /// With their zones.
     lost_disks: Vec<(i32, Files)>,
+    /// The segments in the journals at the last restore.
+    former: BTreeSet<ObjectId>,
     /// The segment in which each offset was committed.
     segments: BTreeMap<(Partition, i64), ObjectId>,
     /// Segments with committed batches that were not stored at the last check.
@@ -47,7 +49,9 @@ impl JournalChecker {
             });
             let copies = disks.iter().chain(&self.lost_disks).filter(|(_, files)| files.get(&segment) >= Some(&end));
             let zones: BTreeSet<i32> = copies.map(|(zone, _)| *zone).collect();
-            if zones.len() < 2 {
+            if self.former.contains(&segment) {
+                cluster.history.report_violation(format!("J1: the restored state needs the unstored {segment:?}"));
+            } else if zones.len() < 2 {
                 let role = if zones.contains(&cluster.zone_of(segment.broker.0)) { "backup" } else { "writer" };
                 cluster.history.report_violation(format!("J1: no {role} has synced {end} bytes of {segment:?}"));
             }
@@ -83,7 +87,8 @@ impl JournalChecker {
     }
 
     /// A restored state must not depend on the former disks.
-    pub fn forget_disks(&mut self) {
+    pub fn forget_disks(&mut self, cluster: &SimulatedCluster) {
+        self.former = cluster.broker_ids().flat_map(|broker| files(cluster, broker).into_keys()).collect();
         self.lost_disks.clear();
         self.unstored.clear();
     }

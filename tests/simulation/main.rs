@@ -297,10 +297,11 @@ impl Simulation {
         tracing::warn!(incarnation, "incarnation published");
         self.invariants = InvariantChecker::default();
         self.deletions.forget_states();
-        self.cluster.journals.borrow_mut().forget_disks();
-        // A simulated log would not move aside with its directory. Running brokers keep theirs open.
+        self.cluster.journals.borrow_mut().forget_disks(&self.cluster);
+        // A simulated log would not move aside with its directory. Running brokers keep theirs open. Journals stay:
+        // a broker that waits for the restore has opened its own, and uses it afterwards.
         for broker in self.cluster.broker_ids() {
-            milepost_raft::simulation::erase_disks(&self.cluster.data_dir(broker));
+            milepost_raft::simulation::erase_disks(&self.cluster.data_dir(broker).join("raft"));
         }
     }
 
