@@ -32,7 +32,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--systems", type=lambda text: text.split(","), default=SYSTEMS[:3], help=f"{','.join(SYSTEMS)} (default: the first three)")
     add("--runs", type=int, default=3, help="runs of each row (default: %(default)s)")
     add("--seconds", type=float, default=20, help="measured time of a run; warm-ups scale with it (default: %(default)s)")
-    add("--loads", type=lambda text: [float(load) for load in text.split(",")], default="15,5,1",
+    add("--loads", type=lambda text: [float(load) for load in text.split(",")], default="15,0.1",
         help="MB/s of the part `steady` (default: %(default)s)")
     add("--rate-max", type=float, default=HIGHEST_RATE.mb_per_second, help="limits all loads, in MB/s (default: %(default)s)")
     add("--warm-up-max", type=float, default=measure.WARM_UP_SECONDS_MAX,

@@ -20,10 +20,12 @@ WARM_UP_SECONDS_MAX = 600
 # Two windows are too few: while a JVM compiles, its CPU time can stay high for minutes.
 LEVEL_WINDOWS = 3
 LEVEL_RATIO_MAX = 1.1
+# On a saturated machine, the CPU time is also level while the JVM compiles.
+COMPILER_SHARE_MAX = 0.05
 
 
 def warm_until_level(cluster: Cluster, results: Callable[[], Figures], seconds_max: float, windows_max: int = 10) -> Figures:
-    """Waits until the CPU time per GB of the last windows differs by at most LEVEL_RATIO_MAX."""
+    """Waits until the CPU time per GB of the last windows differs by at most LEVEL_RATIO_MAX, and little is compiled."""
     window = seconds_max / windows_max
     costs: list[float] = []
     is_level = False
@@ -31,10 +33,13 @@ def warm_until_level(cluster: Cluster, results: Callable[[], Figures], seconds_m
         before = cluster.counters()
         time.sleep(window)
         produced = results()["produced_bytes"]
-        costs.append(cluster.since(before)["cpu"] / max(produced, 1) * 1e9)
+        used = cluster.since(before)
+        compiler_share = used["compiler"] / used["cpu"]
+        costs.append(used["cpu"] / max(produced, 1) * 1e9)
         last = costs[-LEVEL_WINDOWS:]
         is_level = produced > 0 and len(last) == LEVEL_WINDOWS and max(last) <= LEVEL_RATIO_MAX * min(last)
-        print(f"warm-up: {costs[-1]:.0f} CPU-s per GB", file=sys.stderr)
+        is_level &= compiler_share <= COMPILER_SHARE_MAX
+        print(f"warm-up: {costs[-1]:.0f} CPU-s per GB, {compiler_share:.0%} for the compiler", file=sys.stderr)
     return {"warm_up_seconds": len(costs) * window, "is_level": is_level}
 
 

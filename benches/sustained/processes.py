@@ -5,7 +5,7 @@ import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from subprocess import PIPE
@@ -56,6 +56,16 @@ class Cluster:
         """A field of proc_pid_stat(5), for each broker."""
         return [int(Path(f"/proc/{pid}/stat").read_text().split()[field - 1]) for pid in self.pids]
 
+    def compiler_seconds(self) -> float:
+        """CPU time of the threads in which a JVM compiles."""
+        ticks = 0
+        for path in (path for pid in self.pids for path in Path(f"/proc/{pid}/task").glob("*/stat")):
+            with suppress(OSError):
+                name, _, fields = path.read_text().rpartition(")")
+                if "CompilerThre" in name:
+                    ticks += sum(int(field) for field in fields.split()[11:13])
+        return ticks / os.sysconf("SC_CLK_TCK")
+
     def memory_mb(self) -> float:
         return max(self.stat(24)) * os.sysconf("SC_PAGE_SIZE") / 1e6
 
@@ -67,6 +77,7 @@ class Cluster:
     def counters(self) -> Figures:
         counters = {"seconds": time.monotonic(), "cpu": sum(self.stat(14) + self.stat(15)) / os.sysconf("SC_CLK_TCK")}
         counters["idle"] = idle_seconds()
+        counters["compiler"] = self.compiler_seconds()
         if self.store:
             stats = json.loads(http(f"{self.store}/_milepost/stats"))
             requests = stats["requests"]

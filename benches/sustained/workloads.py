@@ -65,8 +65,8 @@ STEADY = Workload("steady", 12, batch_bytes=262_144, linger_ms=5)
 HIGHEST_RATE = Workload("highest-rate", 12, mb_per_second=1000, batch_bytes=1_000_000, request_bytes=16_000_000, unread_max=200_000)
 PARTS = {part.name: part for part in [
     STEADY,
-    replace(STEADY, name="pipeline", partitions=3, mb_per_second=1, stages=3, configs=KEPT),
+    replace(STEADY, name="pipeline", partitions=3, mb_per_second=0.01, stages=3, configs=KEPT),
     Workload("transaction", 1, mb_per_second=0.005, producers=1, batch_bytes=0, is_transactional=True, configs=KEPT),
-    replace(STEADY, name="share-group", partitions=3, mb_per_second=2, share_consumers=6, configs=KEPT),
+    replace(STEADY, name="share-group", partitions=3, mb_per_second=0.05, share_consumers=6, configs=KEPT),
     HIGHEST_RATE,
 ]}
