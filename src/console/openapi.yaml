@@ -426,6 +426,7 @@ components:
               store_gets: *integer
               store_get_bytes: *integer
               needed_by: { type: array, items: *integer, description: Shards that have no majority without this broker }
+              impairment: { type: [string, "null"], description: Why the broker is impaired }
               has_unstored_records: { type: [boolean, "null"], description: Journal or early records are overdue in the bucket }
               client_bytes_per_second: *optional_number
               health:
