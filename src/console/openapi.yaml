@@ -408,7 +408,7 @@ components:
         answer: *answer
         brokers:
           type: array
-          description: As in `milepost cluster --json`, with the last three fields in addition
+          description: As in `milepost cluster --json`, and the fields from `needed_by` on
           items:
             type: object
             properties:
