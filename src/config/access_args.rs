@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum, value_parser};
 use ipnet::IpNet;
 
-use super::command_values::{byte_rate, key_and_value, name, path, sasl_mechanism, without_per_second};
+use super::command_values::{byte_rate, key_and_value, name, without_per_second};
+use super::connection_args::{path, sasl_mechanism};
 use super::{ByteSize, ChangeArgs};
 use crate::security::{Operation, SaslMechanism, ScramMechanism, WILDCARD};
 use crate::types::input;

@@ -1,59 +1,14 @@
-//! Arguments of the commands `topics` and `groups`, and of connections to a listener for clients.
+//! Arguments of the commands `topics` and `groups`.
 
-use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{Arg, ArgGroup, Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
-use super::command_values::{broker_address, key_and_value, name, path, point_in_time, sasl_mechanism};
-use super::{ClusterArgs, HostPort};
-use crate::security::SaslMechanism;
+use super::command_values::{key_and_value, name, point_in_time};
+use super::connection_args::broker_address;
+use super::{ClientSecurityArgs, ClusterArgs, HostPort};
 use crate::types::{Timestamp, input};
-
-/// The id of the flag `--command-config`.
-pub(crate) const COMMAND_CONFIG: &str = "command_config";
-pub(crate) const COMMAND_CONFIG_VARIABLE: &str = "MILEPOST_COMMAND_CONFIG";
-
-/// TLS and SASL for a listener for clients.
-#[derive(Debug, Clone, Default, Args)]
-#[command(arg = command_config_flag())]
-#[command(group = ArgGroup::new("with_tls").args(["client_tls_ca", COMMAND_CONFIG]).multiple(true))]
-#[command(group = ArgGroup::new("with_sasl").args(["sasl_mechanism", COMMAND_CONFIG]).multiple(true))]
-pub struct ClientSecurityArgs {
-    /// Use TLS for --bootstrap, and trust the CAs in this PEM file
-    #[arg(long, env = "MILEPOST_CLIENT_TLS_CA", value_name = "FILE")]
-    #[arg(value_parser = path())]
-    pub client_tls_ca: Option<PathBuf>,
-    /// PEM file with a client certificate for --bootstrap
-    #[arg(long, env = "MILEPOST_CLIENT_TLS_CERTIFICATE", value_name = "FILE", requires = "with_tls")]
-    #[arg(value_parser = path())]
-    pub client_tls_certificate: Option<PathBuf>,
-    /// PEM file with its private key [default: the file of the certificate]
-    #[arg(long, env = "MILEPOST_CLIENT_TLS_KEY", value_name = "FILE", requires = "client_tls_certificate")]
-    #[arg(value_parser = path())]
-    pub client_tls_key: Option<PathBuf>,
-    /// Use SASL for --bootstrap: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER
-    #[arg(long, env = "MILEPOST_SASL_MECHANISM", value_name = "NAME", value_parser = sasl_mechanism)]
-    pub sasl_mechanism: Option<SaslMechanism>,
-    /// User for SASL. Not needed for OAUTHBEARER
-    #[arg(long, env = "MILEPOST_SASL_USERNAME", value_name = "USER", requires = "with_sasl")]
-    pub sasl_username: Option<String>,
-    /// File with the password, or with the token for OAUTHBEARER [default: the variable MILEPOST_SASL_PASSWORD]
-    #[arg(long, env = "MILEPOST_SASL_PASSWORD_FILE", value_name = "FILE", requires = "with_sasl")]
-    #[arg(value_parser = path())]
-    pub sasl_password_file: Option<PathBuf>,
-}
-
-/// Not a field of [`ClientSecurityArgs`], which programs may build with a struct literal.
-fn command_config_flag() -> Arg {
-    Arg::new(COMMAND_CONFIG)
-        .long("command-config")
-        .env(COMMAND_CONFIG_VARIABLE)
-        .value_name("FILE")
-        .value_parser(path())
-        .help("File with the properties of a Kafka client: bootstrap.servers, security.protocol, sasl.* and ssl.*")
-}
 
 /// Arguments of the commands that change something. They use only Kafka's protocol, so ACLs apply.
 #[derive(Debug, Clone, Args)]

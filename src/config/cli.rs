@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::command_values::{broker_address, path};
+use super::connection_args::{broker_address, path};
 use super::parse::FlagParser;
 use super::{
     ChangeArgs, ClientSecurityArgs, ConfigError, CostArgs, GroupsCommand, HostPort, InternalTls, InternalTlsMode,

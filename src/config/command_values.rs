@@ -1,44 +1,20 @@
 //! Parsers for the values of the flags of commands.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
-use clap::builder::{PathBufValueParser, TypedValueParser};
 
-use super::{ByteSize, HostPort, PointInTime};
+use super::{ByteSize, PointInTime};
 use crate::runtime::now_ms;
-use crate::security::SaslMechanism;
 use crate::types::{Timestamp, input};
 
 const DAY_MS: i64 = 86_400_000;
 /// A time of day that is less ahead may be that of today, from another clock.
 const CLOCK_ERROR_MS: i64 = 600_000;
 
-/// An item of a list of brokers. A prefix such as `SSL://` is ignored, as in Kafka's clients. A parser of clap cannot
-/// skip an item, so an empty one has an empty host.
-pub(crate) fn broker_address(text: &str) -> Result<HostPort, String> {
-    match input::trim(text) {
-        "" => Ok(HostPort { host: String::new(), port: 0 }),
-        text => text.split_once("://").map_or(text, |(_, address)| address).parse(),
-    }
-}
-
-pub(crate) fn sasl_mechanism(text: &str) -> Result<SaslMechanism, &'static str> {
-    input::trim(text).to_ascii_uppercase().parse()
-}
-
 /// Rejects an empty name, which usually comes from a variable of the shell that is not set.
 pub(super) fn name(text: &str) -> Result<String, &'static str> {
     Some(input::trim(text).to_owned()).filter(|name| !name.is_empty()).ok_or("must not be empty")
-}
-
-/// Trims the path, unless a file has exactly this name.
-pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().map(|path| match path.to_str() {
-        Some(text) if !path.exists() => input::trim(text).into(),
-        _ => path,
-    })
 }
 
 pub(super) fn key_and_value(text: &str) -> Result<(String, String), &'static str> {

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ChangeArgs;
 use super::access_args::user;
-use super::command_values::{name, path};
+use super::command_values::name;
+use super::connection_args::path;
 use super::maintenance_args::ConfigScope;
 use crate::types::input;
 

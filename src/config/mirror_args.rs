@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::command_values::{byte_rate, name, path};
+use super::command_values::{byte_rate, name};
+use super::connection_args::path;
 use super::{ByteSize, ChangeArgs, HumanDuration};
 
 #[derive(Debug, Subcommand)]

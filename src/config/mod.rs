@@ -16,6 +16,7 @@ mod check;
 mod cli;
 pub(crate) mod command_line;
 pub(crate) mod command_values;
+mod connection_args;
 mod console;
 mod console_access;
 mod cost_args;
@@ -59,12 +60,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use admin_commands::{
-    AlterTopicArgs, ChangeArgs, ClientSecurityArgs, CreateTopicArgs, GroupsCommand, PointInTime, ReportArgs, ResetArgs,
-    TopicSelection,
+    AlterTopicArgs, ChangeArgs, CreateTopicArgs, GroupsCommand, PointInTime, ReportArgs, ResetArgs, TopicSelection,
 };
-pub(crate) use admin_commands::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE};
 pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
 pub use cli::{ConfigCommand, ReferenceFormat};
+pub(crate) use connection_args::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, broker_address, sasl_mechanism};
+pub use connection_args::{ClientSecurityArgs, HostPort};
 pub use cost_args::{CostArgs, PlannedArgs};
 pub use effective::{EffectiveSetting, SettingSource, is_per_broker};
 pub use internal_tls::{InternalTls, InternalTlsMode};
@@ -80,8 +81,8 @@ pub use tokens::TokenConfig;
 pub(crate) use topics_command::PatternArgs;
 pub use topics_command::TopicsCommand;
 pub use values::{
-    ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, LogFormat, StoreUrl,
-    StoreUrls, ZoneAlias, ZoneCidr, ZoneListener, is_unprotected,
+    ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HumanDuration, LogFormat, StoreUrl, StoreUrls,
+    ZoneAlias, ZoneCidr, ZoneListener, is_unprotected,
 };
 pub use version::{COMMIT, VERSION, version_and_commit};
 

@@ -6,7 +6,8 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use serde::{Deserialize, Serialize};
 
-use super::command_values::{key_and_value, name, path};
+use super::command_values::{key_and_value, name};
+use super::connection_args::path;
 use super::{ChangeArgs, PointInTime, StoreUrl, TopicSelection};
 use crate::types::input;
 

@@ -9,20 +9,13 @@ use std::time::Duration;
 use serde::Deserialize;
 use url::{Host, Url};
 
+use super::HostPort;
 use super::machine::wildcard_host;
 use super::text::without_secrets;
 use crate::types::{StorageClass, input};
 
 /// More zones than any cloud region has.
 const ZONES_MAX: usize = 16;
-
-/// `host:port`, the host in brackets if it is an IPv6 address.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Deserialize)]
-#[serde(try_from = "String")]
-pub struct HostPort {
-    pub host: String,
-    pub port: u16,
-}
 
 impl HostPort {
     /// Also accepts `:port` for all addresses of this machine.
@@ -38,32 +31,6 @@ impl HostPort {
 
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-    }
-}
-
-impl FromStr for HostPort {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (host, port) = input::trim(text).rsplit_once(':').ok_or("expected host:port")?;
-        let port = port.parse().map_err(|_| format!("'{port}' is not a port: expected host:port"))?;
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let host = bare.unwrap_or(host);
-        let needs_brackets = host.contains(':');
-        if host.is_empty() || needs_brackets != bare.is_some() || host.contains(char::is_whitespace) {
-            return Err("expected host:port, or [address]:port for IPv6".to_owned());
-        }
-        Ok(HostPort { host: host.to_owned(), port })
-    }
-}
-
-impl fmt::Display for HostPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
     }
 }
 

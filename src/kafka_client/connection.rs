@@ -13,8 +13,9 @@ use milepost_client::Login;
 
 use super::properties::Properties;
 use super::{known_keys, prompt};
-use crate::config::command_values::{broker_address, sasl_mechanism};
-use crate::config::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort};
+use crate::config::{
+    COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort, broker_address, sasl_mechanism,
+};
 use crate::security::SaslMechanism;
 use crate::tls::{Keystore, Passwords, client_config, read_certificates, system_cas, with_advice};
 use crate::types::input;
