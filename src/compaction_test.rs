@@ -299,7 +299,7 @@ impl Log {
             panic!("not a response to a fetch")
         };
         let location = PartitionLocation { partition: self.partition(slot).id, shard: SHARD };
-        let limits = ReadLimits { bytes_max, allow_large_first_batch: true };
+        let limits = ReadLimits { bytes_max, allow_large_first_batch: true, reports_missing: false };
         let FetchedRecords { batches, aborted, .. } =
             read_records(cache, &location, &fetched, offset, limits, &false.into()).await.unwrap();
         // With one batch, the response may contain aborted transactions that begin after it.

@@ -80,7 +80,7 @@ impl Log {
     async fn consume(&self, cache: &Cache) -> (Consumed, bool) {
         let (mut consumed, mut offset) = (Consumed::new(), Offset(0));
         let location = PartitionLocation { partition: self.partition(0).id, shard: SHARD };
-        let limits = ReadLimits { bytes_max: usize::MAX, allow_large_first_batch: true };
+        let limits = ReadLimits { bytes_max: usize::MAX, allow_large_first_batch: true, reports_missing: false };
         while offset < self.partition(0).high_watermark {
             let response = self.query(0, true, QueryKind::Fetch { offset, bytes_max: usize::MAX });
             let QueryResponse::Fetched(fetched) = response else { panic!("not a response to a fetch") };

@@ -33,10 +33,11 @@ async fn read(batches: &str, query_bytes: usize, limits: ReadLimits) -> (Vec<i64
 
 #[tokio::test]
 async fn empty_batches_are_skipped_if_a_later_batch_follows() {
-    let all = ReadLimits { bytes_max: usize::MAX, allow_large_first_batch: true };
+    let all = ReadLimits { bytes_max: usize::MAX, allow_large_first_batch: true, reports_missing: false };
     assert_eq!(read("eereer", usize::MAX, all).await, (vec![2, 5], None));
     assert_eq!(read("eeeerr", usize::MAX, ReadLimits { bytes_max: 1, ..all }).await, (vec![4], None));
-    let room_for_a_header = ReadLimits { bytes_max: 70, allow_large_first_batch: false };
+    assert_eq!(read("reer", usize::MAX, ReadLimits { reports_missing: true, ..all }).await, (vec![0, 1, 2, 3], None));
+    let room_for_a_header = ReadLimits { bytes_max: 70, allow_large_first_batch: false, reports_missing: false };
     assert_eq!(read("er", usize::MAX, room_for_a_header).await, (vec![], None));
     assert_eq!(read("reer", 100, all).await, (vec![0], None));
     assert_eq!(read("eeer", 100, all).await, (vec![1], Some(Offset(2))));
@@ -53,7 +54,7 @@ async fn a_read_that_is_due_returns_the_cached_batches_and_no_empty_one_after_th
     for pointer in &fetched.pointers[..3] {
         cache.get_range(pointer.object, pointer.byte_range()).await.unwrap();
     }
-    let limits = ReadLimits { bytes_max: usize::MAX, allow_large_first_batch: true };
+    let limits = ReadLimits { bytes_max: usize::MAX, allow_large_first_batch: true, reports_missing: false };
     let records = read_records(&cache, &location, &fetched, Offset(0), limits, &true.into()).await.unwrap();
     assert_eq!(records.next_offset, Some(Offset(2)));
 }

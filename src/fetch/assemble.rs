@@ -129,7 +129,9 @@ impl ResponseBatches {
                 continue;
             }
             self.skipped = None;
-            if placed.header.count == 0 {
+            let header = &placed.header;
+            let is_reported = self.limits.reports_missing && (header.is_lost_range() || header.is_offset_gap());
+            if header.count == 0 && !is_reported {
                 self.skipped = Some(placed);
             } else if !self.append(&placed)? {
                 return Ok(false);

@@ -351,7 +351,11 @@ impl FetchService {
             if bytes_max == 0 && has_records {
                 continue;
             }
-            let limits = ReadLimits { bytes_max, allow_large_first_batch: !has_records };
+            let limits = ReadLimits {
+                bytes_max,
+                allow_large_first_batch: !has_records,
+                reports_missing: params.reports_missing,
+            };
             remaining_bytes -= stored_bytes(&fetched).min(bytes_max);
             has_records = true;
             has_only_extents &= begins_with_extent(&fetched);

@@ -47,6 +47,8 @@ pub(crate) struct ReadLimits {
     pub bytes_max: usize,
     /// Whether the first batch is returned even if it is longer than `bytes_max`, so that the client makes progress.
     pub allow_large_first_batch: bool,
+    /// Whether all batches that mark lost records and offset gaps are returned.
+    pub reports_missing: bool,
 }
 
 /// Batches of one partition for a response.

@@ -10,6 +10,8 @@ use crate::types::{LeaderEpoch, Offset};
 
 /// From this version on, requests contain topic ids instead of names (KIP-516).
 const TOPIC_IDS_VERSION: i16 = 13;
+/// With this tagged field, `milepost-tables` asks for the batches that mark lost records and offset gaps.
+const REPORT_MISSING_TAG: i32 = 10_001;
 
 /// The parameters of a Fetch request, within this broker's limits.
 pub(super) struct FetchParams {
@@ -17,6 +19,8 @@ pub(super) struct FetchParams {
     pub is_due: AtomicBool,
     /// The reader loads some of the requested extents itself.
     pub is_direct: bool,
+    /// The request has [`REPORT_MISSING_TAG`].
+    pub reports_missing: bool,
     pub fetch: SessionFetch,
     pub bytes_min: usize,
     pub bytes_max: usize,
@@ -33,6 +37,7 @@ impl FetchParams {
         FetchParams {
             is_due: AtomicBool::new(false),
             is_direct: false,
+            reports_missing: request.unknown_tagged_fields.contains_key(&REPORT_MISSING_TAG),
             fetch,
             bytes_min: request.min_bytes.max(0) as usize,
             bytes_max: (request.max_bytes.max(0) as usize).min(RESPONSE_BYTES_MAX),
