@@ -26,6 +26,7 @@ mod lost_range;
 pub mod patch;
 mod recompress;
 pub mod records;
+mod schema_ids;
 mod stored;
 mod streamed;
 mod validate;
@@ -47,6 +48,7 @@ pub use header::{
 pub(crate) use legacy::{is_legacy, split_any_format};
 pub(crate) use lost_range::{lost_range, offset_gap};
 pub use recompress::Compression;
+pub(crate) use schema_ids::has_schema_id;
 pub use stored::{FilteredRecords, StoredBatch, StoredRecord, StoredRecords};
 pub(crate) use streamed::{RECORD_HEAD_BYTES_MAX, StreamedRecords};
 pub use validate::{BatchRules, RECORDS_REJECTED_MAX, ValidBatch, check_crc, validate};

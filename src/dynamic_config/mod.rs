@@ -18,6 +18,7 @@ pub(crate) mod loggers;
 pub mod pattern;
 mod read_only;
 mod resolver;
+pub(crate) mod schema_ids;
 pub mod security;
 mod share;
 mod static_configs;

@@ -67,6 +67,7 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
 static ADDED_CONFIGS: &[ConfigDef] = &[
     define(super::topic_class::EARLY_ACKS, "", Boolean, "false", Any, "Requests with acks=1 are acknowledged before their records are stored, without an offset. A crash loses the last ones."),
     define(STRICT_CONFIG, "", Boolean, "false", Any, "Records and group offsets are acknowledged when the log archive has them, so a restore changes no offset."),
+    define(super::schema_ids::SCHEMA_IDS, "", List, "", Any, "Values that are not null must begin with one of these ids of a schema registry. Empty for no check."),
 ];
 
 /// Kafka's own tests set it. As in Kafka, it is described only where it is set.

@@ -132,5 +132,6 @@ pub(crate) fn check_combination(
     if view.format_level() < FormatLevel::SECOND && configs.remove(EARLY_ACKS).is_some() && is_early {
         return Err(format!("{EARLY_ACKS} {NEEDS_LEVEL}"));
     }
+    super::schema_ids::check(&mut configs, view.format_level())?;
     Ok(configs)
 }

@@ -17,6 +17,7 @@ use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::failure::ProduceFailure;
 use crate::produce::recompress::{RecompressError, RecompressionMemory};
 use crate::produce::response::{PartitionProduceResult, TopicProduceResult};
+use crate::produce::schema_ids::check_schema_ids;
 use crate::produce::submit::PendingResults;
 use crate::produce::topic_config::TopicProduceConfig;
 use crate::produce::verify::is_transaction_denied;
@@ -168,6 +169,7 @@ impl ProduceService {
         if batches.iter().map(|batch| batch.bytes().len()).sum::<usize>() > config.append_bytes_max {
             return Err(ErrorCode::RecordListTooLarge.into());
         }
+        check_schema_ids(&batches, config)?;
         // This broker is about to stop. Only idempotent producers are sure to retry at another one.
         if self.cluster.is_deregistered() && batches.iter().any(|batch| producer_sequence(batch).is_some()) {
             return Err(ErrorCode::NotLeaderOrFollower.into());

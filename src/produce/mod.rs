@@ -21,6 +21,7 @@ mod frame;
 mod recompress;
 mod response;
 mod routes;
+mod schema_ids;
 mod strict;
 mod submit;
 mod topic_config;

@@ -3,6 +3,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, Weak};
 
 use crate::batch::{BatchRules, Codec, Compression, records};
+use crate::dynamic_config::schema_ids::{self, SCHEMA_IDS};
 use crate::dynamic_config::{ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, split_list, topic_class};
 use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
 use crate::produce::TopicPaths;
@@ -13,9 +14,11 @@ use crate::types::{BrokerId, Timestamp, TopicId};
 const ZSTD_VERSION: i16 = 7;
 
 /// The topic configs that apply to produced batches.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct TopicProduceConfig {
     pub rules: BatchRules,
+    /// Sorted. Values must have one of them.
+    pub schema_ids: Option<Arc<[i32]>>,
     /// The limits for timestamps, relative to the time of the request.
     before_max_ms: Timestamp,
     after_max_ms: Timestamp,
@@ -68,7 +71,7 @@ impl TopicProduceConfigs {
             *cache = ConfigCache { view: Arc::downgrade(view), topics: HashMap::new() };
         }
         let resolve = || TopicProduceConfig::of(topic, view, self.static_configs.resolver(view, self.broker));
-        let mut config = *cache.topics.entry(topic.id).or_insert_with(resolve);
+        let mut config = cache.topics.entry(topic.id).or_insert_with(resolve).clone();
         config.rules.zstd_allowed = version >= ZSTD_VERSION;
         config.rules.timestamp_max = now.saturating_add(config.after_max_ms);
         // The default is i64::MAX, which means no limit.
@@ -92,6 +95,7 @@ impl TopicProduceConfig {
                 inflated_bytes_max: size("max.decompressed.message.bytes").min(records::INFLATED_BYTES_MAX),
                 ..BatchRules::default()
             },
+            schema_ids: Some(schema_ids::allowed(text(SCHEMA_IDS))).filter(|ids| !ids.is_empty()).map(Arc::from),
             before_max_ms: number("message.timestamp.before.max.ms"),
             after_max_ms: number("message.timestamp.after.max.ms"),
             refusal: view.mirror_topic(topic.id).and_then(|copy| refusal(copy)),

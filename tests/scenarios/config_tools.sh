@@ -29,7 +29,7 @@ configs_of_topics() {
     CHANGE=(--delete-config retention.ms)
     alter_ok 'cleanup.policy=compact' "${topic[@]}" && ! grep retention.ms "$TEST_DIR/described" || return
     configs --describe --all "${topic[@]}" >"$TEST_DIR/described" || return
-    same "$(grep -c sensitive= "$TEST_DIR/described")" 41 && contains milepost.archive.strict= "$TEST_DIR/described" || return
+    same "$(grep -c sensitive= "$TEST_DIR/described")" 42 && contains milepost.archive.strict= "$TEST_DIR/described" || return
     contains milepost.acks.early= "$TEST_DIR/described" || return
     CHANGE=(--add-config retention.ms=-2)
     alter_fails 'Invalid value -2 for configuration retention.ms: Value must be at least -1' "${topic[@]}" || return

@@ -7,10 +7,12 @@ use std::time::Duration;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
+use crate::batch::has_schema_id;
 use crate::batch::records::Record;
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{TOPIC_RESOURCE, metadata_request, string};
 use crate::dynamic_config::ConfigDef;
+use crate::dynamic_config::schema_ids::{self, SCHEMA_IDS};
 use crate::security::Operation;
 use crate::types::Timestamp;
 
@@ -19,6 +21,7 @@ pub(super) struct TopicRules {
     pub batch_bytes_max: Option<usize>,
     pub recompresses: bool,
     needs_keys: bool,
+    schema_ids: Vec<i32>,
     /// In milliseconds.
     accepted_ages: Option<RangeInclusive<i64>>,
     /// The default if the configs cannot be read.
@@ -40,6 +43,7 @@ impl TopicRules {
             batch_bytes_max: is_known.then(|| number("max.message.bytes").min(number("segment.bytes")) as usize),
             recompresses: text("compression.type") != "producer",
             needs_keys: text("cleanup.policy").contains("compact"),
+            schema_ids: schema_ids::allowed(text(SCHEMA_IDS)),
             accepted_ages: (is_known && keeps_timestamps).then_some(ages),
             retention_ms: Some(number("retention.ms")).filter(|ms| expires && *ms >= 0),
         }
@@ -48,7 +52,9 @@ impl TopicRules {
     /// Apart from its size. The broker decides, with its own clock.
     pub fn may_reject(&self, record: &Record, now: Timestamp) -> bool {
         let is_untimely = self.accepted_ages.as_ref().is_some_and(|ages| !ages.contains(&(now - record.timestamp)));
-        (self.needs_keys && record.key.is_none()) || (record.timestamp >= 0 && is_untimely)
+        let lacks_id = !self.schema_ids.is_empty()
+            && record.value.as_ref().is_some_and(|value| !has_schema_id(value, &self.schema_ids));
+        lacks_id || (self.needs_keys && record.key.is_none()) || (record.timestamp >= 0 && is_untimely)
     }
 
     /// Returns a warning for the first record that is older than the retention.
