@@ -1,0 +1,294 @@
+//! Builds Arrow arrays, column by column. A value that does not fit becomes null, and its row gets an error.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use arrow_array::types::{
+    Date32Type, Decimal128Type, Float32Type, Float64Type, Int32Type, Int64Type, Time64MicrosecondType,
+    TimestampMicrosecondType,
+};
+use arrow_array::{
+    ArrayRef, ArrowPrimitiveType, BooleanArray, LargeBinaryArray, ListArray, MapArray, PrimitiveArray, RecordBatch,
+    StringArray, StructArray, new_null_array,
+};
+use arrow_buffer::{NullBuffer, OffsetBuffer};
+use arrow_schema::{DataType, Field, FieldRef, SchemaRef};
+
+use super::value::DAY_MICROS;
+use super::{Decoder, ErrorKind, Fields, Header, JSON_COMMENT, RESERVED, Row, RowError, TIMESTAMP_COLUMN, Value};
+use crate::{Fatal, one_line};
+
+const ERROR_CHARS_MAX: usize = 500;
+static NULL: Value = Value::Null;
+
+pub type ErrorCounts = BTreeMap<ErrorKind, ErrorCount>;
+
+pub struct ErrorCount {
+    pub count: u64,
+    /// An example for the log.
+    pub first: String,
+}
+
+#[derive(Clone, Copy)]
+struct Cell<'a> {
+    row: usize,
+    value: &'a Value<'a>,
+}
+
+struct Builder {
+    /// The first one of each row.
+    errors: Vec<Option<Arc<RowError>>>,
+}
+
+pub fn record_batch(
+    schema: &SchemaRef,
+    rows: &[&Row],
+    decoder: &Decoder,
+    counts: &mut ErrorCounts,
+) -> Result<RecordBatch> {
+    let is_reserved = |field: &FieldRef| field.name().starts_with(RESERVED);
+    let (reserved, of_values): (Vec<_>, Vec<_>) = schema.fields().iter().cloned().partition(is_reserved);
+    let mut builder = Builder { errors: rows.iter().map(|row| row.missing.clone()).collect() };
+    let values: Vec<Value> =
+        rows.iter().enumerate().map(|(position, row)| builder.decode(position, row, decoder)).collect();
+    let mut of_values = builder.children(&of_values, "", &cells(&values))?.into_iter();
+
+    let mut values = Vec::with_capacity(rows.len());
+    for (row, error) in rows.iter().zip(&mut builder.errors) {
+        let text = error.take().map(|error| {
+            let first = || format!("partition {}, offset {}: {}", row.partition, row.offset, error.text);
+            counts.entry(error.kind).or_insert_with(|| ErrorCount { count: 0, first: first() }).count += 1;
+            format!("{}: {}", error.kind.name(), error.text)
+        });
+        values.push(Value::Struct(reserved_fields(row, matches!(decoder, Decoder::Raw), text)));
+    }
+    let mut reserved = builder.children(&reserved, "", &cells(&values))?.into_iter();
+    if let Some(error) = builder.errors.iter().flatten().next() {
+        bail!(Fatal(format!("a column of this program was changed: {}", error.text)));
+    }
+    let arrays =
+        schema.fields().iter().filter_map(|field| if is_reserved(field) { reserved.next() } else { of_values.next() });
+    Ok(RecordBatch::try_new(schema.clone(), arrays.collect())?)
+}
+
+fn cells<'a>(values: &'a [Value]) -> Vec<Cell<'a>> {
+    values.iter().enumerate().map(|(row, value)| Cell { row, value }).collect()
+}
+
+fn reserved_fields<'a>(row: &'a Row, is_raw: bool, error: Option<String>) -> Fields<'a> {
+    let binary =
+        |bytes: &'a Option<Box<[u8]>>| bytes.as_deref().map_or(Value::Null, |bytes| Value::Binary(bytes.into()));
+    let header = |header: &'a Header| {
+        let key = str::from_utf8(&header.key).map_or_else(|_| header.key.escape_ascii().to_string().into(), Cow::from);
+        Value::Struct(vec![("key".into(), Value::Text(key)), ("value".into(), binary(&header.value))])
+    };
+    vec![
+        ("_kafka_partition".into(), Value::Int(row.partition)),
+        ("_kafka_offset".into(), Value::Long(row.offset)),
+        (TIMESTAMP_COLUMN.into(), row.time().map_or(Value::Null, Value::timestamptz)),
+        ("_kafka_key".into(), binary(&row.key)),
+        ("_kafka_headers".into(), Value::List(row.headers.iter().map(header).collect())),
+        ("_kafka_tombstone".into(), Value::Bool(row.value.is_none() && row.missing.is_none())),
+        ("_kafka_value".into(), if is_raw || error.is_some() { binary(&row.value) } else { Value::Null }),
+        ("_kafka_error".into(), error.map_or(Value::Null, |text| Value::Text(text.into()))),
+    ]
+}
+
+/// None of its values is null.
+pub(super) fn example_of_reserved() -> Fields<'static> {
+    static ROW: std::sync::LazyLock<Row> = std::sync::LazyLock::new(|| {
+        let empty = || Some(Box::default());
+        Row {
+            key: empty(),
+            value: empty(),
+            headers: [Header { key: Box::default(), value: empty() }].into(),
+            ..Row::default()
+        }
+    });
+    reserved_fields(&ROW, true, Some(String::new()))
+}
+
+fn nulls<T>(values: &[Option<T>]) -> Option<NullBuffer> {
+    Some(values.iter().map(Option::is_some).collect())
+}
+
+fn offsets<T>(lists: &[Option<&Vec<T>>]) -> OffsetBuffer<i32> {
+    OffsetBuffer::from_lengths(lists.iter().map(|list| list.map_or(0, Vec::len)))
+}
+
+/// The items of all lists, with their rows.
+fn items<'a, T>(cells: &[Cell], lists: &[Option<&'a Vec<T>>], value: fn(&'a T) -> &'a Value<'a>) -> Vec<Cell<'a>> {
+    let lists = cells.iter().zip(lists).filter_map(|(cell, list)| Some((cell.row, (*list)?)));
+    lists.flat_map(|(row, list)| list.iter().map(move |item| Cell { row, value: value(item) })).collect()
+}
+
+/// The content of a value, if it has this variant.
+macro_rules! content_of {
+    ($variant:path) => {
+        |value| if let $variant(content) = value { Some(content) } else { None }
+    };
+}
+
+/// The cells of a column, and its name for errors.
+struct Column<'a, 'b> {
+    field: &'b Field,
+    path: &'b str,
+    cells: &'b [Cell<'a>],
+}
+
+impl Builder {
+    fn fail(&mut self, row: usize, kind: ErrorKind, text: std::fmt::Arguments) {
+        let error = || RowError { kind, text: text.to_string().chars().take(ERROR_CHARS_MAX).collect() };
+        self.errors[row].get_or_insert_with(|| Arc::new(error()));
+    }
+
+    fn mismatch(&mut self, row: usize, text: std::fmt::Arguments) {
+        self.fail(row, ErrorKind::Mismatch, text);
+    }
+
+    fn decode<'a>(&mut self, position: usize, row: &'a Row, decoder: &Decoder) -> Value<'a> {
+        let fields = decoder.decode(row);
+        if let Err(e) = &fields {
+            self.fail(position, ErrorKind::Invalid, format_args!("{}", one_line(e)));
+        }
+        if row.time().is_none() && row.timestamp != -1 {
+            self.mismatch(position, format_args!("the timestamp {} is not in the years 1 to 9999", row.timestamp));
+        }
+        if row.headers.iter().any(|header| str::from_utf8(&header.key).is_err()) {
+            self.mismatch(position, format_args!("the key of a header is not UTF-8, and is escaped"));
+        }
+        Value::Struct(fields.unwrap_or_default())
+    }
+
+    /// An array for each field of the structs in `cells`. `prefix` is empty, or ends with a dot.
+    fn children(&mut self, fields: &[FieldRef], prefix: &str, cells: &[Cell]) -> Result<Vec<ArrayRef>> {
+        let positions: HashMap<&str, usize> = fields.iter().map(|field| field.name().as_str()).zip(0..).collect();
+        let mut found: Vec<Vec<(usize, &Value)>> = vec![Vec::new(); fields.len()];
+        for (index, cell) in cells.iter().enumerate() {
+            let Value::Struct(members) = cell.value else { continue };
+            for (name, value) in members {
+                match positions.get(name.as_ref()).map(|position| &mut found[*position]) {
+                    Some(values) if values.last().is_none_or(|(last, _)| *last < index) => values.push((index, value)),
+                    Some(_) => self.mismatch(cell.row, format_args!("{prefix}{name} is repeated")),
+                    None if matches!(value, Value::Null) => {}
+                    None => self.mismatch(cell.row, format_args!("{prefix}{name} has no column")),
+                }
+            }
+        }
+        let arrays = fields.iter().zip(found).map(|(field, values)| {
+            let mut cells: Vec<Cell> = cells.iter().map(|cell| Cell { row: cell.row, value: &NULL }).collect();
+            values.into_iter().for_each(|(index, value)| cells[index].value = value);
+            self.array(&Column { field, path: &format!("{prefix}{}", field.name()), cells: &cells })
+        });
+        arrays.collect()
+    }
+
+    fn convert<'a, T>(
+        &mut self,
+        column: &Column<'a, '_>,
+        convert: impl Fn(&'a Value<'a>) -> Option<T>,
+    ) -> Vec<Option<T>> {
+        let converted = column.cells.iter().map(|cell| {
+            let converted = convert(Some(cell.value).filter(|value| !matches!(value, Value::Null))?);
+            if converted.is_none() {
+                self.mismatch(cell.row, format_args!("{} does not fit the type of its column", column.path));
+            }
+            converted
+        });
+        converted.collect()
+    }
+
+    fn numbers<T: ArrowPrimitiveType>(
+        &mut self,
+        column: &Column,
+        convert: impl Fn(&Value) -> Option<T::Native>,
+    ) -> ArrayRef {
+        let array: PrimitiveArray<T> = self.convert(column, convert).into_iter().collect();
+        Arc::new(array.with_data_type(column.field.data_type().clone()))
+    }
+
+    fn array(&mut self, column: &Column) -> Result<ArrayRef> {
+        let Column { field, path, cells } = *column;
+        Ok(match field.data_type() {
+            DataType::Struct(fields) => {
+                let nulls = nulls(&self.convert(column, content_of!(Value::Struct)));
+                Arc::new(StructArray::try_new(
+                    fields.clone(),
+                    self.children(fields, &format!("{path}."), cells)?,
+                    nulls,
+                )?)
+            }
+            DataType::List(field) => {
+                let lists = self.convert(column, content_of!(Value::List));
+                let values = self.array(&Column {
+                    field,
+                    path: &format!("{path}[]"),
+                    cells: &items(cells, &lists, |item| item),
+                })?;
+                Arc::new(ListArray::try_new(field.clone(), offsets(&lists), values, nulls(&lists))?)
+            }
+            DataType::Map(entry, _)
+                if let DataType::Struct(pair) = entry.data_type()
+                    && *pair[0].data_type() == DataType::Utf8 =>
+            {
+                let maps = self.convert(column, content_of!(Value::Map));
+                let keys: Vec<&str> = maps.iter().flatten().copied().flatten().map(|(key, _)| key.as_ref()).collect();
+                let values =
+                    self.array(&Column { field: &pair[1], path, cells: &items(cells, &maps, |(_, item)| item) })?;
+                let entries =
+                    StructArray::try_new(pair.clone(), vec![Arc::new(StringArray::from(keys)), values], None)?;
+                Arc::new(MapArray::try_new(entry.clone(), offsets(&maps), entries, nulls(&maps), false)?)
+            }
+            _ => self.primitives(column),
+        })
+    }
+
+    fn primitives(&mut self, column: &Column) -> ArrayRef {
+        match column.field.data_type() {
+            DataType::Boolean => {
+                let values = self.convert(column, content_of!(Value::Bool));
+                Arc::new(values.into_iter().map(|value| value.copied()).collect::<BooleanArray>())
+            }
+            DataType::Int32 => self.numbers::<Int32Type>(column, |value| value.as_long()?.try_into().ok()),
+            DataType::Int64 => self.numbers::<Int64Type>(column, |value| value.as_long()),
+            DataType::Float32 => self.numbers::<Float32Type>(column, |value| {
+                let double = value.as_double()?;
+                Some(double as f32).filter(|float| f64::from(*float) == double || double.is_nan())
+            }),
+            DataType::Float64 => self.numbers::<Float64Type>(column, |value| value.as_double()),
+            DataType::Decimal128(precision, scale) => self.numbers::<Decimal128Type>(column, |value| {
+                value
+                    .as_unscaled(*scale as u32)
+                    .filter(|number| number.unsigned_abs() < 10_u128.pow(u32::from(*precision)))
+            }),
+            DataType::Date32 => self.numbers::<Date32Type>(column, |value| value.as_date()),
+            DataType::Time64(_) => self.numbers::<Time64MicrosecondType>(column, |value| match value {
+                Value::Time(micros @ 0..DAY_MICROS) => Some(*micros),
+                _ => None,
+            }),
+            DataType::Timestamp(_, zone) => {
+                let times = self.convert(column, |value| value.as_timestamp(zone.is_some()));
+                for (cell, _) in column.cells.iter().zip(&times).filter(|(_, time)| matches!(time, Some((_, 1..)))) {
+                    self.mismatch(cell.row, format_args!("{} is cut to microseconds", column.path));
+                }
+                let micros: PrimitiveArray<TimestampMicrosecondType> =
+                    times.into_iter().map(|time| Some(time?.0)).collect();
+                Arc::new(micros.with_timezone_opt(zone.clone()))
+            }
+            DataType::Utf8 => {
+                let is_json = column.field.metadata().get("doc").is_some_and(|comment| comment == JSON_COMMENT);
+                Arc::new(StringArray::from_iter(self.convert(column, |value| match value {
+                    Value::Text(text) if !is_json => Some(Cow::Borrowed(text.as_ref())),
+                    other => (is_json || matches!(other, Value::Json(_))).then(|| Cow::<str>::Owned(other.to_json())),
+                })))
+            }
+            DataType::LargeBinary => {
+                Arc::new(LargeBinaryArray::from_iter(self.convert(column, content_of!(Value::Binary))))
+            }
+            // Another program has added this column.
+            other => new_null_array(other, self.convert(column, |_| None::<()>).len()),
+        }
+    }
+}
