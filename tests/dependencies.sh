@@ -20,5 +20,7 @@ if compgen -G "${CARGO_HOME:-$HOME/.cargo}/advisory-dbs/*/crates" >/dev/null; th
 else
     echo "advisories are not checked: there is no copy of the RustSec database"
 fi
-cargo fetch --quiet --locked
-cargo deny check --disable-fetch "${checks[@]}"
+for manifest in Cargo.toml src/tables/Cargo.toml; do
+    cargo fetch --quiet --locked --manifest-path "$manifest"
+    cargo deny --manifest-path "$manifest" check --disable-fetch "${checks[@]}"
+done
