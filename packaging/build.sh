@@ -1,25 +1,27 @@
 #!/usr/bin/env bash
 # Builds the packages for the architecture of this machine, a Debian system. Needs no Docker daemon.
 #
-#   packaging/build.sh [--pgo | --binary PATH] [--out DIR] [--revision N] [PACKAGE…]
+#   packaging/build.sh [--pgo | --binary PATH] [--tables] [--out DIR] [--revision N] [PACKAGE…]
 #
 # PACKAGE is tar, deb, rpm, image, chart or debug; by default all are built. Without --binary, build_broker.sh builds the
 # broker; with --pgo it uses profile-guided optimization, which takes three builds. DIR (target/packages) gets the packages
 # instead of earlier ones. The version is that in Cargo.toml. N (1) distinguishes deb and rpm packages of one version.
+# --tables adds milepost-tables, which is built unless TABLES_BINARY names it.
 set -euo pipefail
 umask 022
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/install_tools.sh"
 
-binary='' out=$TARGET_DIR/packages revision=1 packages=() pgo=''
+binary='' out=$TARGET_DIR/packages revision=1 packages=() pgo='' tables=''
 while [ $# -gt 0 ]; do
     case $1 in
     --binary) binary=$(realpath "$2") && shift ;;
     --pgo) pgo=--pgo ;;
+    --tables) tables=${TABLES_BINARY:-$TARGET_DIR/tables/release/milepost-tables} ;;
     --out) out=$(realpath -m "$2") && shift ;;
     --revision) revision=$2 && shift ;;
     tar | deb | rpm | image | chart | debug) packages+=("$1") ;;
-    *) sed -n '2,8s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
+    *) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
     esac
     shift
 done
@@ -63,10 +65,15 @@ prepare_files() {
     "$binary" config reference --format man | gzip -9n | put usr/share/man/man1/milepost.1.gz
     put $doc/copyright <"$ROOT/LICENSE"
     copy_docs "$FILES/$doc"
-    install -D -m 644 -t "$FILES/$doc/monitoring" "$HERE"/monitoring/{alerts.yml,dashboard.json,prometheus.yml}
+    install -D -m 644 -t "$FILES/$doc/monitoring" "$HERE"/monitoring/{alerts.yml,table_alerts.yml,dashboard.json,prometheus.yml}
     python3 "$HERE/dependencies.py" "$ROOT" "$FILES/$doc"
     mkdir "$FILES/usr/bin"
     strip -o "$FILES/usr/bin/milepost" "$binary"
+    [ -n "$tables" ] || return 0
+    [ -n "${TABLES_BINARY:-}" ] || (cd "$ROOT/src/tables" && cargo build --locked --release --target-dir "$TARGET_DIR/tables")
+    strip -o "$FILES/usr/bin/milepost-tables" "$tables"
+    mkdir "$FILES/$doc/tables"
+    python3 "$HERE/dependencies.py" "$ROOT/src/tables" "$FILES/$doc/tables"
 }
 
 build_tar() {
@@ -85,7 +92,7 @@ build_deb() {
     mkdir -p "$tree/DEBIAN"
     cp -a "$FILES/." "$tree"
     printf 'Source: milepost\n\nPackage: milepost\nArchitecture: any\n' >"$WORK/debian/control"
-    libraries=$(cd "$WORK" && dpkg-shlibdeps -O debian/milepost/usr/bin/milepost)
+    libraries=$(cd "$WORK" && dpkg-shlibdeps -O debian/milepost/usr/bin/*)
     install -m 755 "$HERE/linux/after_install" "$tree/DEBIAN/postinst"
     install -m 755 "$HERE/linux/before_remove" "$tree/DEBIAN/prerm"
     printf '/etc/milepost/%s\n' environment milepost.toml >"$tree/DEBIAN/conffiles"
@@ -117,7 +124,7 @@ build_rpm() {
 build_image() {
     local from=$FILES FILES=$WORK/image library package packages=(ca-certificates)
     mkdir "$FILES"
-    (cd "$from" && cp --parents usr/bin/milepost usr/share/doc/milepost/{copyright,third-party-licences.txt} "$FILES")
+    (cd "$from" && find usr -type f \( -path 'usr/bin/*' -o -name copyright -o -name third-party-licences.txt \) -exec cp --parents {} "$FILES" \;)
     put etc/milepost/milepost.toml <"$HERE/image/milepost.toml"
     # Not the bundle in /etc, which also has the private CAs of this machine.
     cat /usr/share/ca-certificates/mozilla/*.crt | put etc/ssl/certs/ca-certificates.crt
@@ -142,7 +149,7 @@ build_image() {
 
 build_chart() {
     cp -r "$HERE/chart" "$WORK/chart"
-    install -D -m 644 -t "$WORK/chart/monitoring" "$HERE"/monitoring/{alerts.yml,dashboard.json}
+    install -D -m 644 -t "$WORK/chart/monitoring" "$HERE"/monitoring/{alerts.yml,table_alerts.yml,dashboard.json}
     helm package "$WORK/chart" --version "$VERSION" --app-version "$VERSION" --destination "$out" >/dev/null
 }
 

@@ -1,4 +1,4 @@
-"""Writes the licence texts and the bill of materials (CycloneDX) of the broker: dependencies.py PROJECT DIRECTORY"""
+"""Writes the licence texts and the bill of materials (CycloneDX) of a program: dependencies.py PROJECT DIRECTORY"""
 import json
 import subprocess
 import sys
@@ -8,6 +8,7 @@ from pathlib import Path
 
 LICENCE_FILES = ("LICEN", "COPYING", "COPYRIGHT", "NOTICE")
 project, directory = map(Path, sys.argv[1:])
+program = tomllib.loads((project / "Cargo.toml").read_text())["package"]["name"]
 
 
 def output(command):
@@ -35,10 +36,10 @@ def component(crate, kind):
 
 
 # Only `cargo tree` leaves out the crates and features that just the tests use.
-tree = output("cargo tree --locked --package milepost --edges normal --prefix none")
+tree = output(f"cargo tree --locked --package {program} --edges normal --prefix none")
 used = {tuple(line.split()[:2]) for line in tree.splitlines()}
 known = json.loads(output("cargo metadata --locked --format-version 1 --filter-platform host-tuple"))["packages"]
-[broker] = [crate for crate in known if crate["name"] == "milepost"]
+[broker] = [crate for crate in known if crate["name"] == program]
 crates = [crate for crate in known if crate["source"] and (crate["name"], f"v{crate['version']}") in used]
 locked = tomllib.loads((project / "Cargo.lock").read_text())["package"]
 checksums = {(crate["name"], crate["version"]): crate.get("checksum") for crate in locked}

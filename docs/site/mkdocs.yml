@@ -53,6 +53,7 @@ nav:
       - docs/clients.md
       - docs/groups.md
       - docs/flink.md
+      - docs/tables.md
       - docs/direct-reads.md
       - docs/recovery.md
       - docs/console.md

@@ -134,6 +134,19 @@ monitoring:
   # Labels by which Prometheus selects its objects, such as `release: prometheus`.
   labels: {}
 
+# A Deployment of milepost-tables (docs/tables.md). The image must be built with --tables.
+tables:
+  # The arguments of `run`, such as [orders, --format=json, --warehouse=s3://lake/tables]. Without any, there is no Deployment.
+  args: []
+  # Its --memory. The limit of the container is twice as high.
+  memoryMiB: 512
+  # A Secret whose entries become environment variables. The pod gets none of the brokers' credentials.
+  credentialsSecret: ""
+  volumeMounts: []
+  podLabels: {}
+  # Further fields of the pod, such as serviceAccountName, volumes or imagePullSecrets.
+  pod: {}
+
 # Further environment variables and volumes of the container, for example with certificates. A variable can contain
 # $(MILEPOST_BROKER_ID) and $(POD_NAME).
 env: []

@@ -28,7 +28,7 @@ mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site
 %preun -f %{package_scripts}/before_remove
 
 %files
-/usr/bin/milepost
+/usr/bin/milepost*
 /usr/lib/systemd/system/milepost.service
 /usr/lib/sysusers.d/milepost.conf
 %dir /etc/milepost

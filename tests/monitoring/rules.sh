@@ -5,4 +5,4 @@ set -u
 
 install_prometheus || fail "installing Prometheus"
 cd "$CLUSTER_ROOT/packaging/monitoring" || exit
-promtool check config prometheus.yml && promtool test rules alerts_test.yml || fail "the alert rules"
+promtool check config prometheus.yml && promtool test rules alerts_test.yml table_alerts_test.yml || fail "the alert rules"

@@ -153,3 +153,14 @@ def test_the_secured_example_serves_only_its_users():
             for url in [records, f"https://{console}/metrics"]:
                 with pytest.raises(Failed, match=status):
                     run(curl, *credentials, url)
+
+
+def test_tables_have_a_pod_that_is_no_broker():
+    assert ("Deployment", "milepost-tables") not in render()
+    arguments = ["orders", "--format=json", "--warehouse=s3://lake/t?region=r&sse=AES256"]
+    objects = render(credentialsSecret="bucket", tables={"args": arguments, "pod": {"serviceAccountName": "lake"}})
+    template = objects["Deployment", "milepost-tables"]["spec"]["template"]
+    [container] = template["spec"]["containers"]
+    assert container["args"] == arguments and "envFrom" not in container and template["spec"]["serviceAccountName"] == "lake"
+    assert {"name": "MILEPOST_BOOTSTRAP", "value": "milepost:9092"} in container["env"]
+    assert not objects["Service", "milepost"]["spec"]["selector"].items() <= template["metadata"]["labels"].items()
