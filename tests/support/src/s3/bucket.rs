@@ -172,7 +172,13 @@ impl S3 for MemoryBucket {
         for object in &request.input.delete.objects {
             self.remove(&object.key);
         }
-        Ok(S3Response::new(DeleteObjectsOutput::default()))
+        let delete = request.input.delete;
+        let deleted = delete
+            .objects
+            .into_iter()
+            .map(|object| s3s::dto::DeletedObject { key: Some(object.key), ..Default::default() });
+        let deleted = (delete.quiet != Some(true)).then(|| deleted.collect());
+        Ok(S3Response::new(DeleteObjectsOutput { deleted, ..Default::default() }))
     }
 }
 
