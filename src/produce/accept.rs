@@ -169,7 +169,11 @@ impl ProduceService {
         if batches.iter().map(|batch| batch.bytes().len()).sum::<usize>() > config.append_bytes_max {
             return Err(ErrorCode::RecordListTooLarge.into());
         }
-        check_schema_ids(&batches, config)?;
+        if let Some(allowed) = config.schema_ids.clone() {
+            let batches = batches.clone();
+            let bytes_max = config.rules.inflated_bytes_max;
+            self.recompressor.compute(move || check_schema_ids(&batches, &allowed, bytes_max)).await?;
+        }
         // This broker is about to stop. Only idempotent producers are sure to retry at another one.
         if self.cluster.is_deregistered() && batches.iter().any(|batch| producer_sequence(batch).is_some()) {
             return Err(ErrorCode::NotLeaderOrFollower.into());

@@ -68,6 +68,21 @@ impl Recompressor {
         MemoryUsage { budget: "recompression", bytes: limit_bytes - self.memory.available_permits(), limit_bytes }
     }
 
+    /// Runs work that decompresses batches, on one of a few threads that serve no requests.
+    pub(super) async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let permit = self.concurrency.clone().acquire_owned();
+        let task = runtime::in_own_task(async move {
+            let permit = permit.await.expect("the semaphore is never closed");
+            // The work continues with its permit if the client disconnects.
+            runtime::spawn_blocking(move || {
+                let _permit = permit;
+                work()
+            })
+            .await
+        });
+        task.await.expect("the codecs do not panic")
+    }
+
     /// Compresses the batches with `compression` and adds their memory to that of the request.
     ///
     /// # Errors
@@ -84,7 +99,7 @@ impl Recompressor {
         let message_bytes_max = rules.message_bytes_max;
         let bytes_max = self.request_bytes_max - request_memory.bytes;
         let memory = self.memory.clone();
-        let recompress = move |_permit: OwnedSemaphorePermit| {
+        let recompress = move || {
             let mut recompressed = Vec::with_capacity(batches.len());
             let mut total = 0;
             for batch in batches {
@@ -106,13 +121,7 @@ impl Recompressor {
             let acquired = memory.try_acquire_many_owned(permits).map_err(|_| RecompressError::NoMemory)?;
             Ok((recompressed, acquired))
         };
-        let permit = self.concurrency.clone().acquire_owned();
-        let work = runtime::in_own_task(async move {
-            let permit = permit.await.expect("the semaphore is never closed");
-            // The work continues with its permit if the client disconnects.
-            runtime::spawn_blocking(move || recompress(permit)).await
-        });
-        let (batches, acquired) = work.await.expect("compression does not panic")?;
+        let (batches, acquired) = self.compute(recompress).await?;
         request_memory.bytes += acquired.num_permits();
         match &mut request_memory.permit {
             Some(permit) => permit.merge(acquired),

@@ -4,15 +4,16 @@ use crate::batch::ValidBatch;
 use crate::dynamic_config::schema_ids::SCHEMA_IDS;
 use crate::produce::error_codes::batch_error_code;
 use crate::produce::failure::{ProduceFailure, RecordErrors};
-use crate::produce::topic_config::TopicProduceConfig;
 use crate::protocol::ErrorCode;
 
-/// Decompresses the batches only if the topic has such ids.
-pub(super) fn check_schema_ids(batches: &[ValidBatch], config: &TopicProduceConfig) -> Result<(), ProduceFailure> {
-    let Some(allowed) = &config.schema_ids else { return Ok(()) };
+/// Decompresses the batches, up to `bytes_max` each.
+pub(super) fn check_schema_ids(
+    batches: &[ValidBatch],
+    allowed: &[i32],
+    bytes_max: usize,
+) -> Result<(), ProduceFailure> {
     for batch in batches {
-        let rejected = batch.without_schema_id(allowed, config.rules.inflated_bytes_max);
-        let rejected = rejected.map_err(|e| batch_error_code(&e))?;
+        let rejected = batch.without_schema_id(allowed, bytes_max).map_err(|e| batch_error_code(&e))?;
         if !rejected.is_empty() {
             let message = format!("The value does not begin with a schema id of the topic's {SCHEMA_IDS}.");
             let records = rejected.into_iter().map(|index| (index, message.clone())).collect();
