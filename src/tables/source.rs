@@ -221,30 +221,41 @@ fn missing_ranges(mut batches: &[u8]) -> Vec<(Range<i64>, Content)> {
 }
 
 impl Piece {
-    pub fn add_rows(self, rows: &mut Vec<Row>) {
-        let Piece { partition, offsets, content } = self;
-        let batch = match content {
-            Content::Batch(batch) => batch,
-            Content::Missing(kind, cause) => return rows.push(Row::missing(partition, offsets, kind, cause)),
-            Content::Nothing => return,
+    /// Stops after about `room` bytes, and keeps the remaining offsets.
+    pub fn move_rows(&mut self, rows: &mut Vec<Row>, room: usize) {
+        self.offsets.start = match &self.content {
+            Content::Batch(batch) => self.add_records(batch, rows, room),
+            Content::Missing(kind, cause) => {
+                rows.push(Row::missing(self.partition, self.offsets.clone(), *kind, cause));
+                self.offsets.end
+            }
+            Content::Nothing => self.offsets.end,
         };
-        // Brokers do not check the offsets in compressed records. A record with a wrong one must not be dropped.
-        let is_whole = offsets == batch.offsets();
-        let mut next = offsets.start;
-        for record in batch.records() {
-            match record {
-                Ok(record) if is_whole || offsets.contains(&record.offset) => {
-                    next = record.offset.saturating_add(1).clamp(next, offsets.end - 1);
-                    rows.push(Row::new(partition, &record));
-                }
-                Ok(_) => {}
+    }
+
+    /// Returns the next offset.
+    fn add_records(&self, batch: &Batch, rows: &mut Vec<Row>, mut room: usize) -> i64 {
+        let Range { start: mut next, end } = batch.offsets();
+        for (record, remaining) in batch.records().zip((1..=batch.record_count() as i64).rev()) {
+            let record = match record {
+                Ok(record) => record,
                 Err(e) => {
-                    let mut row =
-                        Row::missing(partition, next..offsets.end, ErrorKind::Lost, &format!("do not decode: {e}"));
-                    row.value = Some(batch.bytes()[..].into());
-                    rows.push(row);
+                    let offsets = next.max(self.offsets.start)..end;
+                    let row = Row::missing(self.partition, offsets, ErrorKind::Lost, &format!("do not decode: {e}"));
+                    rows.push(Row { value: Some(batch.bytes()[..].into()), ..row });
+                    break;
                 }
+            };
+            // Brokers do not check the offsets in compressed records. These must ascend, and stay within the batch.
+            let offset = record.offset.min(end - remaining).max(next);
+            next = offset + 1;
+            if self.offsets.contains(&offset) {
+                if room == 0 {
+                    return offset;
+                }
+                room = room.saturating_sub(rows.push_mut(Row::new(self.partition, offset, &record)).bytes());
             }
         }
+        self.offsets.end
     }
 }

@@ -72,9 +72,8 @@ async fn add_status(connection: &Connection, topic: &str, catalog: Catalog, all:
     let source = Source::open(connection, topic).await?;
     table.check_topic(source.topic_id)?;
     let ends = source.offsets(Position::End(Isolation::ReadCommitted)).await?;
-    let starts = source.offsets(Position::Start).await?;
     let is_within = status.offsets.iter().zip(&ends).all(|(offset, end)| offset <= end);
     ensure!(is_within, "the table has offsets after the end of the topic");
-    status.lag = Some(Progress::lag(&status.offsets, &starts, &ends));
+    status.lag = Some(Progress::lag(&status.offsets, &ends));
     Ok(())
 }

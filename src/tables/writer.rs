@@ -34,8 +34,6 @@ pub struct Writer {
     buffer: Buffer,
     /// They follow the buffer.
     fetched: VecDeque<Piece>,
-    /// Where a table without offsets begins.
-    log_starts: Vec<i64>,
     /// The last stable offsets. With `--once`, those of the start.
     ends: Vec<i64>,
     refreshed_at: Option<Instant>,
@@ -61,9 +59,9 @@ impl Writer {
     pub async fn open(args: Arc<RunArgs>, source: Source, catalog: Catalog, metrics: TableMetrics) -> Result<Writer> {
         let mut writer = Writer {
             decoder: Decoder::new(args.format, args.registry.as_deref())?,
-            log_starts: source.offsets(Position::Start).await?,
             ends: source.offsets(Position::End(Isolation::ReadCommitted)).await?,
-            table: Table::open_or_create(catalog, source.topic_id, &args).await?,
+            table: Table::open_or_create(catalog, source.topic_id, &source.offsets(Position::Start).await?, &args)
+                .await?,
             maintenance: Maintenance::new(args.memory(), args.snapshot_retention),
             buffer: Buffer::default(),
             fetched: VecDeque::new(),
@@ -102,6 +100,10 @@ impl Writer {
                 Ok(()) if !has_stalled => pause = Duration::ZERO,
                 Err(e) if !has_stalled && !e.is::<Fatal>() => {
                     tracing::warn!("retrying: {}", one_line(&e));
+                    if is_due {
+                        // For the lag. The next read reports an error.
+                        drop(self.refresh_ends().await);
+                    }
                     self.refreshed_at = None;
                     // One failing partition must not slow down the backlog of the others.
                     let is_reading = !is_due && self.advanced_at.elapsed() < FETCH_WAIT;
@@ -132,12 +134,12 @@ impl Writer {
     }
 
     fn lag(&self) -> i64 {
-        Progress::lag(&self.buffer.base, &self.log_starts, &self.ends)
+        Progress::lag(&self.buffer.base, &self.ends)
     }
 
     /// Empties the buffer, and continues at these offsets of the table.
     fn restart_at(&mut self, base: Vec<i64>) {
-        let mut next = if base.is_empty() { self.log_starts.clone() } else { base.clone() };
+        let mut next = base.clone();
         next.resize(next.len().max(self.source.partitions), 0);
         if next != self.buffer.next {
             self.fetched.clear();
@@ -160,6 +162,10 @@ impl Writer {
                 "the table is at offset {next} of partition {index}, which ends at {end}: choose another --table"
             )));
         }
+        self.refresh_ends().await
+    }
+
+    async fn refresh_ends(&mut self) -> Result<()> {
         if !self.args.once {
             self.ends = self.source.offsets(Position::End(Isolation::ReadCommitted)).await?;
         }
@@ -179,14 +185,17 @@ impl Writer {
                 .and(self.source.fetch(&wanted, self.args.memory().fetch_bytes, FETCH_WAIT, &mut self.fetched).await);
         }
         while !self.is_full()
-            && let Some(piece) = self.fetched.pop_front()
+            && let Some(mut piece) = self.fetched.pop_front()
         {
             let buffer = &mut self.buffer;
-            buffer.next[piece.partition] = piece.offsets.end;
             buffer.has_advanced = true;
             buffer.written = None;
             let first = buffer.rows.len();
-            piece.add_rows(&mut buffer.rows);
+            piece.move_rows(&mut buffer.rows, self.args.memory().buffer_bytes - buffer.bytes);
+            buffer.next[piece.partition] = piece.offsets.start;
+            if !piece.offsets.is_empty() {
+                self.fetched.push_front(piece);
+            }
             buffer.bytes += buffer.rows[first..].iter().map(Row::bytes).sum::<usize>();
             self.advanced_at = Instant::now();
         }
@@ -212,7 +221,7 @@ impl Writer {
             // If the table has the snapshot but not its offsets, it was rolled back.
             Some(append) if !append.may_be_swept(&self.table) && !append.is_in(&self.table) => append,
             _ => {
-                self.decoder.load_schemas(rows, self.table.progress()?.has_decoded_rows()).await?;
+                self.decoder.load_schemas(rows, self.table.progress()?.schema).await?;
                 let mut columns = Columns::of(self.table.metadata().current_schema());
                 self.decoder.add_columns(rows, &mut columns);
                 if !self.table.commit_columns(columns).await? {
@@ -221,7 +230,7 @@ impl Writer {
                 written.insert(Append::write(&self.table, rows, &self.decoder, self.args.memory()).await?)
             }
         };
-        append.commit(&mut self.table, next).await
+        append.commit(&mut self.table, next, &self.decoder).await
     }
 
     fn follow_table(&mut self) -> Result<()> {
@@ -247,9 +256,6 @@ impl Writer {
     }
 
     async fn copy_offsets(&mut self) {
-        if self.buffer.base.is_empty() {
-            return;
-        }
         let copied = timeout(REFRESH_INTERVAL, self.source.commit_offsets(&self.args.group, &self.buffer.base)).await;
         if let Err(e) = copied.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             tracing::warn!(group = self.args.group, "the group has no copy of the offsets: {}", one_line(&e));

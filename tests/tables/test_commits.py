@@ -4,6 +4,7 @@ import itertools
 import os
 import threading
 import time
+from pathlib import Path
 
 import pytest
 from harness import Topic, ended
@@ -212,11 +213,24 @@ def test_a_slow_writer_does_not_commit_files_that_the_sweep_has_deleted(topic):
     check_snapshots(topic)
 
 
+def test_nothing_is_deleted_or_committed_while_a_manifest_list_is_cut(behind):
+    path = Path(behind.table().current_snapshot().manifest_list.removeprefix("file://"))
+    intact = path.read_bytes()
+    # The header and each block end with the same 16 bytes.
+    path.write_bytes(intact[:intact.index(intact[-16:]) + 16])
+    make_old(behind.directory())
+    writer = behind.start()
+    eventually(lambda: "is incomplete" in writer.log())
+    path.write_bytes(intact)
+    eventually(lambda: "committed" in writer.log())
+    behind.check()
+
+
 def test_a_damaged_file_is_reported_and_the_others_are_merged(topic):
     topic.commits(11, "--no-maintenance", "--partition-by", "none")
     damaged = next(topic.directory().rglob("*.parquet"))
     intact = damaged.read_bytes()
-    damaged.write_bytes(intact[:100])
+    damaged.write_bytes(intact.replace(b"parquet-rs", b"parquet-rS"))
     assert damaged.name in topic.once(*EXPIRING, code=1)
     damaged.write_bytes(intact)
     topic.check()

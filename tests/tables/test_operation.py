@@ -52,9 +52,23 @@ def test_failing_commits_show_in_the_metrics_and_write_no_more_data(topic):
     topic.start("--metrics-listen", f"127.0.0.1:{port}")
     eventually(lambda: sum(map(Request.is_commit, requests)) >= 3)
     assert 'step="commit"} 1' in metrics(port) and sum(request.path.endswith(".parquet") for request in requests) == 1
+    topic.add()
+    eventually(lambda: f'lag_offsets{{topic="{topic.name}"}} 6' in metrics(port))
     proxy.handle = proxy.forward
     eventually(lambda: 'step="commit"} 0' in metrics(port))
+    eventually(lambda: len(topic.rows()) == 6)
     topic.check()
+
+
+@pytest.mark.parametrize("place", ["s3"])
+def test_a_failed_deletion_is_reported_until_it_succeeds(topic):
+    proxy, port = topic.lake.proxy, free_port()
+    proxy.handle = lambda request: (403, {}, b"") if request.method == "POST" else proxy.forward(request)
+    topic.add()
+    topic.start("--metrics-listen", f"127.0.0.1:{port}", "--snapshot-retention", "0s")
+    eventually(lambda: 'step="maintenance"} 1' in metrics(port))
+    deleted = proxy.intercept(lambda request: request.method == "POST", proxy.forward)
+    eventually(lambda: deleted.is_set() and 'step="maintenance"} 0' in metrics(port))
 
 
 @pytest.mark.parametrize("place", ["s3"])
@@ -103,7 +117,7 @@ def test_a_repaired_range_and_the_gap_of_a_restore_get_rows(lake, processes):
     eventually(lambda: subprocess.run([BIN / "milepost", "restore", "--verify", *broker.flags], check=True))
     broker.stop()
     shutil.rmtree(broker.data)
-    subprocess.run([BIN / "milepost", "restore", "--execute", *broker.flags], check=True)
+    subprocess.run([BIN / "milepost", "restore", "--execute", "--offset-gap", "1000", *broker.flags], check=True)
     broker.start()
     topic.producer = broker.producer()
     topic.add(1)

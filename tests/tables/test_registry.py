@@ -143,6 +143,18 @@ def test_protobuf_is_decoded_from_descriptors_and_from_text(topic, registry, fra
     fuzz(topic, *sample)
 
 
+def test_schemas_are_taken_as_generators_write_them(topic, registry):
+    avro = {"type": "record", "name": "A", "namespace": "my-db.public", "fields": [
+        {"name": "id", "type": {"type": "string", "logicalType": "uuid"}, "default": None}, {"name": "next", "type": ["null", "A"]}]}
+    known = [f"google/type/{name}" for name in ("date", "timeofday", "dayofweek", "month", "money", "decimal", "latlng")]
+    imports = "".join(f'import "{name}.proto";' for name in [*known, "confluent/meta", "confluent/type/decimal"])
+    proto = f'syntax = "proto3"; {imports}' + 'message M { google.type.Date day = 1 [(confluent.field_meta) = {params: [{key: "k", value: "v"}]}]; }'
+    for schema, payload in [(Schema(json.dumps(avro), "AVRO"), 31 * b"\2X\2" + b"\0\0"), (Schema(proto, "PROTOBUF"), b"\0\x0a\2\x10\7")]:
+        topic.write(registry.client.register_schema("s", schema).to_bytes(5) + payload)
+    topic.once()
+    assert [(row["_kafka_error"], row["id"], row["day"]) for row in topic.rows()] == [(None, "X", None), (None, None, {"year": 0, "month": 7, "day": 0})]
+
+
 def test_an_outage_of_the_registry_makes_no_error_row(topic, registry, framing):
     write(topic, JSONSerializer('{"title":"T","type":"object"}', registry.client, conf=framing), {"n": 1})
     failures = [None, (500, {}, b""), (404, {}, b"a proxy"), (404, {}, b'{"error_code":40403}')]
@@ -155,10 +167,14 @@ def test_an_unknown_id_is_invalid_unless_no_id_was_ever_found(topic, registry, p
     write(topic, AvroSerializer(registry.client, '"string"'), "text")
     topic.once()
     other = Topic(topic.broker, topic.lake, processes)
+    other.format = topic.format
+    other.write(None)
+    other.once()
+    without_reference = registry.client.register_schema("s", Schema('"A"', "AVRO", [SchemaReference("A", "deleted", 98)]))
     for each in (topic, other):
-        each.write(b"\0\0\0\0\x63", b"plain")
+        each.write(b"\0\0\0\0\x63", without_reference.to_bytes(5), b"plain")
     writer = topic.start("--once", other.name, interval="1h")
     eventually(lambda: "waiting" in writer.log())
     assert topic.status()["rows"] == 1
     assert f"{other.name}: the registry has none" in ended(writer, 1)
-    assert error_kinds(topic.rows()) == [None, "invalid", "invalid"] and not other.rows()
+    assert error_kinds(topic.rows()) == [None] + 3 * ["invalid"] and len(other.rows()) == 1

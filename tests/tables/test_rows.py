@@ -48,7 +48,7 @@ JSON_CASES = [
     ('{"V":1}', "mismatch", {}),
     ('{"o.x":1}', "mismatch", {}),
     ('{"l.element":1,"l.list.element":1}', "mismatch", {}),
-    ('{"":1,"_pos":1}', "mismatch", {}),
+    ('{"":1,"_pos":1,"__filename":1}', "mismatch", {}),
     ('{"_kafka_offset":1,"_kafka_headers":[{"z":1}],"_KAFKA_day":1}', "mismatch", {}),
     ('{"o":[1],"l":{"x":1}}', "mismatch", {}),
     ('{"l":[1,"a"]}', "mismatch", {"l": [1, None]}),
@@ -116,6 +116,20 @@ def test_the_limits_of_columns_and_depth_are_reached(topic):
     assert error_kinds(rows) == [None, None, "mismatch"] and fields(rows[0]) == deepest and fields(rows[2]) == {"c0": 0}
 
 
+def test_a_list_of_many_empty_structs_is_a_mismatch(topic):
+    topic.write({"l": [{f"c{n}": n for n in range(400)}]}, {"n": 1, "l": 1000 * [{}]})
+    topic.once()
+    assert [(row["n"], row["_kafka_error"]) for row in topic.rows()] == [(None, None), (1, "mismatch: l has too many empty fields")]
+
+
+def test_a_batch_that_exceeds_the_buffer_takes_several_commits(topic):
+    topic.count = 100
+    values = [json.dumps({"n": n, "text": 100_000 * "x"}).encode() for n in range(topic.count)]
+    assert topic.write_batch(gzip.compress(b"".join(map(record, values, range(topic.count)))), topic.count, codec=1) == (0, [])
+    assert topic.once("--memory", "64MiB").count("committed") == 2
+    topic.check()
+
+
 def test_declared_columns_have_their_types_and_select_the_partition(topic):
     columns = ["price=double", " e.at = TimestampTZ", "labels=json", "items[].p=decimal(9, 2)", r"a\.b=date"]
     topic.write('{"price":10,"e":{"at":"2026-01-02T03:04:05.5+01:00"},"labels":{"a":[1e400]},"items":[{"p":-1.5}],"a.b":"2026-01-02"}',
@@ -139,17 +153,17 @@ def test_a_batch_that_does_not_decode_is_passed_and_kept(topic):
     topic.once(code=1)
     lost, *others = topic.rows()
     assert lost["_kafka_error"].startswith("lost: offsets 0 to 1 ") and lost["_kafka_value"].endswith(b"not gzip")
-    assert sorted(row["n"] for row in others) == [1, 2]
+    assert [(row["_kafka_offset"], row["n"]) for row in others] == [(2, 1), (3, 2)] and error_kinds(others) == 2 * ["mismatch"]
     topic.once()
 
 
 def test_a_new_table_begins_at_the_log_start_and_later_deletions_get_a_row(topic):
-    for start, code in [(2, 0), (8, 1)]:
+    for start, code in [(5, 0), (8, 1)]:
         topic.add(5)
         for result in topic.broker.admin.delete_records([TopicPartition(topic.name, 0, start)]).values():
             result.result()
         topic.once(code=code)
-    assert [row["_kafka_error"] or row["n"] for row in topic.rows()] == [2, 3, 4, "lost: offsets 5 to 7 were deleted before they were read", 8, 9]
+    assert [row["_kafka_error"] or row["n"] for row in topic.rows()] == ["lost: offsets 5 to 7 were deleted before they were read", 8, 9]
 
 
 def test_only_committed_transactions_become_rows(topic):

@@ -6,9 +6,10 @@ use anyhow::{Context, Result, bail, ensure};
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{DecimalSchema, Name, ResolvedSchema, Schema, SchemaKind, UnionSchema};
 use apache_avro::types::Value as Avro;
+use apache_avro::{AvroResult, validator};
 
 use super::Ancestors;
-use crate::rows::{Fields, Value};
+use crate::rows::{DEPTH_MAX, Fields, Value};
 
 /// For one value. A few bytes can announce any length.
 const ALLOCATION_BYTES_MAX: usize = 16 << 20;
@@ -20,10 +21,45 @@ pub struct AvroSchema {
     named: HashMap<Name, Schema>,
 }
 
+/// Generated namespaces often have the hyphens of a topic's name.
+struct AnyName;
+
+impl validator::SchemaNameValidator for AnyName {
+    fn validate(&self, full_name: &str) -> AvroResult<usize> {
+        Ok(full_name.rfind('.').map_or(0, |dot| dot + 1))
+    }
+}
+
+impl validator::SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+/// Removes defaults, which are often invalid and do not affect decoding. A UUID in a string keeps its spelling.
+fn simplify(schema: &mut serde_json::Value) {
+    let is_uuid = schema.get("logicalType").is_some_and(|of| of == "uuid") && schema["type"] == "string";
+    if let Some(members) = schema.as_object_mut() {
+        members.retain(|name, _| !(name == "default" || is_uuid && name == "logicalType"));
+        members.values_mut().for_each(simplify);
+    }
+    schema.as_array_mut().into_iter().flatten().for_each(simplify);
+}
+
 impl AvroSchema {
     pub fn parse(text: &str, references: &BTreeMap<String, String>) -> Result<AvroSchema> {
+        // Only the first of these calls have an effect. An optional record takes three levels.
         apache_avro::util::max_allocation_bytes(ALLOCATION_BYTES_MAX);
-        let (root, mut unordered) = Schema::parse_str_with_list(text, references.values().collect::<BTreeSet<_>>())?;
+        apache_avro::util::max_decode_recursion_depth(4 * DEPTH_MAX);
+        drop(validator::set_schema_name_validator(Box::new(AnyName)));
+        drop(validator::set_schema_namespace_validator(Box::new(AnyName)));
+        let simplified = |text: &str| {
+            let mut json = serde_json::from_str(text)?;
+            simplify(&mut json);
+            anyhow::Ok(json.to_string())
+        };
+        let references = references.values().map(|text| simplified(text)).collect::<Result<BTreeSet<_>>>()?;
+        let (root, mut unordered) = Schema::parse_str_with_list(&simplified(text)?, references)?;
         let mut schemas: Vec<Schema> = Vec::new();
         let can_follow = |earlier: &[Schema], next: &Schema| {
             ResolvedSchema::new_with_schemata(earlier.iter().chain([next]).collect()).is_ok()
@@ -60,14 +96,12 @@ impl AvroSchema {
 
     fn convert(&self, schema: &Schema, value: Avro, ancestors: &mut Ancestors) -> Result<Value<'static>> {
         Ok(match (self.resolve(schema)?, value) {
-            (Schema::Record(record), Avro::Record(values)) => {
-                ancestors.within(record.name.as_ref(), |ancestors| {
-                    let fields = record.fields.iter().zip(values);
-                    fields
-                        .map(|(field, (name, value))| Ok((name.into(), self.convert(&field.schema, value, ancestors)?)))
-                        .collect()
-                })?
-            }
+            (Schema::Record(record), Avro::Record(values)) => ancestors.within(record.name.as_ref(), |ancestors| {
+                let fields = record.fields.iter().zip(values);
+                fields
+                    .map(|(field, (name, value))| Ok((name.into(), self.convert(&field.schema, value, ancestors)?)))
+                    .collect()
+            })?,
             (Schema::Union(union), Avro::Union(index, value)) => {
                 let branch = union.get_variant(index as usize)?;
                 match self.convert(branch, *value, ancestors)? {

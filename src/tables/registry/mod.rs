@@ -1,13 +1,14 @@
 //! A client of the API of Confluent's schema registry, and the framing of its serializers.
 
 mod avro;
+mod known_types;
 mod protobuf;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use url::Url;
 use uuid::Uuid;
 
@@ -15,7 +16,8 @@ use crate::rows::{DEPTH_MAX, Fields, Row, Value, parse_json};
 use crate::{Fatal, http, one_line};
 
 const ID_HEADER: &[u8] = b"__value_schema_id";
-const SCHEMA_NOT_FOUND: i64 = 40403;
+/// The error codes for a subject, a version and a schema that do not exist.
+const NOT_FOUND: std::ops::RangeInclusive<i64> = 40401..=40403;
 /// A replica of the registry may not have a new schema yet.
 const UNKNOWN_TIME_MIN: Duration = Duration::from_secs(60);
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,8 +27,9 @@ const REFERENCES_MAX: usize = 1000;
 /// Types that are used twice at each depth would have an exponential example.
 const EXAMPLE_STRUCTS_MAX: usize = 1000;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum SchemaId {
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum SchemaId {
     Number(i32),
     Guid(Uuid),
 }
@@ -181,15 +184,15 @@ impl Registry {
         Ok(unknown_times.min())
     }
 
-    /// Returns when each schema is loaded, or surely does not exist.
-    pub async fn wait_for(&mut self, rows: &[Row], has_decoded_rows: bool) -> Result<()> {
+    /// Returns when each schema is loaded, or surely does not exist. `known` has decoded earlier rows of the table.
+    pub async fn wait_for(&mut self, rows: &[Row], known: Option<SchemaId>) -> Result<()> {
         while let Some(unknown_for) = self.load(rows).await? {
             if unknown_for >= UNKNOWN_TIME_MIN {
-                let knows_any = self.schemas.values().any(|schema| !matches!(schema, Schema::Unknown { .. }));
-                ensure!(
-                    has_decoded_rows || knows_any,
-                    Fatal("the registry has none of the records' schemas: check --registry".into())
-                );
+                let is_right = match known.filter(|_| self.known_id().is_none()) {
+                    Some(id) => self.look_up(id).await.context("schema registry")?.is_some(),
+                    None => self.known_id().is_some(),
+                };
+                ensure!(is_right, Fatal("the registry has none of the records' schemas: check --registry".into()));
                 break;
             }
             if unknown_for.is_zero() {
@@ -200,8 +203,18 @@ impl Registry {
         Ok(())
     }
 
-    async fn get(&self, url: Url) -> Result<http::Response> {
-        http::send(&self.client, self.client.get(url).build()?).await
+    /// The newest one that was found.
+    pub fn known_id(&self) -> Option<SchemaId> {
+        self.schemas.iter().rfind(|(_, schema)| !matches!(schema, Schema::Unknown { .. })).map(|(id, _)| *id)
+    }
+
+    async fn get(&self, url: Url) -> Result<Option<Registered>> {
+        // Older registries have no route for GUIDs, and any bytes may look like one.
+        let is_guid = url.path().contains("/schemas/guids/");
+        let response = http::send(&self.client, self.client.get(url).build()?).await?;
+        let error: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let is_absent = error["error_code"].as_i64().is_some_and(|code| is_guid || NOT_FOUND.contains(&code));
+        if response.status == 404 && is_absent { Ok(None) } else { response.json().map(Some) }
     }
 
     async fn look_up(&self, id: SchemaId) -> Result<Option<Schema>> {
@@ -209,29 +222,19 @@ impl Registry {
             SchemaId::Number(id) => http::join(&self.url, &["schemas", "ids", &id.to_string()]),
             SchemaId::Guid(id) => http::join(&self.url, &["schemas", "guids", &id.to_string()]),
         };
-        let response = self.get(url).await?;
-        let code =
-            serde_json::from_slice::<serde_json::Value>(&response.body).unwrap_or_default()["error_code"].as_i64();
-        // Older registries have no route for GUIDs, and any bytes may look like one.
-        if response.status == 404
-            && (code == Some(SCHEMA_NOT_FOUND) || matches!(id, SchemaId::Guid(_)) && code.is_some())
-        {
-            return Ok(None);
-        }
-        let Registered { schema, schema_type, references } = response.json()?;
+        let Some(Registered { schema, schema_type, references }) = self.get(url).await? else { return Ok(None) };
+        let Some(references) = self.follow(references).await? else { return Ok(None) };
         let parsed = match schema_type.as_deref().unwrap_or("AVRO") {
-            "AVRO" => {
-                avro::AvroSchema::parse(&schema, &self.follow(references).await?).map(|of| Schema::Avro(Box::new(of)))
-            }
-            "PROTOBUF" => protobuf::compile(schema, self.follow(references).await?).map(Schema::Protobuf),
+            "AVRO" => avro::AvroSchema::parse(&schema, &references).map(|of| Schema::Avro(Box::new(of))),
+            "PROTOBUF" => protobuf::compile(schema, references).map(Schema::Protobuf),
             "JSON" => Ok(Schema::Json),
             other => Err(anyhow::anyhow!("its type is {other}")),
         };
         Ok(Some(parsed.unwrap_or_else(|e| Schema::Unusable(one_line(&e)))))
     }
 
-    /// The texts of the references and of theirs, by name.
-    async fn follow(&self, references: Option<Vec<Reference>>) -> Result<BTreeMap<String, String>> {
+    /// The texts of the references and of theirs, by name. `None` if one does not exist.
+    async fn follow(&self, references: Option<Vec<Reference>>) -> Result<Option<BTreeMap<String, String>>> {
         let mut pending = std::collections::VecDeque::from(references.unwrap_or_default());
         let mut texts = BTreeMap::new();
         while let Some(Reference { name, subject, version }) = pending.pop_front() {
@@ -240,11 +243,11 @@ impl Registry {
             }
             let mut url = http::join(&self.url, &["subjects", &subject, "versions", &version.to_string()]);
             url.query_pairs_mut().append_pair("deleted", "true");
-            let found: Registered = self.get(url).await?.json()?;
+            let Some(found) = self.get(url).await? else { return Ok(None) };
             pending.extend(found.references.unwrap_or_default());
             texts.insert(name, found.schema);
         }
-        Ok(texts)
+        Ok(Some(texts))
     }
 
     /// For each type of the rows, a record in which no field is null or empty.
@@ -270,8 +273,8 @@ impl Registry {
             (Schema::Protobuf(file), _) => into_fields(protobuf::decode(file, &frame.take_indexes()?, frame.payload)?),
             (Schema::Json, _) => parse_json(frame.payload),
             (Schema::Unusable(cause), _) => bail!("the schema cannot be used: {cause}"),
-            (Schema::Unknown { .. }, SchemaId::Number(id)) => bail!("the registry has no schema {id}"),
-            (Schema::Unknown { .. }, SchemaId::Guid(id)) => bail!("the registry has no schema {id}"),
+            (Schema::Unknown { .. }, SchemaId::Number(id)) => bail!("the registry lacks schema {id} or a reference"),
+            (Schema::Unknown { .. }, SchemaId::Guid(id)) => bail!("the registry lacks schema {id} or a reference"),
         }
     }
 }

@@ -23,7 +23,8 @@ struct Files(BTreeMap<String, String>);
 
 impl FileResolver for Files {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        let text = self.0.get(name).ok_or_else(|| protox::Error::file_not_found(name))?;
+        let known = super::known_types::source(name);
+        let text = self.0.get(name).or(known.as_ref()).ok_or_else(|| protox::Error::file_not_found(name))?;
         match BASE64_STANDARD.decode(text).ok().and_then(|bytes| FileDescriptorProto::decode(&bytes[..]).ok()) {
             Some(file) => {
                 Ok(File::from_file_descriptor_proto(FileDescriptorProto { name: Some(name.to_owned()), ..file }))

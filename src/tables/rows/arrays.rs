@@ -21,6 +21,8 @@ use super::{Decoder, ErrorKind, Fields, Header, JSON_COMMENT, RESERVED, Row, Row
 use crate::{Fatal, one_line};
 
 const ERROR_CHARS_MAX: usize = 500;
+/// Each item of a list takes a cell in each of its columns, also if it is empty. A row may have so many for each of its bytes.
+const CELLS_PER_BYTE_MAX: usize = 16;
 static NULL: Value = Value::Null;
 
 pub type ErrorCounts = BTreeMap<ErrorKind, ErrorCount>;
@@ -40,6 +42,8 @@ struct Cell<'a> {
 struct Builder {
     /// The first one of each row.
     errors: Vec<Option<Arc<RowError>>>,
+    /// By row.
+    cells_left: Vec<usize>,
 }
 
 pub fn record_batch(
@@ -50,7 +54,8 @@ pub fn record_batch(
 ) -> Result<RecordBatch> {
     let is_reserved = |field: &FieldRef| field.name().starts_with(RESERVED);
     let (reserved, of_values): (Vec<_>, Vec<_>) = schema.fields().iter().cloned().partition(is_reserved);
-    let mut builder = Builder { errors: rows.iter().map(|row| row.missing.clone()).collect() };
+    let cells_left = rows.iter().map(|row| CELLS_PER_BYTE_MAX * row.bytes()).collect();
+    let mut builder = Builder { errors: rows.iter().map(|row| row.missing.clone()).collect(), cells_left };
     let values: Vec<Value> =
         rows.iter().enumerate().map(|(position, row)| builder.decode(position, row, decoder)).collect();
     let mut of_values = builder.children(&of_values, "", &cells(&values))?.into_iter();
@@ -64,6 +69,7 @@ pub fn record_batch(
         });
         values.push(Value::Struct(reserved_fields(row, matches!(decoder, Decoder::Raw), text)));
     }
+    builder.cells_left.fill(usize::MAX);
     let mut reserved = builder.children(&reserved, "", &cells(&values))?.into_iter();
     if let Some(error) = builder.errors.iter().flatten().next() {
         bail!(Fatal(format!("a column of this program was changed: {}", error.text)));
@@ -108,6 +114,11 @@ pub(super) fn example_of_reserved() -> Fields<'static> {
         }
     });
     reserved_fields(&ROW, true, Some(String::new()))
+}
+
+/// The cells of one value, without the items of its lists.
+fn width(field: &FieldRef) -> usize {
+    if let DataType::Struct(fields) = field.data_type() { fields.iter().map(width).sum() } else { 1 }
 }
 
 fn nulls<T>(values: &[Option<T>]) -> Option<NullBuffer> {
@@ -156,6 +167,9 @@ impl Builder {
         if row.time().is_none() && row.timestamp != -1 {
             self.mismatch(position, format_args!("the timestamp {} is not in the years 1 to 9999", row.timestamp));
         }
+        if row.had_wrong_offset {
+            self.mismatch(position, format_args!("the record has a wrong offset in its batch"));
+        }
         if row.headers.iter().any(|header| str::from_utf8(&header.key).is_err()) {
             self.mismatch(position, format_args!("the key of a header is not UTF-8, and is escaped"));
         }
@@ -200,6 +214,27 @@ impl Builder {
         converted.collect()
     }
 
+    fn lists<'a, T>(
+        &mut self,
+        column: &Column<'a, '_>,
+        items: fn(&'a Value<'a>) -> Option<&'a Vec<T>>,
+    ) -> Vec<Option<&'a Vec<T>>> {
+        let (DataType::List(item) | DataType::Map(item, _)) = column.field.data_type() else {
+            unreachable!("the caller has matched it")
+        };
+        let width = width(item);
+        let mut lists = self.convert(column, items);
+        for (list, cell) in lists.iter_mut().zip(column.cells) {
+            if let Some(left) = self.cells_left[cell.row].checked_sub(width * list.map_or(0, Vec::len)) {
+                self.cells_left[cell.row] = left;
+            } else {
+                *list = None;
+                self.mismatch(cell.row, format_args!("{} has too many empty fields", column.path));
+            }
+        }
+        lists
+    }
+
     fn numbers<T: ArrowPrimitiveType>(
         &mut self,
         column: &Column,
@@ -221,7 +256,7 @@ impl Builder {
                 )?)
             }
             DataType::List(field) => {
-                let lists = self.convert(column, content_of!(Value::List));
+                let lists = self.lists(column, content_of!(Value::List));
                 let values = self.array(&Column {
                     field,
                     path: &format!("{path}[]"),
@@ -233,7 +268,7 @@ impl Builder {
                 if let DataType::Struct(pair) = entry.data_type()
                     && *pair[0].data_type() == DataType::Utf8 =>
             {
-                let maps = self.convert(column, content_of!(Value::Map));
+                let maps = self.lists(column, content_of!(Value::Map));
                 let keys: Vec<&str> = maps.iter().flatten().copied().flatten().map(|(key, _)| key.as_ref()).collect();
                 let values =
                     self.array(&Column { field: &pair[1], path, cells: &items(cells, &maps, |(_, item)| item) })?;

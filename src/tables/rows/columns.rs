@@ -209,11 +209,11 @@ fn child_path(parent: &str, name: &str) -> String {
     format!("{parent}.{}", name.to_lowercase())
 }
 
-/// Spark cannot read a table that has the name of one of Iceberg's metadata columns.
+/// Spark and pyarrow cannot read a table that has the name of one of their metadata columns.
 fn is_reserved(path: &str) -> bool {
-    const OF_ICEBERG: [&str; 7] =
-        ["_file", "_pos", "_deleted", "_spec_id", "_partition", "_row_id", "_last_updated_sequence_number"];
-    path[1..].starts_with(RESERVED) || OF_ICEBERG.contains(&&path[1..])
+    const OF_ENGINES: &str = "_file _pos _deleted _spec_id _partition _row_id _last_updated_sequence_number \
+        __filename __fragment_index __batch_index __last_in_fragment";
+    path[1..].starts_with(RESERVED) || OF_ENGINES.split(' ').any(|name| name == &path[1..])
 }
 
 fn has_type(value: &Value) -> bool {

@@ -23,7 +23,7 @@ pub use partitioning::{PartitionBy, Partitioner};
 pub use value::{DEPTH_MAX, Fields, Value};
 
 use crate::args::Format;
-use crate::registry::Registry;
+use crate::registry::{Registry, SchemaId};
 
 /// The prefix of the columns that are not from the value.
 const RESERVED: &str = "_kafka_";
@@ -59,6 +59,8 @@ pub struct RowError {
 pub struct Row {
     pub partition: i32,
     pub offset: i64,
+    /// Its producer has written another offset into the batch.
+    pub had_wrong_offset: bool,
     /// Milliseconds since 1970, or -1.
     pub timestamp: i64,
     pub key: Option<Box<[u8]>>,
@@ -74,11 +76,12 @@ pub struct Header {
 }
 
 impl Row {
-    pub fn new(partition: usize, record: &Record) -> Row {
+    pub fn new(partition: usize, offset: i64, record: &Record) -> Row {
         let copy = |bytes: &Option<bytes::Bytes>| bytes.as_deref().map(Box::from);
         Row {
             partition: partition as i32,
-            offset: record.offset,
+            offset,
+            had_wrong_offset: offset != record.offset,
             timestamp: record.timestamp,
             key: copy(&record.key),
             value: copy(&record.value),
@@ -131,10 +134,14 @@ impl Decoder {
         })
     }
 
-    /// Must precede the other methods. `has_decoded_rows`: the table has rows whose schemas were found.
-    pub async fn load_schemas(&mut self, rows: &[Row], has_decoded_rows: bool) -> Result<()> {
+    /// Must precede the other methods. See [`Registry::wait_for`].
+    pub async fn load_schemas(&mut self, rows: &[Row], known: Option<SchemaId>) -> Result<()> {
         let Decoder::Registry(registry) = self else { return Ok(()) };
-        registry.wait_for(rows, has_decoded_rows).await
+        registry.wait_for(rows, known).await
+    }
+
+    pub fn known_schema(&self) -> Option<SchemaId> {
+        if let Decoder::Registry(registry) = self { registry.known_id() } else { None }
     }
 
     pub fn add_columns(&self, rows: &[Row], columns: &mut Columns) {

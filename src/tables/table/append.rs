@@ -73,9 +73,10 @@ impl Append {
     }
 
     /// The table must have the offsets before the rows. Returns false after a conflict.
-    pub async fn commit(&self, table: &mut Table, offsets: &[i64]) -> Result<bool> {
+    pub async fn commit(&self, table: &mut Table, offsets: &[i64], decoder: &Decoder) -> Result<bool> {
         let mut progress = table.progress()?;
         progress.offsets = offsets.to_vec();
+        progress.schema = decoder.known_schema().or(progress.schema);
         progress.rows += self.snapshot.added.records;
         for (kind, errors) in &self.errors {
             *progress.errors.entry(kind.name().to_owned()).or_default() += errors.count;

@@ -6,7 +6,7 @@ use iceberg::spec::Operation;
 use uuid::Uuid;
 
 use super::snapshot::NewSnapshot;
-use super::{Catalog, Table};
+use super::{Catalog, Progress, Table};
 use crate::args::RunArgs;
 use crate::rows::{Columns, Partitioner};
 
@@ -39,7 +39,8 @@ fn creation(topic_id: Uuid, format: &str, args: &RunArgs) -> Result<TableCreatio
 }
 
 impl Table {
-    pub async fn open_or_create(mut catalog: Catalog, topic_id: Uuid, args: &RunArgs) -> Result<Table> {
+    /// A new table gets the offsets `starts` at once, so that it notices all later deletions.
+    pub async fn open_or_create(mut catalog: Catalog, topic_id: Uuid, starts: &[i64], args: &RunArgs) -> Result<Table> {
         let format = format!("{:?}", args.format).to_lowercase();
         if catalog.load().await?.is_none() {
             let creation = creation(topic_id, &format, args)?;
@@ -62,12 +63,24 @@ impl Table {
         table.update_hint().await?;
         table.probe().await?;
         for _ in 0..CONFLICTS_MAX {
-            if table.commit_columns(with_declared(table.metadata().current_schema(), args)?).await? {
+            if table.commit_columns(with_declared(table.metadata().current_schema(), args)?).await?
+                && table.begin_at(starts).await?
+            {
                 return Ok(table);
             }
             table.reload().await?;
         }
-        bail!("--column: other writers were first {CONFLICTS_MAX} times")
+        bail!("other writers were first {CONFLICTS_MAX} times")
+    }
+
+    /// Returns false after a conflict.
+    async fn begin_at(&mut self, starts: &[i64]) -> Result<bool> {
+        if !self.progress()?.offsets.is_empty() {
+            return Ok(true);
+        }
+        let progress = Progress { offsets: starts.to_vec(), ..Progress::default() };
+        let change = NewSnapshot::new(Operation::Append).change(self, self.manifests().await?, &progress).await?;
+        self.commit(change).await
     }
 
     pub fn check_topic(&self, id: Uuid) -> Result<()> {

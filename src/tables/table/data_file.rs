@@ -53,7 +53,7 @@ impl FileWriter {
         self.writer.bytes_written() + self.writer.in_progress_size() >= self.memory.file_bytes
     }
 
-    /// The future has only the bytes of the file.
+    /// Returns the size of the file, and its PUT.
     pub fn finish(
         mut self,
         table: &Table,
@@ -63,7 +63,7 @@ impl FileWriter {
         let bytes = std::mem::take(self.writer.inner_mut());
         let file = with_metrics(&footer, table.metadata().current_schema())
             .content(DataContentType::Data)
-            .file_path(table.new_file("data", "parquet"))
+            .file_path(table.new_file("data", &extension(&bytes)))
             .file_format(DataFileFormat::Parquet)
             .partition(partition)
             .partition_spec_id(table.metadata().default_partition_spec_id())
@@ -72,6 +72,11 @@ impl FileWriter {
             .build()?;
         Ok((bytes.len(), async move { table.store().put(file.file_path(), bytes.into()).await.map(|()| file) }))
     }
+}
+
+/// The name of a file ends with its checksum, so that a merge does not copy damage.
+pub fn extension(bytes: &[u8]) -> String {
+    format!("{:08x}.parquet", crc32fast::hash(bytes))
 }
 
 /// The writer of the crate `iceberg` ignores row groups with long strings. Its bounds would make engines skip their rows.

@@ -93,12 +93,12 @@ impl Table {
         self.visit_files(self.metadata().snapshots(), manifests, |key| drop(keys.take(&key))).await
     }
 
-    /// Returns whether it has removed snapshots.
-    pub(super) async fn expire_snapshots(&mut self, retention: Duration) -> Result<bool> {
+    /// Returns the files that must be deleted.
+    pub(super) async fn expire_snapshots(&mut self, retention: Duration) -> Result<HashSet<Path>> {
         let expired = self.expired_snapshots(retention);
         let is_overdue = || !self.expired_snapshots(retention.saturating_mul(2)).is_empty();
         if expired.is_empty() || expired.len() * EXPIRED_SHARE < self.metadata().snapshots().len() && !is_overdue() {
-            return Ok(false);
+            return Ok(HashSet::new());
         }
         // Some catalogs take only one id in an update.
         let removals =
@@ -111,7 +111,7 @@ impl Table {
             },
         ));
         if !self.commit(change).await? {
-            return self.reload().await.map(|()| false);
+            return self.reload().await.map(|()| HashSet::new());
         }
         let kept = self.distinct_manifests(self.metadata().snapshots()).await?;
         let mut dropped = self.distinct_manifests(expired.iter()).await?;
@@ -122,7 +122,7 @@ impl Table {
             .await?;
         self.remove_reachable(&mut keys, &kept).await?;
         tracing::info!(snapshots = expired.len(), files = keys.len(), "expired");
-        self.store().delete(keys.into_iter().collect()).await.map(|()| true)
+        Ok(keys)
     }
 
     /// Deletes our old files that no snapshot has. Returns false after a conflict.

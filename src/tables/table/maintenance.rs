@@ -17,6 +17,8 @@ const MERGED_FILES_MIN: usize = 10;
 /// For one commit.
 const MERGED_FILES_MAX: usize = 500;
 const SMALL_MANIFESTS_MAX: usize = 20;
+/// The others are left to the sweep.
+const UNDELETED_MAX: usize = 1000;
 const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
 const RETRY_INTERVAL: Duration = Duration::from_mins(10);
 
@@ -29,8 +31,8 @@ pub struct Maintenance {
     unreadable: HashMap<String, Failure>,
     sweep_at: Instant,
     sweep_error: Option<String>,
-    /// The files of expired snapshots could not be deleted.
-    expiry_error: Option<String>,
+    /// Files of expired snapshots that could not be deleted.
+    undeleted: Vec<object_store::path::Path>,
 }
 
 struct Failure {
@@ -52,7 +54,7 @@ impl Maintenance {
             unreadable: HashMap::new(),
             sweep_at: Instant::now(),
             sweep_error: None,
-            expiry_error: None,
+            undeleted: Vec::new(),
         }
     }
 
@@ -64,21 +66,25 @@ impl Maintenance {
         while matches!(merged, Ok(true)) && time_max.is_none_or(|max| started_at.elapsed() < max) {
             merged = self.merge(table).await;
         }
+        let mut result = merged.map(drop);
         if table.property("gc.enabled").is_none_or(|value| value.eq_ignore_ascii_case("true")) {
-            match table.expire_snapshots(self.retention).await {
-                Ok(false) => {}
-                result => self.expiry_error = result.err().map(|e| one_line(&e)),
-            }
+            result = result.and(self.expire(table).await);
             if started_at >= self.sweep_at {
                 let result = table.sweep().await;
                 self.sweep_at = started_at + if matches!(result, Ok(true)) { SWEEP_INTERVAL } else { RETRY_INTERVAL };
                 self.sweep_error = result.err().map(|e| one_line(&e));
             }
         }
-        merged?;
-        let mut errors =
-            self.unreadable.values().map(|failure| &failure.text).chain(&self.expiry_error).chain(&self.sweep_error);
+        result?;
+        let mut errors = self.unreadable.values().map(|failure| &failure.text).chain(&self.sweep_error);
         errors.next().map_or(Ok(()), |text| Err(anyhow!("{text}")))
+    }
+
+    async fn expire(&mut self, table: &mut Table) -> Result<()> {
+        self.undeleted.extend(table.expire_snapshots(self.retention).await?);
+        let result = table.store().delete(self.undeleted.clone()).await;
+        self.undeleted.truncate(if result.is_ok() { 0 } else { UNDELETED_MAX });
+        result
     }
 
     async fn load_files(&mut self, table: &Table, manifests: &[ManifestFile]) -> Result<()> {

@@ -13,7 +13,7 @@ use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 
 use super::Table;
-use super::data_file::FileWriter;
+use super::data_file::{FileWriter, extension};
 use super::maintenance::Unreadable;
 use crate::args::Memory;
 
@@ -41,19 +41,14 @@ pub async fn merge_files(table: &Table, inputs: &[SmallFile], memory: Memory) ->
     let mut writer = FileWriter::new(table, memory)?;
     for input in inputs {
         let bytes = table.store().get(&input.path).await;
-        // The decoder panics at some damage. The writer is dropped then.
-        let copy = std::panic::AssertUnwindSafe(|| copy_rows(bytes?, input.rows, &mut writer));
-        std::panic::catch_unwind(copy)
-            .ok()
-            .context("the file is damaged")
-            .flatten()
-            .with_context(|| Unreadable(input.path.clone()))?;
+        bytes.and_then(|bytes| copy_rows(input, bytes, &mut writer)).with_context(|| Unreadable(input.path.clone()))?;
     }
     let (_, put) = writer.finish(table, inputs[0].partition.clone())?;
     put.await
 }
 
-fn copy_rows(bytes: Bytes, expected_rows: u64, writer: &mut FileWriter) -> Result<()> {
+fn copy_rows(input: &SmallFile, bytes: Bytes, writer: &mut FileWriter) -> Result<()> {
+    ensure!(input.path.ends_with(&extension(&bytes)), "its checksum is wrong");
     let footer = ArrowReaderMetadata::load(&bytes, Default::default())?;
     let mut rows = 0;
     // Only a row group has a limit for its decoded size.
@@ -66,7 +61,7 @@ fn copy_rows(bytes: Bytes, expected_rows: u64, writer: &mut FileWriter) -> Resul
             writer.write(&batch)?;
         }
     }
-    ensure!(rows == expected_rows, "it has {rows} rows instead of {expected_rows}");
+    ensure!(rows == input.rows, "it has {rows} rows instead of {}", input.rows);
     Ok(())
 }
 

@@ -62,11 +62,13 @@ struct Change {
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Progress {
-    /// The next offset of each partition. Empty for a new table.
+    /// The next offset of each partition. Empty while the table is being created.
     pub offsets: Vec<i64>,
     /// All that were written, with those that a user has deleted.
     pub rows: u64,
     errors: BTreeMap<String, u64>,
+    /// An id that the right registry has.
+    pub schema: Option<crate::registry::SchemaId>,
 }
 
 pub struct Table {
@@ -109,12 +111,8 @@ impl Progress {
         self.errors.get(kind.name()).copied().unwrap_or(0)
     }
 
-    pub fn has_decoded_rows(&self) -> bool {
-        self.rows + self.errors_of(ErrorKind::Mismatch) > self.errors.values().sum()
-    }
-
-    pub fn lag(offsets: &[i64], starts: &[i64], ends: &[i64]) -> i64 {
-        let next = |index| offsets.get(index).or(starts.get(index)).copied().unwrap_or(0);
+    pub fn lag(offsets: &[i64], ends: &[i64]) -> i64 {
+        let next = |index| offsets.get(index).copied().unwrap_or(0);
         ends.iter().enumerate().map(|(index, end)| (end - next(index)).max(0)).sum()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use iceberg::TableUpdate;
 use iceberg::io::FileIO;
 use iceberg::spec::{
@@ -18,6 +18,7 @@ use super::{Change, PROGRESS, PROGRESS_SEQUENCE, Progress, Table};
 pub const MANIFEST_ENTRIES_MAX: usize = 200;
 /// The entry gets the sequence number of its snapshot, so a manifest can be committed again after a conflict.
 const INHERITED: i64 = -1;
+const MANIFEST_COUNT: &str = "milepost.manifests";
 
 pub fn live_files(manifest: &ManifestFile) -> u32 {
     manifest.added_files_count.unwrap_or(0) + manifest.existing_files_count.unwrap_or(0)
@@ -33,7 +34,12 @@ impl Table {
     pub(super) async fn manifests_of(&self, snapshot: &Snapshot) -> Result<Vec<ManifestFile>> {
         let list =
             ManifestList::parse_with_version(&self.store().get(snapshot.manifest_list()).await?, FormatVersion::V2);
-        Ok(list.with_context(|| snapshot.manifest_list().to_owned())?.consume_entries().into_iter().collect())
+        let path = snapshot.manifest_list();
+        let manifests = Vec::from_iter(list.with_context(|| path.to_owned())?.consume_entries());
+        let count = snapshot.summary().additional_properties.get(MANIFEST_COUNT);
+        // An Avro file that is cut after a block still decodes. Its other files would be dropped or deleted.
+        ensure!(count.is_none_or(|count| *count == manifests.len().to_string()), "{path} is incomplete");
+        Ok(manifests)
     }
 
     /// With the values that they inherit.
@@ -43,8 +49,7 @@ impl Table {
             Manifest::parse_avro(&self.store().get(path).await?).with_context(|| path.clone())?.into_parts();
         let mut entries: Vec<_> =
             entries.into_iter().filter(|entry| entry.is_alive()).map(Arc::unwrap_or_clone).collect();
-        // An Avro file that is cut after a block still decodes. Its other files would be dropped or deleted.
-        anyhow::ensure!(entries.len() == live_files(manifest) as usize, "{path} is incomplete");
+        ensure!(entries.len() == live_files(manifest) as usize, "{path} is incomplete");
         for entry in &mut entries {
             entry.snapshot_id.get_or_insert(manifest.added_snapshot_id);
             entry.sequence_number.get_or_insert(manifest.sequence_number);
@@ -186,6 +191,7 @@ impl NewSnapshot {
         let before = |name: &str| parent.map_or(Some(0), |of| of.additional_properties.get(name)?.parse::<u64>().ok());
         let of_data = || manifests.iter().filter(|of| of.content == ManifestContentType::Data);
         let counts = [
+            (MANIFEST_COUNT, Some(manifests.len() as u64)),
             ("added-data-files", Some(self.added.files)),
             ("added-records", Some(self.added.records)),
             ("added-files-size", Some(self.added.bytes)),

@@ -73,7 +73,8 @@ fn s3(bucket: &str, properties: &Properties) -> Result<AmazonS3Builder> {
         }
     }
     if let Some(endpoint) = get("s3.endpoint") {
-        crate::http::parse_url(endpoint).context("the endpoint")?;
+        let url = crate::http::parse_url(endpoint).context("the endpoint")?;
+        ensure!(url.password().is_none(), "credentials belong into variables, not into the endpoint");
         if get("s3.path-style-access") == Some("false") {
             let endpoint = endpoint.replacen("://", &format!("://{bucket}."), 1);
             builder = builder.with_endpoint(endpoint).with_virtual_hosted_style_request(true);

@@ -173,10 +173,8 @@ impl S3 for MemoryBucket {
             self.remove(&object.key);
         }
         let delete = request.input.delete;
-        let deleted = delete
-            .objects
-            .into_iter()
-            .map(|object| s3s::dto::DeletedObject { key: Some(object.key), ..Default::default() });
+        let deleted =
+            delete.objects.into_iter().map(|object| DeletedObject { key: Some(object.key), ..Default::default() });
         let deleted = (delete.quiet != Some(true)).then(|| deleted.collect());
         Ok(S3Response::new(DeleteObjectsOutput { deleted, ..Default::default() }))
     }
