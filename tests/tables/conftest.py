@@ -8,7 +8,18 @@ import pytest
 pytest.register_assert_rewrite("harness")
 
 from harness import Broker, Lake, Topic
-from servers import BIN, KEY, SECRET, Processes, Proxy, eventually, free_port, java, signed_request, store_program
+from servers import (
+    BIN,
+    KEY,
+    SECRET,
+    Processes,
+    Proxy,
+    eventually,
+    free_port,
+    java,
+    signed_request,
+    store_program,
+)
 
 
 @pytest.fixture(scope="session")

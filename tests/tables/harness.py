@@ -15,7 +15,16 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.table import StaticTable
-from servers import BIN, KEY, SECONDS_MAX, SECRET, TABLES, Request, eventually, free_port
+from servers import (
+    BIN,
+    KEY,
+    SECONDS_MAX,
+    SECRET,
+    TABLES,
+    Request,
+    eventually,
+    free_port,
+)
 
 
 class Broker:

@@ -8,7 +8,15 @@ from urllib.parse import parse_qs
 
 import pytest
 from harness import Lake
-from servers import KEY, SECRET, Proxy, eventually, free_port, signed_request, store_program
+from servers import (
+    KEY,
+    SECRET,
+    Proxy,
+    eventually,
+    free_port,
+    signed_request,
+    store_program,
+)
 
 DENIED = 401, {}, b'{"error":{"message":"no such login"}}'
 

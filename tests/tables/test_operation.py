@@ -117,7 +117,7 @@ def test_a_repaired_range_and_the_gap_of_a_restore_get_rows(lake, processes):
     eventually(lambda: subprocess.run([BIN / "milepost", "restore", "--verify", *broker.flags], check=True))
     broker.stop()
     shutil.rmtree(broker.data)
-    subprocess.run([BIN / "milepost", "restore", "--execute", "--offset-gap", "1000", *broker.flags], check=True)
+    subprocess.run([BIN / "milepost", "restore", "--execute", "--offset-gap", "1000", "--accept-loss=copy", *broker.flags], check=True)
     broker.start()
     topic.producer = broker.producer()
     topic.add(1)

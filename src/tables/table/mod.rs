@@ -163,14 +163,17 @@ impl Table {
         serde_json::from_str(json).context(Fatal(format!("{PROGRESS} of the table is invalid")))
     }
 
-    /// The beginning of the names of our files. Tables may share a directory.
+    /// The beginning of the names of our files: 48 random bits of the table's id. Tables may share a directory.
     fn file_prefix(&self) -> String {
-        format!("milepost-{}-", self.metadata().uuid().simple())
+        let id = self.metadata().uuid().as_u128();
+        format!("{:08x}-{:04x}-", (id >> 16) as u32, id as u16)
     }
 
+    /// The name is a UUID, because a bucket for tables may refuse others.
     fn new_file(&self, directory: &str, extension: &str) -> String {
         let location = self.metadata().location().trim_end_matches('/');
-        format!("{location}/{directory}/{}{}.{extension}", self.file_prefix(), Uuid::new_v4().simple())
+        let prefix = self.file_prefix();
+        format!("{location}/{directory}/{prefix}{}.{extension}", &Uuid::new_v4().to_string()[prefix.len()..])
     }
 
     fn change(&self, updates: Vec<TableUpdate>) -> Change {

@@ -158,7 +158,7 @@ impl NewSnapshot {
         summary.additional_properties.insert(PROGRESS.to_owned(), progress.clone());
 
         let memory = FileIO::new_with_memory();
-        let path = table.new_file("metadata", "list.avro");
+        let path = table.new_file("metadata", "avro");
         let output = memory.new_output(&path)?.writer().await?;
         let mut writer = ManifestListWriter::v2(output, self.id, metadata.current_snapshot_id(), sequence);
         writer.add_manifests(manifests.into_iter())?;
