@@ -17,7 +17,7 @@ use super::{PROGRESS, SWEEP, Table};
 
 /// Only saves work: a writer whose files may have been swept writes them again.
 const ORPHAN_AGE_MIN: Duration = Duration::from_hours(72);
-/// An expiry reads the manifests of all snapshots. So it waits until it removes one in so many.
+/// An expiry reads the manifests of all snapshots. So it waits until a tenth of them have expired.
 const EXPIRED_SHARE: usize = 10;
 const CONCURRENT_GETS: usize = 4;
 

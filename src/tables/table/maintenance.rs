@@ -12,7 +12,7 @@ use super::{Table, live_files};
 use crate::args::Memory;
 use crate::one_line;
 
-/// So many files whose numbers of rows have as many digits are merged. A row is then rewritten once for each digit.
+/// Files are in tiers by the decimal logarithm of their row count. A tier with this many is merged, so a row is rewritten once per tier.
 const MERGED_FILES_MIN: usize = 10;
 /// For one commit.
 const MERGED_FILES_MAX: usize = 500;
