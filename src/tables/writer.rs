@@ -40,6 +40,8 @@ pub struct Writer {
     advanced_at: Instant,
     commit_at: Instant,
     has_lost_records: bool,
+    /// The last buffer of JSON needed no new column, so the next one probably needs none.
+    is_schema_stable: bool,
 }
 
 #[derive(Default)]
@@ -69,6 +71,7 @@ impl Writer {
             advanced_at: Instant::now(),
             commit_at: Instant::now() + args.commit_interval,
             has_lost_records: false,
+            is_schema_stable: false,
             args,
             source,
             metrics,
@@ -216,21 +219,38 @@ impl Writer {
 
     /// Returns false after a conflict.
     async fn append(&mut self) -> Result<bool> {
-        let Buffer { rows, next, written, .. } = &mut self.buffer;
-        let append = match written {
-            // If the table has the snapshot but not its offsets, it was rolled back.
-            Some(append) if !append.may_be_swept(&self.table) && !append.is_in(&self.table) => append,
-            _ => {
-                self.decoder.load_schemas(rows, self.table.progress()?.schema).await?;
-                let mut columns = Columns::of(self.table.metadata().current_schema());
-                self.decoder.add_columns(rows, &mut columns);
-                if !self.table.commit_columns(columns).await? {
-                    return Ok(false);
-                }
-                written.insert(Append::write(&self.table, rows, &self.decoder, self.args.memory()).await?)
+        // If the table has the snapshot but not its offsets, it was rolled back.
+        if self.buffer.written.as_ref().is_none_or(|of| of.may_be_swept(&self.table) || of.is_in(&self.table)) {
+            self.buffer.written = self.write_files().await?;
+        }
+        let Some(append) = &self.buffer.written else { return Ok(false) };
+        append.commit(&mut self.table, &self.buffer.next, &self.decoder).await
+    }
+
+    /// Returns `None` after a conflict. The search for new columns decodes each value once more, so it is skipped if it can be.
+    async fn write_files(&mut self) -> Result<Option<Append>> {
+        let rows = &self.buffer.rows;
+        let mut written = None;
+        if self.is_schema_stable {
+            let append = written.insert(Append::write(&self.table, rows, &self.decoder, self.args.memory()).await?);
+            if !append.errors.contains_key(&ErrorKind::Mismatch) {
+                return Ok(written);
             }
-        };
-        append.commit(&mut self.table, next, &self.decoder).await
+        }
+        self.decoder.load_schemas(rows, self.table.progress()?.schema).await?;
+        let schema_id = self.table.metadata().current_schema_id();
+        let mut columns = Columns::of(self.table.metadata().current_schema());
+        self.decoder.add_columns(rows, &mut columns);
+        self.is_schema_stable = false;
+        if !self.table.commit_columns(columns).await? {
+            return Ok(None);
+        }
+        let is_unchanged = self.table.metadata().current_schema_id() == schema_id;
+        self.is_schema_stable = is_unchanged && matches!(self.decoder, Decoder::Json);
+        match written.filter(|_| is_unchanged) {
+            None => Append::write(&self.table, rows, &self.decoder, self.args.memory()).await.map(Some),
+            written => Ok(written),
+        }
     }
 
     fn follow_table(&mut self) -> Result<()> {

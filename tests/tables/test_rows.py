@@ -77,6 +77,16 @@ def test_a_json_value_is_exact_or_its_row_has_an_error_and_the_bytes(topic):
         assert topic.status()["error_rows"][kind] == error_kinds(rows).count(kind) and kind in log
 
 
+def test_a_running_writer_adds_a_column_after_commits_without_one(topic):
+    writer = topic.start()
+    values = [{"v": 1}, {"v": 2}, {"v": 3}, {"v": "text"}, {"v": 4, "new": 0.5}]
+    for done, value in enumerate(values):
+        topic.write(value)
+        eventually(lambda done=done: writer.log().count("committed") > done)
+    rows = topic.rows()
+    assert error_kinds(rows) == [None, None, None, "mismatch", None] and fields(rows[-1]) == values[-1]
+
+
 def test_random_json_is_never_changed_silently(topic):
     rng = random.Random(1)
 

@@ -22,7 +22,11 @@ fn parse_object(text: &str, depth: usize) -> Result<Fields<'_>> {
     let mut parser = serde_json::Deserializer::from_str(text);
     let members = parser.deserialize_map(Members)?;
     parser.end()?;
-    members.into_iter().map(|(name, value)| Ok((name.0, parse_value(value.get(), depth)?))).collect()
+    let mut fields = Fields::with_capacity(members.len());
+    for (name, value) in members {
+        fields.push((name.0, parse_value(value.get(), depth)?));
+    }
+    Ok(fields)
 }
 
 /// `text` is valid JSON within `depth` objects and lists.
@@ -34,6 +38,7 @@ fn parse_value(text: &str, depth: usize) -> Result<Value<'_>> {
             let items: Vec<&RawValue> = serde_json::from_str(text)?;
             Value::List(items.into_iter().map(|item| parse_value(item.get(), depth + 1)).collect::<Result<_>>()?)
         }
+        b'"' if !text.as_bytes().contains(&b'\\') => Value::Text(text[1..text.len() - 1].into()),
         b'"' => Value::Text(serde_json::from_str::<Text>(text)?.0),
         b'n' => Value::Null,
         first @ (b't' | b'f') => Value::Bool(first == b't'),
@@ -54,6 +59,10 @@ impl<'a> Visitor<'a> for Members {
     }
 
     fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+        let mut members = Vec::with_capacity(16);
+        while let Some(member) = map.next_entry()? {
+            members.push(member);
+        }
+        Ok(members)
     }
 }

@@ -1,6 +1,6 @@
 //! From records to Arrow batches.
 //!
-//! A buffer has the bytes of its records, which are far smaller than their decoded values. So a value is decoded twice: to
+//! A buffer has the bytes of its records, which are far smaller than their decoded values. So a value may be decoded twice: to
 //! find new columns, and to fill them.
 
 mod arrays;
