@@ -50,7 +50,7 @@ def test_timestamps_of_10000_days(topic, duck):
 
 
 @pytest.mark.parametrize("place", ["dir", "rest"])
-def test_2000_commits_leave_few_files(topic):
+def test_2000_commits_leave_few_files(topic, place):
     log = topic.commits(2000, "--snapshot-retention", "1s", "--partition-by", "none", rows=5)
     topic.once("--snapshot-retention", "0s")
     topic.check()
@@ -60,5 +60,7 @@ def test_2000_commits_leave_few_files(topic):
     print(f"{status}; written per byte {1 + merged / new:.2f}, per row {1 + rewritten / topic.count:.2f}")
     assert status["files"] <= 40 and status["manifests"] <= 30 and 0 < merged <= 4 * new and rewritten <= 4 * topic.count
     assert len(list(topic.directory().rglob("*.parquet"))) == status["files"]
-    assert len(list(topic.directory().rglob("*.avro"))) == status["manifests"] + 1
-    assert len(list(topic.directory().rglob("*.json"))) <= 101
+    # The refused commits of the probe wait for the sweep.
+    refused = 15 if place == "rest" else 0
+    assert len(list(topic.directory().rglob("*.avro"))) == status["manifests"] + 1 + refused
+    assert len(list(topic.directory().rglob("*.json"))) <= 101 + refused
