@@ -24,8 +24,8 @@ const PARTITIONS_PER_RESPONSE_MAX: usize = 2000;
 /// A topic name, and the range of the topic's partitions on a page.
 type PagedTopic = (String, Result<(Arc<Topic>, Range<usize>), ErrorCode>);
 
-/// DescribeTopicPartitions (API 75, KIP-966): topics in pages. The response has the Raft leaders for clients in every
-/// zone, because administrators use this API.
+/// DescribeTopicPartitions (API 75, KIP-966): topics in pages. Administrators in every zone get the same leaders:
+/// those that Metadata has for clients without a zone.
 ///
 /// # Errors
 /// The body does not follow the protocol.

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;
+use kafka_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
@@ -64,10 +66,24 @@ impl FourBrokers {
 
     /// The partition in a Metadata response of broker `by` to a client in `zone`.
     async fn partition_metadata(&self, zone: usize, by: usize) -> MetadataResponsePartition {
-        let mut client = TestClient::connect_as(self.broker(by), CLIENT_IDS[zone]).await;
+        self.partition_metadata_as(CLIENT_IDS[zone], by).await
+    }
+
+    async fn partition_metadata_as(&self, client_id: &'static str, by: usize) -> MetadataResponsePartition {
+        let mut client = TestClient::connect_as(self.broker(by), client_id).await;
         let topic = MetadataRequestTopic::default().with_name(Some(str_bytes(TOPIC).into()));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
         let response: MetadataResponse = client.request(ApiKey::Metadata, 9, &request).await;
+        response.topics[0].partitions[0].clone()
+    }
+
+    async fn describe_partition(&self, zone: usize, by: usize) -> DescribeTopicPartitionsResponsePartition {
+        let topics = TopicRequest::default().with_name(str_bytes(TOPIC).into());
+        let request = DescribeTopicPartitionsRequest::default().with_topics(vec![topics]);
+        let request = request.with_response_partition_limit(10).with_cursor(None);
+        let mut client = TestClient::connect_as(self.broker(by), CLIENT_IDS[zone]).await;
+        let response: DescribeTopicPartitionsResponse =
+            client.request(ApiKey::DescribeTopicPartitions, 0, &request).await;
         response.topics[0].partitions[0].clone()
     }
 
@@ -91,7 +107,7 @@ impl FourBrokers {
     }
 
     async fn stop(self) {
-        futures::future::join_all(self.brokers.into_iter().flatten().map(BrokerServer::shut_down)).await;
+        join_all(self.brokers.into_iter().flatten().map(BrokerServer::shut_down)).await;
     }
 }
 
@@ -263,19 +279,16 @@ async fn clients_are_directed_to_the_broker_of_their_zone_while_it_is_alive() {
     let truth = cluster.partition_metadata(without_replica, cluster.replicas()[0]).await;
     assert!(truth.leader_epoch >= 0);
     for by in 0..4 {
-        let topics = TopicRequest::default().with_name(str_bytes(TOPIC).into());
-        let request = DescribeTopicPartitionsRequest::default().with_topics(vec![topics]);
-        let request = request.with_response_partition_limit(10).with_cursor(None);
-        let mut client = TestClient::connect_as(cluster.broker(by), CLIENT_IDS[without_replica]).await;
-        let response: DescribeTopicPartitionsResponse =
-            client.request(ApiKey::DescribeTopicPartitions, 0, &request).await;
-        let described = &response.topics[0].partitions[0];
+        // The controller may assign the partition between two requests.
+        wait_until("DescribeTopicPartitions to ignore the client's zone", async || {
+            let without_zone = cluster.partition_metadata_as("app", by).await.leader_id;
+            let described = join_all((0..4).map(|zone| cluster.describe_partition(zone, by))).await;
+            described.iter().all(|partition| partition.leader_id == without_zone)
+        })
+        .await;
+        let described = cluster.describe_partition(without_replica, by).await;
         assert_eq!(described.replica_nodes, truth.replica_nodes);
         assert_eq!(described.leader_epoch, truth.leader_epoch);
-        assert_ne!(
-            described.leader_id.0 as usize, without_replica,
-            "DescribeTopicPartitions returns the actual leader"
-        );
         for zone in 0..4 {
             let partition_metadata = cluster.partition_metadata(zone, by).await;
             assert_eq!(partition_metadata.leader_id.0 as usize, zone, "client in z{zone}, response of broker {by}");
