@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::batch::{ValidBatch, validate};
+use crate::batch::ValidBatch;
 use crate::commit::{CommitError, SlotError};
 use crate::dynamic_config::TopicClass;
 use crate::ingest::RELAXED_WAIT_MAX;
@@ -230,7 +230,7 @@ impl ProduceService {
         config: &TopicProduceConfig,
         recompressed: &mut RecompressionMemory,
     ) -> Result<Vec<ValidBatch>, RecompressError> {
-        let batches = validate(records, &config.rules)?;
+        let batches = self.recompressor.validate(records, config.rules).await?;
         let required = config.compression;
         match required.filter(|required| batches.iter().any(|batch| batch.needs_recompression(*required))) {
             Some(required) => self.recompressor.recompress(batches, required, &config.rules, recompressed).await,

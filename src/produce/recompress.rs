@@ -1,10 +1,11 @@
-//! Recompresses batches if the topic's `compression.type` requires another codec.
+//! Decompresses batches beside the threads that serve requests: to check them, or for the topic's `compression.type`.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::batch::{BatchError, BatchRules, Compression, ValidBatch};
+use crate::batch::{BatchError, BatchHeader, BatchRules, Compression, ValidBatch, validate};
 use crate::metrics::MemoryUsage;
 use crate::produce::error_codes;
 use crate::protocol::ErrorCode;
@@ -14,11 +15,15 @@ use crate::runtime;
 const CONCURRENT_MAX: usize = 2;
 /// The memory budget for recompressed batches is the request memory divided by this number.
 const MEMORY_DIVISOR: usize = 4;
+/// Decoded on a thread that serves requests. With gzip, this takes about half a millisecond.
+const INLINE_SCAN_BYTES_MAX: usize = 128 * 1024;
 
 /// Recompresses batches within a memory budget of its own, because recompressed batches may be larger than the request
 /// frame, for which the connection has reserved memory.
 pub struct Recompressor {
     concurrency: Arc<Semaphore>,
+    /// Scans need little memory, so each core may run one.
+    scans: Arc<Semaphore>,
     memory: Arc<Semaphore>,
     memory_bytes_max: usize,
     request_bytes_max: usize,
@@ -52,11 +57,26 @@ impl RecompressError {
     }
 }
 
+async fn compute_with<T: Send + 'static>(threads: &Arc<Semaphore>, work: impl FnOnce() -> T + Send + 'static) -> T {
+    let permit = threads.clone().acquire_owned();
+    let task = runtime::in_own_task(async move {
+        let permit = permit.await.expect("the semaphore is never closed");
+        // The work continues with its permit if the client disconnects.
+        runtime::spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        })
+        .await
+    });
+    task.await.expect("the codecs do not panic")
+}
+
 impl Recompressor {
     pub fn new(memory_bytes_max: usize, request_bytes_max: usize) -> Recompressor {
         let memory = (memory_bytes_max / MEMORY_DIVISOR).max(request_bytes_max).min(Semaphore::MAX_PERMITS);
         Recompressor {
             concurrency: Arc::new(Semaphore::new(CONCURRENT_MAX)),
+            scans: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
             memory: Arc::new(Semaphore::new(memory)),
             memory_bytes_max: memory,
             request_bytes_max,
@@ -70,17 +90,20 @@ impl Recompressor {
 
     /// Runs work that decompresses batches, on one of a few threads that serve no requests.
     pub(super) async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let permit = self.concurrency.clone().acquire_owned();
-        let task = runtime::in_own_task(async move {
-            let permit = permit.await.expect("the semaphore is never closed");
-            // The work continues with its permit if the client disconnects.
-            runtime::spawn_blocking(move || {
-                let _permit = permit;
-                work()
-            })
-            .await
-        });
-        task.await.expect("the codecs do not panic")
+        compute_with(&self.concurrency, work).await
+    }
+
+    /// [`validate`], on another thread if it has to decode many records.
+    pub(super) async fn validate(&self, records: Bytes, rules: BatchRules) -> Result<Vec<ValidBatch>, BatchError> {
+        // The limit applies to each batch.
+        let is_single = BatchHeader::peek(&records).is_ok_and(|header| header.total_len == records.len());
+        let inflated_bytes_max = if is_single { rules.inflated_bytes_max.min(INLINE_SCAN_BYTES_MAX) } else { 0 };
+        match validate(records.clone(), &BatchRules { inflated_bytes_max, ..rules }) {
+            Err(BatchError::InflatesTooLarge { .. }) => {
+                compute_with(&self.scans, move || validate(records, &rules)).await
+            }
+            result => result,
+        }
     }
 
     /// Compresses the batches with `compression` and adds their memory to that of the request.
@@ -134,8 +157,8 @@ impl Recompressor {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::batch::Codec;
     use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::batch::{Codec, validate};
 
     const UNCOMPRESSED: Compression = Compression { codec: Codec::None, level: 0 };
 
@@ -147,6 +170,28 @@ mod tests {
         let batches = validate(vec![one; count].concat().into(), &BatchRules::default()).unwrap();
         assert!(batches.iter().all(|batch| batch.bytes().len() < 1000));
         batches
+    }
+
+    #[tokio::test]
+    async fn only_long_scans_leave_the_thread_and_their_results_stay_the_same() {
+        let recompressor = Recompressor::new(1_600_000, 300_000);
+        let rules = BatchRules { keys_required: true, inflated_bytes_max: 1_000_000, ..BatchRules::default() };
+        for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            for (bytes, count, is_inline) in
+                [(100, 1, true), (100, 2, false), (500_000, 1, false), (1_000_001, 1, false)]
+            {
+                let value = vec![0; bytes];
+                for last in [NewRecord::new(b"k", b"v", 5), NewRecord::value(b"v", 5)] {
+                    let options = BatchOptions { codec, ..BatchOptions::default() };
+                    let one = batch(&[NewRecord::new(b"k", &value, 5), last], &options);
+                    let records = Bytes::from(vec![one; count].concat());
+                    let at_once = futures::FutureExt::now_or_never(recompressor.validate(records.clone(), rules));
+                    assert_eq!(at_once.is_some(), is_inline, "{codec:?}, {count} of {bytes} bytes");
+                    let result = recompressor.validate(records.clone(), rules).await;
+                    assert_eq!(result.map(|valid| valid.len()), validate(records, &rules).map(|valid| valid.len()));
+                }
+            }
+        }
     }
 
     #[tokio::test]
