@@ -123,6 +123,9 @@ async fn security(
         .map(|tls| ListenerTls::with_passwords(tls, passwords, &listener.name, certificates))
         .transpose();
     let tls = tls.map_err(|cause| StartError::Tls { listener: listener.name.clone(), cause })?;
+    if let Some(warning) = tls.as_ref().and_then(|tls| tls.check_host(&listener.advertise.host)) {
+        warn!(listener = listener.name, "{warning}");
+    }
     let jwks = match listener.sasl.as_ref().and_then(|sasl| sasl.tokens.clone()) {
         Some(tokens) => Some(Jwks::open(tokens).await),
         None => None,

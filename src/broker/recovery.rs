@@ -37,7 +37,10 @@ impl Recovery {
     /// Closes the client ports when there is a fence. The replicas stay open, because the restore reads them.
     pub async fn run(self, stop_clients: watch::Sender<bool>, readiness: Readiness) {
         self.store.renew_until_fenced().await;
-        error!("a restore has fenced this cluster: clients are disconnected, and the broker exits when it has ended");
+        error!(
+            "a restore has fenced this cluster: clients are disconnected, and the broker exits when it has ended. \
+             If `milepost restore` was interrupted, repeat it"
+        );
         readiness.set(ReadinessState::Stopping);
         stop_clients.send_replace(true);
     }

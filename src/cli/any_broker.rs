@@ -67,6 +67,10 @@ impl AnyBroker {
         Reader::new(self.client.client.clone(), brokers.collect(), config)
     }
 
+    pub fn live_count(&self) -> usize {
+        self.listed.len()
+    }
+
     /// The given broker, or else the first that is listed.
     pub fn listed(&self, broker: Option<BrokerId>) -> anyhow::Result<&(BrokerId, HostPort)> {
         let Some(broker) = broker else { return self.listed.first().context("the cluster has no live broker") };

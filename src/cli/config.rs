@@ -20,11 +20,11 @@ use crate::config::{
     password_files,
 };
 use crate::kafka_client::has_command_config_flag;
-use crate::metadata::{DirectoryIdentity, IdentityError, read_initial_credentials};
+use crate::metadata::{DirectoryIdentity, IdentityError, JoinError, read_initial_credentials};
 use crate::reports::ReportRequest;
 use crate::server::Jwks;
 use crate::status::SettingsReport;
-use crate::storage;
+use crate::storage::{self, ObjectStore, StorageError, marker};
 use crate::tls::{CertificateExpiry, ListenerTls, internal_tls};
 use crate::types::{BrokerId, with_causes};
 
@@ -93,6 +93,9 @@ async fn check(args: ServeArgs, matches: &ArgMatches, probe_store: bool, json: b
             store_problems = storage::diagnose(&*store, Instant::now() + PROBE_TIMEOUT, &mut warnings).await;
             ensure!(store_problems.is_empty(), store_problems.join("\n"));
             storage::RangeSigner::probe(&store, &config).await.context("store")?;
+            warnings.extend(
+                other_cluster(&config, &*store).await.map(|error| format!("the broker will not start: {error}")),
+            );
         }
         anyhow::Ok(())
     };
@@ -109,6 +112,18 @@ async fn check(args: ServeArgs, matches: &ArgMatches, probe_store: bool, json: b
     result
 }
 
+/// No error of the check, because operators also probe a new store with the file of a running broker.
+async fn other_cluster(config: &Config, store: &dyn ObjectStore) -> Option<JoinError> {
+    let found = DirectoryIdentity::load(&config.data_dir).ok()?.filter(|identity| identity.started)?.cluster_id;
+    match marker::read(store, Instant::now() + PROBE_TIMEOUT).await {
+        Ok(marker) if marker.cluster_id != found => {
+            Some(JoinError::ClusterMismatch { found, expected: marker.cluster_id })
+        }
+        Err(StorageError::NotFound { .. }) => Some(JoinError::NoMarker { found }),
+        _ => None,
+    }
+}
+
 /// Checks the files that the settings name, with the functions that a broker uses.
 async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Result<()> {
     EnvFilter::try_new(&config.log_filter).context("log_filter")?;
@@ -116,7 +131,7 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
         storage::check_store_url(url).map_err(anyhow::Error::msg).context("store")?;
     }
     for listener in &config.client_listeners {
-        check_listener(config, listener).await.with_context(|| format!("listener {}", listener.name))?;
+        check_listener(config, listener, warnings).await.with_context(|| format!("listener {}", listener.name))?;
     }
     crate::console::open_tls(config, &CertificateExpiry::default())?;
     if let Some(files) = config.internal_tls.clone() {
@@ -160,10 +175,11 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
     Ok(())
 }
 
-async fn check_listener(config: &Config, listener: &ListenerConfig) -> anyhow::Result<()> {
+async fn check_listener(config: &Config, listener: &ListenerConfig, warnings: &mut Vec<String>) -> anyhow::Result<()> {
     if let Some(tls) = listener.tls.clone() {
         let passwords = config.password_files(Some(&listener.name));
-        ListenerTls::with_passwords(tls, passwords, &listener.name, &CertificateExpiry::default())?;
+        let tls = ListenerTls::with_passwords(tls, passwords, &listener.name, &CertificateExpiry::default())?;
+        warnings.extend(tls.check_host(&listener.advertise.host));
     }
     // A broker also starts if a server with the keys does not respond.
     let tokens = listener.sasl.as_ref().and_then(|sasl| sasl.tokens.clone());

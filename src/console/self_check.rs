@@ -15,9 +15,10 @@ use crate::console::screens::Severity::{self, Critical, Info, Warning};
 use crate::console::{Readiness, ReadinessState};
 use crate::dynamic_config::topic_class::may_use_journal;
 use crate::journal::Segments;
-use crate::metadata::{Cluster, RootState, Topic};
+use crate::metadata::{Cluster, RootState, Topic, is_internal};
 use crate::produce::EarlyAcks;
 use crate::runtime::now_ms;
+use crate::security::AuthorizerMode;
 use crate::storage::{BucketSetting, FencedStore, buckets};
 use crate::types::FormatLevel;
 
@@ -37,6 +38,7 @@ pub(crate) struct SelfCheck {
     pub archive_keys: Vec<u64>,
     pub store: StoreScope,
     pub unstored: Unstored,
+    pub enforces_acls: bool,
 }
 
 /// The ages of the oldest acknowledged records that the bucket may lack.
@@ -101,6 +103,7 @@ impl SelfChecker {
             archive_keys: self.archive.key_ids(),
             store,
             unstored: Unstored { journal, early: self.early.oldest_age() },
+            enforces_acls: self.config.authorizer.mode == AuthorizerMode::Acl,
         }
     }
 
@@ -112,6 +115,7 @@ impl SelfChecker {
             self.expiration_rule(),
             self.not_ready(),
             self.store_in_one_zone(&view),
+            fragile_coordinators(&view),
             (store == StoreScope::Broker).then(|| self.store_on_broker(&view)),
         ];
         if self.config.auto_restore {
@@ -166,6 +170,16 @@ impl SelfChecker {
         Finding::new(severity, format!("The store is lost with the {place} of {BROKERS}."), advice)
             .restore_risk("store_on_broker")
     }
+}
+
+/// Only a notice, because a cluster that has grown from one broker cannot end it.
+fn fragile_coordinators(view: &RootState) -> Option<Finding> {
+    let topics: Vec<_> =
+        view.topics().filter(|topic| is_internal(&topic.name) && topic.replication_factor < 3).collect();
+    let title = "One failed broker can stop the groups or transactions of all topics.";
+    let advice = "They were first used with fewer than three brokers, and cannot get more replicas. Create a new cluster \
+                  with default_replication_factor 3, and mirror to it what you need.";
+    Finding::new(Info, title, advice).about(&topics).filter(|_| view.brokers().count() >= 3)
 }
 
 fn no_archive(view: &RootState) -> Option<Finding> {

@@ -58,7 +58,7 @@ pub enum JoinError {
     FounderMismatch { cluster_id: String },
     #[error(
         "data_dir belongs to cluster {found}, but the bucket contains no cluster: wrong store, or the bucket was \
-         emptied"
+         emptied. A new cluster needs another, empty data_dir"
     )]
     NoMarker { found: String },
     #[error(

@@ -314,6 +314,7 @@ fn promote(
     copy: Option<&MirrorTopic>,
     promotion: &Option<Promotion>,
 ) -> anyhow::Result<Option<MirrorTopic>> {
+    const FORCE: &str = "--force makes it writable, without the newer records of the source";
     let copy = copy.context("it is no copy")?;
     match (&copy.state, promotion) {
         (MirrorState::Promoted, _) => Ok(None),
@@ -323,10 +324,12 @@ fn promote(
         (_, None) => Ok(Some(copy.with_state(MirrorState::Promoted))),
         _ if copy.restored_from.is_some() => bail!("it is a restored topic, and only --force makes it writable"),
         (MirrorState::Failed(reason), _) => {
-            bail!("it has failed, and needs --force or `milepost mirror recopy`: {reason}")
+            bail!("it has failed, and needs --force or `milepost mirror recopy`: {reason}; {FORCE}")
         }
-        (MirrorState::ReadOnly, _) => bail!("it is demoted, and only --force makes it writable"),
-        _ if view.mirror(&copy.mirror).is_none() => bail!("its mirror is deleted, and only --force makes it writable"),
+        (MirrorState::ReadOnly, _) => {
+            bail!("it is demoted: {FORCE}. After `copy-back`, `milepost mirror recopy` replaces it by a new copy")
+        }
+        _ if view.mirror(&copy.mirror).is_none() => bail!("its mirror is deleted, and only {FORCE}"),
         (_, Some(promotion)) => Ok(Some(copy.with_state(MirrorState::Promoting(promotion.clone())))),
     }
 }

@@ -106,8 +106,9 @@ impl Restore<'_> {
             );
         }
         if omits_secrets {
-            let warning =
-                "the cluster had no archive_key_file, so its users are not restored: set initial_credentials_file";
+            let warning = "the cluster had no archive_key_file, so its users are not restored: set \
+                           initial_credentials_file on all brokers. If one has run without it after the restore, stop \
+                           all, and restore again";
             report.warnings.push(warning.into());
         }
         if manifest.phase != ArchivePhase::Restorable {

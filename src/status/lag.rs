@@ -109,7 +109,8 @@ impl Lags {
         positions.dedup();
         let mut by_shard: BTreeMap<ShardId, Vec<Position>> = BTreeMap::new();
         if !share_groups.is_empty() {
-            by_shard.extend(snapshot.root.shards().map(|shard| (shard.id, Vec::new())));
+            let used = snapshot.root.shards().filter(|shard| shard.partition_count > 0);
+            by_shard.extend(used.map(|shard| (shard.id, Vec::new())));
         }
         for (partition, offset) in positions {
             let topic = snapshot.root.active_topic(partition.topic);

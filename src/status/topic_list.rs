@@ -95,7 +95,8 @@ pub(super) fn read_topics(state: &ShardState, request: TopicsRequest) -> ShardTo
 /// [`TopicSummary::offsets`].
 pub async fn topic_list(snapshot: &ClusterSnapshot, with_offsets: bool) -> TopicList {
     let request = encode(&TopicsRequest { with_offsets });
-    let shards: Vec<ShardId> = snapshot.root.shards().map(|shard| shard.id).collect();
+    let shards: Vec<ShardId> =
+        snapshot.root.shards().filter(|shard| shard.partition_count > 0).map(|shard| shard.id).collect();
     let requests: Vec<_> = shards.iter().map(|id| snapshot.call_shard(*id, rpc::SHARD_TOPICS, &request)).collect();
     let responses: Vec<Option<ShardTopics>> = join_all(requests).await;
     let mut unavailable_shards = BTreeSet::new();

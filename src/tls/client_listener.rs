@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
@@ -50,6 +50,7 @@ pub(super) fn unusable(setting: &'static str, reason: impl Display) -> ListenerT
 pub struct ListenerTls {
     configs: watch::Receiver<Arc<ServerConfig>>,
     principals: PrincipalMapper,
+    first_certificate: Option<CertificateDer<'static>>,
 }
 
 impl ListenerTls {
@@ -78,8 +79,18 @@ impl ListenerTls {
         let current = Credentials::decrypt(ListenerFiles::read(&settings, &passwords)?)?;
         let (configs, latest) = watch::channel(Arc::new(current.server_config(&settings)?));
         let monitor = expiry.monitor(listener, &settings.keystore);
+        let first_certificate = current.chain.first().cloned();
         tokio::spawn(CertificateReloader { settings, passwords, current, configs, monitor }.run());
-        Ok(ListenerTls { configs: latest, principals })
+        Ok(ListenerTls { configs: latest, principals, first_certificate })
+    }
+
+    /// A warning, unless the certificate has the advertised host. A proxy may show clients another one, so this is no error.
+    pub(crate) fn check_host(&self, host: &str) -> Option<String> {
+        let certificate = webpki::EndEntityCert::try_from(self.first_certificate.as_ref()?).ok()?;
+        certificate.verify_is_valid_for_subject_name(&ServerName::try_from(host).ok()?).err()?;
+        Some(format!(
+            "{KEYSTORE}: the advertised host {host} is no alternative name of the certificate, so clients may refuse it"
+        ))
     }
 
     /// The configuration for a new connection.

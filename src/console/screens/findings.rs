@@ -35,7 +35,14 @@ fn findings(snapshot: &ClusterSnapshot, histories: &Histories) -> Vec<Finding> {
         title: capitalized(&finding.title.replace(BROKERS, &named("broker", &brokers))),
         ..finding.clone()
     });
-    joined.chain(missing_key(snapshot, histories)).collect()
+    joined.chain(missing_key(snapshot, histories)).chain(open_brokers(histories)).collect()
+}
+
+fn open_brokers(histories: &Histories) -> Option<Finding> {
+    let open = Vec::from_iter(histories.checks().filter(|(_, check)| !check.enforces_acls).map(|(broker, _)| broker));
+    let title = format!("ACLs are not enforced by {}.", named("broker", &open));
+    let advice = "Clients may do everything there, in all topics. Restart all brokers with the same authorizer.";
+    (1..histories.checks().count()).contains(&open.len()).then(|| Finding::new(Warning, title, advice))
 }
 
 /// Begins with the key of the controller. Any other broker may become the controller.

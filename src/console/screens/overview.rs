@@ -18,6 +18,7 @@ use crate::console::html::units::{byte_rate, clock, count, number, round_dollars
 use crate::cost::SECONDS_PER_MONTH;
 use crate::metadata::is_internal;
 use crate::status::zone_loss::ZoneDependency;
+use crate::types::ROOT_SHARD;
 
 /// More events are folded.
 const EVENTS_SHOWN: usize = 6;
@@ -172,8 +173,9 @@ fn answer_for_brokers(problems: &[Problem], shards: &[ShardHealth]) -> Answer {
         }
         return Answer::new(first.severity, &first.title, detail.join(" "));
     }
-    let fragile = shards.iter().filter(|shard| shard.spare_voters() == 0).count();
-    match shards.iter().map(ShardHealth::spare_voters).min().unwrap_or(0) {
+    let used = || shards.iter().filter(|shard| shard.report.partitions > 0 || shard.report.shard == ROOT_SHARD);
+    let fragile = used().filter(|shard| shard.spare_voters() == 0).count();
+    match used().map(ShardHealth::spare_voters).min().unwrap_or(0) {
         0 => {
             let detail = format!(
                 "{fragile} of {} cannot lose a broker: that takes three replicas.",

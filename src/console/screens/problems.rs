@@ -126,6 +126,9 @@ impl Problems {
             advice +=
                 &format!(" If {they_are} running, broker {local} is cut off: open the console of another broker.");
         }
+        if severity == Critical {
+            advice += " If the disks are lost for good, begin a restore with `milepost restore --verify`.";
+        }
         self.add(severity, title, &advice, None).link = Some("brokers".to_owned());
     }
 
@@ -259,7 +262,7 @@ mod tests {
         problems
             .check_shards(&[ShardHealth { report: &report, responding: vec![BrokerId(1)], healthy: Vec::new() }], None);
         let advice = "Topics cannot be changed, and brokers cannot start. Start brokers 2 and 3 with the existing data \
-                      directories.";
+                      directories. If the disks are lost for good, begin a restore with `milepost restore --verify`.";
         assert_eq!(problems.found[0].advice, advice);
     }
 

@@ -58,7 +58,10 @@ impl Mirrors {
             }
             UndoRequest::Topic { topic, time, new_name, execute } => {
                 let has_level = self.cluster.format_level() >= FormatLevel::THIRD;
-                ensure!(has_level, "this needs format level 3: run `milepost finalize-upgrade`");
+                ensure!(
+                    has_level,
+                    "this needs format level 3: run `milepost finalize-upgrade`, which ends the way back to 0.2.0"
+                );
                 self.expect_archive()?;
                 ensure!(!is_internal(&topic), "{topic} stores no records: see `milepost groups restore`");
                 let load = Box::pin(find_topic(self.archive.clone(), topic.clone(), time));

@@ -123,7 +123,7 @@ pub(super) async fn find_group(
             Some(topic) => {
                 offsets.push(PastOffset { topic: topic.name.clone(), partition: partition.index, offset, metadata })
             }
-            None => deleted.extend(past.root.topic(partition.topic).map(|topic| topic.name.clone())),
+            None => deleted.extend(past.root.active_topic(partition.topic).map(|topic| topic.name.clone())),
         }
     }
     offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));

@@ -132,6 +132,7 @@ async fn a_promotion_can_time_out_be_cancelled_and_be_undone() {
     shell.fails("mirror pause old", "there is no mirror").await;
 
     source.shell.ok("mirror demote --topics t").await;
+    source.shell.fails("mirror promote --topics t", "without the newer records of the source").await;
     assert_eq!(source.shell.ok("mirror promote --topics t --force").await, "t is writable\n");
     shut_down([target, source]).await;
 }

@@ -1,6 +1,7 @@
 //! States in which a statement of success would be false, or an advice harmful. docs/operations.md lists the statements.
 
 mod commands;
+mod first_steps;
 mod restore_risks;
 mod truststores;
 mod unstored;

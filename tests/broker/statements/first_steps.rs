@@ -1,0 +1,80 @@
+//! The likely mistakes of a new operator are named.
+
+use std::fs;
+
+use milepost::broker::BrokerServer;
+
+use super::{run, run_in, wait_for_health, write_private};
+use crate::support::{TestCluster, config, coordinator_of, shut_down_all, wait_for_metadata, wait_until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_from_before_the_third_broker_and_a_broker_without_acls_are_named() {
+    let cluster = TestCluster::new(3);
+    let mut brokers = vec![cluster.start(0, &[0]).await];
+    coordinator_of(&brokers, 0, "smoke", |_| true).await;
+    for n in 1..3 {
+        let mut flags = cluster.flags(n, &format!("z{n}"), &[0]);
+        flags.extend(["--authorizer=acl", "--super-users=User:ANONYMOUS"].map(str::to_owned));
+        brokers.push(BrokerServer::start(config(&cluster.data_dir(n), &flags)).await.unwrap());
+    }
+    wait_for_health(&brokers[0], "One failed broker can stop the groups").await;
+    wait_for_health(&brokers[0], "warning: ACLs are not enforced by broker 0.").await;
+    shut_down_all(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_shards_with_one_replica_cause_no_alarm() {
+    let cluster = TestCluster::new(3);
+    let mut brokers = cluster.start_all(&[0]).await;
+    for line in ["create kept", "create single --partitions 6 --replication-factor 1", "delete single --purge"] {
+        assert!(run(&brokers[0], &format!("topics {line}")).await.0, "{line}");
+    }
+    wait_for_health(&brokers[0], "tolerates the failure of one broker").await;
+    let view = brokers[0].cluster().view();
+    let node = view.shards().find(|shard| shard.voters.len() == 1).unwrap().voters[0];
+    brokers.remove(view.broker_by_node(node).unwrap().id.0 as usize).shut_down().await;
+    wait_until("a complete list", async || run(&brokers[0], "topics list").await.0).await;
+    shut_down_all(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_removal_of_the_third_broker_warns_of_new_topics() {
+    let cluster = TestCluster::new(3);
+    let mut brokers = cluster.start_all(&[0]).await;
+    wait_for_health(&brokers[0], "tolerates the failure of one broker").await;
+    brokers.pop().unwrap().shut_down().await;
+    wait_for_metadata(&brokers[0], |view| view.brokers().any(|broker| !broker.alive)).await;
+    wait_until("the warning", async || run(&brokers[0], "brokers remove 2").await.1.contains("fewer replicas")).await;
+    shut_down_all(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_probe_names_a_bucket_without_the_cluster_of_the_data_directory() {
+    let clusters = [TestCluster::new(1), TestCluster::new(1)];
+    for cluster in &clusters {
+        cluster.start(0, &[0]).await.shut_down().await;
+    }
+    let probe = async |cluster: usize, name: &str| {
+        let store = clusters[cluster].data_dir(0).with_file_name(name);
+        let line = format!("config check --probe-store --data-dir . --store file://{}", store.display());
+        run_in(&clusters[0].data_dir(0), &line).await.1
+    };
+    assert!(!probe(0, "store").await.contains("will not start"));
+    assert!(probe(0, "new").await.contains("another, empty data_dir"));
+    assert!(probe(1, "store").await.contains("wrong data_dir or wrong store"));
+}
+
+#[tokio::test]
+async fn the_check_names_a_certificate_without_the_advertised_host() {
+    let dir = tempfile::tempdir().unwrap();
+    for line in ["certificate ca .", "certificate broker . --id 0 --host localhost"] {
+        assert!(run_in(dir.path(), line).await.0);
+    }
+    let pem = ["broker-0-key.pem", "broker-0.pem"].map(|name| fs::read_to_string(dir.path().join(name)).unwrap());
+    write_private(&dir.path().join("keystore.pem"), &pem.concat());
+    for (host, warns) in [("localhost", false), ("127.0.0.1", true)] {
+        let line = format!("config check --listeners SSL://{host}:9093 --ssl-keystore-location keystore.pem");
+        let (is_valid, output) = run_in(dir.path(), &line).await;
+        assert!(is_valid && output.contains("no alternative name") == warns, "{output}");
+    }
+}
