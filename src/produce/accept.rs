@@ -26,6 +26,7 @@ use crate::protocol::produce::{ProducePartition, ProduceRequest};
 use crate::protocol::{ErrorCode, TopicRef};
 use crate::runtime::now_ms;
 use crate::security::{Operation, Permissions};
+use crate::server::yield_after_long_poll;
 use crate::shard::{CommitResult, Slot};
 use crate::types::{MemoryPermit, Offset, Partition, ShardId};
 use crate::upload::producer_sequence;
@@ -230,6 +231,10 @@ impl ProduceService {
         config: &TopicProduceConfig,
         recompressed: &mut RecompressionMemory,
     ) -> Result<Vec<ValidBatch>, RecompressError> {
+        if config.rules.keys_required {
+            // The short scans of many partitions add up.
+            yield_after_long_poll().await;
+        }
         let batches = self.recompressor.validate(records, config.rules).await?;
         let required = config.compression;
         match required.filter(|required| batches.iter().any(|batch| batch.needs_recompression(*required))) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::batch::{BatchError, BatchHeader, BatchRules, Compression, ValidBatch, validate};
+use crate::batch::{BatchError, BatchHeader, BatchRules, Codec, Compression, ValidBatch, validate};
 use crate::metrics::MemoryUsage;
 use crate::produce::error_codes;
 use crate::protocol::ErrorCode;
@@ -22,7 +22,7 @@ const INLINE_SCAN_BYTES_MAX: usize = 128 * 1024;
 /// frame, for which the connection has reserved memory.
 pub struct Recompressor {
     concurrency: Arc<Semaphore>,
-    /// Scans need little memory, so each core may run one.
+    /// One for each core.
     scans: Arc<Semaphore>,
     memory: Arc<Semaphore>,
     memory_bytes_max: usize,
@@ -95,9 +95,13 @@ impl Recompressor {
 
     /// [`validate`], on another thread if it has to decode many records.
     pub(super) async fn validate(&self, records: Bytes, rules: BatchRules) -> Result<Vec<ValidBatch>, BatchError> {
-        // The limit applies to each batch.
-        let is_single = BatchHeader::peek(&records).is_ok_and(|header| header.total_len == records.len());
-        let inflated_bytes_max = if is_single { rules.inflated_bytes_max.min(INLINE_SCAN_BYTES_MAX) } else { 0 };
+        let inflated_bytes_max = match BatchHeader::peek(&records) {
+            // The limit applies to each batch.
+            Ok(header) if header.total_len < records.len() => 0,
+            // Only the first bytes of each record are read.
+            Ok(header) if header.attributes.codec() == Ok(Codec::None) => rules.inflated_bytes_max,
+            _ => rules.inflated_bytes_max.min(INLINE_SCAN_BYTES_MAX),
+        };
         match validate(records.clone(), &BatchRules { inflated_bytes_max, ..rules }) {
             Err(BatchError::InflatesTooLarge { .. }) => {
                 compute_with(&self.scans, move || validate(records, &rules)).await
@@ -157,7 +161,6 @@ impl Recompressor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::Codec;
     use crate::batch::build::{BatchOptions, NewRecord, batch};
 
     const UNCOMPRESSED: Compression = Compression { codec: Codec::None, level: 0 };
@@ -178,7 +181,7 @@ mod tests {
         let rules = BatchRules { keys_required: true, inflated_bytes_max: 1_000_000, ..BatchRules::default() };
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             for (bytes, count, is_inline) in
-                [(100, 1, true), (100, 2, false), (500_000, 1, false), (1_000_001, 1, false)]
+                [(100, 1, true), (100, 2, false), (500_000, 1, codec == Codec::None), (1_000_001, 1, false)]
             {
                 let value = vec![0; bytes];
                 for last in [NewRecord::new(b"k", b"v", 5), NewRecord::value(b"v", 5)] {
