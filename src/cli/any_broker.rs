@@ -67,8 +67,9 @@ impl AnyBroker {
         Reader::new(self.client.client.clone(), brokers.collect(), config)
     }
 
-    pub fn live_count(&self) -> usize {
-        self.listed.len()
+    /// A broker that has just stopped may still be listed.
+    pub fn count_without(&self, broker: BrokerId) -> usize {
+        self.listed.iter().filter(|(id, _)| *id != broker).count()
     }
 
     /// The given broker, or else the first that is listed.

@@ -16,9 +16,9 @@ pub(crate) async fn run(BrokerRemoval::Remove { broker, args }: BrokerRemoval) -
     let response = cluster.send(&request).await?;
     check_error(response.error_code, response.error_message.as_deref())
         .with_context(|| format!("cannot remove broker {broker}"))?;
-    if cluster.live_count() < 3 {
+    if cluster.count_without(broker) < 3 {
         warn(
-            "fewer than three brokers run: until you add one, new topics may get fewer replicas, and keep that number",
+            "fewer than three brokers run: until you add one, new topics may be refused, or get fewer replicas for good",
         );
     }
     print_report(&json!({ "broker": broker, "removed": true }), args.json, |_| format!("broker {broker} removed\n"))

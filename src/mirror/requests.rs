@@ -327,7 +327,7 @@ fn promote(
             bail!("it has failed, and needs --force or `milepost mirror recopy`: {reason}; {FORCE}")
         }
         (MirrorState::ReadOnly, _) => {
-            bail!("it is demoted: {FORCE}. After `copy-back`, `milepost mirror recopy` replaces it by a new copy")
+            bail!("it is demoted: {FORCE}. `milepost mirror recopy` copies it again, and drops what the source lacks")
         }
         _ if view.mirror(&copy.mirror).is_none() => bail!("its mirror is deleted, and only {FORCE}"),
         (_, Some(promotion)) => Ok(Some(copy.with_state(MirrorState::Promoting(promotion.clone())))),

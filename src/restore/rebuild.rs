@@ -107,8 +107,8 @@ impl Restore<'_> {
         }
         if omits_secrets {
             let warning = "the cluster had no archive_key_file, so its users are not restored: set \
-                           initial_credentials_file on all brokers. If one has run without it after the restore, stop \
-                           all, and restore again";
+                           initial_credentials_file on all brokers. If they have started without it and nobody can \
+                           log in, stop them, set it, and restore again";
             report.warnings.push(warning.into());
         }
         if manifest.phase != ArchivePhase::Restorable {

@@ -127,7 +127,7 @@ impl Problems {
                 &format!(" If {they_are} running, broker {local} is cut off: open the console of another broker.");
         }
         if severity == Critical {
-            advice += " If the disks are lost for good, begin a restore with `milepost restore --verify`.";
+            advice += " If the disks are lost for good, `milepost restore` restores the whole cluster.";
         }
         self.add(severity, title, &advice, None).link = Some("brokers".to_owned());
     }
@@ -262,7 +262,7 @@ mod tests {
         problems
             .check_shards(&[ShardHealth { report: &report, responding: vec![BrokerId(1)], healthy: Vec::new() }], None);
         let advice = "Topics cannot be changed, and brokers cannot start. Start brokers 2 and 3 with the existing data \
-                      directories. If the disks are lost for good, begin a restore with `milepost restore --verify`.";
+                      directories. If the disks are lost for good, `milepost restore` restores the whole cluster.";
         assert_eq!(problems.found[0].advice, advice);
     }
 
