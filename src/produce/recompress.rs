@@ -1,4 +1,4 @@
-//! Decompresses batches beside the threads that serve requests: to check them, or for the topic's `compression.type`.
+//! Validates and recompresses batches on blocking threads, so that other requests are not delayed.
 
 use std::sync::Arc;
 
