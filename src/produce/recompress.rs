@@ -15,7 +15,7 @@ use crate::runtime;
 const CONCURRENT_MAX: usize = 2;
 /// The memory budget for recompressed batches is the request memory divided by this number.
 const MEMORY_DIVISOR: usize = 4;
-/// Decoded on a thread that serves requests. With gzip, this takes about half a millisecond.
+/// The most bytes of a batch that are decompressed on a thread that serves requests.
 const INLINE_SCAN_BYTES_MAX: usize = 128 * 1024;
 
 /// Recompresses batches within a memory budget of its own, because recompressed batches may be larger than the request
