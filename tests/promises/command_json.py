@@ -84,6 +84,17 @@ def records_and_topics():
     show("topics undelete", "orders")
 
 
+def restores():
+    commit(BOOTSTRAP, "rewound", "orders")
+    show("groups restore", "rewound --to 1s --execute")
+    show("topics restore", "orders --to 1s --as orders-before --execute")
+
+
+def diagnostics():
+    show("connections")
+    show("log-level", "milepost.fetch=info")
+
+
 def transactions():
     producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": "open", "log_level": 0})
     producer.init_transactions(SECONDS_MAX)
@@ -136,6 +147,8 @@ def failures():
 
 access_and_configs()
 records_and_topics()
+restores()
+diagnostics()
 transactions()
 mirrors()
 failures()

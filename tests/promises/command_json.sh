@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The commands that 0.2.0 added still print the JSON fields of each release. interface.sh has the older commands.
+# The commands of 0.2.0 and later still print the JSON fields of each release. interface.sh has the older commands.
 #
 #   tests/promises/command_json.sh                     checks every tests/golden/releases/*/command_json.txt
 #   tests/promises/command_json.sh RELEASE BINARY      records that list with a release

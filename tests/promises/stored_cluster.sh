@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three killed brokers of each release open whole: with journal segments that the bucket lacks, a deleted topic, and a
-# mirror, which continues. Their bucket alone is restored, without those segments.
+# mirror, which continues. Their bucket alone is restored, without those segments. stored_level_3.sh adds the content of that level.
 #
 #   tests/promises/stored_cluster.sh                     checks every tests/golden/releases/*/cluster.tar.gz
 #   tests/promises/stored_cluster.sh RELEASE BINARY      records that archive with a release
@@ -8,9 +8,12 @@ set -u -o pipefail
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=../lib/test_cluster.sh
 . "$HERE/../lib/test_cluster.sh"
+. "$HERE/../clients/install.sh"
+. "$HERE/stored_level_3.sh"
 RELEASES=$HERE/../golden/releases CLUSTER_STORES=directory
 # Nothing may expire, however old the archive is.
-export MILEPOST_DELETED_TOPIC_RETENTION=100years MILEPOST_MIRROR_SOURCES_DIR=$TEST_DIR
+export MILEPOST_DELETED_TOPIC_RETENTION=100years MILEPOST_OFFSETS_RETENTION=100years
+export MILEPOST_MIRROR_SOURCES_DIR=$TEST_DIR MILEPOST_AUTHORIZER=acl MILEPOST_SUPER_USERS=User:ANONYMOUS
 
 milepost() { timeout 60 "$BINARY" "$@" --bootstrap "$CLUSTER_BOOTSTRAP"; }
 at_source() { CLUSTER_BOOTSTRAP=$SOURCE "$@"; }
@@ -43,6 +46,7 @@ stop() { cluster_stop && kill "$TEST_CHILD" && wait "$TEST_CHILD" && TEST_CHILD=
 
 record() { # RELEASE
     start "$TEST_DIR/$1"
+    record_level_3
     at_source create copied && at_source append copied 1 100
     milepost mirror create old --topics copied || fail "creating the mirror"
     eventually has_records copied 100
@@ -65,6 +69,7 @@ check() { # DIRECTORY RECORDS_OF_THE_JOURNAL
     eventually has_records copied 100
     at_source append copied 101 200 && eventually has_records copied 200
     milepost mirror verify old --topics copied --source-file "$TEST_DIR/old.properties" || fail "verifying the copy"
+    [[ $archive == */0.2.0/cluster.tar.gz ]] || check_level_3
     eventually has_no_segments
     audit || fail "audit"
     stop
