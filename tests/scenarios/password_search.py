@@ -26,7 +26,7 @@ from kafka_wire import compact, string
 
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 ITERATIONS = 4096
-TOPIC, BROKER, GROUP = 2, 4, 32
+TOPIC, BROKER = 2, 4
 INVALID_REQUEST, SASL_AUTHENTICATION_FAILED = 42, 58
 NOT_AVAILABLE_YET = (3, 5, 6)
 VALUES = "values.json"
@@ -34,7 +34,7 @@ VALUES = "values.json"
 # Each change of a config writes its old and its new value. The log keeps 64 MiB of entries before a snapshot, and there
 # is a snapshot every 64 MiB. After the second one, the first entries are certainly gone.
 LOG_BYTES = 160 << 20
-GROUPS, VALUE_BYTES = 64, 32_000
+TOPICS, VALUE_BYTES = 64, 32_000
 
 
 def expect(action, code, expected=0):
@@ -137,10 +137,12 @@ def use(directory, plaintext, sasl):
 
 def fill(address):
     client = Client(address)
-    for change in range(LOG_BYTES // (2 * GROUPS * VALUE_BYTES)):
-        value = str(change).rjust(VALUE_BYTES, ".")
-        names = [f"filler-{group}" for group in range(GROUPS)]
-        code = set_configs(client, [(GROUP, name, "errors.deadletterqueue.topic.name", value) for name in names])
+    names = [f"filler-{topic}" for topic in range(TOPICS)]
+    for name in names:
+        expect("creating a topic", client.create(name, [], replicas=3))
+    for change in range(LOG_BYTES // (2 * TOPICS * VALUE_BYTES)):
+        value = f":{change}".rjust(VALUE_BYTES, "0")
+        code = set_configs(client, [(TOPIC, name, "leader.replication.throttled.replicas", value) for name in names])
         expect("setting configs", code)
 
 
