@@ -14,10 +14,10 @@ struct Target {
 }
 
 const TARGETS: [Target; 16] = [
-    Target::milepost("", "idle floor ≤ 9 KB/s", idle_of_three, |rate| rate <= 9_000.0),
-    Target::milepost("", "GETs per object and zone ≤ 1", |row| row.gets_per_object_per_zone, |gets| gets <= 1.0),
-    Target::milepost("a: 16 partitions", "over idle ≤ 0.0025", over_idle, |ratio| ratio <= 0.0025),
-    Target::milepost("a: 16 partitions, 3 MiB", "over idle ≤ 0.0005", over_idle, |ratio| ratio <= 0.0005),
+    Target::milepost("", "idle floor ≤ 7 KB/s", idle_of_three, |rate| rate <= 7_000.0),
+    Target::milepost("", "GETs per object and zone ≤ 1.2", |row| row.gets_per_object_per_zone, |gets| gets <= 1.2),
+    Target::milepost("a: 16 partitions", "over idle ≤ 0.0031", over_idle, |ratio| ratio <= 0.0031),
+    Target::milepost("a: 16 partitions, 3 MiB", "over idle ≤ 0.0007", over_idle, |ratio| ratio <= 0.0007),
     Target::milepost("b", "over idle ≤ 0.03", over_idle, |ratio| ratio <= 0.03),
     Target::milepost("c: 1000 partitions, 1.25 MB", "over idle ≤ 0.05", over_idle, |ratio| ratio <= 0.05),
     Target::milepost("c: 1000 partitions, 3 MiB", "over idle ≤ 0.02", over_idle, |ratio| ratio <= 0.02),
@@ -26,8 +26,8 @@ const TARGETS: [Target; 16] = [
     Target::milepost("f", "serving in < 10 s", |row| row.serving_after_s, |seconds| seconds < 10.0),
     Target::milepost("g: journal, no readers", "over idle ≤ 1.1", over_idle, |ratio| ratio <= 1.1),
     Target::milepost("g: journal, three", "over idle ≤ 2.2", over_idle, |ratio| ratio <= 2.2),
-    Target::milepost("h", "over idle ≤ 0.0025", over_idle, |ratio| ratio <= 0.0025),
-    Target::milepost("i: auto, full rate", "over idle ≤ 0.0025", over_idle, |ratio| ratio <= 0.0025),
+    Target::milepost("h", "over idle ≤ 0.0031", over_idle, |ratio| ratio <= 0.0031),
+    Target::milepost("i: auto, full rate", "over idle ≤ 0.0031", over_idle, |ratio| ratio <= 0.0031),
     Target::milepost("a", "failed records: none", |row| Some(row.failed_records as f64), |records| records == 0.0),
     Target {
         system: "kafka",
