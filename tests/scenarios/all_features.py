@@ -9,10 +9,16 @@ import signal
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import count
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
 from confluent_kafka.admin import AdminClient, NewTopic
 from waiting import wait_until
 
@@ -61,33 +67,17 @@ def write():
             committed += values
         else:
             source.abort_transaction(120)
-        group.commit(offsets=[TopicPartition("mirrored", 0, turn)], asynchronous=False)
+        commit = partial(group.commit, offsets=[TopicPartition("mirrored", 0, turn)], asynchronous=False)
+        wait_until(commit, "a commit in Kafka", 120, retry_on=KafkaException)
         if stopped.is_set():
             early.flush(120)
             return committed, set(acknowledged), turn
 
 
-def write_bulk(errors):
-    """So that objects are on their way at every fault."""
-    producer = Producer(MILEPOST | {"enable.idempotence": True, "message.timeout.ms": 0, "client.id": "bulk,zone=az1"})
-    while not stopped.wait(0.02):
-        producer.produce("bulk", bytes(10_000), on_delivery=lambda error, _: error and errors.append(error))
-        producer.poll(0)
-    assert producer.flush(120) == 0
-
-
 def main():
     create(KAFKA, "mirrored")
     create(MILEPOST, "early", config={"milepost.acks.early": "true"})
-    create(MILEPOST, "bulk", config={"retention.ms": "120000"})
-    errors = []
-    bulk = ThreadPoolExecutor().submit(write_bulk, errors)
-    try:
-        committed, acknowledged, offset = write()
-    finally:
-        stopped.set()
-    bulk.result()
-    assert not errors, errors[0]
+    committed, acknowledged, offset = write()
     group = Consumer(MILEPOST | {"group.id": "mirrored"})
     # The offset is copied after the records.
     wait_until(lambda: group.committed([TopicPartition("mirrored", 0)], 60)[0].offset == offset, "the copied offset", 120, 1)

@@ -5,8 +5,11 @@
 #   tests/scenarios/all_features.sh [MINUTES]      60 by default
 #
 # - The history checker records each storage class, with transactions. compacted_topic.py checks log cleaning. all_features.py
-#   writes 500 kB/s, with early acknowledgement, and to a broker of Apache Kafka that a mirror copies.
-# - Brokers are killed, emptied, stopped and frozen in turn. After half of the time a zone loses its brokers' disks and its bucket.
+#   writes with early acknowledgement, and to a broker of Apache Kafka that a mirror copies.
+# - all_features_load.py writes and checks 2 MB and 770 records a second, for slow consumers, a Streams group, a share group with
+#   dead letters, and a table.
+# - In turn, brokers are killed, emptied, stopped and frozen, run only half of the time, get a slow disk and run out of file
+#   descriptors, and buckets hang. After half of the time a topic is restored, and a zone loses its brokers' disks and its bucket.
 #   Near the end all brokers lose their disks, and the cluster is restored.
 # - A restore may lose the last records of the classes `journal` and `auto`. So their clients stop before it, their topics must
 #   have the same records after it, and new clients start. All other clients keep running.
@@ -14,15 +17,20 @@
 #   in the second.
 #
 # Settings: SEED (random by default), RATE=10 (records per second and writer), PAUSE_SECONDS=45 (between faults), PROFILE=release.
-# Needs a JDK with Maven, micromamba and openssl.
+# Needs a JDK with Maven, micromamba, openssl and prlimit.
 set -u
 export PROFILE=${PROFILE:-release}
 # shellcheck source=../stores/lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../stores/lib.sh"
 # shellcheck source=../lib/certificates.sh
 . "$STORES/../lib/certificates.sh"
+# shellcheck source=../tables/install.sh
+. "$STORES/../tables/install.sh"
+# shellcheck source=all_features_applications.sh
+. "$STORES/../scenarios/all_features_applications.sh"
 
-MINUTES=${1:-60} SEED=${SEED:-$RANDOM} KINDS=(kill kill empty stop freeze) CLUSTER_READY_SECONDS_MAX=240 EVENTUALLY_SECONDS_MAX=420
+MINUTES=${1:-60} SEED=${SEED:-$RANDOM} CLUSTER_READY_SECONDS_MAX=240 EVENTUALLY_SECONDS_MAX=420
+KINDS=(kill slow_disk empty stutter stop zone_bucket kill no_descriptors freeze bucket)
 PYTHON=$STOCK_BUILD/python/bin/python SCENARIOS=$CLUSTER_ROOT/tests/scenarios FIRST_PORT=${CLUSTER_PORTS_FROM:-9000}
 MEMORY_KB=(0 0 0 0) ZONE_PORTS=() ZONE_PIDS=() FAULT_COUNT=0 RANDOM=$SEED
 declare -A CLIENTS=() # process ids by name
@@ -30,7 +38,7 @@ declare -A CLIENTS=() # process ids by name
 declare -A ZONES=([regional]="az1,az2,az3" [zonal]="az2,az1" [journal]="az2,az3" [auto]=az2)
 export MILEPOST_COMPACTION_DELAY_MAX=30s MILEPOST_GC_INTERVAL=60s MILEPOST_CACHE_BYTES=16MiB
 # MinIO takes milliseconds of CPU time for a request, and a comparison sends hundreds.
-export MILEPOST_STORE_COMPARE_EVERY=2min
+export MILEPOST_STORE_COMPARE_EVERY=2min GOGC=400
 unset MILEPOST_LIFECYCLE_COST_PERCENT
 
 launch_zone_store() { # ZONE
@@ -42,6 +50,7 @@ launch_zone_store() { # ZONE
 start_stores() {
     local zone
     use_server minio-2025
+    ZONE_PIDS[0]=${CLUSTER_S3_PIDS[-1]}
     for zone in 1 2 3; do
         ZONE_PORTS[zone]=$(free_port $((10 * zone)))
         launch_zone_store "$zone"
@@ -75,7 +84,7 @@ secure() {
 create_user() {
     milepost users create app --password-file - <<<"$SECRET" &&
         milepost acls create --user app --operation all --prefixed --topic history- --transactional-id history- &&
-        milepost acls create --user app --operation all --topic compacted --topic bulk --topic early --topic mirrored --group '*' &&
+        milepost acls create --user app --operation all --topic compacted --topic early --topic mirrored --group '*' &&
         milepost topics create private
 }
 
@@ -86,12 +95,13 @@ check_permissions() {
 
 start_client() { # NAME COMMAND…
     # Transactions and readers take as much CPU time as they get.
-    nice "${@:2}" >"$TEST_DIR/$1.out" 2>&1 &
+    nice -n 19 "${@:2}" >"$TEST_DIR/$1.out" 2>&1 &
     CLIENTS[$1]=$!
 }
 
-stop_client() { # NAME
-    { kill "${CLIENTS[$1]}" && wait "${CLIENTS[$1]}"; } || fail "$1: $(tail "$TEST_DIR/$1.out")"
+stop_client() { # NAME [EXIT_CODE]
+    kill "${CLIENTS[$1]}" && wait "${CLIENTS[$1]}"
+    [ $? -eq "${2:-0}" ] || fail "$1: $(tail "$TEST_DIR/$1.out")"
     unset "CLIENTS[$1]"
 }
 
@@ -126,19 +136,45 @@ wait_healthy() {
     eventually milepost health
 }
 
+# In production the store has its own processors. With equal priority, its few threads would starve beside those of brokers and clients.
+below_store() { exec nice -n 9 "$CLUSTER_BIN/milepost" "$@"; }
+
+# Broker 6 gets the shim of the gray failures.
+wrap_brokers() {
+    cc -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$CLUSTER_ROOT/tests/gray/shim.c" -ldl || fail "building the shim"
+    delay_syncs 0
+    CLUSTER_BINARY=('' below_store{,,,,} with_shim)
+}
+
+with_shim() { LD_PRELOAD=$TEST_DIR/shim.so SHIM_FILE=$TEST_DIR/shim SHIM_ADDRESS=127.0.0.1 below_store "$@"; }
+
+# The file is mapped, so it must not be truncated.
+delay_syncs() { python3 -c "import os, struct; os.write(1, struct.pack('qq', $1, 0))" 1<>"$TEST_DIR/shim"; } # MILLISECONDS
+
+freeze() { kill -STOP "$1" && sleep "$2" && kill -CONT "$1"; } # PID SECONDS
+
+without_descriptors() { # PID SECONDS
+    local limit
+    limit=$(prlimit --pid "$1" --nofile --output SOFT --noheadings --raw) &&
+        prlimit --pid "$1" --nofile=3: && sleep "$2" && prlimit --pid "$1" "--nofile=$limit:"
+}
+
 inject_fault() {
-    local kind=${KINDS[FAULT_COUNT++ % ${#KINDS[@]}]} victim=$((2 + RANDOM % 5))
-    [ "$kind" != freeze ] || victim=$((1 + RANDOM % 6))
+    local kind=${KINDS[FAULT_COUNT++ % ${#KINDS[@]}]} victim=$((2 + RANDOM % 5)) seconds=$((1 + RANDOM % 12))
     case $kind in
-    kill) cluster_kill_broker "$victim" ;;
-    empty) cluster_lose_disks "$victim" ;;
-    stop) stop_broker "$victim" ;;
-    freeze) kill -STOP "${CLUSTER_PIDS[victim]}" ;;
-    esac
-    sleep $((1 + RANDOM % 12))
-    if [ "$kind" = freeze ]; then kill -CONT "${CLUSTER_PIDS[victim]}"; else cluster_launch_broker "$victim"; fi
+    kill) cluster_kill_broker "$victim" ;;&
+    empty) cluster_lose_disks "$victim" ;;&
+    stop) stop_broker "$victim" ;;&
+    kill | empty | stop) sleep "$seconds" && cluster_launch_broker "$victim" ;;
+    freeze) victim=$((1 + RANDOM % 6)) && freeze "${CLUSTER_PIDS[victim]}" "$seconds" ;;
+    stutter) for _ in {1..10}; do freeze "${CLUSTER_PIDS[victim]}" 2 && sleep 2; done ;;
+    slow_disk) victim=6 && delay_syncs 3000 && sleep 40 && delay_syncs 0 ;;
+    no_descriptors) without_descriptors "${CLUSTER_PIDS[victim]}" 40 ;;
+    zone_bucket) victim=$((1 + RANDOM % 3)) && freeze "${ZONE_PIDS[victim]}" 40 ;;
+    bucket) victim=0 && freeze "${ZONE_PIDS[0]}" 20 ;;
+    esac || fail "the fault $kind"
     wait_healthy
-    echo "$((SECONDS - BEGAN)) s: $kind of broker $victim"
+    echo "$((SECONDS - BEGAN)) s: $kind $victim"
 }
 
 inject_faults_until() { # SECONDS
@@ -200,6 +236,7 @@ stop_all() {
     local code=$?
     # The parent sends it too. The recorders would read all topics before they end.
     trap '' TERM
+    kill -CONT "${ZONE_PIDS[@]}" "${CLUSTER_PIDS[@]}" 2>/dev/null
     [ ${#CLIENTS[@]} -eq 0 ] || kill -9 "${CLIENTS[@]}" 2>/dev/null
     [ ! -e "$TEST_DIR/kafka/pids" ] || "$STOCK_DIR/kafka.sh" stop "$TEST_DIR/kafka"
     (exit "$code")
@@ -217,16 +254,20 @@ soak() {
     start_stores
     prepare_cluster 6
     secure
+    wrap_brokers
     start_brokers 1 2 3 4 5 6
     create_user >/dev/null || fail "creating the user"
     check_permissions
     milepost mirror create old --topics mirrored --groups '.*' >/dev/null || fail "creating the mirror"
+    prepare_applications
     for class in regional zonal journal auto; do start_history "$class"; done
     start_client compacted "$PYTHON" "$SCENARIOS/compacted_topic.py" "$CLUSTER_BOOTSTRAP" "${APP[@]}"
     start_client others "$PYTHON" "$SCENARIOS/all_features.py" "$source" "$CLUSTER_BOOTSTRAP" "${APP[@]}"
+    start_applications
 
     BEGAN=$SECONDS FAULT_SECONDS=$((MINUTES * 55))
     inject_faults_until $((FAULT_SECONDS / 2))
+    restore_topic
     lose_zone
     inject_faults_until "$FAULT_SECONDS"
     echo "$(metric_sum journal_chunks_total) journal chunks; memory of broker 1 in each quarter: ${MEMORY_KB[*]} KiB"
@@ -239,13 +280,14 @@ soak() {
     for class in regional zonal; do finish_history "$class" --restores "$RESTORES"; done
     for class in journal auto; do finish_history "$class"; done
     for class in compacted others; do stop_client "$class" && cat "$TEST_DIR/$class.out"; done
+    finish_applications
     milepost mirror verify old --topics mirrored --source-file "$TEST_DIR/old.properties" || fail "verifying the mirror"
     milepost mirror promote old --topics mirrored >/dev/null || fail "promoting the copy"
     audit_after_collection
     ((MINUTES < 30 || MEMORY_KB[3] * 4 <= MEMORY_KB[1] * 5)) || fail "the memory of broker 1 grows"
-    echo "all features: $(((SECONDS - BEGAN) / 60)) minutes, $FAULT_COUNT faults of brokers, a lost zone and a restore: no violation"
+    echo "all features: $(((SECONDS - BEGAN) / 60)) minutes, $FAULT_COUNT faults, a lost zone and a restore: no violation"
 }
 
 echo "SEED=$SEED $0 $MINUTES"
-{ install_python && build_rdkafka_cases; } || fail "installing the clients"
+{ install_python && build_rdkafka_cases && install_applications; } || fail "installing the clients"
 run_cases eval soak

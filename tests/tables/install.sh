@@ -1,0 +1,22 @@
+# shellcheck shell=bash
+# `install_tables` sets TABLES_BINARY, unless it is set, and TABLES_PYTHON, an environment with the engines.
+# To be sourced by bash, after examples/cluster.sh and tests/lib/tools.sh.
+TABLES_REQUIREMENTS=$CLUSTER_ROOT/tests/tables/requirements.txt
+
+install_table_packages() { # DIRECTORY
+    python3 -m venv "$1" && "$1/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$TABLES_REQUIREMENTS"
+}
+
+build_tables() ( # PROFILE
+    cd "$CLUSTER_ROOT/src/tables" && cargo fmt --check &&
+        RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings \
+            cargo build --locked --profile "$1" --target-dir "$CLUSTER_TARGET/tables"
+)
+
+install_tables() {
+    local profile=${PROFILE:-dev}
+    TABLES_PYTHON=$TOOLS_DIR/tables-$(sha256sum "$TABLES_REQUIREMENTS" | cut -c -8)
+    install_once "${TABLES_PYTHON##*/}" install_table_packages || return
+    [ -n "${TABLES_BINARY:-}" ] || build_tables "$profile" || return
+    TABLES_BINARY=${TABLES_BINARY:-$CLUSTER_TARGET/tables/${profile/dev/debug}/milepost-tables}
+}
