@@ -55,7 +55,8 @@ class Sequence:
     def add(self, partition, offset, n):
         expected, expected_offset = self.next_numbers[partition], self.next_offsets[partition]
         if (n, offset) != (expected, expected_offset):
-            is_restore = offset > expected_offset and n <= expected and partition not in self.has_gap
+            # A consumer that had read the whole tail has already passed the gap.
+            is_restore = offset >= expected_offset and n <= expected and partition not in self.has_gap
             assert is_restore, f"{self.name}: record {n} at {offset} instead of {expected} at {expected_offset}"
             self.has_gap.add(partition)
             self.repeated += (expected - n) // PARTITIONS
