@@ -99,11 +99,11 @@ def write():
     return written
 
 
-def records(topic, zone, pause_seconds=0):
+def records(topic, zone, pause_seconds=0, start=None):
     """With a pause, the consumer falls behind the caches whenever it has read for as long."""
     consumer = Consumer(client(zone, group_id="unused", enable_auto_commit=False, auto_offset_reset="error",
                                queued_max_messages_kbytes=8000, fetch_queue_backoff_ms=50))
-    consumer.assign([TopicPartition(topic, index, 0) for index in range(PARTITIONS)])
+    consumer.assign([start] if start else [TopicPartition(topic, index, 0) for index in range(PARTITIONS)])
     while True:
         stopped.wait(pause_seconds)
         end = time.monotonic() + (pause_seconds or 60)
@@ -118,6 +118,9 @@ def start_consumer(topic, zone, pause_seconds=0):
         for record in records(topic, zone, pause_seconds):
             n = int(record.key())
             assert record.value() == TOPICS[topic][1](n), f"{topic}: record {n} has another value"
+            if n < sequence.next_numbers[record.partition()]:
+                former = TopicPartition(topic, record.partition(), n // PARTITIONS)
+                assert next(records(topic, zone, start=former)).offset() == record.offset(), f"{topic} has record {n} twice"
             sequence.add(record.partition(), record.offset(), n)
 
     sequence = Sequence(f"{topic} in {zone}")
