@@ -24,7 +24,7 @@ async fn groups_from_before_the_third_broker_and_a_broker_without_acls_are_named
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_shards_with_one_replica_cause_no_alarm() {
-    let cluster = TestCluster::new(3);
+    let cluster = TestCluster::in_memory(3);
     let mut brokers = cluster.start_all(&[0]).await;
     for line in ["create kept", "create single --partitions 6 --replication-factor 1", "delete single --purge"] {
         assert!(run(&brokers[0], &format!("topics {line}")).await.0, "{line}");
@@ -39,7 +39,7 @@ async fn empty_shards_with_one_replica_cause_no_alarm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_removal_of_the_third_broker_warns_of_new_topics() {
-    let cluster = TestCluster::new(3);
+    let cluster = TestCluster::in_memory(3);
     let mut brokers = cluster.start_all(&[0]).await;
     wait_for_health(&brokers[0], "tolerates the failure of one broker").await;
     brokers.pop().unwrap().shut_down().await;

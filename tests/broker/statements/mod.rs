@@ -28,7 +28,16 @@ async fn run(broker: &BrokerServer, line: &str) -> (bool, String) {
 }
 
 async fn wait_for_health(broker: &BrokerServer, text: &str) {
-    wait_until(text, async || run(broker, "health").await.1.contains(text)).await;
+    let mut last = String::new();
+    wait_until(text, async || {
+        let (_, report) = run(broker, "health").await;
+        if report != last {
+            println!("{report}");
+        }
+        last = report;
+        last.contains(text)
+    })
+    .await;
 }
 
 async fn get(port: &ReservedPort, path: &str) -> String {

@@ -28,6 +28,12 @@ impl TestCluster {
         TestCluster { dir: tempfile::tempdir().unwrap(), ports: (0..brokers).map(|_| ReservedPort::new()).collect() }
     }
 
+    /// For tests that need `health` without a warning, also if the disk of the machine is nearly full.
+    pub fn in_memory(brokers: usize) -> TestCluster {
+        let on_disk = TestCluster::new(brokers);
+        TestCluster { dir: tempfile::tempdir_in("/dev/shm").unwrap_or(on_disk.dir), ports: on_disk.ports }
+    }
+
     /// Gives every broker a new internal address.
     pub fn change_all_ports(&mut self) {
         self.ports = self.ports.iter().map(|_| ReservedPort::new()).collect();
