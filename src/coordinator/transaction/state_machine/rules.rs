@@ -220,6 +220,10 @@ fn end_version_2(now: CoordinatorTime, transaction: &TransactionMetadata, end: &
         (TransactionState::CompleteCommit, true, true) | (TransactionState::CompleteAbort, false, true) => {
             Respond(TransactionResponse::Producer(transaction.producer()))
         }
+        // The coordinator has aborted first. INVALID_TXN_STATE would end a Streams application (KAFKA-20785).
+        (TransactionState::PrepareAbort | TransactionState::CompleteAbort, true, true) => {
+            fail(ErrorCode::ProducerFenced)
+        }
         // A producer may abort before a partition was added: its batches may not have reached any broker.
         (TransactionState::Empty, false, _)
         | (TransactionState::CompleteCommit | TransactionState::CompleteAbort, false, false) => {

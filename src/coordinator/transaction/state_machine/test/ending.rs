@@ -142,11 +142,11 @@ fn version_2_ends_transactions_like_kafka() {
         (TransactionState::Ongoing, false, Some(Err(FENCED)), Some(Ok(1))),
         (TransactionState::PrepareCommit, true, None, None),
         (TransactionState::PrepareCommit, false, Some(Err(WRONG)), None),
-        (TransactionState::PrepareAbort, true, Some(Err(WRONG)), None),
+        (TransactionState::PrepareAbort, true, Some(Err(FENCED)), None),
         (TransactionState::PrepareAbort, false, None, None),
         (TransactionState::CompleteCommit, true, Some(Ok(1)), Some(Err(WRONG))),
         (TransactionState::CompleteCommit, false, Some(Err(WRONG)), Some(Ok(2))),
-        (TransactionState::CompleteAbort, true, Some(Err(WRONG)), Some(Err(WRONG))),
+        (TransactionState::CompleteAbort, true, Some(Err(FENCED)), Some(Err(WRONG))),
         (TransactionState::CompleteAbort, false, Some(Ok(1)), Some(Ok(2))),
     ];
     for (state, commit, before, current) in table {
@@ -220,10 +220,9 @@ fn a_transaction_that_times_out_is_aborted_and_its_producer_can_continue_after_a
     assert_eq!(test.state(), Some(TransactionState::PrepareAbort));
     assert_eq!(test.marker_writes[0].1.producer, producer(FIRST_ID, 1));
     test.finish_markers();
-    for request in [end(MINE, true), end(MINE, false), add(MINE, [0])] {
+    for request in [end(MINE, true), end(MINE, false), end_version_2(MINE, true), add(MINE, [0])] {
         assert_eq!(test.request(request), failed(FENCED));
     }
-    assert_eq!(test.request(end_version_2(MINE, true)), failed(ErrorCode::InvalidTxnState));
     for request in [end_version_2(MINE, false), init(Some(MINE)), init(Some(MINE))] {
         assert_eq!(test.request(request), next_producer(FIRST_ID, 1));
     }

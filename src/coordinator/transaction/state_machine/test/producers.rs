@@ -73,7 +73,7 @@ fn an_ongoing_transaction_is_aborted_before_a_new_producer_is_initialized() {
         }
     );
     assert_eq!(test.responses.get(&request_id), None);
-    assert_eq!(test.request(end_version_2(producer(FIRST_ID, 0), true)), failed(ErrorCode::InvalidTxnState));
+    assert_eq!(test.request(end_version_2(producer(FIRST_ID, 0), true)), failed(ErrorCode::ProducerFenced));
     test.finish_markers();
     assert_eq!(test.responses.remove(&request_id), next_producer(FIRST_ID, 2));
     for zombie in [end(producer(FIRST_ID, 0), false), end_version_2(producer(FIRST_ID, 0), false)] {
