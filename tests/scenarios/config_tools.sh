@@ -115,9 +115,9 @@ features() {
     local out=$TEST_DIR/features
     # This tool requires --bootstrap-server before the command.
     feature_command() { kafka FeatureCommand --bootstrap-server "$CLUSTER_BOOTSTRAP" "$@"; }
-    feature_command describe >"$out" && contains '^Feature: metadata.version.*FinalizedVersionLevel: 4\.1-IV1' "$out" || return
-    feature_command upgrade --feature metadata.version=27 >"$out" 2>&1 || { cat "$out" && return 1; }
-    contains 'metadata.version was upgraded to 27' "$out" || return
+    feature_command describe >"$out" && contains '^Feature: metadata.version.*FinalizedVersionLevel: 4\.4-IV1' "$out" || return
+    feature_command upgrade --feature metadata.version=32 >"$out" 2>&1 || { cat "$out" && return 1; }
+    contains 'metadata.version was upgraded to 32' "$out" || return
     feature_command describe >"$out" && contains '^Feature: milepost.format.*FinalizedVersionLevel: 3' "$out" || return
     fails feature_command upgrade --feature no.such.version=1 || return
     fails feature_command downgrade --feature metadata.version=20

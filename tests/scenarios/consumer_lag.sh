@@ -25,8 +25,7 @@ cluster_start "$TEST_DIR/fresh" 3 || fail "starting the cluster"
 check records || fail "lag in records"
 check seconds || fail "lag in seconds"
 check offsets_topic || fail "fetching __consumer_offsets"
-warnings=$(grep -c 'a client fetches __consumer_offsets' "$CLUSTER_DIR"/logs/broker-*.log | cut -d: -f2 | sort -n | tail -n 1)
-[ "$warnings" = 1 ] || fail "a broker has logged $warnings warnings about __consumer_offsets instead of one"
+! grep 'a client fetches __consumer_offsets' "$CLUSTER_DIR"/logs/broker-*.log || fail "a warning, although the topic has records"
 cluster_kill_broker 3
 check one_broker_down || fail "lag with two brokers"
 cluster_kill_broker 2

@@ -1,4 +1,4 @@
-"""Steps of offsets_topic.sh: offsets_topic.py BOOTSTRAP DIRECTORY (change ROUND | compare READER | deny)"""
+"""Steps of offsets_topic.sh: offsets_topic.py BOOTSTRAP DIRECTORY (change ROUND | fetch_nothing | compare READER | deny)"""
 
 import json
 import sys
@@ -45,6 +45,13 @@ def change(number):
     member.close()
 
 
+def fetch_nothing():
+    consumer = Consumer(CONFIG | {"group.id": "monitor", "enable.auto.commit": False, "enable.partition.eof": True})
+    consumer.assign([TopicPartition("__consumer_offsets", partition, 0) for partition in range(50)])
+    assert [message.error().code() for message in consumer.consume(50, 90)] == [KafkaError._PARTITION_EOF] * 50
+    consumer.close()
+
+
 def latest_values(path):
     """The formatters write JSON objects without a separator."""
     text, values = path.read_text().strip(), {}
@@ -84,4 +91,4 @@ def deny():
     assert consumer.poll(60).error().code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
 
-{"change": change, "compare": compare, "deny": deny}[sys.argv[3]](*sys.argv[4:])
+{"change": change, "fetch_nothing": fetch_nothing, "compare": compare, "deny": deny}[sys.argv[3]](*sys.argv[4:])

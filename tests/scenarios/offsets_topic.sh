@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Kafka's console consumer reads __consumer_offsets with its two formatters, from the start and at the end. The result must
 # equal OffsetFetch and DescribeGroups: for groups that the previous release has stored, and after each broker was killed.
+# Below format level 3 the topic is empty, and a broker warns once that it is read.
 #
 # Settings: OLD_BINARY (used instead of building that release).
 set -u
@@ -37,6 +38,9 @@ cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 step change 0
 CLUSTER_BINARY=()
 for n in 1 2 3; do restart "$n"; done
+step fetch_nothing
+warnings=$(grep -c 'a client fetches __consumer_offsets' "$CLUSTER_DIR"/logs/broker-*.log | cut -d: -f2 | sort -n | tail -n 1)
+[ "$warnings" = 1 ] || fail "a broker has logged $warnings warnings about __consumer_offsets instead of one"
 "$CLUSTER_BIN/milepost" finalize-upgrade --bootstrap "$CLUSTER_BOOTSTRAP" || fail "raising the format level"
 start_readers tail
 step compare tail
