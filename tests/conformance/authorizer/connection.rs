@@ -24,7 +24,7 @@ pub struct EncodedRequest {
 }
 
 impl EncodedRequest {
-    /// The request in the newest version that Milepost serves. Apache Kafka serves all of these.
+    /// The request in the newest version of its type that Milepost serves. Apache Kafka serves all of these.
     ///
     /// # Panics
     /// If the request is invalid in this version.
@@ -33,7 +33,7 @@ impl EncodedRequest {
         R::Response: Debug + 'static,
     {
         let api = find_api(R::KEY).expect("an API that Milepost serves");
-        Self::with_version(request, api.key.valid_versions().max.min(*api.versions.end()))
+        Self::with_version(request, R::VERSIONS.max.min(*api.versions.end()))
     }
 
     /// # Panics
