@@ -17,6 +17,9 @@ install_tables() {
     local profile=${PROFILE:-dev}
     TABLES_PYTHON=$TOOLS_DIR/tables-$(sha256sum "$TABLES_REQUIREMENTS" | cut -c -8)
     install_once "${TABLES_PYTHON##*/}" install_table_packages || return
-    [ -n "${TABLES_BINARY:-}" ] || build_tables "$profile" || return
-    TABLES_BINARY=${TABLES_BINARY:-$CLUSTER_TARGET/tables/${profile/dev/debug}/milepost-tables}
+    [ -z "${TABLES_BINARY:-}" ] || return 0
+    # The test of `cargo install` shares the build directory, and moves the program out of it.
+    local built=$CLUSTER_TARGET/tables/${profile/dev/debug}
+    TABLES_BINARY=$built/tested/milepost-tables
+    build_tables "$profile" && mkdir -p "$built/tested" && ln -f "$built/milepost-tables" "$TABLES_BINARY"
 }
