@@ -53,11 +53,15 @@ pub const GROUP_REQUESTS: &[NamedRequest] = &[
         let request = DeleteShareGroupOffsetsRequest::default().with_group_id(to.share_group());
         EncodedRequest::new(&request.with_topics(vec![topic]))
     }),
+    // Kafka lists no partition if the request asks for no records, or ends before the partition's state is loaded.
     ("ShareFetch", |to| {
         let topic = FetchTopic::default().with_topic_id(to.topic_id).with_partitions(vec![FetchPartition::default()]);
         let request = ShareFetchRequest::default()
             .with_group_id(Some(to.share_group()))
             .with_member_id(Some(UNKNOWN_MEMBER.into()))
+            .with_max_records(1)
+            .with_batch_size(1)
+            .with_max_wait_ms(2_000)
             .with_topics(vec![topic]);
         EncodedRequest::new(&request)
     }),
