@@ -15,7 +15,7 @@ set -u
 # The last three need other stores, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
     frozen_broker reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
-    restore_risks failing_mirror lost_bucket missing_objects taken_keys)
+    restore_risks refused_dead_letters failing_mirror lost_bucket missing_objects taken_keys)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -235,6 +235,15 @@ restore_risks() {
     restart_brokers 2
 }
 
+refused_dead_letters() {
+    local accepted=errors.deadletterqueue.group.enable=true
+    clients create jobs && clients create dlq.jobs "$accepted" || fail "creating the topics"
+    debian_program kcat kcat && seq 100 | kcat -P -b "$CLUSTER_BOOTSTRAP" -t jobs -p 0 || fail "writing records"
+    "$STOCK_BUILD/python/bin/python" "$CLUSTER_ROOT/tests/promises/reject_jobs.py" "$CLUSTER_BOOTSTRAP" || fail "rejecting records"
+    fires MilepostDeadLettersStalled
+    milepost topics alter dlq.jobs --config "$accepted" || fail "the repair"
+}
+
 lost_bucket() {
     cluster_kill_store 2
     fires 'MilepostZoneBucketUnreachable{bucket="az2"}'
@@ -251,7 +260,7 @@ missing_objects() {
     done
     rm -r "$CLUSTER_DIR"/store/*/wal
     restart_brokers 1 2 3
-    fires MilepostObjectsDamaged MilepostCompactionStalled MilepostErasureLate
+    fires MilepostObjectsDamaged MilepostCompactionStalled MilepostErasureLate MilepostRehearsalFails
     "$CLUSTER_BIN/milepost" repair --bootstrap "$CLUSTER_BOOTSTRAP" --accept-loss --topic=events-az{1,2,3} >/dev/null ||
         fail "the repair"
 }

@@ -1,4 +1,4 @@
-"""Part of stored_cluster.sh: a share group rejects every fifth of 100 records, while its topic refuses dead letters."""
+"""A share group rejects every fifth of 100 records, while its topic refuses dead letters."""
 
 import sys
 
