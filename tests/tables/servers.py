@@ -19,6 +19,8 @@ TOOLS = Path(os.environ["TOOLS_DIR"])
 TABLES = os.environ["TABLES_BINARY"]
 KEY, SECRET = "milepost", "milepost-secret"
 SECONDS_MAX = 180
+# Below the ports of outgoing connections, which could take one before its server listens.
+PORTS = iter(range(28000, 32768))
 CHEAP_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
 
@@ -28,8 +30,10 @@ def eventually(probe, what="the condition"):
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    for port in PORTS:
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise RuntimeError("no port is free")
 
 
 class Processes(ExitStack):
