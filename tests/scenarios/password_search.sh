@@ -62,4 +62,4 @@ metrics >"$TEST_DIR/metrics" || fail "reading the metrics"
 cat /proc/[0-9]*/cmdline >"$TEST_DIR/processes" 2>/dev/null # some processes have ended
 audit || fail "auditing the store"
 cluster_stop
-password_search search "$TEST_DIR" || fail "a value is in the wrong place"
+password_search search "$TEST_DIR" || fail "a value is in the wrong place, or the search has timed out"
