@@ -53,7 +53,7 @@ pub const GROUP_REQUESTS: &[NamedRequest] = &[
         let request = DeleteShareGroupOffsetsRequest::default().with_group_id(to.share_group());
         EncodedRequest::new(&request.with_topics(vec![topic]))
     }),
-    // Kafka lists no partition if the request asks for no records, or ends before the partition's state is loaded.
+    // Kafka's response has no partition if max_records is 0, or max_wait_ms expires before the share state is loaded.
     ("ShareFetch", |to| {
         let topic = FetchTopic::default().with_topic_id(to.topic_id).with_partitions(vec![FetchPartition::default()]);
         let request = ShareFetchRequest::default()
