@@ -24,7 +24,7 @@ def add_blob(kind, content):
 
 
 (layout / "blobs/sha256").mkdir(parents=True)
-layers = [add_blob("layer.v1.tar+zstd", subprocess.check_output(["zstd", "-9"], input=layer))]
+layers = [add_blob("layer.v1.tar+zstd", subprocess.check_output(["zstd", "-19", "--long=26"], input=layer))]
 config = add_blob("config.v1+json", {
     "created": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(int(os.environ["SOURCE_DATE_EPOCH"]))),
     "architecture": architecture,
