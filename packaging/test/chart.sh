@@ -99,9 +99,13 @@ upgrade() {
     kubectl get statefulset milepost --watch -o 'jsonpath={.status.readyReplicas}{"\n"}' >ready.log &
     wait_until 0.2 test -s ready.log
     deploy --set config=$'allow_store_without_tls = true\nnum_partitions = 2'
+    # The watch may get the last change later than `deploy`.
+    wait_until 0.2 has_watched_all_ready
     kill $!
     expect "ready brokers during the upgrade" "3 2 3 2 3 2 3" "$(uniq ready.log | xargs)"
 }
+
+has_watched_all_ready() { [ "$(tail -n 1 ready.log)" = 3 ]; }
 
 # Broker 1 hangs and loses its volume. The rest is as in docs/install.md.
 lose_volume() {
