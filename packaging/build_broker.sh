@@ -3,7 +3,7 @@
 #
 #   packaging/build_broker.sh [--pgo]
 #
-# --pgo adds profile-guided optimization; allow two hours on two cores. A first build counts its branches and calls while
+# --pgo adds profile-guided optimization; allow four hours on two cores. A first build counts its branches and calls while
 # the load benchmark runs. The second build is optimized for these counts.
 set -euo pipefail
 [[ $* == '' || $* == --pgo ]] || { sed -n '2,7s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
