@@ -120,16 +120,16 @@ build_rpm() {
         --define "package_files $FILES" --define "package_scripts $HERE/linux"
 }
 
-# The binary, its libraries from this machine, and Debian's CAs. There is no shell.
-build_image() {
-    local from=$FILES FILES=$WORK/image library package packages=(ca-certificates)
+# The binaries, their libraries from this machine, and Debian's CAs. There is no shell.
+write_image() { # NAME TAG [CONDITION_OF_FIND…]
+    local from=$FILES FILES=$WORK/$1 library package packages=(ca-certificates)
     mkdir "$FILES"
-    (cd "$from" && find usr -type f \( -path 'usr/bin/*' -o -name copyright -o -name third-party-licences.txt \) -exec cp --parents {} "$FILES" \;)
+    (cd "$from" && find usr -type f \( -path 'usr/bin/*' -o -name copyright -o -name third-party-licences.txt \) "${@:3}" -exec cp --parents {} "$FILES" \;)
     put etc/milepost/milepost.toml <"$HERE/image/milepost.toml"
     # Not the bundle in /etc, which also has the private CAs of this machine.
     cat /usr/share/ca-certificates/mozilla/*.crt | put etc/ssl/certs/ca-certificates.crt
     echo 'hosts: files dns' | put etc/nsswitch.conf
-    for library in $(ldd "$binary" | grep -o '/[^ ]*'); do
+    for library in $(cd "$FILES/usr/bin" && ldd -- * | grep -o '/[^ ]*' | sort -u); do
         install -D -m 755 "$library" "$FILES$library"
         packages+=("$(dpkg-query --search "*/${library##*/}" | sed -n "1s/:.*//p")")
     done
@@ -142,9 +142,16 @@ build_image() {
     reproducible_tar -C "$FILES" -cf "$WORK/layer.tar" .
     mkdir "$FILES/var/lib/milepost" "$WORK/layout"
     reproducible_tar --owner=10001 --group=10001 -C "$FILES" -rf "$WORK/layer.tar" ./var/lib/milepost
-    python3 "$HERE/image/layout.py" "$WORK/layer.tar" "$VERSION" "$ARCHITECTURE" "$WORK/layout"
-    reproducible_tar -C "$WORK/layout" -cf "$out/milepost-$VERSION-image-$ARCHITECTURE.tar" \
+    python3 "$HERE/image/layout.py" "$WORK/layer.tar" "$2" "$ARCHITECTURE" "$WORK/layout"
+    reproducible_tar -C "$WORK/layout" -cf "$out/milepost-$VERSION-$1-$ARCHITECTURE.tar" \
         blobs index.json manifest.json oci-layout
+    rm -r "$WORK/layout"
+}
+
+# milepost-tables is only in a second image, so that brokers need not load it.
+build_image() {
+    write_image image "$VERSION" -not -path '*tables*'
+    [ -z "$tables" ] || write_image tables "$VERSION-tables"
 }
 
 build_chart() {

@@ -134,8 +134,10 @@ monitoring:
   # Labels by which Prometheus selects its objects, such as `release: prometheus`.
   labels: {}
 
-# A Deployment of milepost-tables (docs/tables.md). The image must be built with --tables.
+# A Deployment of milepost-tables (docs/tables.md).
 tables:
+  # Of the second image of `packaging/build.sh --tables`. By default, the tag of the brokers with the suffix -tables.
+  imageTag: ""
   # The arguments of `run`, such as [orders, --format=json, --warehouse=s3://lake/tables]. Without any, there is no Deployment.
   args: []
   # Its --memory. The limit of the container is twice as high.

@@ -164,3 +164,10 @@ def test_tables_have_a_pod_that_is_no_broker():
     assert container["args"] == arguments and "envFrom" not in container and template["spec"]["serviceAccountName"] == "lake"
     assert {"name": "MILEPOST_BOOTSTRAP", "value": "milepost:9092"} in container["env"]
     assert not objects["Service", "milepost"]["spec"]["selector"].items() <= template["metadata"]["labels"].items()
+
+
+def test_tables_use_their_own_image():
+    for values, tag in [({}, "1.2-tables"), ({"imageTag": "other"}, "other")]:
+        objects = render(image={"tag": "1.2"}, tables={"args": ["orders"], **values})
+        [container] = objects["Deployment", "milepost-tables"]["spec"]["template"]["spec"]["containers"]
+        assert container["image"] == f"milepost:{tag}"

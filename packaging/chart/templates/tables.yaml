@@ -24,7 +24,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: tables
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: "{{ .Values.image.repository }}:{{ $tables.imageTag | default (print (.Values.image.tag | default .Chart.AppVersion) "-tables") }}"
           command: [milepost-tables, run, "--metrics-listen=[$(POD_IP)]:9292", "--memory={{ $tables.memoryMiB }}MiB"]
           args: {{ toJson $tables.args }}
           env:
