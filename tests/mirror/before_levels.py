@@ -57,8 +57,11 @@ def quotas_and_broker_configs_are_shown_and_set():
     check("864000000" in in_old("config", "get"), "the config is not shown")
     command("quotas", "set", "--client-id", "app", "producer_byte_rate=10MB")
     command("config", "set", "log.retention.ms=864000000")
-    for listing in (["quotas", "list", "--json"], ["config", "get", "--json"]):
-        eventually(lambda listing=listing: same(json.loads(command(*listing)), json.loads(in_old(*listing)), listing[0]))
+    quotas, configs = json.loads(in_old("quotas", "list", "--json")), json.loads(in_old("config", "get", "--json"))
+    # Every new cluster has this config.
+    configs["configs"].append({"name": "milepost.restore.window.ms", "read_only": False, "source": "cluster", "value": "86400000"})
+    eventually(lambda: same(json.loads(command("quotas", "list", "--json")), quotas, "the quotas"))
+    eventually(lambda: same(json.loads(command("config", "get", "--json")), configs, "the configs"))
 
 
 def topics_are_copied_verified_and_promoted():
