@@ -121,7 +121,7 @@ build_rpm() {
 }
 
 # The binaries, their libraries from this machine, and Debian's CAs. There is no shell.
-write_image() { # NAME TAG [CONDITION_OF_FIND…]
+write_image() { # NAME TAG [FIND_EXPRESSION…]
     local from=$FILES FILES=$WORK/$1 library package packages=(ca-certificates)
     mkdir "$FILES"
     (cd "$from" && find usr -type f \( -path 'usr/bin/*' -o -name copyright -o -name third-party-licences.txt \) "${@:3}" -exec cp --parents {} "$FILES" \;)
@@ -148,7 +148,7 @@ write_image() { # NAME TAG [CONDITION_OF_FIND…]
     rm -r "$WORK/layout"
 }
 
-# milepost-tables is only in a second image, so that brokers need not load it.
+# milepost-tables is only in a second image, so that brokers need not pull it.
 build_image() {
     write_image image "$VERSION" -not -path '*tables*'
     [ -z "$tables" ] || write_image tables "$VERSION-tables"

@@ -136,7 +136,7 @@ monitoring:
 
 # A Deployment of milepost-tables (docs/tables.md).
 tables:
-  # Of the second image of `packaging/build.sh --tables`. By default, the tag of the brokers with the suffix -tables.
+  # Tag of the image that `packaging/build.sh --tables` adds. By default, the tag of the brokers with the suffix -tables.
   imageTag: ""
   # The arguments of `run`, such as [orders, --format=json, --warehouse=s3://lake/tables]. Without any, there is no Deployment.
   args: []
