@@ -20,18 +20,21 @@ HOST=$(rustc --print host-tuple)
 LLVM_VERSION=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 PROFILES=$TARGET_DIR/profiles
 
-# build NAME FLAG…: prints the path of the binary. With a target, the flags do not apply to build scripts and macros.
+# build NAME LINK_OPT_LEVEL FLAG…: prints the path of the binary. With a target, the flags do not apply to build scripts and macros.
 build() {
-    CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${*:2}") cargo build --locked --profile dist --bin milepost \
-        --target "$HOST" --target-dir "$TARGET_DIR/$1" && echo "$TARGET_DIR/$1/$HOST/dist/milepost"
+    CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${*:3}") cargo rustc --locked --profile dist --bin milepost \
+        --target "$HOST" --target-dir "$TARGET_DIR/$1" -- "-Copt-level=$2" && echo "$TARGET_DIR/$1/$HOST/dist/milepost"
 }
 
+# The load generator shares its libraries with the optimized broker of the tests. Another commit name would rebuild them.
 train() {
-    LLVM_PROFILE_FILE=$PROFILES/%m.profraw cargo bench --locked --bench load -- --binary "$instrumented" --seconds 3 "$@" >&2
+    env -u MILEPOST_BUILD_COMMIT LLVM_PROFILE_FILE="$PROFILES/%m.profraw" cargo bench --locked --profile dev \
+        --config tests/optimized.toml --bench load -- --binary "$instrumented" --seconds 3 "$@" >&2
 }
 
 install_debian_packages "llvm-$LLVM_VERSION" procps
-instrumented=$(build instrumented -Cprofile-generate)
+# The counters are added before the link, so a quick link is enough. Another Cargo profile would rename the functions.
+instrumented=$(build instrumented 1 -Cprofile-generate -Cdebuginfo=0)
 
 rm -rf "$PROFILES"
 train throughput polls
@@ -39,6 +42,6 @@ train objects sequential transactional --runs 1
 # Few bytes, because the counts of their loops would make all other code appear rarely used.
 train compressed tls --runs 1 --mb 100
 
-# Functions that did not run get no profile (--sparse), and rarely used ones are not optimized for size (-pgso).
-"llvm-profdata-$LLVM_VERSION" merge --sparse --output "$PROFILES/merged.profdata" "$PROFILES"/*.profraw
-build optimized "-Cprofile-use=$PROFILES/merged.profdata" -Cllvm-args=-pgso=false
+# Functions that did not run are optimized for size, which keeps the image within its limit.
+"llvm-profdata-$LLVM_VERSION" merge --output "$PROFILES/merged.profdata" "$PROFILES"/*.profraw
+build optimized 3 "-Cprofile-use=$PROFILES/merged.profdata"
