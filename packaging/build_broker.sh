@@ -3,7 +3,7 @@
 #
 #   packaging/build_broker.sh [--pgo]
 #
-# --pgo adds profile-guided optimization; allow four hours on two cores. A first build counts its branches and calls while
+# --pgo adds profile-guided optimization; allow three hours on two cores. A first build counts its branches and calls while
 # the load benchmark runs. The second build is optimized for these counts.
 set -euo pipefail
 [[ $* == '' || $* == --pgo ]] || { sed -n '2,7s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
@@ -26,10 +26,10 @@ build() {
         --target "$HOST" --target-dir "$TARGET_DIR/$1" -- "-Copt-level=$2" && echo "$TARGET_DIR/$1/$HOST/dist/milepost"
 }
 
-# The load generator shares its libraries with the optimized broker of the tests. Another commit name would rebuild them.
+# The load generator shares its libraries with the optimized broker of the tests. The two variables would rebuild them.
 train() {
-    env -u MILEPOST_BUILD_COMMIT LLVM_PROFILE_FILE="$PROFILES/%m.profraw" cargo bench --locked --profile dev \
-        --config tests/optimized.toml --bench load -- --binary "$instrumented" --seconds 3 "$@" >&2
+    env -u MILEPOST_BUILD_COMMIT -u SOURCE_DATE_EPOCH LLVM_PROFILE_FILE="$PROFILES/%m.profraw" cargo bench --locked \
+        --profile dev --config tests/optimized.toml --bench load -- --binary "$instrumented" --seconds 3 "$@" >&2
 }
 
 install_debian_packages "llvm-$LLVM_VERSION" procps
