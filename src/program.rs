@@ -16,8 +16,9 @@ use crate::cli;
 use crate::config::argument_checks::check_arguments;
 use crate::config::command_line::AddedCommand;
 use crate::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat, PatternArgs};
-use crate::console::Readiness;
+use crate::console::{Readiness, ReadinessState};
 use crate::dynamic_config::loggers;
+use crate::journal::Segments;
 use crate::types::with_causes;
 
 /// Log filters of operators name this target, not the module.
@@ -110,12 +111,19 @@ async fn serve(config: Config) -> anyhow::Result<()> {
     let readiness = Readiness::default();
     let systemd =
         std::env::var_os("NOTIFY_SOCKET").map(|socket| tokio::spawn(notify_systemd(socket, readiness.clone())));
-    let exit_delay = config.exit_delay;
-    let starting = BrokerServer::start_as_program(readiness, config);
-    let broker = tokio::select! {
-        started = starting => started?,
-        _ = terminate.recv() => return Ok(()),
-        _ = interrupt.recv() => return Ok(()),
+    let (exit_delay, journal_dir) = (config.exit_delay, config.journal_dir.clone());
+    let started = tokio::select! {
+        started = BrokerServer::start_as_program(readiness.clone(), config) => Some(started?),
+        _ = terminate.recv() => None,
+        _ = interrupt.recv() => None,
+    };
+    let Some(broker) = started else {
+        info!(target: TARGET, "stopping before the start has ended");
+        readiness.set(ReadinessState::Stopping);
+        if let Some(systemd) = systemd {
+            systemd.await?;
+        }
+        return Segments::check_stored(journal_dir).await.map_err(anyhow::Error::msg);
     };
     let failed = tokio::select! {
         _ = terminate.recv() => None,

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use futures::future::join_all;
 use tokio::net::lookup_host;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tracing::warn;
 
 use crate::broker::StartError;
 use crate::broker::client_socket::ClientSocket;
+use crate::broker::run::BrokerContext;
 use crate::config::{Config, HostPort, ListenerConfig, SecurityProtocol};
 use crate::console::{self, HttpServer, Readiness};
 use crate::metadata::{FORMAT_LEVELS, ListenerEndpoint, RELEASE, RegistrationRequest};
@@ -93,6 +95,26 @@ impl ClientListeners {
         }
         Ok(async move { drop(join_all(serving).await) })
     }
+}
+
+/// Accepts clients as soon as the replicas have caught up and Metadata responses list this broker. A replica
+/// that fails now may never catch up; then `BrokerServer::failed` returns immediately, which ends the process.
+pub(super) async fn accept_clients(
+    context: &BrokerContext,
+    clients: ClientListeners,
+    server: Arc<KafkaServer>,
+    stopping: watch::Receiver<bool>,
+) -> Result<JoinHandle<()>, StartError> {
+    let BrokerContext { cluster, shards, .. } = context;
+    tokio::select! {
+        () = crate::controller::wait_for_replicas(cluster, shards) => {}
+        _ = cluster.node().wait_for_failure() => {}
+    }
+    tokio::select! {
+        () = crate::controller::announce_ready(cluster) => {}
+        _ = cluster.node().wait_for_failure() => {}
+    }
+    Ok(tokio::spawn(clients.listen(server, &stopping)?))
 }
 
 fn warn_about_authorizer(config: &Config) {

@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -18,7 +18,7 @@ use crate::broker::controlled_shutdown::move_leadership_and_clients;
 use crate::broker::first_configs::{first_configs, store_first_configs, warn_of_longer_window};
 use crate::broker::join::{BucketWriters, JoinedCluster, join_cluster};
 use crate::broker::late_store::probe_store;
-use crate::broker::listeners::{ClientListeners, open_http};
+use crate::broker::listeners::{ClientListeners, accept_clients, open_http};
 use crate::broker::recovery::Recovery;
 use crate::broker::service::{RpcHandlers, RpcService};
 use crate::broker::shard_services::ShardServices;
@@ -69,6 +69,7 @@ pub(super) struct BrokerContext {
     pub served_bytes: Arc<ServedBytes>,
     pub cost: Arc<CostLedger>,
     pub readiness: Readiness,
+    pub is_listening: Arc<AtomicBool>,
 }
 
 /// A running broker.
@@ -163,6 +164,7 @@ impl BrokerServer {
             paths,
             served_bytes: Arc::default(),
             readiness,
+            is_listening: Arc::default(),
         };
         Self::start_services(context, &rpc, writers, segments, clients, http, configs).await
     }
@@ -238,6 +240,8 @@ impl BrokerServer {
         let listeners = recovery.unless_superseded(accept_clients(&context, clients, server.clone(), stopping)).await;
         let listeners = stop_on_error(listeners, cluster, &shard_services, &background).await?;
         info!(%address, "accepting clients");
+        // No await may follow: the caller must be able to shut down a broker that is ready.
+        context.is_listening.store(true, Ordering::Release);
         Ok(BrokerServer {
             address,
             cluster: cluster.clone(),
@@ -351,7 +355,7 @@ fn start_shard_tasks(
     services: &ShardServices,
     incoming: mpsc::Sender<IncomingEntry>,
 ) -> Vec<JoinHandle<()>> {
-    let BrokerContext { config, cluster, shards, .. } = context;
+    let BrokerContext { config, cluster, shards, readiness, is_listening, .. } = context;
     // Short intervals of compaction are used by tests.
     let settle_interval = SETTLE_INTERVAL.min(config.compaction_delay_max);
     let replica = move || ShardReplica::with_incoming(incoming.clone());
@@ -360,7 +364,7 @@ fn start_shard_tasks(
     let closing = services.clone();
     let closed = move |shard: ShardId| closing.close(shard);
     vec![
-        tokio::spawn(context.readiness.clone().monitor(cluster.clone(), shards.clone())),
+        tokio::spawn(readiness.clone().monitor_start(cluster.clone(), shards.clone(), is_listening.clone())),
         tokio::spawn(crate::controller::run_controller(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::measure_shard_loads(cluster.clone())),
         tokio::spawn(advance_settled_watermarks(cluster.clone(), shards.clone(), settle_interval)),
@@ -404,26 +408,6 @@ async fn open_cache(context: &BrokerContext) -> Result<Arc<Cache>, StartError> {
     cache.connect_journal(&context.journal);
     cache.connect_other_zones(cluster.clone(), store.clone());
     Ok(cache)
-}
-
-/// Accepts clients as soon as the replicas have caught up and Metadata responses list this broker. A replica
-/// that fails now may never catch up; then [`BrokerServer::failed`] returns immediately, which ends the process.
-async fn accept_clients(
-    context: &BrokerContext,
-    clients: ClientListeners,
-    server: Arc<KafkaServer>,
-    stopping: watch::Receiver<bool>,
-) -> Result<JoinHandle<()>, StartError> {
-    let BrokerContext { cluster, shards, .. } = context;
-    tokio::select! {
-        () = crate::controller::wait_for_replicas(cluster, shards) => {}
-        _ = cluster.node().wait_for_failure() => {}
-    }
-    tokio::select! {
-        () = crate::controller::announce_ready(cluster) => {}
-        _ = cluster.node().wait_for_failure() => {}
-    }
-    Ok(tokio::spawn(clients.listen(server, &stopping)?))
 }
 
 fn start_cost_accounting(context: &BrokerContext, services: &ShardServices, server: &KafkaServer) -> JoinHandle<()> {

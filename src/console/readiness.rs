@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Acquire};
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
@@ -91,6 +92,11 @@ impl Readiness {
     /// Updates the state of a registered broker until the task is aborted. Sends requests only after the loss of its
     /// data directory, until it is ready.
     pub async fn monitor(self, cluster: Cluster, shards: Arc<LocalShards>) {
+        self.monitor_start(cluster, shards, Arc::new(AtomicBool::new(true))).await;
+    }
+
+    /// As [`Readiness::monitor`], for a broker whose client ports open later.
+    pub(crate) async fn monitor_start(self, cluster: Cluster, shards: Arc<LocalShards>, is_listening: Arc<AtomicBool>) {
         let mut contact = LeaderContact::default();
         let mut has_caught_up = false;
         let started = Instant::now();
@@ -100,6 +106,9 @@ impl Readiness {
             let no_quorum_since = contact.record(has_contact, Instant::now());
             // Only after a start. Later, one shard without a leader would make all its brokers unready at once.
             let mut behind = if has_caught_up { None } else { reason_to_wait(&cluster, &shards) };
+            if !is_listening.load(Acquire) {
+                behind.get_or_insert_with(|| "the client ports are not open yet".to_owned());
+            }
             let checks_journals = was_emptied && !has_caught_up && behind.is_none();
             if checks_journals {
                 behind = last_journal_copy(&cluster, started).await;

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Mutex;
 
-use milepost_raft::{LogDisk, LogFile};
+use milepost_raft::{LogDisk, LogFile, open_disk};
 
 use crate::storage::{ObjectKey, paths};
 
@@ -33,6 +33,10 @@ pub(super) fn name_of(key: &ObjectKey) -> String {
 
 pub(super) fn key_of(name: &str) -> Option<ObjectKey> {
     ObjectKey::parse(&name.replace('+', "/")).ok().filter(|key| paths::parse_key(key).is_some())
+}
+
+pub(super) fn has_segments(dir: &Path) -> io::Result<bool> {
+    Ok(dir.try_exists()? && open_disk(dir)?.list()?.iter().any(|name| key_of(name).is_some()))
 }
 
 pub(super) struct SegmentFile {

@@ -7,7 +7,7 @@ mod recovery;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
-use crate::journal::directory::{DAMAGED, LONGER, name_of};
+use crate::journal::directory::{DAMAGED, LONGER, has_segments, name_of};
 use crate::journal::kept_files::KeptFiles;
 use crate::journal::segment::Segment;
 use crate::runtime::spawn_blocking;
@@ -66,6 +66,10 @@ impl Drop for RunningSegments {
     }
 }
 
+fn unstored_message(dir: &Path) -> String {
+    format!("{} may have records that the bucket lacks: keep it, and start the broker again", dir.display())
+}
+
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     spawn_blocking(work).await?
 }
@@ -101,10 +105,14 @@ impl Segments {
         self.is_stopping.store(true, Relaxed);
         self.close_if(|_| true);
         let is_empty = timeout(within, self.emptied()).await.is_ok() && !self.has_unread_files();
-        let dir = self.dir.display();
-        is_empty
-            .then_some(())
-            .ok_or(format!("{dir} may have records that the bucket lacks: keep it, and start the broker again"))
+        is_empty.then_some(()).ok_or_else(|| unstored_message(&self.dir))
+    }
+
+    /// Replaces [`Segments::stop`] if the start has not ended. Fails if `dir` has a segment, or cannot be listed.
+    pub async fn check_stored(dir: PathBuf) -> Result<(), String> {
+        let message = unstored_message(&dir);
+        let found = timeout(START_WAIT, blocking(move || has_segments(&dir))).await;
+        matches!(found, Ok(Ok(false))).then_some(()).ok_or(message)
     }
 
     pub fn bytes(&self) -> u64 {

@@ -2,16 +2,19 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
 use milepost::broker::BrokerServer;
+use milepost::console::{Readiness, ReadinessState};
 use milepost::storage::InMemoryStore;
 use milepost::storage::fault::{FaultGate, FaultyStore, StoreFault};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::metrics::read_gauge;
 use crate::support::{
@@ -88,6 +91,24 @@ async fn the_port_is_open_from_before_the_store_responds_until_the_broker_has_st
     probe.wait_for("503 stopping").await;
     stopping.await;
     assert!(probe.connect().await.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_is_not_ready_before_a_slow_start_has_ended() {
+    let dir = tempfile::tempdir().unwrap();
+    let (probe, readiness) = (Probe::new(), Readiness::default());
+    let mut starting = pin!(BrokerServer::start_with_readiness(readiness.clone(), config(dir.path(), &[probe.flag()])));
+    let broker = loop {
+        if let Poll::Ready(started) = futures::poll!(&mut starting) {
+            break started.unwrap();
+        }
+        // Only the start is delayed, not the tasks that it has spawned.
+        let is_joining = matches!(readiness.state(), ReadinessState::Joining(_));
+        sleep(Duration::from_millis(if is_joining { 1 } else { 200 })).await;
+        assert!(!readiness.is_ready());
+    };
+    probe.wait_for("200 ready").await;
+    broker.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

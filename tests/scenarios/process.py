@@ -12,6 +12,7 @@ import tempfile
 import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 MILEPOST, S3_URL = sys.argv[1:]
 # Ends cases that would hang.
@@ -57,12 +58,12 @@ class BrokerProcess(unittest.TestCase):
         listen = ["--listen=127.0.0.1:0", "--internal-listen=127.0.0.1:0"]
         command = [MILEPOST, "serve", "--broker-id=7", f"--data-dir={self.dir}/data", *listen, *flags]
         broker = subprocess.Popen(command, env=variables, stderr=subprocess.PIPE, text=True)
-        self.addCleanup(lambda: (broker.kill(), broker.communicate()))
+        self.addCleanup(lambda: (broker.kill(), broker.wait(), broker.stderr.close()))
         return broker
 
-    def start_and_stop(self, *flags, notify_socket=None, **variables):
-        """Acts as systemd: stops the broker when it is ready. Returns the notifications and the lines of the log."""
-        notify_socket = notify_socket or f"{self.dir}/notify"
+    def start_and_stop(self, *flags, notify_socket=None, stop_at="READY=1", exit_code=0, **variables):
+        """Acts as systemd: stops the broker at `stop_at`. Returns the notifications and the lines of the log."""
+        notify_socket = notify_socket or f"{tempfile.mkdtemp(dir=self.dir)}/notify"
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
             systemd.bind(notify_socket.replace("@", "\0"))
             systemd.settimeout(TIMEOUT_SECONDS)
@@ -74,16 +75,40 @@ class BrokerProcess(unittest.TestCase):
                 except TimeoutError:
                     broker.kill()
                     self.fail(f"{messages}\n{broker.communicate()[1]}")
-                if "READY=1" in messages[-1]:
+                if stop_at in messages[-1]:
                     broker.terminate()
         log = broker.communicate(timeout=TIMEOUT_SECONDS)[1]
-        self.assertEqual(broker.returncode, 0, log)
+        self.assertEqual(broker.returncode, exit_code, log)
         return messages, log.splitlines()
 
     def test_systemd_gets_the_status_then_ready_then_stopping(self):
         messages, _ = self.start_and_stop()
         self.assertTrue(messages[0].startswith("STATUS=joining: "), messages)
         self.assertEqual(messages[-2:], ["READY=1\nSTATUS=ready\n", "STOPPING=1\nSTATUS=stopping\n"])
+
+    def stop_during_start(self, exit_code):
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            return self.start_and_stop(
+                f"--store=s3://bucket/prefix?endpoint=http://127.0.0.1:{silent.getsockname()[1]}&region=us-east-1",
+                stop_at="waiting for the object store",
+                exit_code=exit_code,
+                AWS_ACCESS_KEY_ID="key",
+                AWS_SECRET_ACCESS_KEY="secret",
+            )
+
+    def test_a_stop_during_the_start_is_reported(self):
+        _, log = self.stop_during_start(exit_code=0)
+        self.assertIn("stopping before the start has ended", "\n".join(log))
+
+    def test_a_stop_during_the_start_fails_while_the_journal_has_a_segment(self):
+        key = bytes.fromhex((Path(__file__).parent / "../golden/journal/key.hex").read_text()).decode()
+        segment = Path(self.dir, "data/journal", key.replace("/", "+"))
+        segment.parent.mkdir(parents=True)
+        segment.write_bytes(b"records")
+        _, log = self.stop_during_start(exit_code=1)
+        self.assertIn("may have records that the bucket lacks", "\n".join(log))
+        segment.rename(f"{segment}.longer")
+        self.stop_during_start(exit_code=0)
 
     def test_the_socket_of_systemd_can_be_abstract(self):
         self.start_and_stop(notify_socket=f"@milepost-{os.getpid()}")
