@@ -29,6 +29,7 @@ use_package() {
     echo "${package##*/}: $(stat --format %s "$package") bytes"
 }
 
+has_tables() { [[ $(tar -tf "$PACKAGES"/milepost-*-linux-*.tar.gz) == */bin/milepost-tables* ]]; }
 wait_ready() { wait_until 0.02 curl --fail --silent --max-time 5 http://127.0.0.1:9292/ready; }
 write_records() { seq 1000 | timeout 60 kcat -b "$1" -P -t packages; }
 check_records() { timeout 60 kcat -b "$1" -C -t packages -o beginning -e -q | cmp - <(seq 1000); }

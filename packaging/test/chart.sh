@@ -47,6 +47,7 @@ END
     expect "restarts of containers" "0 0 0" "$(pods '.status.containerStatuses[0].restartCount')"
     echo "  during the upgrade:"
     python3 "$HERE/../tests/lib/client_errors.py" upgrade.jsonl faults | sed 's/^/    /'
+    if has_tables; then check_tables; fi
 }
 
 # A pod label cannot replace one of the selector.
@@ -119,3 +120,30 @@ lose_volume() {
 }
 
 is_upgrade_refused() { [[ $(helm upgrade --dry-run=server milepost "$package" -f values.yaml 2>&1) == *upgradeUnready=true* ]]; }
+
+# The pod writes a table to the bucket, and its successor continues it without repeating a row.
+check_tables() {
+    local n warehouse="--warehouse=s3://milepost/lake?endpoint=http://$CONTROL_PLANE:9000&region=us-east-1"
+    for n in 1 2 3; do
+        ctr --address /run/node$n/containerd.sock --namespace k8s.io images import "$PACKAGES"/milepost-*-tables-*.tar >/dev/null
+    done
+    helm upgrade milepost "$package" --reuse-values -f - >>helm.log <<END
+tables:
+  credentialsSecret: bucket
+  args: [packages, --format=raw, --commit-interval=1s, "$warehouse"]
+END
+    timed "tables until the first commit" wait_until 1 has_committed 1000
+    kubectl delete pod -l app.kubernetes.io/name=milepost-tables >/dev/null
+    seq 500 | timeout 60 kcat -b milepost:9092 -P -t packages
+    timed "the same for the next pod" wait_until 1 has_committed 500
+    expect "rows and lag of the table" "1500 0" "$(kubectl exec deployment/milepost-tables -- \
+        milepost-tables status packages --json "$warehouse" | jq -r '.[] | "\(.rows) \(.lag)"')"
+}
+
+# Reads the count of the current pod where Prometheus does.
+has_committed() { # ROWS
+    local address
+    address=$(kubectl get pods -l app.kubernetes.io/name=milepost-tables -o 'jsonpath={.items[0].status.podIP}')
+    kubectl logs deployment/milepost-tables --tail 4
+    curl --silent --max-time 5 "http://$address:9292/metrics" | grep -Fx "milepost_tables_rows_total{topic=\"packages\"} $1"
+}

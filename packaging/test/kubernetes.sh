@@ -73,6 +73,8 @@ start_node() { # NUMBER IMAGE
     local directory=$WORK/$node socket=/run/$node/containerd.sock
     ip netns add "$node"
     ip link add "$node" master nodes up type veth peer eth0 netns "$node"
+    # A packet for a Service may have to return to the node that sent it.
+    bridge link set dev "$node" hairpin on
     on_node "$1" sh -ec "ip link set lo up; ip link set eth0 up; ip address add 10.89.0.$1/24 dev eth0
         ip route add 10.91.0.0/24 via $CONTROL_PLANE; ip route add blackhole 10.90.$1.0/24"
     ip route add "10.90.$1.0/24" via "10.89.0.$1"

@@ -107,7 +107,7 @@ test_image() {
     [ "$(stat --format %s "$package")" -le 20000000 ] || fail "the image is larger than 20 MB"
     expect "programs of the image" milepost "$(ls files/usr/bin)"
 
-    [[ $(tar -tf "$PACKAGES"/milepost-*-linux-*.tar.gz) == */bin/milepost-tables* ]] || return 0
+    has_tables || return 0
     use_package "$PACKAGES"/milepost-*-tables-*.tar
     ctr images import "$package" >/dev/null
     ctr run --rm --read-only --seccomp "$image-tables" tables milepost-tables run --help </dev/null >/dev/null
