@@ -1,11 +1,11 @@
 //! The committed records of a topic, and the offsets at which records are missing.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::{Buf, Bytes};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -19,22 +19,27 @@ use milepost_client::{BrokerError, Call, Client, ClientConfig};
 use milepost_reader::{Batch, Chunk, Position, Reader, ReaderConfig, Tcp};
 use uuid::Uuid;
 
-use crate::Fatal;
 use crate::config::HostPort;
 use crate::kafka_client::Connection;
 use crate::rows::{ErrorKind, Row};
+use crate::{Fatal, one_line};
 
 /// With this tagged field of Fetch, brokers return the empty batches with the sequences below.
 const REPORT_MISSING_TAG: i32 = 10_001;
 const LOST_SEQUENCE: i32 = -2;
 const GAP_SEQUENCE: i32 = -3;
 const BATCH_HEADER_BYTES: usize = 61;
+/// A broker is avoided for this multiple of the time that its failure took. So a silent broker costs 5 % of the time,
+/// and one that restarts is soon used again.
+const AVOIDANCE_FACTOR: u32 = 20;
 
 pub struct Source {
     client: Arc<Client>,
     bootstrap: Vec<HostPort>,
     /// The first one gets all requests, because every broker serves every partition.
     brokers: Vec<HostPort>,
+    /// The brokers whose last request failed.
+    avoided_until: HashMap<HostPort, Instant>,
     pub topic: String,
     pub topic_id: Uuid,
     pub partitions: usize,
@@ -64,6 +69,7 @@ impl Source {
             client: Arc::new(Client::new(config)),
             bootstrap: connection.bootstrap.clone(),
             brokers: connection.bootstrap.clone(),
+            avoided_until: HashMap::new(),
             topic: topic.to_owned(),
             topic_id: Uuid::nil(),
             partitions: 0,
@@ -83,9 +89,20 @@ impl Source {
         loop {
             attempts -= 1;
             let broker = &self.brokers[0];
+            let sent_at = Instant::now();
             match self.client.send(&broker.host, broker.port, request).await {
-                Err(e) if e.is_retriable() && attempts > 0 => self.brokers.rotate_left(1),
-                result => return result.with_context(|| format!("broker {broker}")),
+                Ok(response) => {
+                    self.avoided_until.remove(broker);
+                    return Ok(response);
+                }
+                Err(e) if e.is_retriable() && attempts > 0 => {
+                    let until = Instant::now() + sent_at.elapsed() * AVOIDANCE_FACTOR;
+                    if self.avoided_until.insert(broker.clone(), until).is_none() {
+                        tracing::warn!("trying another broker: {}", one_line(&anyhow!(e).context(broker.clone())));
+                    }
+                    self.brokers.rotate_left(1);
+                }
+                Err(e) => return Err(e).with_context(|| format!("broker {broker}")),
             }
         }
     }
@@ -104,11 +121,19 @@ impl Source {
         }
         self.topic_id = topic.topic_id;
         self.partitions = self.partitions.max(topic.partitions.len());
-        let leader = topic.partitions.first().map(|partition| partition.leader_id);
-        response.brokers.sort_by_key(|broker| Some(broker.node_id) != leader);
+        let first_led = |id| topic.partitions.iter().position(|partition| partition.leader_id == id);
+        response.brokers.sort_by_cached_key(|broker| first_led(broker.node_id).unwrap_or(usize::MAX));
+        let responder = self.brokers[0].clone();
         self.brokers =
             response.brokers.iter().map(|of| HostPort { host: of.host.to_string(), port: of.port as u16 }).collect();
         self.brokers.extend(self.bootstrap.clone());
+        self.avoided_until.retain(|broker, _| self.brokers.contains(broker));
+        let now = Instant::now();
+        self.brokers.sort_by_key(|broker| self.avoided_until.get(broker).is_some_and(|until| *until > now));
+        if self.brokers[0] != responder {
+            // `offsets` does not record failures, so it has to begin with a broker that responds.
+            self.send(&request).await?;
+        }
         Ok(())
     }
 

@@ -1,13 +1,15 @@
 """The program as an operator meets it."""
 
+import itertools
 import shutil
+import socket
 import subprocess
 from urllib.request import urlopen
 
 import pytest
 from confluent_kafka import ConsumerGroupTopicPartitions
 from harness import Broker, Lake, Topic, ended, error_kinds
-from servers import BIN, Request, eventually, free_port
+from servers import BIN, SECONDS_MAX, Request, eventually, free_port
 
 
 def metrics(port):
@@ -91,6 +93,52 @@ def test_a_mistake_gives_one_line_with_its_cause(topic, monkeypatch, tmp_path):
         topic.fails(text)
     topic.lake, topic.name = Lake("dir", tmp_path), "absent"
     topic.fails("does not exist")
+
+
+def topic_whose_leader_advertises(port, lake, processes):
+    """Only the bootstrap address reaches the broker."""
+    broker = Broker(processes)
+    topic = Topic(broker, lake, processes)
+    topic.add()
+    topic.producer = None
+    broker.stop()
+    broker.flags += ["--advertise", f"127.0.0.1:{port}"]
+    broker.start()
+    broker.admin = None
+    return topic
+
+
+def count_connections(listener):
+    listener.setblocking(False)
+    for count in itertools.count():
+        try:
+            listener.accept()[0].close()
+        except BlockingIOError:
+            return count
+
+
+def test_a_silent_leader_is_named_and_costs_one_attempt(lake, processes):
+    port = free_port()
+    topic = topic_whose_leader_advertises(port, lake, processes)
+    with socket.create_server(("127.0.0.1", port)) as silent:
+        log = topic.once()
+        # The second one is for the coordinator, which gets the copy of the offsets.
+        assert count_connections(silent) == 2, log
+        assert log.count(f"trying another broker: 127.0.0.1:{port}: no connection in time") == 1, log
+        topic.check()
+        assert topic.status()["lag"] == 0
+        assert count_connections(silent) == 1
+
+
+def test_a_leader_that_was_down_is_tried_again(lake, processes):
+    port = free_port()
+    writer = topic_whose_leader_advertises(port, lake, processes).start(interval="1h")
+    eventually(lambda: "writing" in writer.log())
+    with socket.create_server(("127.0.0.1", port)) as listener:
+        listener.settimeout(SECONDS_MAX)
+        for _ in range(2):
+            listener.accept()[0].close()
+    assert writer.log().count("trying another broker") == 1, writer.log()
 
 
 def test_an_offset_after_the_end_of_the_log_stops_the_table(topic):
