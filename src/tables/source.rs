@@ -29,17 +29,17 @@ const REPORT_MISSING_TAG: i32 = 10_001;
 const LOST_SEQUENCE: i32 = -2;
 const GAP_SEQUENCE: i32 = -3;
 const BATCH_HEADER_BYTES: usize = 61;
-/// A broker is avoided for this multiple of the time that its failure took. So a silent broker costs 5 % of the time,
-/// and one that restarts is soon used again.
-const AVOIDANCE_FACTOR: u32 = 20;
+/// The backoff of a broker is this multiple of the duration of the failed request. Timeouts then take at most 5 % of
+/// the time for each broker, and a refused connection is retried at the next refresh.
+const BACKOFF_FACTOR: u32 = 20;
 
 pub struct Source {
     client: Arc<Client>,
     bootstrap: Vec<HostPort>,
     /// The first one gets all requests, because every broker serves every partition.
     brokers: Vec<HostPort>,
-    /// The brokers whose last request failed.
-    avoided_until: HashMap<HostPort, Instant>,
+    /// An entry stays until the next response, so that an outage is logged once.
+    backoff_until: HashMap<HostPort, Instant>,
     pub topic: String,
     pub topic_id: Uuid,
     pub partitions: usize,
@@ -69,7 +69,7 @@ impl Source {
             client: Arc::new(Client::new(config)),
             bootstrap: connection.bootstrap.clone(),
             brokers: connection.bootstrap.clone(),
-            avoided_until: HashMap::new(),
+            backoff_until: HashMap::new(),
             topic: topic.to_owned(),
             topic_id: Uuid::nil(),
             partitions: 0,
@@ -92,12 +92,12 @@ impl Source {
             let sent_at = Instant::now();
             match self.client.send(&broker.host, broker.port, request).await {
                 Ok(response) => {
-                    self.avoided_until.remove(broker);
+                    self.backoff_until.remove(broker);
                     return Ok(response);
                 }
                 Err(e) if e.is_retriable() && attempts > 0 => {
-                    let until = Instant::now() + sent_at.elapsed() * AVOIDANCE_FACTOR;
-                    if self.avoided_until.insert(broker.clone(), until).is_none() {
+                    let until = Instant::now() + sent_at.elapsed() * BACKOFF_FACTOR;
+                    if self.backoff_until.insert(broker.clone(), until).is_none() {
                         tracing::warn!("trying another broker: {}", one_line(&anyhow!(e).context(broker.clone())));
                     }
                     self.brokers.rotate_left(1);
@@ -123,14 +123,14 @@ impl Source {
         self.partitions = self.partitions.max(topic.partitions.len());
         let first_led = |id| topic.partitions.iter().position(|partition| partition.leader_id == id);
         response.brokers.sort_by_cached_key(|broker| first_led(broker.node_id).unwrap_or(usize::MAX));
-        let responder = self.brokers[0].clone();
+        let last_used = self.brokers[0].clone();
         self.brokers =
             response.brokers.iter().map(|of| HostPort { host: of.host.to_string(), port: of.port as u16 }).collect();
         self.brokers.extend(self.bootstrap.clone());
-        self.avoided_until.retain(|broker, _| self.brokers.contains(broker));
+        self.backoff_until.retain(|broker, _| self.brokers.contains(broker));
         let now = Instant::now();
-        self.brokers.sort_by_key(|broker| self.avoided_until.get(broker).is_some_and(|until| *until > now));
-        if self.brokers[0] != responder {
+        self.brokers.sort_by_key(|broker| self.backoff_until.get(broker).is_some_and(|until| *until > now));
+        if self.brokers[0] != last_used {
             // `offsets` does not record failures, so it has to begin with a broker that responds.
             self.send(&request).await?;
         }

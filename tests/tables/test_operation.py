@@ -95,7 +95,7 @@ def test_a_mistake_gives_one_line_with_its_cause(topic, monkeypatch, tmp_path):
     topic.fails("does not exist")
 
 
-def topic_whose_leader_advertises(port, lake, processes):
+def topic_with_unreachable_leader(port, lake, processes):
     """Only the bootstrap address reaches the broker."""
     broker = Broker(processes)
     topic = Topic(broker, lake, processes)
@@ -117,9 +117,9 @@ def count_connections(listener):
             return count
 
 
-def test_a_silent_leader_is_named_and_costs_one_attempt(lake, processes):
+def test_a_leader_that_times_out_is_logged_and_tried_once(lake, processes):
     port = free_port()
-    topic = topic_whose_leader_advertises(port, lake, processes)
+    topic = topic_with_unreachable_leader(port, lake, processes)
     with socket.create_server(("127.0.0.1", port)) as silent:
         log = topic.once()
         # The second one is for the coordinator, which gets the copy of the offsets.
@@ -132,13 +132,24 @@ def test_a_silent_leader_is_named_and_costs_one_attempt(lake, processes):
 
 def test_a_leader_that_was_down_is_tried_again(lake, processes):
     port = free_port()
-    writer = topic_whose_leader_advertises(port, lake, processes).start(interval="1h")
+    writer = topic_with_unreachable_leader(port, lake, processes).start(interval="1h")
     eventually(lambda: "writing" in writer.log())
     with socket.create_server(("127.0.0.1", port)) as listener:
         listener.settimeout(SECONDS_MAX)
         for _ in range(2):
             listener.accept()[0].close()
     assert writer.log().count("trying another broker") == 1, writer.log()
+
+
+def test_each_outage_of_a_leader_is_logged(lake, processes):
+    topic = Topic(Broker(processes), lake, processes)
+    writer = topic.start()
+    for outage in (1, 2):
+        topic.add(1)
+        eventually(lambda count=outage: writer.log().count(" committed ") == count)
+        topic.broker.stop()
+        eventually(lambda count=outage: writer.log().count("trying another broker") == count)
+        topic.broker.start()
 
 
 def test_an_offset_after_the_end_of_the_log_stops_the_table(topic):
