@@ -10,8 +10,11 @@ set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/install_tools.sh"
 TARGET_DIR=$(realpath -m "$TARGET_DIR")
 cd "$ROOT"
+# Packages have line tables also for C code, which .cargo/config.toml turns off.
+dist_cargo() { CFLAGS=${CFLAGS:-} CXXFLAGS=${CXXFLAGS:-} cargo "$@"; }
+
 if [ "${1:-}" != --pgo ]; then
-    cargo build --locked --profile dist --bin milepost --target-dir "$TARGET_DIR"
+    dist_cargo build --locked --profile dist --bin milepost --target-dir "$TARGET_DIR"
     echo "$TARGET_DIR/dist/milepost"
     exit
 fi
@@ -22,7 +25,7 @@ PROFILES=$TARGET_DIR/profiles
 
 # build NAME LINK_OPT_LEVEL FLAG…: prints the path of the binary. With a target, the flags do not apply to build scripts and macros.
 build() {
-    CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${*:3}") cargo rustc --locked --profile dist --bin milepost \
+    CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${*:3}") dist_cargo rustc --locked --profile dist --bin milepost \
         --target "$HOST" --target-dir "$TARGET_DIR/$1" -- "-Copt-level=$2" && echo "$TARGET_DIR/$1/$HOST/dist/milepost"
 }
 
