@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Runs steps of the table tests/steps.
 #
-#   tests/run.sh [--resume] [TIER|NAME…]      tiers: quick, ci (the default), full, long; each includes those before it
+#   tests/run.sh [--resume] [TIER|NAME…]      tiers: quick, ci (the default), extended, full, long; each includes those before it
 #
 # --resume skips the steps whose last run with the same files has passed. It does not compare environment variables.
 # A failure in `quick` ends the run. After any other, it continues. The last lines have the result of each step.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
-declare -A RANK=([quick]=1 [ci]=2 [full]=3 [long]=4) TIER TOOLS TIMEOUT COMMAND
+declare -A RANK=([quick]=1 [ci]=2 [extended]=3 [full]=4 [long]=5) TIER TOOLS TIMEOUT COMMAND
 NAMES=() SELECTED=() BACKGROUND=() BESIDE_QUICK=() OPTIMIZED=() RESUME=
 
 refuse() { echo "tests/run.sh: $*" >&2 && exit 2; }
@@ -35,7 +35,7 @@ select_steps() { # TIER|NAME…
     done
     for name in "${NAMES[@]}"; do
         [[ ${RANK[${TIER[$name]}]} -le $rank || " $* " == *" $name "* ]] || continue
-        [[ ${RANK[${TIER[$name]}]} -le ${RANK[ci]} || ${TOOLS[$name]} != *broker* ]] || OPTIMIZED=(--config tests/optimized.toml)
+        [[ ${RANK[${TIER[$name]}]} -le ${RANK[extended]} || ${TOOLS[$name]} != *broker* ]] || OPTIMIZED=(--config tests/optimized.toml)
         [[ -n $RESUME && -e $PASSED/$name ]] && echo "skipped: $name has passed before" && continue
         if [[ ${COMMAND[$name]} == *' &' ]]; then BACKGROUND+=("$name"); else SELECTED+=("$name"); fi
         [ "${TIER[$name]}" != quick ] || BESIDE_QUICK+=("${BACKGROUND[@]}") BACKGROUND=()

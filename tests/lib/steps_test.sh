@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks that steps.sh reports every failure, and leaves no process running, and which steps `run.sh --resume` skips.
+# Checks that steps.sh reports every failure, and leaves no process running, which steps a tier has, and which `run.sh --resume` skips.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit
 WORK=$(mktemp -d)
@@ -40,7 +40,8 @@ TEST_DIR=$WORK/test bash -c '. ./test_cluster.sh; fail inside | cat; true' 2>/de
 mkdir -p "$WORK/checkout/tests/lib" && cp steps.sh "$WORK/checkout/tests/lib" && cp ../run.sh "$WORK/checkout/tests" || exit
 cd "$WORK/checkout" || exit
 unset "${!GIT_@}"
-printf '%s\n' 'first quick - 5m true' 'second ci - 5m test -e ../repaired' 'third ci - 5m true' >tests/steps
+printf '%s\n' 'first quick - 5m true' 'second ci - 5m test -e ../repaired' 'third ci - 5m true' \
+    'fourth extended - 5m true' 'fifth full - 5m true' >tests/steps
 git init -q && git add . && git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -qnm steps || exit
 
 expect_run() { # RESULTS ARGUMENT…
@@ -54,6 +55,7 @@ expect_run '1 first:passed second:FAILED third:passed'
 touch ../repaired
 expect_run '0 second:passed' --resume
 expect_run '0' --resume
+expect_run '0 fourth:passed' --resume extended
 rm ../repaired
 expect_run '1 second:FAILED' second
 expect_run '1 second:FAILED' --resume
