@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Kafka's console consumer reads __consumer_offsets with its two formatters, from the start and at the end. The result must
-# equal OffsetFetch and DescribeGroups: for groups that the previous release has stored, and after each broker was killed.
+# equal OffsetFetch and DescribeGroups: for groups that 0.2.0 has stored at format level 2, and after each broker was killed.
 # Below format level 3 the topic is empty, and a broker warns once that it is read.
 #
 # Settings: OLD_BINARY (used instead of building that release).
@@ -32,7 +32,7 @@ start_readers() { # NAME
 restart() { { cluster_kill_broker "$1" && cluster_launch_broker "$1" && cluster_wait_ready; } || fail "restarting broker $1"; }
 
 { install_python && install_clients java; } || fail "installing the clients"
-use_release "$(cat "$CLUSTER_ROOT/tests/release")"
+use_release 930f5442
 for n in 1 2 3; do CLUSTER_BINARY[n]=$OLD_BINARY; done
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 step change 0
