@@ -11,8 +11,7 @@ esac
 
 TEST_DIR=${TEST_DIR:-$(mktemp -d)}
 mkdir -p "$TEST_DIR" && rm -f "$TEST_DIR/failures"
-PYTHONPATH=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)${PYTHONPATH:+:$PYTHONPATH}
-export PYTHONPATH
+export PYTHONPATH=$CLUSTER_ROOT/tests/lib:$CLUSTER_ROOT/examples${PYTHONPATH:+:$PYTHONPATH}
 # As in a cloud. CLUSTER_S3_ARGS replaces it.
 STORE_LATENCY=(--put-latency-ms 40 --get-latency-ms 20)
 # Also with PROFILE=release, an edit compiles only what it affects. Published figures need CARGO_INCREMENTAL=0.

@@ -16,4 +16,4 @@ install_tables
 debian_program kcat kcat
 cluster_build
 export CLUSTER_BIN TOOLS_DIR TABLES_BINARY
-PYTHONPATH=$PWD/../lib PYTHONPYCACHEPREFIX=$TABLES_PYTHON/cache exec "$TABLES_PYTHON/bin/pytest" -p no:cacheprovider --tb=short "$@"
+PYTHONPATH=$CLUSTER_ROOT/tests/lib:$CLUSTER_ROOT/examples PYTHONPYCACHEPREFIX=$TABLES_PYTHON/cache exec "$TABLES_PYTHON/bin/pytest" -p no:cacheprovider --tb=short "$@"
