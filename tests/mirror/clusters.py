@@ -11,7 +11,7 @@ import time
 import traceback
 from pathlib import Path
 
-import wire
+import kafka_client
 from confluent_kafka import (
     Consumer,
     KafkaError,
@@ -56,7 +56,7 @@ def same(found, expected, what):
 
 def eventually(action, pause=0.5):
     """Repeats an action until it raises no error of a check or of a connection. Returns its result."""
-    errors = (Failure, wire.BrokerError, KafkaException, OSError, struct.error)
+    errors = (Failure, kafka_client.BrokerError, KafkaException, OSError, struct.error)
     return wait_until(action, "no error", SECONDS_MAX, pause, accept=lambda _: True, retry_on=errors)
 
 
@@ -115,10 +115,10 @@ class Cluster:
     def metadata(self, topic):
         for address in self.addresses[:-1]:
             try:
-                return wire.metadata(address, topic)
+                return kafka_client.metadata(address, topic)
             except (OSError, struct.error):
                 pass
-        return wire.metadata(self.addresses[-1], topic)
+        return kafka_client.metadata(self.addresses[-1], topic)
 
     def indexes(self, topic):
         return range(len(eventually(lambda: self.metadata(topic))[1]))
@@ -137,19 +137,19 @@ class Cluster:
 
         return eventually(attempt)
 
-    def offsets(self, topic, timestamp=wire.LATEST, committed=False):
-        return [self.at_leader(wire.list_offset, topic, index, timestamp, committed)[0] for index in self.indexes(topic)]
+    def offsets(self, topic, timestamp=kafka_client.LATEST, committed=False):
+        return [self.at_leader(kafka_client.list_offset, topic, index, timestamp, committed)[0] for index in self.indexes(topic)]
 
     def bounds(self, topic):
         """The log start offsets, the last stable offsets and the high watermarks."""
-        return self.offsets(topic, wire.EARLIEST), self.offsets(topic, committed=True), self.offsets(topic)
+        return self.offsets(topic, kafka_client.EARLIEST), self.offsets(topic, committed=True), self.offsets(topic)
 
     def batches(self, topic, index=0):
-        offset, end = (self.at_leader(wire.list_offset, topic, index, time, False)[0] for time in (wire.EARLIEST, wire.LATEST))
+        offset, end = (self.at_leader(kafka_client.list_offset, topic, index, time, False)[0] for time in (kafka_client.EARLIEST, kafka_client.LATEST))
         batches = []
 
         def fetch(*arguments):
-            fetched = wire.fetch(*arguments)
+            fetched = kafka_client.fetch(*arguments)
             check(fetched and fetched[-1].end > offset, f"{self.name} returns nothing for {topic}-{index} at {offset} of {end}")
             return fetched
 
@@ -172,7 +172,7 @@ class Cluster:
 
     def read(self, topic, starts=None):
         """The committed records from these offsets on: (partition, offset, key, value, headers, timestamp), sorted."""
-        starts = starts or self.offsets(topic, wire.EARLIEST)
+        starts = starts or self.offsets(topic, kafka_client.EARLIEST)
         consumer = self.consumer(isolation_level="read_committed", enable_partition_eof=True, check_crcs=True)
         consumer.assign([TopicPartition(topic, index, offset) for index, offset in enumerate(starts)])
         records, unfinished = [], set(range(len(starts)))
@@ -227,7 +227,7 @@ class Kafka(Cluster):
             eventually(lambda address=address: self.check_brokers(address))
 
     def check_brokers(self, address):
-        response = wire.send(address, wire.METADATA, 7, struct.pack(">ib", 0, 0))
+        response = kafka_client.send(address, kafka_client.METADATA, 7, struct.pack(">ib", 0, 0))
         same(response.take("ii")[1], len(self.addresses), f"the number of Kafka's brokers at {address}")
 
     def create(self, topic, partitions=1, configs=None, only_at=None):
@@ -249,7 +249,7 @@ class Kafka(Cluster):
         """Starts a new leader epoch in each partition."""
         def move(index, before):
             replicas = sorted(before.replicas, key=lambda broker: (broker - before.leader - 1) % 3)
-            wire.prefer_leader(self.addresses[0], topic, index, replicas)
+            kafka_client.prefer_leader(self.addresses[0], topic, index, replicas)
             same(self.metadata(topic)[1][index].leader, replicas[0], f"the leader of {topic}-{index}")
 
         for index, before in enumerate(eventually(lambda: self.metadata(topic))[1]):
@@ -353,5 +353,5 @@ def compare_lookups(topic, index, batches):
     samples = batches[:: len(batches) // 5 + 1] + batches[-1:]
     for timestamp in sorted({0, *(batch.max_timestamp + step for batch in samples for step in (-3, 0, 1))}):
         for committed in (False, True):
-            expected, found = (of.at_leader(wire.list_offset, topic, index, timestamp, committed) for of in (kafka, milepost))
+            expected, found = (of.at_leader(kafka_client.list_offset, topic, index, timestamp, committed) for of in (kafka, milepost))
             same(found, expected, f"offset and time for the time {timestamp} in {topic}-{index}, {committed=}")

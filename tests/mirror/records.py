@@ -5,7 +5,7 @@ import random
 import time
 from itertools import count, pairwise
 
-import wire
+import kafka_client
 from clusters import (
     DAY_MS,
     TEST_DIR,
@@ -163,7 +163,7 @@ def kafka_has_logs_of_all_kinds():
     write("epochs", range(90), 3)
     restart_kafka_3(lambda: (segment := only_segment("high")).rename(segment.with_name(f"{HIGH_START:020}.log")))
     write("high", range(200))
-    same(kafka.offsets("high", wire.EARLIEST), [HIGH_START], "the start of high")
+    same(kafka.offsets("high", kafka_client.EARLIEST), [HIGH_START], "the start of high")
     for _ in range(3):
         kafka.move_leaders("epochs")
         write("epochs", range(90), 3)
@@ -276,7 +276,7 @@ def verify_passes():
 def three_faults_fail_only_their_topics():
     def cut_tail():
         segment = only_segment("lost-tail")
-        segment.write_bytes(b"".join(batch.data for batch in wire.split_batches(segment.read_bytes())[:2]))
+        segment.write_bytes(b"".join(batch.data for batch in kafka_client.split_batches(segment.read_bytes())[:2]))
 
     before_failure.update({topic: milepost.batches(topic) for topic in FAILING})
     mirror("pause", "old")

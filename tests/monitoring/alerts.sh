@@ -83,7 +83,7 @@ many_small_writes() {
 
 # Two records of a batch have the same offset.
 undecodable_batch() {
-    PYTHONPATH=$CLUSTER_ROOT/tests/scenarios:$PYTHONPATH python3 - "${CLUSTER_BOOTSTRAP%%,*}" <<'END' || fail "writing the batch"
+    python3 - "${CLUSTER_BOOTSTRAP%%,*}" <<'END' || fail "writing the batch"
 import sys
 from kafka_client import Client, batch, record
 client = Client(sys.argv[1])

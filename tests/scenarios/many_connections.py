@@ -90,7 +90,7 @@ class NormalClient:
 
 
 async def offer(host, port, ends, counts):
-    request = frame(0, 8, produce_body(TOPICS["load"], megabyte()))
+    request = frame(0, 8, produce_body({TOPICS["load"]: [(0, megabyte())]}))
     loop = asyncio.get_running_loop()
 
     # A StreamWriter would copy all unsent requests at once. The broker closes a connection whose frame stalls meanwhile.

@@ -18,8 +18,8 @@ import uuid
 
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from crc32c import crc32c
-from kafka_wire import Reader, compact, frame, read_response_async, string, varint
+from kafka_client import PRODUCE, batch, produce_body, produce_results, record
+from kafka_wire import Reader, compact, frame, read_response_async, string
 
 INTERVAL_SECONDS = 0.25
 # Partitions and retention time in seconds.
@@ -32,23 +32,12 @@ GROUPS_PER_SECOND = 20
 # Retention checks, compaction and settling add to the retention time. Objects of level 1 expire as a whole.
 EXPIRY_SLACK_SECONDS = 180
 VALUE = b"v" * 80
+KEYLESS = record(0, VALUE, key=None)
 
-PRODUCE, OFFSET_COMMIT, FIND_COORDINATOR, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP = 0, 8, 10, 11, 13, 14
+OFFSET_COMMIT, FIND_COORDINATOR, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP = 8, 10, 11, 13, 14
 INIT_PRODUCER_ID, CONSUMER_GROUP_HEARTBEAT = 22, 68
 
 counts = collections.Counter()
-
-
-def batch(records, producer=(-1, -1, -1)):
-    """A record batch of (key, value) pairs."""
-    payload = b""
-    for delta, (key, value) in enumerate(records):
-        key = b"\x01" if key is None else varint(len(key)) + key
-        body = b"\0\0" + varint(delta) + key + varint(len(value)) + value + b"\0"
-        payload += varint(len(body)) + body
-    now, count = int(time.time() * 1000), len(records)
-    covered = struct.pack(">hiqqqhii", 0, count - 1, now, now, *producer, count) + payload
-    return struct.pack(">qiibI", 0, len(covered) + 9, -1, 2, crc32c(covered)) + covered
 
 
 class Connection:
@@ -107,24 +96,9 @@ async def new_producer(connection):
 
 async def produce(connection, batches):
     """`batches` has a list of (partition, batch) by topic. Returns the first error."""
-    body = struct.pack(">hhii", -1, -1, 30_000, len(batches))
-    for topic, partitions in batches.items():
-        body += string(topic) + struct.pack(">i", len(partitions))
-        body += b"".join(struct.pack(">ii", partition, len(data)) + data for partition, data in partitions)
-    response = await connection.call(PRODUCE, 8, body)
-    first_error = 0
-    for _ in range(response.take("i")):
-        response.string()
-        for _ in range(response.take("i")):
-            response.take("i")
-            error = response.take("h")
-            response.at += 24
-            for _ in range(response.take("i")):
-                response.take("i"), response.string()
-            response.string()
-            counts["batches"] += 1
-            first_error = first_error or error
-    return first_error
+    results = produce_results(await connection.call(PRODUCE, 8, produce_body(batches)))
+    counts["batches"] += len(results)
+    return next((error for error, _ in results if error), 0)
 
 
 class Broker:
@@ -148,7 +122,7 @@ class Broker:
             requests.append(self.write_as_new(ordered[first : first + PRODUCER_PARTITIONS]))
         batches = collections.defaultdict(list)
         for topic, partition in ordered[new:]:
-            batches[topic].append((partition, batch([(None, VALUE)])))
+            batches[topic].append((partition, batch([KEYLESS])))
         requests.append(attempt("requests", produce(self.connection, batches)))
         requests.append(self.write_compacted())
         await asyncio.gather(*requests)
@@ -158,7 +132,7 @@ class Broker:
             producer = (*await new_producer(self.connection), 0)
             batches = collections.defaultdict(list)
             for topic, partition in partitions:
-                batches[topic].append((partition, batch([(None, VALUE)], producer)))
+                batches[topic].append((partition, batch([KEYLESS], producer=producer)))
             return await produce(self.connection, batches)
 
         await attempt("producers", work())
@@ -172,7 +146,7 @@ class Broker:
                 turn %= KEYS_PER_BROKER // COMPACTED_PARTITIONS
                 key = f"{self.number}-{turn * COMPACTED_PARTITIONS + partition}"
                 written[key] = next(self.sent)
-                records.append((key.encode(), b"%d " % written[key] + VALUE))
+                records.append(record(len(records), b"%d " % written[key] + VALUE, key.encode()))
             batches.append((partition, batch(records)))
         for key, value in written.items():
             self.unknown[key].add(value)

@@ -54,7 +54,7 @@ copies() {
 
 # listed_brokers N: prints the number of brokers in a Metadata response (version 1, no topics) of broker N.
 listed_brokers() {
-    PYTHONPATH=$CLUSTER_ROOT/tests/scenarios:$PYTHONPATH python3 -c 'import sys, kafka_client
+    python3 -c 'import sys, kafka_client
 print(int.from_bytes(kafka_client.Client(sys.argv[1]).call(3, 1, bytes(4))[:4], "big"))' "${CLUSTER_KAFKA[$1]}"
 }
 

@@ -48,7 +48,7 @@ start_with_garbage() {
     local n
     MILEPOST_GC_INTERVAL=1h MILEPOST_PUTS_PER_SECOND=1000 MILEPOST_PUTS_BURST=1000 start_all
     milepost topics create garbage --partitions 1 || fail "creating a topic"
-    PYTHONPATH=$CLUSTER_ROOT/tests/scenarios:$PYTHONPATH python3 "$CLUSTER_ROOT/tests/stores/write_objects.py" garbage "$OBJECTS" \
+    python3 "$CLUSTER_ROOT/tests/stores/write_objects.py" garbage "$OBJECTS" \
         "${CLUSTER_KAFKA[@]}" || fail "writing $OBJECTS objects"
     eventually is_compacted
     audit || fail "auditing the store with its garbage"

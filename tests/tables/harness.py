@@ -1,7 +1,6 @@
 """A broker, and a topic with its table."""
 
 import json
-import struct
 import subprocess
 import threading
 import time
@@ -9,10 +8,9 @@ import uuid
 from contextlib import contextmanager
 from pathlib import Path
 
-import google_crc32c
-import kafka_wire as wire
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from kafka_client import PRODUCE, batch_around, produce_body, produce_results, send
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.table import StaticTable
 from servers import (
@@ -104,13 +102,8 @@ class Topic:
 
     def write_batch(self, payload, count, codec=0):
         """Returns the error code, and the indexes of rejected records."""
-        now = int(time.time() * 1000)
-        rest = struct.pack(">hiqqqhii", codec, count - 1, now, now, -1, -1, -1, count) + payload
-        batch = struct.pack(">qiibI", 0, len(rest) + 9, 0, 2, google_crc32c.value(rest)) + rest
-        body = struct.pack(">hhii", -1, -1, 30000, 1) + wire.string(self.name) + struct.pack(">iii", 1, 0, len(batch)) + batch
-        response = wire.Reader(wire.exchange(self.broker.address, wire.frame(0, 8, body), SECONDS_MAX))
-        response.raw(4 + len(wire.string(self.name)) + 8)
-        return response.take("hqqq")[0], response.array(lambda: (response.take("i"), response.string())[0])
+        body = produce_body({self.name: [(0, batch_around(payload, count, codec))]})
+        return produce_results(send(self.broker.address, PRODUCE, 8, body, SECONDS_MAX))[0]
 
     def command(self, verb, *flags):
         bootstrap = [] if "--command-config" in flags else ["--bootstrap", self.broker.address]
@@ -177,8 +170,3 @@ def ended(process, code=0):
 
 def error_kinds(rows):
     return [row["_kafka_error"] and row["_kafka_error"].partition(":")[0] for row in rows]
-
-
-def record(value, delta=0):
-    body = b"\0\0" + wire.varint(delta) + wire.varint(3) + b"key" + (wire.varint(-1) if value is None else wire.varint(len(value)) + value) + b"\0"
-    return wire.varint(len(body)) + body

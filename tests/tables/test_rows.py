@@ -8,7 +8,8 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 
 from confluent_kafka import TopicPartition
-from harness import error_kinds, record
+from harness import error_kinds
+from kafka_client import record
 from pyarrow import parquet
 from servers import eventually
 
@@ -135,7 +136,7 @@ def test_a_list_of_many_empty_structs_is_a_mismatch(topic):
 def test_a_batch_that_exceeds_the_buffer_takes_several_commits(topic):
     topic.count = 100
     values = [json.dumps({"n": n, "text": 100_000 * "x"}).encode() for n in range(topic.count)]
-    assert topic.write_batch(gzip.compress(b"".join(map(record, values, range(topic.count)))), topic.count, codec=1) == (0, [])
+    assert topic.write_batch(gzip.compress(b"".join(map(record, range(topic.count), values))), topic.count, codec=1) == (0, [])
     assert topic.once("--memory", "64MiB").count("committed") == 2
     topic.check()
 
@@ -159,7 +160,7 @@ def test_declared_columns_have_their_types_and_select_the_partition(topic):
 
 def test_a_batch_that_does_not_decode_is_passed_and_kept(topic):
     assert topic.write_batch(b"this is not gzip", 2, codec=1) == (0, [])
-    assert topic.write_batch(gzip.compress(record(b'{"n":1}', 9) + record(b'{"n":2}', 9)), 2, codec=1) == (0, [])
+    assert topic.write_batch(gzip.compress(record(9, b'{"n":1}') + record(9, b'{"n":2}')), 2, codec=1) == (0, [])
     topic.once(code=1)
     lost, *others = topic.rows()
     assert lost["_kafka_error"].startswith("lost: offsets 0 to 1 ") and lost["_kafka_value"].endswith(b"not gzip")

@@ -5,7 +5,8 @@ import random
 import subprocess
 
 import pytest
-from harness import Broker, record
+from harness import Broker
+from kafka_client import record
 from servers import eventually
 
 CONFIG = "milepost.value.schema.ids"
@@ -15,7 +16,7 @@ BAD = [b"", b"\0\0\0\0", b"\0\0\0\0\x12", b"\1\0\0\0\x11"]
 
 
 def records(values):
-    return b"".join(record(value, delta) for delta, value in enumerate(values))
+    return b"".join(record(delta, value) for delta, value in enumerate(values))
 
 
 def test_only_a_topic_with_ids_decompresses_and_refuses_batches(topic):
