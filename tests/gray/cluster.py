@@ -12,6 +12,7 @@ import threading
 import time
 import urllib.request
 
+from broker_process import BrokerProcess
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from waiting import wait_until
 
@@ -73,11 +74,8 @@ class Cluster:
         self.wait_for_ready(*self.all)
 
     def wait_for_ready(self, *brokers):
-        def is_ready(n):
-            assert self.processes[n].poll() is None, f"broker {n} has exited"
-            return http(n, HTTP, "/ready")
-
-        wait_until(lambda: all(map(is_ready, brokers)), f"brokers {brokers} to be ready", 90, retry_on=OSError, pause=0.5)
+        for n in brokers:
+            self.processes[n].wait_until(lambda n=n: http(n, HTTP, "/ready"), f"broker {n} to be ready", 90)
 
     def stop_brokers(self, *brokers, how=signal.SIGKILL):
         for n in brokers:
@@ -99,9 +97,8 @@ class Cluster:
         arguments = f"""--broker-id {n} --zone {zone_of(n)} --listen {host(n)}:{KAFKA} --internal-listen {self.peer(n)}
             --metrics-listen {host(n)}:{HTTP} --seeds {",".join(map(self.peer, (1, 2, 3)))}
             --data-dir broker-{n} --gc-interval 15s --compaction-delay-max 30s --group-initial-rebalance-delay 0s"""
-        with (self.directory / f"broker-{n}.log").open("a") as log:
-            command = [f"{BIN}/milepost", "serve", "--store", store or self.store, *arguments.split()]
-            self.processes[n] = subprocess.Popen(command, env=self.env(n), cwd=self.directory, stdout=log, stderr=log)
+        flags, log = ["--store", store or self.store, *arguments.split()], self.directory / f"broker-{n}.log"
+        self.processes[n] = BrokerProcess(f"{BIN}/milepost", flags, log, env=self.env(n), cwd=self.directory)
 
     def stop(self):
         for process in self.processes.values():

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from broker_process import BrokerProcess
 from kafka import KafkaProducer  # type: ignore[import-untyped]
 from kafka_wire import frame
 from waiting import wait_until
@@ -89,12 +90,10 @@ def settings(keystore: str, truststore: str = "trusted.pem") -> list[str]:
 @contextmanager
 def broker(name: str) -> Iterator[None]:
     keystore = "k.p12" if name == "keytool" else f"{name}.pem"
-    with LOG.open("a") as log, subprocess.Popen([MILEPOST, "serve", *settings(keystore)], stderr=log) as process:
-        try:
-            wait_until(lambda: is_served(name), f"a broker with {keystore}", 60, 0.1)
-            yield
-        finally:
-            process.terminate()
+    with BrokerProcess(MILEPOST, settings(keystore), LOG) as process:
+        process.wait_until(lambda: is_served(name), f"a broker with {keystore}", 60)
+        yield
+        process.stop()
 
 
 def config_error(keystore: str, truststore: str = "trusted.pem") -> str:

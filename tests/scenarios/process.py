@@ -6,13 +6,14 @@ usage: process.py MILEPOST S3_URL
 import json
 import os
 import socket
-import subprocess
 import sys
 import tempfile
 import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+
+from broker_process import BrokerProcess
 
 MILEPOST, S3_URL = sys.argv[1:]
 # Ends cases that would hang.
@@ -48,7 +49,7 @@ class InstanceMetadata(BaseHTTPRequestHandler):
         pass
 
 
-class BrokerProcess(unittest.TestCase):
+class Environment(unittest.TestCase):
     def setUp(self):
         directory = tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
@@ -56,10 +57,8 @@ class BrokerProcess(unittest.TestCase):
 
     def start(self, *flags, **variables):
         listen = ["--listen=127.0.0.1:0", "--internal-listen=127.0.0.1:0"]
-        command = [MILEPOST, "serve", "--broker-id=7", f"--data-dir={self.dir}/data", *listen, *flags]
-        broker = subprocess.Popen(command, env=variables, stderr=subprocess.PIPE, text=True)
-        self.addCleanup(lambda: (broker.kill(), broker.wait(), broker.stderr.close()))
-        return broker
+        flags = ["--broker-id=7", f"--data-dir={self.dir}/data", *listen, *flags]
+        return self.enterContext(BrokerProcess(MILEPOST, flags, f"{self.dir}/log", env=variables))
 
     def start_and_stop(self, *flags, notify_socket=None, stop_at="READY=1", exit_code=0, **variables):
         """Acts as systemd: stops the broker at `stop_at`. Returns the notifications and the lines of the log."""
@@ -73,13 +72,11 @@ class BrokerProcess(unittest.TestCase):
                 try:
                     messages.append(systemd.recv(4096).decode())
                 except TimeoutError:
-                    broker.kill()
-                    self.fail(f"{messages}\n{broker.communicate()[1]}")
+                    self.fail(f"{messages}\n{broker.log()}")
                 if stop_at in messages[-1]:
                     broker.terminate()
-        log = broker.communicate(timeout=TIMEOUT_SECONDS)[1]
-        self.assertEqual(broker.returncode, exit_code, log)
-        return messages, log.splitlines()
+        self.assertEqual(broker.wait(TIMEOUT_SECONDS), exit_code, broker.log())
+        return messages, broker.log().splitlines()
 
     def test_systemd_gets_the_status_then_ready_then_stopping(self):
         messages, _ = self.start_and_stop()
@@ -142,8 +139,7 @@ class BrokerProcess(unittest.TestCase):
             ("--metrics-listen=" + S3_URL.removeprefix("http://"), "Address already in use"),
         ]:
             broker = self.start(flag, AWS_EC2_METADATA_DISABLED="true")
-            log = broker.communicate(timeout=TIMEOUT_SECONDS)[1]
-            self.assertEqual((broker.returncode, log.count(cause)), (1, 1), log)
+            self.assertEqual((broker.wait(TIMEOUT_SECONDS), broker.log().count(cause)), (1, 1), broker.log())
 
     def test_region_and_credentials_come_from_the_instance_metadata(self):
         service = ThreadingHTTPServer(("127.0.0.1", 0), InstanceMetadata)

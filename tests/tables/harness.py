@@ -8,6 +8,7 @@ import uuid
 from contextlib import contextmanager
 from pathlib import Path
 
+from broker_process import BrokerProcess
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka_client import PRODUCE, batch_around, produce_body, produce_results, send
@@ -39,13 +40,14 @@ class Broker:
         self.start()
 
     def start(self):
-        self.process = self.processes.start(BIN / "milepost", "serve", *self.flags, port=self.port)
-        eventually(lambda: "accepting clients" in self.process.log())
+        directory = self.processes.directory
+        self.process = BrokerProcess(BIN / "milepost", self.flags, directory / f"broker-{self.port}.log", cwd=directory)
+        self.processes.enter_context(self.process)
+        self.process.wait_until(lambda: "accepting clients" in self.process.log(), "the start", SECONDS_MAX)
         self.admin = AdminClient({"bootstrap.servers": self.address, "log_level": 0})
 
     def stop(self):
-        self.process.terminate()
-        self.process.wait()
+        self.process.stop()
 
     def command(self, *arguments, **options):
         return subprocess.check_output([BIN / "milepost", *map(str, arguments), "--bootstrap", self.address], **options)
