@@ -18,23 +18,27 @@ MIRROR_DIR=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 CLUSTER_READY_SECONDS_MAX=300 SOURCES=$TEST_DIR/sources KAFKA_DIR=$TEST_DIR/kafka KAFKA_PIDS=() KAFKA_LISTENERS=()
 SOURCE_ARGS=()
 KAFKA_PORTS_FROM=$((${CLUSTER_PORTS_FROM:-9000} + 400))
-SERVER_CLASSPATH=$STOCK_BUILD/kafka-server${KAFKA_VERSION:+-$KAFKA_VERSION}.classpath
 # These processes are short and do little.
 export JDK_JAVA_OPTIONS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
 
-install_kafka() {
-    [ "$SERVER_CLASSPATH" -nt "$STOCK_DIR/java/pom.xml" ] && return
-    mvn -q -B -Dstyle.color=never -f "$STOCK_DIR/java/pom.xml" -Pserver ${KAFKA_VERSION:+"-Dkafka.version=$KAFKA_VERSION"} \
-        dependency:build-classpath -Dmdep.outputFile="$SERVER_CLASSPATH"
-}
-
-# Formats the directories of Kafka, and prints its addresses. The subshell keeps the variables of the Milepost cluster.
-# shellcheck disable=SC2030,SC2034 # kafka_cluster.sh reads the variables
-configure_kafka() (
+# Runs a command with the functions of kafka_cluster.sh. Call it in a subshell, which keeps those of the Milepost cluster.
+# shellcheck disable=SC2034 # kafka_cluster.sh reads the variables
+as_kafka() { # COMMAND…
+    local KAFKA_SERVER_VERSION=${KAFKA_VERSION:-} KAFKA_HEAP=${KAFKA_HEAP:-384m}
+    local CLUSTER_DIR=$KAFKA_DIR CLUSTER_BROKERS=3 CLUSTER_PORTS_FROM=$KAFKA_PORTS_FROM
     # shellcheck source=/dev/null
     . "$STOCK_DIR/kafka_cluster.sh"
-    local n CLUSTER_DIR=$KAFKA_DIR CLUSTER_BROKERS=3 CLUSTER_PORTS_FROM=$KAFKA_PORTS_FROM
-    local KAFKA_CLASSPATH=$SERVER_CLASSPATH CLUSTER_LISTENERS=()
+    "$@"
+}
+
+install_kafka() {
+    cluster_build && echo "source: $(grep -o 'kafka_2.13-[0-9.]*[0-9]' "$KAFKA_CLASSPATH" | head -1)"
+}
+
+# Formats the directories of Kafka, and prints its addresses.
+# shellcheck disable=SC2034 # kafka_cluster.sh reads the variables
+configure_kafka() {
+    local n CLUSTER_LISTENERS=()
     for n in 1 2 3; do CLUSTER_LISTENERS[n]=${KAFKA_LISTENERS[n]:-}; done
     local KAFKA_PROPERTIES="auto.create.topics.enable=false
 auto.leader.rebalance.enable=false
@@ -46,12 +50,11 @@ log.retention.hours=100
 controller.quorum.fetch.timeout.ms=6000
 controller.quorum.election.timeout.ms=3000
 ${KAFKA_PROPERTIES:-}"
-    mkdir -p "$KAFKA_DIR/logs" && cluster_choose_ports && cluster_start_store && echo "$CLUSTER_BOOTSTRAP"
-)
+    cluster_choose_ports && cluster_start_store && echo "$CLUSTER_BOOTSTRAP"
+}
 
 kafka_launch() { # N
-    java "-Xmx${KAFKA_HEAP:-384m}" -Dlog4j2.level=INFO -cp "$(cat "$SERVER_CLASSPATH")" kafka.Kafka "$KAFKA_DIR/broker-$1.properties" \
-        >>"$KAFKA_DIR/logs/broker-$1.log" 2>&1 &
+    as_kafka kafka_serve "$1" &
     KAFKA_PIDS[$1]=$!
 }
 
@@ -63,13 +66,12 @@ kafka_kill() { # N
 
 start_clusters() {
     local n
-    { install_python && install_kafka; } || fail "installing Kafka and the clients"
-    KAFKA_BOOTSTRAP=$(configure_kafka) || fail "formatting Kafka: $(cat "$KAFKA_DIR/logs/format.log")"
+    { install_python && (as_kafka install_kafka); } || fail "installing Kafka and the clients"
+    KAFKA_BOOTSTRAP=$(as_kafka configure_kafka) || fail "formatting Kafka: $(cat "$KAFKA_DIR/logs/format.log")"
     for n in 1 2 3; do kafka_launch "$n"; done
     mkdir -p "$SOURCES" && echo "bootstrap.servers=$KAFKA_BOOTSTRAP" >"$SOURCES/old.properties"
     export MILEPOST_MIRROR_SOURCES_DIR=$SOURCES MILEPOST_GROUP_INITIAL_REBALANCE_DELAY=0s
     cluster_start "$TEST_DIR/milepost" 3 || fail "starting Milepost"
-    echo "source: $(grep -o 'kafka_2.13-[0-9.]*[0-9]' "$SERVER_CLASSPATH" | head -1)"
 }
 
 # The programs of clients.py, and the Streams application.
