@@ -2,13 +2,20 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
+import java.util.Scanner;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicLongArray;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
@@ -27,14 +34,92 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * A producer and a consumer in each of three zones. The system properties are the fields of `Workload` in workloads.py, and
- * the arguments are topic configs. Each input line prints the results since the last one; `delete` removes the topics.
- * A number on the line is the new load in MB/s.
+ * The Java clients of the benchmarks. Each input line is `COMMAND BOOTSTRAP TOPIC ARGUMENT...`, and each output line is its
+ * result in JSON, or `null` after an error.
  */
 public class Load {
-    static final int ZONES = 3, PRODUCERS = Integer.getInteger("producers"), RECORD_BYTES = 1000;
+    static final int RECORD_BYTES = 1000;
+
+    public static void main(String[] args) throws Exception {
+        var input = new BufferedReader(new InputStreamReader(System.in));
+        for (String line; (line = input.readLine()) != null; ) {
+            var words = new Scanner(line);
+            try {
+                System.out.println(execute(words.next(), new HashMap<>(Map.of("bootstrap.servers", words.next())), words.next(), words));
+            } catch (Exception error) {
+                error.printStackTrace();
+                System.out.println("null");
+            }
+        }
+        Runtime.getRuntime().halt(0);
+    }
+
+    static Object execute(String command, Map<String, Object> config, String topic, Scanner words) throws Exception {
+        switch (command) {
+            case "start" -> Steady.start(config, settings(words));
+            case "results" -> {
+                if (words.hasNext()) Steady.mbPerSecond = Double.parseDouble(words.next());
+                return Steady.takeResults();
+            }
+            case "stop" -> deleteTopics(config, Steady.allTopics());
+            case "create" -> createTopics(config, List.of(topic), words.nextInt(), settings(words));
+            case "delete" -> {
+                Timed.isListening = false;
+                deleteTopics(config, List.of(topic));
+            }
+            case "produce" -> {
+                double rate = Double.parseDouble(words.next()), seconds = Double.parseDouble(words.next());
+                config.putAll(settings(words));
+                return Timed.produce(config, topic, rate, seconds);
+            }
+            case "listen" -> Timed.listen(Timed.consumer(config, topic, words.nextInt()));
+            case "received" -> {
+                Timed.isListening = false;
+                return Timed.received.get();
+            }
+            case "replay" -> {
+                return Timed.replay(Timed.consumer(config, topic, words.nextInt()));
+            }
+            default -> throw new IllegalArgumentException(command);
+        }
+        return List.of();
+    }
+
+    static Map<String, String> settings(Scanner words) {
+        var settings = new HashMap<String, String>();
+        words.tokens().map(word -> word.split("=", 2)).forEach(pair -> settings.put(pair[0], pair[1]));
+        return settings;
+    }
+
+    static void createTopics(Map<String, Object> config, List<String> topics, int partitions, Map<String, String> configs) throws Exception {
+        try (var admin = Admin.create(config)) {
+            // Kafka's controller limits the partitions of one request.
+            for (var topic : topics) admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 3).configs(configs))).all().get();
+        }
+    }
+
+    static void deleteTopics(Map<String, Object> config, List<String> topics) throws Exception {
+        try (var admin = Admin.create(config)) {
+            admin.deleteTopics(topics).all().get();
+        }
+    }
+
+    static KafkaProducer<byte[], byte[]> newProducer(Map<String, Object> config) {
+        var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
+        if (config.containsKey("transactional.id")) producer.initTransactions();
+        return producer;
+    }
+
+    static KafkaConsumer<byte[], byte[]> newConsumer(Map<String, Object> config) {
+        return new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+    }
+}
+
+/** A producer and a consumer in each of three zones. The system properties are the fields of `Workload` in workloads.py. */
+class Steady {
+    static final int ZONES = 3, PRODUCERS = Integer.getInteger("producers"), RECORD_BYTES = Load.RECORD_BYTES;
     static final int STAGES = Integer.getInteger("stages"), SHARE_CONSUMERS = Integer.getInteger("share_consumers");
-    static final int UNREAD_MAX = Integer.getInteger("unread_max");
+    static final int UNREAD_MAX = Integer.getInteger("unread_max"), FAN_OUT = Integer.getInteger("fan_out");
     static final boolean IS_TRANSACTIONAL = Boolean.getBoolean("is_transactional");
     static final Duration TIMEOUT = Duration.ofMinutes(10);
     /** The default of Kafka Streams with exactly_once_v2. */
@@ -47,38 +132,36 @@ public class Load {
     static volatile double mbPerSecond = Double.parseDouble(System.getProperty("mb_per_second"));
     static final List<String> topics =
         IntStream.range(0, Integer.getInteger("topics")).mapToObj(n -> System.getProperty("name") + "-" + n).toList();
+    static Map<String, Object> bootstrap;
 
-    public static void main(String[] args) throws Exception {
+    static void start(Map<String, Object> config, Map<String, String> topicConfigs) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
             error.printStackTrace();
             Runtime.getRuntime().halt(1);
         });
-        var configs = new HashMap<String, String>();
-        for (var arg : args) configs.put(arg.split("=")[0], arg.split("=")[1]);
-        var admin = Admin.create(config(0));
-        int partitions = Integer.getInteger("partitions"), fanOut = Integer.getInteger("fan_out");
-        var allTopics = IntStream.rangeClosed(0, STAGES).boxed().flatMap(stage -> outputs(stage).stream()).toList();
-        // Kafka's controller limits the partitions of one request.
-        for (var topic : allTopics) admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 3).configs(configs))).all().get();
-        IntStream.rangeClosed(1, STAGES).forEach(Load::startStage);
-        if (SHARE_CONSUMERS > 0) startShareGroup(admin); else startConsumers(outputs(STAGES), partitions, fanOut);
+        bootstrap = config;
+        int partitions = Integer.getInteger("partitions");
+        Load.createTopics(config(0), allTopics(), partitions, topicConfigs);
+        IntStream.rangeClosed(1, STAGES).forEach(Steady::startStage);
+        if (SHARE_CONSUMERS > 0) startShareGroup(); else startConsumers(outputs(STAGES), partitions);
         IntStream.range(0, PRODUCERS).forEach(zone -> new Thread(() -> produce(zone)).start());
-        var input = new BufferedReader(new InputStreamReader(System.in));
-        for (String line; (line = input.readLine()) != null; ) {
-            if (line.equals("delete")) {
-                admin.deleteTopics(allTopics).all().get();
-                break;
-            }
-            if (!line.isEmpty()) mbPerSecond = Double.parseDouble(line);
-            System.out.printf("{%s, %s, \"errors\": %d, \"reordered\": %d, \"unread\": %d, \"share_bytes\": %d}%n",
-                acknowledged.take("produced"), consumed.take("consumed"), errors.get(), reordered.get(),
-                sent.get() * fanOut - consumed.total.get(), takeShareBytes());
-        }
-        Runtime.getRuntime().halt(0);
+    }
+
+    /** Since the last call. */
+    static String takeResults() {
+        return "{%s, %s, \"errors\": %d, \"reordered\": %d, \"unread\": %d, \"share_bytes\": %d}".formatted(
+            acknowledged.take("produced"), consumed.take("consumed"), errors.get(), reordered.get(),
+            sent.get() * FAN_OUT - consumed.total.get(), takeShareBytes());
     }
 
     static Map<String, Object> config(int zone) {
-        return new HashMap<>(Map.of("bootstrap.servers", System.getProperty("bootstrap"), "client.id", "load,zone=az" + (zone + 1)));
+        var config = new HashMap<>(bootstrap);
+        config.put("client.id", "load,zone=az" + (zone + 1));
+        return config;
+    }
+
+    static List<String> allTopics() {
+        return IntStream.rangeClosed(0, STAGES).boxed().flatMap(stage -> outputs(stage).stream()).toList();
     }
 
     /** The topics that a stage writes. The producers are stage 0. */
@@ -94,7 +177,7 @@ public class Load {
             "auto.offset.reset", "earliest", "transactional.id", output));
         // A stage must be able to copy in one interval what has arrived during a slow commit.
         config.putAll(Map.of("max.poll.records", 100_000, "max.partition.fetch.bytes", 16 << 20));
-        var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        var consumer = Load.newConsumer(config);
         var producer = producer(config);
         consumer.subscribe(outputs(stage - 1));
         new Thread(() -> {
@@ -118,10 +201,12 @@ public class Load {
     }
 
     /** Each poll accepts the records of the previous one. */
-    static void startShareGroup(Admin admin) throws Exception {
+    static void startShareGroup() throws Exception {
         var group = new ConfigResource(ConfigResource.Type.GROUP, System.getProperty("name"));
         var earliest = new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
-        admin.incrementalAlterConfigs(Map.of(group, List.of(earliest))).all().get();
+        try (var admin = Admin.create(config(0))) {
+            admin.incrementalAlterConfigs(Map.of(group, List.of(earliest))).all().get();
+        }
         for (int member = 0; member < SHARE_CONSUMERS; member++) {
             var config = config(member % ZONES);
             config.put("group.id", group.name());
@@ -142,11 +227,11 @@ public class Load {
         return shareBytesTaken - before;
     }
 
-    static void startConsumers(List<String> topics, int partitions, int fanOut) {
+    static void startConsumers(List<String> topics, int partitions) {
         for (int zone = 0; zone < ZONES; zone++) {
             var assigned = new ArrayList<TopicPartition>();
             for (int n = 0; n < topics.size() * partitions; n++) {
-                if ((n + zone) % ZONES < fanOut) assigned.add(new TopicPartition(topics.get(n / partitions), n % partitions));
+                if ((n + zone) % ZONES < FAN_OUT) assigned.add(new TopicPartition(topics.get(n / partitions), n % partitions));
             }
             if (!assigned.isEmpty()) startConsumer(zone, assigned);
         }
@@ -155,7 +240,7 @@ public class Load {
     static void startConsumer(int zone, List<TopicPartition> partitions) {
         var config = config(zone);
         if (STAGES > 0 || IS_TRANSACTIONAL) config.put("isolation.level", "read_committed");
-        var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        var consumer = Load.newConsumer(config);
         consumer.assign(partitions);
         consumer.endOffsets(partitions, TIMEOUT).forEach(consumer::seek);
         new Thread(() -> {
@@ -184,9 +269,7 @@ public class Load {
         config.put("acks", System.getProperty("acks"));
         int batchBytes = Integer.getInteger("batch_bytes"), lingerMs = Integer.getInteger("linger_ms");
         if (batchBytes > 0) config.putAll(Map.of("batch.size", batchBytes, "linger.ms", lingerMs, "buffer.memory", 128 << 20));
-        var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
-        if (config.containsKey("transactional.id")) producer.initTransactions();
-        return producer;
+        return Load.newProducer(config);
     }
 
     /**
@@ -268,5 +351,87 @@ public class Load {
             int step = IntStream.range(0, sums.length).filter(n -> sums[n] >= share * sums[sums.length - 1]).findFirst().orElseThrow();
             return step < FINE_STEPS ? (double) step * FINE_MS / FINE_STEPS : step - FINE_STEPS + FINE_MS;
         }
+    }
+}
+
+/** The clients of the latency table. One JVM runs all rows, so that it stays warm. timed_clients.py describes the samples. */
+class Timed {
+    static final Duration POLL = Duration.ofMillis(50);
+    static CompletableFuture<List<List<Long>>> received;
+    static volatile boolean isListening;
+
+    static long now() {
+        return ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
+    }
+
+    static ProducerRecord<byte[], byte[]> record(String topic) {
+        var key = ByteBuffer.allocate(4).putInt(ThreadLocalRandom.current().nextInt());
+        return new ProducerRecord<>(topic, key.array(), ByteBuffer.allocate(Load.RECORD_BYTES).putLong(now()).array());
+    }
+
+    static List<List<Long>> produce(Map<String, Object> config, String topic, double rate, double seconds) throws Exception {
+        int transaction = Integer.parseInt((String) config.getOrDefault("transaction", "0"));
+        if (transaction > 0) config.put("transactional.id", topic);
+        var producer = Load.newProducer(config);
+        var samples = new ConcurrentLinkedQueue<List<Long>>();
+        var failure = new AtomicReference<Exception>();
+        try {
+            if (transaction == 0) producer.send(record(topic)).get();
+            for (long start = now(), count = 0; now() - start < seconds * 1e6; count++) {
+                while (rate > 0 && count > (now() - start) * rate / 1e6) LockSupport.parkNanos(1_000_000);
+                long sent = now();
+                if (transaction > 0) {
+                    producer.beginTransaction();
+                    for (int n = 0; n < transaction; n++) producer.send(record(topic));
+                    producer.commitTransaction();
+                    samples.add(List.of(sent, now()));
+                } else {
+                    var result = producer.send(record(topic), (metadata, error) -> {
+                        if (error == null) samples.add(List.of(sent, now())); else failure.set(error);
+                    });
+                    if (rate == 0) result.get();
+                }
+            }
+            if (failure.get() != null) throw failure.get();
+            return List.copyOf(samples);
+        } finally {
+            producer.close(Duration.ZERO);
+        }
+    }
+
+    static KafkaConsumer<byte[], byte[]> consumer(Map<String, Object> config, String topic, int count) {
+        config.putAll(Map.of("client.id", "reader,zone=az2", "isolation.level", "read_committed"));
+        var consumer = Load.newConsumer(config);
+        var partitions = IntStream.range(0, count).mapToObj(n -> new TopicPartition(topic, n)).toList();
+        consumer.assign(partitions);
+        consumer.beginningOffsets(partitions).forEach(consumer::seek);
+        return consumer;
+    }
+
+    static void listen(KafkaConsumer<byte[], byte[]> consumer) {
+        isListening = true;
+        received = CompletableFuture.supplyAsync(() -> {
+            var samples = new ArrayList<List<Long>>();
+            while (isListening) {
+                consumer.poll(POLL).forEach(record -> samples.add(List.of(ByteBuffer.wrap(record.value()).getLong(), now())));
+            }
+            closeInBackground(consumer);
+            return samples;
+        });
+    }
+
+    /** Returns one pair: the number of records, and the microseconds. */
+    static List<List<Long>> replay(KafkaConsumer<byte[], byte[]> consumer) {
+        long records = consumer.endOffsets(consumer.assignment()).values().stream().mapToLong(end -> end).sum(), start = now();
+        for (long read = 0; read < records; read += consumer.poll(POLL).count()) {
+            if (now() - start > 120e6) throw new IllegalStateException(read + " of " + records + " records after two minutes");
+        }
+        closeInBackground(consumer);
+        return List.of(List.of(records, now() - start));
+    }
+
+    /** Closing waits for the last Fetch. */
+    static void closeInBackground(KafkaConsumer<byte[], byte[]> consumer) {
+        new Thread(consumer::close).start();
     }
 }

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs a cluster of TARGET with $1 brokers until its input ends. Prints its addresses and process ids on five lines.
+# Runs a cluster of TARGET with $1 brokers until it reads `stop`. Prints its addresses and process ids on five lines.
+# After `restart` it kills and starts all brokers, and prints their process ids again.
 # shellcheck disable=SC1091
 set -u
 unset TEST_DIR
@@ -12,4 +13,10 @@ if [[ $TARGET = kafka && -n ${KAFKA_REPLICATION_PORTS_FROM:-} ]]; then
 fi
 cluster_start "$TEST_DIR" "$1" >&2 || fail "starting the cluster"
 printf '%s\n' "$CLUSTER_BOOTSTRAP" "${CLUSTER_PIDS[*]:1}" "${CLUSTER_METRICS[*]}" "${CLUSTER_S3[*]}" "${CLUSTER_BIN:-}/milepost"
-read -r _ || fail "the benchmark has failed"
+while read -r command; do
+    [ "$command" = restart ] || exit 0
+    for n in $(seq "$1"); do cluster_kill_broker "$n" && cluster_launch_broker "$n"; done
+    cluster_wait_ready || fail "restarting the brokers"
+    echo "${CLUSTER_PIDS[*]:1}"
+done
+fail "the benchmark has failed"

@@ -18,7 +18,7 @@ import cloud
 import measure
 from comparison_report import format_comparison
 from processes import Cluster, pause_load, start_cluster, start_load
-from report import Row
+from report import Row, publish
 from workloads import HIGHEST_RATE, PARTS, STEADY, Workload
 
 # A storage class, and after the dash how the store is reached, if not with TLS.
@@ -120,12 +120,7 @@ def main() -> None:
     emulated = cloud.enter(args.out / "cloud")
     runs = [row for system in args.systems for row in measure_system(system, emulated, args)]
     rows = [row for part in args.parts for name in loads_by_row(PARTS[part], args) for row in runs if row.workload == name]
-    text = format_comparison(rows)
-    (args.out / "report.md").write_text(text)
-    print(text)
-    failed = {f"FAILED: {row.system}, {row.workload}: {fault}"
-              for row in rows for fault in ["errors", "reordered", "never_read", "nothing_consumed"] if row.figures.get(fault)}
-    sys.exit("\n".join(sorted(failed)) or None)
+    publish(args.out / "report", rows, format_comparison(rows))
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from pathlib import Path
 import cloud
 import measure
 from processes import Cluster, start_cluster
-from report import Row, chart, tables
+from report import Row, chart, publish, tables
 from workloads import COMPARED, OTHERS, Workload
 
 WORKLOADS = {workload.name: workload for workload in COMPARED + OTHERS}
@@ -48,7 +48,8 @@ def run_all(workloads: list[Workload], args: argparse.Namespace) -> Iterator[Row
 
 def failures(row: Row, seconds: float) -> Iterator[str]:
     figures = row.figures
-    yield from (name for name in ["errors", "reordered", "throttled_shards"] if figures.get(name))
+    if figures.get("throttled_shards"):
+        yield "throttled_shards"
     if seconds >= LONG_SECONDS and "last_age" in figures:
         if figures["last_age"] > 1.5 * figures["first_age"] + measure.SAMPLE_SECONDS or figures["compacted_per_byte"] < 0.95:
             yield "compaction falls behind"
@@ -57,13 +58,13 @@ def failures(row: Row, seconds: float) -> Iterator[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, epilog="See also `run.sh compare --help`.")
+    parser = argparse.ArgumentParser(description=__doc__, epilog="See also `--help` after `compare`, `latency` and `direct-reads`.")
     parser.add_argument("workloads", nargs="*", help=f"{', '.join(WORKLOADS)} (default: the first {len(COMPARED)})")
     parser.add_argument("--seconds", type=float, default=42, help="measured time of each workload (default: 42)")
     parser.add_argument("--warm-up", type=float, default=40, help="seconds of load before that (default: 40)")
     parser.add_argument("--no-kafka", action="store_true", help="run only Milepost")
     parser.add_argument("--cloud", action="store_true", help=cloud.HELP)
-    parser.add_argument("--out", type=Path, required=True, help="directory for report.json and chart.svg")
+    parser.add_argument("--out", type=Path, required=True, help="directory for the results")
     args = parser.parse_args()
     if unknown := set(args.workloads) - set(WORKLOADS):
         parser.error(f"no such workload: {', '.join(unknown)}; there are {', '.join(WORKLOADS)}")
@@ -75,11 +76,8 @@ def main() -> None:
         earlier.append(row)
     rows = [row for rows in by_workload.values() for row in rows]
     args.out.mkdir(parents=True, exist_ok=True)
-    (args.out / "report.json").write_text(json.dumps([asdict(row) for row in rows], indent=1))
     (args.out / "chart.svg").write_text(chart(rows))
-    print(f"{tables(rows)}The chart is {args.out / 'chart.svg'}")
-    failed = [f"FAILED: {row.system}, {row.workload}: {failure}" for row in rows for failure in failures(row, args.seconds)]
-    sys.exit("\n".join(failed) or None)
+    publish(args.out / "report", rows, tables(rows), lambda row: failures(row, args.seconds))
 
 
 if __name__ == "__main__":

@@ -3,12 +3,14 @@
 import json
 import os
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from subprocess import PIPE
+from typing import Any
 from urllib.request import ProxyHandler, Request, build_opener
 
 from workloads import RECORD_BYTES, Workload
@@ -42,6 +44,10 @@ def check_memory() -> None:
         raise SystemExit("the machine is short of memory, where the S3 server keeps its objects: lower the load")
 
 
+class ClientError(Exception):
+    pass
+
+
 @dataclass
 class Cluster:
     bootstrap: str
@@ -51,6 +57,8 @@ class Cluster:
     store: str
     binary: str
     zonal_stores: list[str]
+    # Kills and starts all brokers, and returns their new process ids.
+    restart: Callable[[], list[str]] = list
 
     def stat(self, field: int) -> list[int]:
         """A field of proc_pid_stat(5), for each broker."""
@@ -103,27 +111,47 @@ def start_cluster(system: str, workload: Workload, **settings: str) -> Iterator[
         url, *zonal = urls.split(" ")
         if url:
             http(Request(f"{url}/_milepost/settings", b'{"get_bytes_per_second": 90000000}', method="PUT"))
-        yield Cluster(bootstrap, pids.split(), metrics.split(), url, binary, zonal)
+
+        def restart() -> list[str]:
+            assert process.stdout
+            print("restart", file=process.stdin, flush=True)
+            return process.stdout.readline().split() or sys.exit(f"{system} did not restart")
+
+        yield Cluster(bootstrap, pids.split(), metrics.split(), url, binary, zonal, restart)
         print("stop", file=process.stdin)
+
+
+class Jvm(subprocess.Popen[str]):
+    """Runs Load.java until the end of a `with` block."""
+
+    def __init__(self, *options: str) -> None:
+        command = ["java", "-Xmx1g", "-XX:+UseSerialGC", "-Dlog4j2.level=OFF", *options, str(HERE / "Load.java")]
+        super().__init__(command, stdin=PIPE, stdout=PIPE, text=True)
+
+    def call(self, command: str, bootstrap: str, topic: str, *arguments: object) -> Any:
+        assert self.stdout
+        print(command, bootstrap, topic, *arguments, file=self.stdin, flush=True)
+        result = json.loads(self.stdout.readline() or "null")
+        if result is None:
+            raise ClientError(f"the Java client failed in `{command}`")
+        return result
 
 
 @contextmanager
 def start_load(cluster: Cluster, workload: Workload, keep: bool = False) -> Iterator[Callable[..., Figures]]:
     """Yields a function that returns the results of the clients since its last call, and can change the load."""
-    properties = [f"-D{name}={value}" for name, value in asdict(workload).items()]
-    command = ["java", "-Xmx1g", "-XX:+UseSerialGC", "-Dlog4j2.level=OFF", f"-Dbootstrap={cluster.bootstrap}", *properties,
-               str(HERE / "Load.java"), *workload.configs.split()]
-    with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, text=True) as process:
+    with Jvm(*(f"-D{name}={value}" for name, value in asdict(workload).items())) as jvm:
 
-        def results(mb_per_second: float | None = None) -> Figures:
-            assert process.stdout
-            print("" if mb_per_second is None else mb_per_second, file=process.stdin, flush=True)
-            return dict(json.loads(process.stdout.readline()))
+        def results(*mb_per_second: float) -> Figures:
+            return dict(jvm.call("results", cluster.bootstrap, workload.name, *mb_per_second))
 
+        jvm.call("start", cluster.bootstrap, workload.name, workload.configs)
         results()
         yield results
         if not keep:
-            print("delete", file=process.stdin)
+            # The clients may fail while their topics are deleted.
+            with suppress(ClientError):
+                jvm.call("stop", cluster.bootstrap, workload.name)
 
 
 def pause_load(results: Callable[..., Figures]) -> Figures:

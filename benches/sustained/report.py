@@ -1,6 +1,10 @@
-"""Tables in Markdown, and a chart."""
+"""The report of every benchmark: tables in Markdown, the figures in JSON, a chart, and the exit code."""
 
-from dataclasses import dataclass
+import json
+import sys
+from collections.abc import Callable, Iterable
+from dataclasses import asdict, dataclass
+from pathlib import Path
 
 from processes import Figures
 
@@ -46,6 +50,8 @@ PANELS = [
     ("Dollars per GB", "dollars_per_gb", ".3f"),
 ]
 COLORS = {"Milepost": "#0b6bcb", "Kafka": "#b45309"}
+# A run fails if one of these figures is not 0.
+FAULTS = ["errors", "reordered", "never_read", "nothing_consumed"]
 
 
 def cell(template: str, row: Row) -> str:
@@ -82,3 +88,14 @@ def chart(rows: list[Row]) -> str:
     size = f'width="840" height="{50 + 44 * len(names)}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="13">'
     return "\n".join([head, f'<rect {size} fill="white"/>', *parts, "</svg>\n"])
+
+
+def publish(stem: Path, rows: list[Row], text: str, more_faults: Callable[[Row], Iterable[str]] = lambda _: []) -> None:
+    """Writes `stem`.json and `stem`.md, prints the text, and exits."""
+    stem.parent.mkdir(parents=True, exist_ok=True)
+    stem.with_suffix(".json").write_text(json.dumps([asdict(row) for row in rows], indent=1))
+    stem.with_suffix(".md").write_text(text)
+    print(f"{text}The results are in {stem.parent}")
+    failed = {f"FAILED: {row.system}, {row.workload}: {fault}"
+              for row in rows for fault in [*filter(row.figures.get, FAULTS), *more_faults(row)]}
+    sys.exit("\n".join(sorted(failed)) or None)

@@ -1,20 +1,35 @@
 #!/usr/bin/env bash
-# Milepost and Apache Kafka under sustained load. `--help` lists the workloads; docs/performance.md has the method.
-# `run.sh compare` is the comparison with warm Kafka in an emulated cloud. It has its own `--help`.
-# Needs a JDK with Maven, and 12 GB of memory, because the S3 server keeps its objects there.
+# Real clients on Milepost and Apache Kafka. Each form has its own `--help`; docs/performance.md has the method.
+#
+#   run.sh [WORKLOAD…]                  sustained load and replays
+#   run.sh compare [PART…]              the comparison with warm Kafka in an emulated cloud
+#   run.sh latency table [ROW…]         the storage classes, with clients that have default settings
+#   run.sh latency chart [MB/S…]        latency and dollars against load
+#   run.sh direct-reads [MB [READERS…]] kcat and `milepost read` on a compacted backlog
+#
+# All but `direct-reads` need a JDK with Maven. `latency` also needs Go, npm, and `ss` of iproute2. The S3 server keeps its
+# objects in memory, which takes up to 12 GB.
 # shellcheck disable=SC1091
 set -eu
 here=$(dirname "${BASH_SOURCE[0]}")
 export PROFILE=${PROFILE:-release} CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} PYTHONDONTWRITEBYTECODE=1
-. "$here/../../tests/lib/tools.sh"
+. "$here/../../tests/clients/install.sh"
 . "$here/../../tests/clients/kafka_cluster.sh"
 
-program=main.py out=$CLUSTER_TARGET/sustained
-if [ "${1:-}" = compare ]; then
-    program=compare.py out=$CLUSTER_TARGET/compare
-    shift
-fi
+name=sustained program=main.py
+case ${1:-} in
+compare | latency | direct-reads) name=$1 program=${1/-/_}.py && shift ;;
+esac
 
-debian_program kcat kcat
-cluster_build
-CLASSPATH=$(cat "$KAFKA_CLASSPATH") exec python3 "$here/$program" --out "$out" "$@"
+if [ "$name" = latency ]; then
+    install_clients librdkafka kafkajs sarama
+    export STOCK_DIR STOCK_BUILD NODE_PATH=$STOCK_BUILD/kafkajs/node_modules
+else
+    install_kcat
+fi
+if [ "$name" != direct-reads ]; then
+    cluster_build
+    CLASSPATH=$(cat "$KAFKA_CLASSPATH")
+    export CLASSPATH
+fi
+exec python3 "$here/$program" --out "$CLUSTER_TARGET/$name" "$@"

@@ -1,4 +1,4 @@
-// A producer for benches/latency, where timed_clients.py describes its records and its output.
+// A producer for benches/sustained, where timed_clients.py describes its records and its output.
 //
 //   node timed.js BOOTSTRAP TOPIC RECORDS_PER_SECOND SECONDS
 "use strict";

@@ -12,7 +12,7 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// produceTimed is a producer for benches/latency, where timed_clients.py describes its records and its output.
+// produceTimed is a producer for benches/sustained, where timed_clients.py describes its records and its output.
 func produceTimed(bootstrap, topic string, rate, seconds float64) {
 	config := sarama.NewConfig()
 	config.ClientID, config.Producer.Return.Successes = topic, true

@@ -1,4 +1,4 @@
-"""Measures latency and cost at rising loads, with the clients of benches/sustained: 12 partitions, each read once.
+"""Measures latency and cost at rising loads, with the steady clients: 12 partitions, each read once.
 
 Dollars are requests that the stores have counted and bytes that the kernel has counted, at the list prices of AWS.
 Storage and machines are left out. So is compaction, unless it runs during the few seconds of a load.

@@ -11,10 +11,9 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
-from subprocess import PIPE
 
 from cases import Case
+from processes import ClientError, Jvm
 
 Samples = list[list[int]]
 
@@ -28,28 +27,14 @@ PRODUCERS = {
 }
 
 
-class ClientError(Exception):
-    pass
-
-
-def start_jvm() -> subprocess.Popen[str]:
-    command = ["java", "-Xms1g", "-Xmx1g", "-XX:+UseSerialGC", "-Dlog4j2.level=OFF", str(Path(__file__).with_name("Timed.java"))]
-    return subprocess.Popen(command, stdin=PIPE, stdout=PIPE, text=True)
-
-
 @dataclass
 class Topic:
-    jvm: subprocess.Popen[str]
+    jvm: Jvm
     bootstrap: str
     name: str
 
     def java(self, command: str, *arguments: object) -> Samples:
-        assert self.jvm.stdout
-        print(command, self.bootstrap, self.name, *arguments, file=self.jvm.stdin, flush=True)
-        samples: Samples | None = json.loads(self.jvm.stdout.readline())
-        if samples is None:
-            raise ClientError(f"the Java client failed in `{command}`")
-        return samples
+        return list(self.jvm.call(command, self.bootstrap, self.name, *arguments))
 
     @contextmanager
     def created(self, partitions: int, config: str) -> Iterator[None]:

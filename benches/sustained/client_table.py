@@ -8,15 +8,14 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from subprocess import Popen
 
 from cases import CASES, COMPACTING, Case
 from cloud import SYNC_MICROS, Cloud
 from measure import warm_kafka
-from processes import Cluster, Figures, busy_percent, http
+from processes import ClientError, Cluster, Figures, Jvm, busy_percent, http
 from report import Row, tables
 from systems import TOPIC_CONFIGS, Setup, start
-from timed_clients import ClientError, Samples, Topic, start_jvm
+from timed_clients import Samples, Topic
 from workloads import RECORD_BYTES
 
 # Not measured, at the start of each row.
@@ -95,7 +94,7 @@ def measure_backlog(cluster: Cluster, topic: Topic, case: Case) -> Figures:
     return figures | ({"gets": used["gets"], "loaded_per_byte": used["read"] / size} if cluster.store else {})
 
 
-def measure_case(jvm: Popen[str], cluster: Cluster, case: Case, system: str, seconds: float) -> Figures:
+def measure_case(jvm: Jvm, cluster: Cluster, case: Case, system: str, seconds: float) -> Figures:
     topic = Topic(jvm, cluster.bootstrap, f"{case.name}.{system}")
     with topic.created(case.partitions, TOPIC_CONFIGS[system]):
         if case.backlog_seconds:
@@ -119,7 +118,7 @@ def advised_topics(cluster: Cluster) -> set[str]:
     return {producer["client_id"].split(",")[0] for producer in page["limited_producers"]}
 
 
-def measure_cluster(jvm: Popen[str], cluster: Cluster, runs: list[tuple[Case, str]], seconds: float) -> list[Row]:
+def measure_cluster(jvm: Jvm, cluster: Cluster, runs: list[tuple[Case, str]], seconds: float) -> list[Row]:
     rows, advised = [], set()
     for case, system in runs:
         before = cluster.counters()
@@ -143,7 +142,7 @@ def measure_table(cases: list[Case], systems: list[str], seconds: float, emulate
         for system in filter(case.systems.__contains__, systems):
             by_setup.setdefault(None if system == "kafka" else case.setup, []).append((case, system))
     rows: list[Row] = []
-    with start_jvm() as jvm:
+    with Jvm("-Xms1g") as jvm:
         for setup, runs in by_setup.items():
             with start(setup, emulated) as cluster:
                 if emulated and not setup:

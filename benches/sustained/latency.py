@@ -1,9 +1,7 @@
 """Compares the storage classes with Apache Kafka. Fails if a client gets an error."""
 
 import argparse
-import json
 import sys
-from dataclasses import asdict
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -12,12 +10,12 @@ from cases import CASES
 from client_table import format_table, measure_table
 from load_chart import draw
 from load_sweep import COLUMNS, LOADS, sweep
-from report import tables
+from report import publish, tables
 from systems import TOPIC_CONFIGS
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="run.sh latency", description=__doc__)
     parser.add_argument("part", choices=["table", "chart"])
     parser.add_argument("rows", nargs="*", help=f"for the chart, loads in MB/s (default: {LOADS}); for the table, names or "
                         f"patterns such as 'light-*' (default: {', '.join(case.name for case in CASES)})")
@@ -49,11 +47,7 @@ def main() -> None:
         rows = [row for system in args.systems for row in sweep(system, list(map(float, args.rows)) or LOADS, args.seconds)]
         text = tables(sorted(rows, key=lambda row: row.figures["offered"]), COLUMNS)
         (args.out / "chart.svg").write_text(draw(rows))
-    (args.out / f"{args.part}.json").write_text(json.dumps([asdict(row) for row in rows], indent=1))
-    (args.out / f"{args.part}.md").write_text(text)
-    print(f"{text}The results are in {args.out}")
-    failed = [row for row in rows if row.figures.get("errors") or row.figures.get("reordered")]
-    sys.exit("\n".join(f"FAILED: {row.system}, {row.workload}" for row in failed) or None)
+    publish(args.out / args.part, rows, text)
 
 
 if __name__ == "__main__":
