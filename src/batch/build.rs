@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Write};
 use bytes::Bytes;
 
 use super::header::{CRC, CRC_START, LENGTH_OVERHEAD_BYTES};
+use super::records::Record;
 use super::{Attributes, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, crc};
 use crate::types::{LeaderEpoch, Producer, Timestamp, varint};
 
@@ -61,6 +62,21 @@ pub fn batch(records: &[NewRecord<'_>], options: &BatchOptions) -> Bytes {
     let mut out = without_crc((0..).zip(records.iter().copied()), options);
     write_crc(&mut out);
     Bytes::from(out)
+}
+
+/// As [`batch`], for decoded records. Their offset deltas are ignored.
+pub(crate) fn batch_of<'a>(records: impl Iterator<Item = &'a Record> + Clone, options: &BatchOptions) -> Bytes {
+    let headers: Vec<Vec<_>> = records
+        .clone()
+        .map(|record| record.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect())
+        .collect();
+    let records = records.zip(&headers).map(|(record, headers)| NewRecord {
+        key: record.key.as_deref(),
+        value: record.value.as_deref(),
+        timestamp: record.timestamp,
+        headers,
+    });
+    batch(&records.collect::<Vec<_>>(), options)
 }
 
 /// As [`batch`], for records with their offset deltas.

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::kafka_client::{KafkaClient, check_error, listed_brokers, string};
 use crate::config::{ChangeArgs, ClientSecurityArgs, HostPort};
+use crate::kafka_client::requests::host_port;
 use crate::types::{BrokerId, with_causes};
 
 /// Enough for an election, or for the restart of a single broker.
@@ -87,7 +88,7 @@ impl AnyBroker {
         let found =
             self.send(&FindCoordinatorRequest::default().with_key_type(kind as i8).with_key(string(key))).await?;
         check_error(found.error_code, None)?;
-        Ok(HostPort { host: found.host.to_string(), port: found.port as u16 })
+        Ok(host_port(&found.host, found.port))
     }
 
     /// Repeats `attempt` after errors that may pass, each time with the next broker. It must be safe to repeat.

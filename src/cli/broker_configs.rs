@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as DescribedConfig;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde_json::json;
 
 use crate::cli::any_broker::AnyBroker;
@@ -17,6 +16,7 @@ use crate::config::HostPort;
 use crate::config::maintenance_args::{ConfigScope, DynamicConfigCommand};
 use crate::dynamic_config::ConfigSource;
 use crate::dynamic_config::typed::ConfigsOf;
+use crate::kafka_client::requests::configs_request;
 use crate::types::BrokerId;
 
 /// `None` deletes a config.
@@ -111,11 +111,7 @@ pub(super) async fn describe(
     address: &HostPort,
     broker: Option<BrokerId>,
 ) -> anyhow::Result<BTreeMap<String, DescribedConfig>> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(BROKER_RESOURCE)
-        .with_resource_name(broker.map(|id| string(&id.to_string())).unwrap_or_default())
-        .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let request = configs_request(BROKER_RESOURCE, &[&broker.map(|id| id.to_string()).unwrap_or_default()]);
     let result = client.send(address, &request).await?.results.pop().context(NO_RESULT)?;
     check_error(result.error_code, result.error_message.as_deref())?;
     Ok(result.configs.into_iter().map(|config| (config.name.to_string(), config)).collect())

@@ -3,21 +3,17 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::MetadataResponse;
 use milepost_client::{BrokerError, Call, Client, ClientError};
 
 use crate::config::{ClientSecurityArgs, HostPort};
 use crate::kafka_client::Connection;
+pub(crate) use crate::kafka_client::requests::{
+    BROKER_RESOURCE, REQUEST_TIMEOUT_MS, TOPIC_RESOURCE, listed_brokers, metadata_request, string,
+};
 use crate::tls::with_advice;
-use crate::types::{BrokerId, with_causes};
+use crate::types::with_causes;
 
-/// The timeout inside of requests. It is shorter than that of the client, so that the broker's error is shown.
-pub(crate) const REQUEST_TIMEOUT_MS: i32 = 25_000;
-/// Kafka's config resource types.
-pub(crate) const TOPIC_RESOURCE: i8 = 2;
-pub(crate) const BROKER_RESOURCE: i8 = 4;
 /// Kafka's `AlterConfigOp.OpType`.
 pub(crate) const SET: i8 = 0;
 pub(crate) const DELETE: i8 = 1;
@@ -79,21 +75,6 @@ impl KafkaClient {
 fn tls_error(error: &anyhow::Error) -> Option<&rustls::Error> {
     let ClientError::Tls(cause) = error.downcast_ref()? else { return None };
     cause.get_ref()?.downcast_ref()
-}
-
-pub(crate) fn metadata_request(topics: &[&str]) -> MetadataRequest {
-    let topics = topics.iter().map(|name| MetadataRequestTopic::default().with_name(Some(string(name).into())));
-    MetadataRequest::default().with_topics(Some(topics.collect())).with_allow_auto_topic_creation(false)
-}
-
-/// The brokers in a Metadata response, with their addresses on the same listener.
-pub(crate) fn listed_brokers(metadata: &MetadataResponse) -> Vec<(BrokerId, HostPort)> {
-    let brokers = metadata.brokers.iter();
-    brokers.map(|b| (BrokerId(b.node_id.0), HostPort { host: b.host.to_string(), port: b.port as u16 })).collect()
-}
-
-pub(crate) fn string(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// # Errors

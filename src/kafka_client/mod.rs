@@ -1,7 +1,7 @@
-//! The settings of a Kafka client, for commands and mirrors: addresses, TLS and SASL.
+//! What the Kafka clients of commands and mirrors share: addresses, TLS and SASL, and the content of common requests.
 //!
 //! - **In**: flags, variables, and files with the properties of Kafka's clients.
-//! - **Out**: a [`Connection`], and from it the configuration of a [`milepost_client::Client`].
+//! - **Out**: a [`Connection`], and from it the configuration of a [`milepost_client::Client`]; [`requests`] for it.
 //! - **Promises**: errors contain no passwords. The file of a mirror's source is read without any variable.
 //! - **Never**: sends a request.
 
@@ -10,6 +10,7 @@ mod known_keys;
 pub(crate) mod partitioner;
 mod prompt;
 mod properties;
+pub(crate) mod requests;
 
 use std::io;
 

@@ -4,21 +4,18 @@
 use std::collections::{BTreeSet, HashMap};
 
 use anyhow::Context;
-use kafka_protocol::messages::DescribeConfigsRequest;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::CALL_TIMEOUT;
 use super::ownership::follows_source;
 use super::poll::{Copy, Poller};
-use super::source::{Source, SourceMetadata, check, text, topic_name};
+use super::source::{Source, SourceMetadata, check, text};
 use crate::dynamic_config::{ConfigDef, ConfigResolver, ConfigSource, split_list, topic};
+use crate::kafka_client::requests::{TOPIC_RESOURCE, configs_request};
 use crate::metadata::{ConfigResourceId, Configs, MirrorTopic, RootEntry};
 use crate::simulated;
 use crate::types::{Timestamp, TopicId};
 
-/// Kafka's resource type.
-const TOPIC: i8 = 2;
 /// In one request, and in one poll.
 pub(super) const TOPICS_MAX: usize = 500;
 /// These decide which records are deleted, so no default of this cluster applies to a copy.
@@ -45,12 +42,7 @@ impl Source {
     ) -> anyhow::Result<Vec<anyhow::Result<SourceConfigs>>> {
         let mut all = Vec::with_capacity(names.len());
         for names in names.chunks(TOPICS_MAX) {
-            let resources = names.iter().map(|name| {
-                let resource = DescribeConfigsResource::default().with_resource_type(TOPIC);
-                resource.with_resource_name(topic_name(name).0).with_configuration_keys(None)
-            });
-            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            let response = self.send(&metadata.address, &request).await?;
+            let response = self.send(&metadata.address, &configs_request(TOPIC_RESOURCE, names)).await?;
             let found: HashMap<_, _> = response.results.iter().map(|of| (of.resource_name.as_str(), of)).collect();
             all.extend(names.iter().map(|name| {
                 let result = found.get(name).context("the source returns no configs")?;

@@ -10,12 +10,13 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderP
 use kafka_protocol::messages::{FetchRequest, OffsetForLeaderEpochRequest};
 
 use super::Mirrors;
-use super::source::{Source, SourcePartition, check, topic_name};
+use super::source::{Source, check};
 use crate::batch::{BatchHeader, is_legacy};
 use crate::config::HostPort;
 use crate::fetch::{
     PartitionLocation, PartitionLookup, load_batches, locate_blocks, look_up_partitions, split_batches,
 };
+use crate::kafka_client::requests::{PartitionAtLeader, string};
 use crate::replica::{QueryKind, QueryResponse};
 use crate::types::{LeaderEpoch, Offset, TopicId};
 
@@ -25,7 +26,7 @@ pub(super) const RESTORE_EPOCHS: i32 = 1 << 15;
 /// The end of a copy, and the leader epoch of its last batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CopyEnd<'a> {
-    pub partition: SourcePartition<'a>,
+    pub partition: PartitionAtLeader<'a>,
     pub source_id: TopicId,
     pub local: PartitionLocation,
     pub is_compacted: bool,
@@ -53,7 +54,7 @@ impl Mirrors {
                 let requested = OffsetForLeaderPartition::default().with_partition(partition.index);
                 requested.with_current_leader_epoch(partition.leader_epoch.0).with_leader_epoch(epoch.0)
             });
-            let topic = OffsetForLeaderTopic::default().with_topic(topic_name(of_topic[0].partition.topic));
+            let topic = OffsetForLeaderTopic::default().with_topic(string(of_topic[0].partition.topic).into());
             topic.with_partitions(partitions.collect())
         });
         let request = OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());

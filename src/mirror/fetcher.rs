@@ -18,11 +18,12 @@ use super::assignment::{AssignedPartition, Assignment, FetchContext};
 use super::divergence::{CopyEnd, RESTORE_EPOCHS};
 use super::local_offsets::LocalOffsets;
 use super::records::{self, CheckedRecords, Continuation, Refusal};
-use super::source::{SourcePartition, check, text};
+use super::source::{check, text};
 use super::uploader::{Feedback, Fetched, Part};
 use crate::config::HostPort;
 use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
+use crate::kafka_client::requests::PartitionAtLeader;
 use crate::runtime::now_ms;
 use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedPart};
 use crate::types::{LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId};
@@ -426,9 +427,9 @@ impl Fetcher {
         mirrors.findings.set_problem(&source.name, None, &self.leader.to_string(), problem);
     }
 
-    fn source_partition(&self, id: Partition) -> SourcePartition<'_> {
+    fn source_partition(&self, id: Partition) -> PartitionAtLeader<'_> {
         let AssignedPartition { topic, leader_epoch, .. } = &self.cursors[&id].assigned;
-        SourcePartition { topic: &topic.name, index: id.index, leader_epoch: *leader_epoch }
+        PartitionAtLeader { topic: &topic.name, index: id.index, leader_epoch: *leader_epoch }
     }
 
     fn cursor_mut(&mut self, id: Partition) -> &mut Cursor {

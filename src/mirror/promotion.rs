@@ -10,10 +10,11 @@ use super::divergence::CopyEnd;
 use super::groups::Round;
 use super::poll::{Copy, Poller};
 use super::progress::{Sample, stale_after_ms};
-use super::source::{SourceMetadata, SourcePartition, text};
+use super::source::{SourceMetadata, text};
 use super::source_groups::{SourceGroups, group_selection, local_ids};
 use crate::fetch::PartitionLocation;
 use crate::fetch::timestamp_search::LATEST;
+use crate::kafka_client::requests::PartitionAtLeader;
 use crate::metadata::{MirrorSettings, MirrorState, Promotion, Topic};
 use crate::types::Partition;
 
@@ -145,7 +146,7 @@ impl Poller<'_> {
             let is_compacted = stale_after_ms(topic, self.mirrors.resolver(&self.mirrors.cluster.view())).is_some();
             for ((index, local), &(leader, leader_epoch)) in (0..).zip(local).zip(&source.partitions) {
                 let Some(epoch) = local.last_epoch else { continue };
-                let partition = SourcePartition { topic: &topic.name, index, leader_epoch };
+                let partition = PartitionAtLeader { topic: &topic.name, index, leader_epoch };
                 let (ends, copies) = by_leader.entry(leader).or_default();
                 let (id, shard) = (Partition { topic: topic.id, index }, topic.placement[index as usize]);
                 let (offset, local) = (local.end, PartitionLocation { partition: id, shard });

@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
-use kafka_protocol::messages::MetadataRequest;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
 use super::compare::limited;
 use super::group_states::OffsetPair;
 use super::local_groups::NOT_UPGRADED;
 use super::ownership::Owner;
 use super::requests::select;
-use super::source::{Source, SourceMetadata, topic_name};
+use super::source::{Source, SourceMetadata};
 use super::source_groups::group_selection;
 use super::{Mirrors, NamePattern};
+use crate::kafka_client::requests::metadata_request;
 use crate::metadata::{MirrorSettings, MirrorState, RootState, Topic};
 use crate::security::{Operation, Permissions, Resource};
 use crate::shard::Writer;
@@ -127,8 +126,7 @@ async fn lost_topics(
         let own = configs.iter().filter(|(config, _)| config.starts_with("milepost."));
         losses.extend(own.map(|(config, value)| format!("{name} would lose {config}={value}")));
     }
-    let named = topics.iter().map(|topic| MetadataRequestTopic::default().with_name(Some(topic_name(&topic.name))));
-    let request = MetadataRequest::default().with_allow_auto_topic_creation(false).with_topics(Some(named.collect()));
+    let request = metadata_request(&Vec::from_iter(topics.iter().map(|topic| topic.name.as_str())));
     for topic in source.send(&metadata.address, &request.with_include_topic_authorized_operations(true)).await?.topics {
         let (name, allowed) = (topic.name.unwrap_or_default(), topic.topic_authorized_operations);
         for operation in [Operation::Read, Operation::DescribeConfigs] {

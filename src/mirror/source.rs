@@ -6,10 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::DescribeClusterRequest;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{DescribeClusterRequest, ListOffsetsRequest, MetadataRequest, TopicName};
 use milepost_client::{BrokerError, Call, Client, ClientError};
 use rand::seq::IndexedRandom;
 
@@ -17,7 +15,7 @@ use super::{MirrorRequest, Origin};
 use crate::api::{MIRROR_TAG, PARTITIONS_MAX};
 use crate::config::HostPort;
 use crate::kafka_client::Connection;
-use crate::protocol::StrBytes;
+use crate::kafka_client::requests::{PartitionAtLeader, host_port, metadata_request, offsets_request};
 use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, with_causes};
 
 /// Above the largest batch that Kafka accepts by default in a request (`socket.request.max.bytes`).
@@ -64,24 +62,11 @@ pub(super) struct SourceTopic {
     pub partitions: Vec<(i32, LeaderEpoch)>,
 }
 
-/// A partition in a request to its leader.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct SourcePartition<'a> {
-    pub topic: &'a str,
-    pub index: i32,
-    /// A former leader rejects it.
-    pub leader_epoch: LeaderEpoch,
-}
-
 /// By topic, an offset for each partition, or the reason why one is missing.
 pub(super) type TopicOffsets = BTreeMap<String, Result<Vec<Offset>, String>>;
 
 pub(super) fn text(error: &anyhow::Error) -> String {
     with_causes(error.as_ref())
-}
-
-pub(super) fn topic_name(name: &str) -> TopicName {
-    StrBytes::from_string(name.to_owned()).into()
 }
 
 /// Names the permission, because Kafka's error does not.
@@ -139,9 +124,7 @@ impl Source {
 
     /// Of these topics, or of all that the user may describe.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> anyhow::Result<SourceMetadata> {
-        let named = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-        let request = MetadataRequest::default().with_allow_auto_topic_creation(false);
-        let request = request.with_topics(topics.map(|names| names.iter().map(named).collect()));
+        let request = topics.map_or_else(|| metadata_request(&[]).with_topics(None), metadata_request);
         let mut errors = Vec::new();
         let bootstrap = self.client()?.1.clone();
         for address in &self.addresses(&bootstrap) {
@@ -155,7 +138,7 @@ impl Source {
             errors.extend(response.as_ref().err().filter(|_| bootstrap.contains(address)).map(text));
             let Ok(response) = response else { continue };
             let brokers = response.brokers.iter().map(|broker| {
-                let address = HostPort { host: broker.host.to_string(), port: broker.port as u16 };
+                let address = host_port(&broker.host, broker.port);
                 (broker.node_id.0, SourceBroker { address, rack: broker.rack.as_deref().map(str::to_owned) })
             });
             *self.known.lock().expect("no holder panics") = KnownAddresses {
@@ -181,23 +164,15 @@ impl Source {
     pub async fn list_offsets(
         &self,
         leader: &HostPort,
-        partitions: &[SourcePartition<'_>],
+        partitions: &[PartitionAtLeader<'_>],
         timestamp: Timestamp,
     ) -> anyhow::Result<Vec<anyhow::Result<Offset>>> {
-        let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|of_topic| {
-            let partitions = of_topic.iter().map(|partition| {
-                let requested = ListOffsetsPartition::default().with_partition_index(partition.index);
-                requested.with_current_leader_epoch(partition.leader_epoch.0).with_timestamp(timestamp)
-            });
-            ListOffsetsTopic::default().with_name(topic_name(of_topic[0].topic)).with_partitions(partitions.collect())
-        });
-        let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect());
-        let response = self.send(leader, &request).await?;
+        let response = self.send(leader, &offsets_request(partitions, timestamp)).await?;
         let found = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| ((topic.name.as_str(), partition.partition_index), partition))
         });
         let found: HashMap<_, _> = found.collect();
-        let offset = |partition: &SourcePartition| {
+        let offset = |partition: &PartitionAtLeader| {
             let found = found.get(&(partition.topic, partition.index)).context("the source returns no offset")?;
             check(found.error_code, "Describe")?;
             ensure!((0..=crate::shard::COPIED_OFFSET_MAX.0).contains(&found.offset), "the source returns no offset");
@@ -214,11 +189,11 @@ impl Source {
         timestamp: Timestamp,
     ) -> TopicOffsets {
         let mut offsets = TopicOffsets::new();
-        let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, Vec<PartitionAtLeader>> = BTreeMap::new();
         for &topic in topics {
             let partitions = metadata.topic(topic).map(|found| &found.partitions);
             for (index, &(leader, leader_epoch)) in (0..).zip(partitions.iter().copied().flatten()) {
-                by_leader.entry(leader).or_default().push(SourcePartition { topic, index, leader_epoch });
+                by_leader.entry(leader).or_default().push(PartitionAtLeader { topic, index, leader_epoch });
             }
             offsets.insert(topic.to_owned(), partitions.map(|partitions| vec![Offset(0); partitions.len()]));
         }
@@ -226,7 +201,7 @@ impl Source {
             self.list_offsets(metadata.leader(*leader)?, partitions, timestamp).await
         });
         for (partitions, response) in by_leader.values().zip(join_all(requests).await) {
-            for (position, SourcePartition { topic, index, .. }) in partitions.iter().enumerate() {
+            for (position, PartitionAtLeader { topic, index, .. }) in partitions.iter().enumerate() {
                 let of_topic = offsets.get_mut(*topic).expect("inserted above");
                 match (response.as_ref().and_then(|results| results[position].as_ref()), &mut *of_topic) {
                     (Ok(offset), Ok(offsets)) => offsets[*index as usize] = *offset,

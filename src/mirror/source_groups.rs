@@ -13,6 +13,7 @@ use super::poll::Copy;
 use super::source::{Source, SourceMetadata, check, text};
 use super::stored_offsets::GroupOffsets;
 use crate::config::HostPort;
+use crate::kafka_client::requests::host_port;
 use crate::metadata::{CONSUMER_OFFSETS, MirrorSettings};
 use crate::protocol::StrBytes;
 use crate::security::Operation;
@@ -158,7 +159,7 @@ impl Source {
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_string(id.to_owned()));
         let found = self.send(&metadata.address, &request).await?;
         check(found.error_code, "Describe")?;
-        let coordinator = HostPort { host: found.host.to_string(), port: found.port as u16 };
+        let coordinator = host_port(&found.host, found.port);
         let group = SourceGroup { id: id.to_owned(), coordinator, has_members: false, is_share_group: false };
         self.committed_offsets(&group, ids, true).await
     }

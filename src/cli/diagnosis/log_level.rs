@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde_json::json;
 
 use super::brokers::{Brokers, Failures};
@@ -13,6 +12,7 @@ use crate::cli::kafka_client::{DELETE, KafkaClient, NO_RESULT, SET, check_error,
 use crate::cli::table::{print_report, table};
 use crate::config::HostPort;
 use crate::config::maintenance_args::ConfigScope;
+use crate::kafka_client::requests::configs_request;
 use crate::types::BrokerId;
 
 const LOGGER_RESOURCE: i8 = 8;
@@ -41,11 +41,7 @@ pub(super) async fn run(levels: &[(String, String)], reset: bool, scope: &Config
 }
 
 pub(super) async fn describe(client: &KafkaClient, broker: BrokerId, address: &HostPort) -> anyhow::Result<Levels> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(LOGGER_RESOURCE)
-        .with_resource_name(string(&broker.to_string()))
-        .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let request = configs_request(LOGGER_RESOURCE, &[&broker.to_string()]);
     let result = client.send(address, &request).await?.results.pop().context(NO_RESULT)?;
     check_error(result.error_code, result.error_message.as_deref())?;
     let loggers = result.configs.into_iter();

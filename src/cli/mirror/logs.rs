@@ -7,10 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{DescribeConfigsRequest, ListOffsetsRequest};
 use milepost_client::Call;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -18,18 +15,17 @@ use uuid::Uuid;
 use super::plain;
 use super::requests::{read, read_mirrors};
 use crate::cli::any_broker::AnyBroker;
-use crate::cli::kafka_client::{
-    KafkaClient, NO_RESULT, TOPIC_RESOURCE, check_error, listed_brokers, metadata_request, string,
-};
+use crate::cli::kafka_client::{KafkaClient, NO_RESULT, TOPIC_RESOURCE, check_error, listed_brokers, metadata_request};
 use crate::cli::table::bytes;
 use crate::config::HostPort;
 use crate::config::mirror_args::TopicsAtSource;
 use crate::config::record_args::Isolation;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::kafka_client::Connection;
+use crate::kafka_client::requests::{PartitionAtLeader, config_values, configs_request, offsets_request};
 use crate::mirror::{MirrorRequest, NamePattern, Origin, TopicReport};
 use crate::protocol::ErrorCode;
-use crate::types::{Offset, Timestamp, TopicId};
+use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -158,9 +154,8 @@ impl<'a> TopicLog<'a> {
     }
 
     async fn offset(&self, index: i32, timestamp: Timestamp, isolation: Isolation) -> anyhow::Result<Offset> {
-        let partition = ListOffsetsPartition::default().with_partition_index(index).with_timestamp(timestamp);
-        let topic = ListOffsetsTopic::default().with_name(string(&self.name).into()).with_partitions(vec![partition]);
-        let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic]);
+        let partition = PartitionAtLeader { topic: &self.name, index, leader_epoch: LeaderEpoch(-1) };
+        let request = offsets_request(&[partition], timestamp);
         let request = request.with_isolation_level(milepost_reader::Isolation::from(isolation) as i8);
         self.send(index, &request, |mut response| {
             let found = response.topics.pop().and_then(|mut topic| topic.partitions.pop()).context(NO_RESULT)?;
@@ -223,10 +218,7 @@ async fn read_metadata(
 }
 
 async fn read_configs(broker: &AnyBroker, name: &str) -> anyhow::Result<BTreeMap<String, String>> {
-    let resource = DescribeConfigsResource::default().with_resource_type(TOPIC_RESOURCE);
-    let resource = resource.with_resource_name(string(name)).with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let result = broker.send(&request).await?.results.pop().context(NO_RESULT)?;
+    let result = broker.send(&configs_request(TOPIC_RESOURCE, &[name])).await?.results.pop().context(NO_RESULT)?;
     check_error(result.error_code, result.error_message.as_deref()).context("cannot read its configs")?;
-    Ok(result.configs.iter().filter_map(|of| Some((of.name.to_string(), of.value.as_ref()?.to_string()))).collect())
+    Ok(config_values(&result.configs))
 }

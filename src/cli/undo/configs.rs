@@ -1,12 +1,10 @@
 //! The commands that undo a change of retention or `cleanup.policy`.
 
-use kafka_protocol::messages::DescribeConfigsRequest;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-
 use super::hint::{UndoPoint, command};
 use crate::cli::any_broker::AnyBroker;
-use crate::cli::kafka_client::{BROKER_RESOURCE, TOPIC_RESOURCE, string};
+use crate::cli::kafka_client::{BROKER_RESOURCE, TOPIC_RESOURCE};
 use crate::dynamic_config::ConfigSource;
+use crate::kafka_client::requests::configs_request;
 use crate::types::BrokerId;
 
 #[derive(Clone, Copy)]
@@ -47,8 +45,7 @@ impl Configured<'_> {
                 (BROKER_RESOURCE, id.to_string(), ConfigSource::DynamicBroker, &broker.listed(Some(id)).ok()?.1)
             }
         };
-        let resource = DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(string(&name));
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource.with_configuration_keys(None)]);
+        let request = configs_request(kind, &[&name]);
         let result = broker.client.send(address, &request).await.ok()?.results.pop().filter(|of| of.error_code == 0)?;
         let scope = if name.is_empty() { Vec::new() } else { vec!["--broker", name.as_str()] };
         let commands = keys.iter().map(|&key| {

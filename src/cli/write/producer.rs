@@ -4,17 +4,17 @@ use std::collections::VecDeque;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 
 use crate::batch::Codec;
-use crate::batch::build::{self, BatchOptions, NewRecord};
+use crate::batch::build::{self, BatchOptions};
 use crate::batch::records::Record;
 use crate::cli::any_broker::AnyBroker;
-use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
+use crate::cli::kafka_client::{NO_RESULT, check_error};
 use crate::cli::partitions::Partitions;
 use crate::config::record_args::Compression;
 use crate::kafka_client::partitioner::partition_of;
+use crate::kafka_client::requests::{check_produced, produce_request};
 use crate::protocol::ErrorCode;
 use crate::types::{Producer, increment_sequence};
 
@@ -26,7 +26,6 @@ const RECORD_OVERHEAD_BYTES: usize = 16;
 const BATCH_OVERHEAD_BYTES: usize = 256;
 /// Each costs a round trip. After them, a topic whose limit is unknown is taken to have the default.
 const SIZE_PROBES_MAX: u32 = 8;
-const ALL_REPLICAS: i16 = -1;
 
 pub(super) struct TopicProducer<'a> {
     broker: &'a AnyBroker,
@@ -149,15 +148,9 @@ impl<'a> TopicProducer<'a> {
 
     fn next_request(&mut self) -> Option<ProduceRequest> {
         let waiting = (0..).zip(&mut self.queues).filter(|(_, queue)| !queue.records.is_empty());
-        let batches = waiting.map(|(index, queue)| {
-            PartitionProduceData::default()
-                .with_index(index)
-                .with_records(Some(queue.next_batch(self.batch_bytes, self.options)))
-        });
-        let topic =
-            TopicProduceData::default().with_name(string(self.topic).into()).with_partition_data(batches.collect());
-        let request = ProduceRequest::default().with_acks(ALL_REPLICAS).with_timeout_ms(REQUEST_TIMEOUT_MS);
-        (!topic.partition_data.is_empty()).then(|| request.with_topic_data(vec![topic]))
+        let batches: Vec<_> =
+            waiting.map(|(index, queue)| (index, queue.next_batch(self.batch_bytes, self.options))).collect();
+        (!batches.is_empty()).then(|| produce_request(self.topic, batches))
     }
 
     /// Returns the partitions whose batch is too large. The others are written.
@@ -169,10 +162,7 @@ impl<'a> TopicProducer<'a> {
             if result.error_code == ErrorCode::MessageTooLarge.code() {
                 too_large.push(result.index);
             } else {
-                let of_record =
-                    result.record_errors.first().and_then(|error| error.batch_index_error_message.as_deref());
-                check_error(result.error_code, of_record.or(result.error_message.as_deref()))
-                    .with_context(|| format!("{}:{}", self.topic, result.index))?;
+                check_produced(&result).with_context(|| format!("{}:{}", self.topic, result.index))?;
             }
         }
         Ok(too_large)
@@ -189,18 +179,7 @@ impl Queue {
         });
         self.in_flight = fitting.count().max(1);
         let records = self.records.range(..self.in_flight);
-        let headers: Vec<Vec<_>> = records
-            .clone()
-            .map(|record| record.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect())
-            .collect();
-        let records = records.zip(&headers).map(|(record, headers)| NewRecord {
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            timestamp: record.timestamp,
-            headers,
-        });
-        let batch =
-            build::batch(&records.collect::<Vec<_>>(), &BatchOptions { base_sequence: self.sequence, ..options });
+        let batch = build::batch_of(records, &BatchOptions { base_sequence: self.sequence, ..options });
         self.in_flight_bytes = batch.len();
         batch
     }

@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use kafka_protocol::messages::DescribeConfigsRequest;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-
 use crate::batch::has_schema_id;
 use crate::batch::records::Record;
 use crate::cli::any_broker::AnyBroker;
-use crate::cli::kafka_client::{TOPIC_RESOURCE, metadata_request, string};
+use crate::cli::kafka_client::{TOPIC_RESOURCE, metadata_request};
 use crate::dynamic_config::ConfigDef;
 use crate::dynamic_config::schema_ids::{self, SCHEMA_IDS};
+use crate::kafka_client::requests::{config_values, configs_request};
 use crate::security::Operation;
 use crate::types::Timestamp;
 
@@ -76,11 +74,6 @@ async fn describe(broker: &AnyBroker, topic: &str) -> Option<BTreeMap<String, St
     if allowed & (1 << Operation::DescribeConfigs.code()) == 0 {
         return None;
     }
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(string(topic))
-        .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let configs = broker.send(&request).await.ok()?.results.pop()?.configs;
-    Some(configs.into_iter().filter_map(|config| Some((config.name.to_string(), config.value?.to_string()))).collect())
+    let result = broker.send(&configs_request(TOPIC_RESOURCE, &[topic])).await.ok()?.results.pop()?;
+    Some(config_values(&result.configs))
 }

@@ -9,18 +9,17 @@ use std::collections::BTreeSet;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use kafka_protocol::ResponseError::{DuplicateSequenceNumber, OutOfOrderSequenceNumber};
-use kafka_protocol::messages::ProduceRequest;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use milepost_client::BrokerError;
 use sha2::{Digest, Sha256};
 
 use super::translation::Translation;
 use crate::batch::TimestampType;
-use crate::batch::build::{self, BatchOptions, NewRecord};
+use crate::batch::build::{self, BatchOptions};
 use crate::batch::records::Record;
-use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
+use crate::cli::kafka_client::NO_RESULT;
 use crate::cli::mirror::logs::TopicPair;
 use crate::cli::mirror::scan::{FetchedRecord, RecordScan};
+use crate::kafka_client::requests::{check_produced, produce_request};
 use crate::types::{Offset, Producer, increment_sequence};
 
 /// Before compression.
@@ -28,7 +27,6 @@ const BATCH_BYTES_MAX: i64 = 1 << 20;
 /// At most the lengths and deltas of an encoded record, and those of a header.
 const RECORD_OVERHEAD_BYTES: usize = 36;
 const HEADER_OVERHEAD_BYTES: usize = 10;
-const ALL_REPLICAS: i16 = -1;
 /// Clusters assign producer ids from 0 on, so they never reach this one.
 const PRODUCER_ID_MIN: i64 = 1 << 62;
 /// While requests of another run arrive.
@@ -164,14 +162,10 @@ impl<'a> NewRecords<'a> {
         let source = &self.pair.source;
         let options =
             BatchOptions { producer: self.producer, base_sequence: self.sequence(first_offset), ..Default::default() };
-        let data = PartitionProduceData::default().with_index(self.index).with_records(Some(encode(records, options)?));
-        let topic = TopicProduceData::default().with_name(string(&source.name).into()).with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(ALL_REPLICAS).with_timeout_ms(REQUEST_TIMEOUT_MS);
-        let request = request.with_topic_data(vec![topic]);
+        let request = produce_request(&source.name, vec![(self.index, encode(records, options)?)]);
         let writing = source.send(self.index, &request, |mut response| {
             let result = response.responses.pop().and_then(|mut of| of.partition_responses.pop()).context(NO_RESULT)?;
-            let of_record = result.record_errors.first().and_then(|error| error.batch_index_error_message.as_deref());
-            check_error(result.error_code, of_record.or(result.error_message.as_deref()))?;
+            check_produced(&result)?;
             let offset = Offset(result.base_offset);
             ensure!(
                 offset == first_offset,
@@ -186,18 +180,7 @@ impl<'a> NewRecords<'a> {
 /// With the codec that the first record had. So a record that was only accepted with compression fits again.
 pub(super) fn encode(records: &[FetchedRecord], options: BatchOptions) -> anyhow::Result<Bytes> {
     let codec = records.first().context("a batch needs a record")?.header.attributes.codec()?;
-    let records = records.iter().map(|fetched| &fetched.record);
-    let headers: Vec<Vec<_>> = records
-        .clone()
-        .map(|record| record.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect())
-        .collect();
-    let records = records.zip(&headers).map(|(record, headers)| NewRecord {
-        key: record.key.as_deref(),
-        value: record.value.as_deref(),
-        timestamp: record.timestamp,
-        headers,
-    });
-    Ok(build::batch(&records.collect::<Vec<_>>(), &BatchOptions { codec, ..options }))
+    Ok(build::batch_of(records.iter().map(|fetched| &fetched.record), &BatchOptions { codec, ..options }))
 }
 
 /// At least its size in a batch without compression.
