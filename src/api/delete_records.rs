@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::api::common::topics;
 use crate::api::{ApiResult, RequestContext};
 use crate::commit::{self, DeleteRecordsResult};
-use crate::dynamic_config::{ConfigResolver, split_list};
+use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
 use crate::fetch::{PartitionLocation, locate_partition};
 use crate::metadata::{RootState, Topic, is_internal};
 use crate::protocol::{ErrorCode, decode, encode};
@@ -97,9 +97,8 @@ fn find_topic<'v>(view: &'v RootState, resolver: ConfigResolver<'_>, name: &str)
     if is_internal(name) {
         return Err(ErrorCode::InvalidTopic);
     }
-    let policies = resolver.topic_value(&topic.configs, "cleanup.policy");
-    let has_policy = |name: &str| split_list(policies).any(|policy| policy == name);
-    if has_policy("compact") && !has_policy("delete") || view.writer(topic.id) != Writer::Clients {
+    let policy = CleanupPolicy::of(&topic.configs, resolver);
+    if policy.compacts && !policy.deletes || view.writer(topic.id) != Writer::Clients {
         return Err(ErrorCode::PolicyViolation);
     }
     Ok(topic.as_ref())

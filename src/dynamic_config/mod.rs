@@ -8,6 +8,7 @@
 //! - **Limits**: 64 KiB of configs per resource.
 
 pub mod broker;
+mod cleanup_policy;
 pub mod client_metrics;
 mod connection_limits;
 pub(crate) mod dead_letters;
@@ -28,6 +29,7 @@ pub(crate) mod topic_class;
 pub(crate) mod typed;
 mod validator;
 
+pub(crate) use cleanup_policy::CleanupPolicy;
 pub(crate) use inactive::warn_of_inactive;
 pub use resolver::ConfigResolver;
 pub use share::{ShareDeliveryConfig, ShareOffsetReset};

@@ -1,6 +1,6 @@
 //! The values of `milepost.storage.class`, and the configs that cannot be combined with them.
 
-use crate::dynamic_config::{ConfigResolver, LATENCY, STORAGE_CLASS, split_list};
+use crate::dynamic_config::{CleanupPolicy, ConfigResolver, LATENCY, STORAGE_CLASS};
 use crate::metadata::{ConfigResourceId, Configs, RootState, STRICT_CONFIG, Topic, is_internal};
 use crate::types::{FormatLevel, StorageClass};
 
@@ -59,7 +59,7 @@ fn journal_conflict(configs: &Configs, resolver: ConfigResolver<'_>) -> Option<&
 fn early_conflict(configs: &Configs, resolver: ConfigResolver<'_>) -> Option<&'static str> {
     if is_true(configs, STRICT_CONFIG) {
         Some("milepost.archive.strict, whose responses wait for the bucket")
-    } else if split_list(resolver.topic_value(configs, "cleanup.policy")).any(|policy| policy == "compact") {
+    } else if CleanupPolicy::of(configs, resolver).compacts {
         Some("cleanup.policy=compact: after a network failure, an old value could replace a newer one")
     } else if resolver.topic_value(configs, LATENCY) == "relaxed" {
         Some("milepost.latency=relaxed, whose records wait longer than an early acknowledgement may")

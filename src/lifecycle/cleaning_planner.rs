@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::dynamic_config::{ConfigResolver, split_list};
+use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
 use crate::lifecycle::cleaner::{INFLATED_BYTES_MAX, earlier_limit};
 use crate::lifecycle::compacted_object::serving_order;
 use crate::lifecycle::log_cleaner::{CleaningPlan, CleaningPolicy, LogRange, PartitionLog, PassOptions, plan};
@@ -39,7 +39,7 @@ impl TopicCleaning {
     pub fn of(topic: &Topic, resolver: ConfigResolver<'_>) -> Option<TopicCleaning> {
         let value = |name: &str| resolver.topic_value(&topic.configs, name).trim();
         let number = |name: &str| resolver.topic_number(&topic.configs, name);
-        split_list(value("cleanup.policy")).any(|policy| policy == "compact").then(|| TopicCleaning {
+        CleanupPolicy::of(&topic.configs, resolver).compacts.then(|| TopicCleaning {
             class: RetentionClass::of(RetentionPolicy::of(topic, resolver).as_ref()),
             policy: CleaningPolicy {
                 dirty_ratio_min: value("min.cleanable.dirty.ratio").parse().expect("validated when it was set"),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 
 use crate::cache::DEFAULT_LAYOUT;
-use crate::dynamic_config::{ConfigResolver, split_list};
+use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
 use crate::lifecycle::merge_planner::extent_jobs;
 use crate::lifecycle::retention::RetentionPolicy;
 use crate::metadata::Topic;
@@ -146,8 +146,7 @@ pub(super) fn first_write_ahead(partition: &PartitionState) -> Option<Offset> {
 
 /// `max.compaction.lag.ms` of a topic with `cleanup.policy=compact`.
 pub(super) fn cleaning_lag_max(topic: &Topic, resolver: ConfigResolver<'_>) -> Option<Duration> {
-    let is_cleaned =
-        split_list(resolver.topic_value(&topic.configs, "cleanup.policy")).any(|policy| policy == "compact");
+    let is_cleaned = CleanupPolicy::of(&topic.configs, resolver).compacts;
     is_cleaned.then(|| Duration::from_millis(resolver.topic_number(&topic.configs, "max.compaction.lag.ms") as u64))
 }
 

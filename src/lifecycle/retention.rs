@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::commit::Sequencers;
-use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs, split_list};
+use crate::dynamic_config::{CleanupPolicy, ConfigResolver, StaticBrokerConfigs};
 use crate::lifecycle::future_times::limit_append_times;
 use crate::lifecycle::metrics::RetentionMetrics;
 use crate::lifecycle::retention_lookups::RetentionLookups;
@@ -44,9 +44,8 @@ pub struct RetentionPolicy {
 impl RetentionPolicy {
     /// `None` if the topic's `cleanup.policy` does not contain `delete`.
     pub fn of(topic: &Topic, resolver: ConfigResolver<'_>) -> Option<RetentionPolicy> {
-        let mut policies = split_list(resolver.topic_value(&topic.configs, "cleanup.policy"));
         let limit = |name: &str| Some(resolver.topic_number(&topic.configs, name)).filter(|limit| *limit >= 0);
-        policies.any(|policy| policy == "delete").then(|| RetentionPolicy {
+        CleanupPolicy::of(&topic.configs, resolver).deletes.then(|| RetentionPolicy {
             time_ms: limit("retention.ms"),
             bytes: limit("retention.bytes").map(|bytes| bytes as u64),
         })

@@ -10,7 +10,7 @@ use super::CALL_TIMEOUT;
 use super::ownership::follows_source;
 use super::poll::{Copy, Poller};
 use super::source::{Source, SourceMetadata, check, text};
-use crate::dynamic_config::{ConfigDef, ConfigResolver, ConfigSource, split_list, topic};
+use crate::dynamic_config::{CleanupPolicy, ConfigDef, ConfigResolver, ConfigSource, topic};
 use crate::kafka_client::requests::{TOPIC_RESOURCE, configs_request};
 use crate::metadata::{ConfigResourceId, Configs, MirrorTopic, RootEntry};
 use crate::simulated;
@@ -58,7 +58,7 @@ impl Source {
         let metadata = self.metadata(Some(&[])).await?;
         let mut described = self.describe_configs(&metadata, &[name]).await?;
         let values = described.pop().context("the source returns no configs")??.values;
-        let is_compacted = values.get("cleanup.policy").is_some_and(|list| split_list(list).any(|of| of == "compact"));
+        let is_compacted = values.get(CleanupPolicy::NAME).is_some_and(|list| CleanupPolicy::parse(list).compacts);
         let retention_ms = values.get("delete.retention.ms").and_then(|ms| ms.parse::<Timestamp>().ok());
         Ok(retention_ms.filter(|_| is_compacted).map(|ms| ms / 2))
     }

@@ -11,7 +11,7 @@ use super::source::{Source, SourceMetadata, text};
 use super::source_groups::group_selection;
 use super::topics::{Selection, epoch_base, matching, select};
 use super::{Mirrors, NamePattern, Preview};
-use crate::dynamic_config::split_list;
+use crate::dynamic_config::CleanupPolicy;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::metadata::{Configs, Mirror, MirrorSettings};
 
@@ -141,7 +141,7 @@ async fn survey_groups(
 
 /// See [`stale_after_ms`](super::progress::stale_after_ms).
 fn deadline(configs: &Configs) -> Option<String> {
-    split_list(configs.get("cleanup.policy")?).find(|policy| *policy == "compact")?;
+    configs.get(CleanupPolicy::NAME).filter(|list| CleanupPolicy::parse(list).compacts)?;
     let time =
         humantime::format_duration(Duration::from_millis(configs.get("delete.retention.ms")?.parse::<u64>().ok()? / 2));
     Some(format!(

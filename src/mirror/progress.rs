@@ -10,7 +10,7 @@ use super::poll::Poller;
 use super::source::{SourceMetadata, text};
 use super::stale::is_kept_stale;
 use super::{LateWrite, TopicProgress};
-use crate::dynamic_config::{ConfigResolver, split_list};
+use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::metadata::{MirrorChange, MirrorTopic, Topic};
 use crate::runtime::now_ms;
@@ -25,8 +25,7 @@ const ESTIMATE_TIME: Duration = Duration::from_secs(60);
 /// For how long the copy of a compacted topic may be behind. The source removes a tombstone or a marker no earlier than
 /// `delete.retention.ms` after it was written. Half of that is a margin.
 pub(super) fn stale_after_ms(topic: &Topic, resolver: ConfigResolver<'_>) -> Option<Timestamp> {
-    let is_compacted =
-        split_list(resolver.topic_value(&topic.configs, "cleanup.policy")).any(|policy| policy == "compact");
+    let is_compacted = CleanupPolicy::of(&topic.configs, resolver).compacts;
     is_compacted.then(|| resolver.topic_number(&topic.configs, "delete.retention.ms") / 2)
 }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use crate::batch::{BatchRules, Codec, Compression, records};
 use crate::dynamic_config::schema_ids::{self, SCHEMA_IDS};
-use crate::dynamic_config::{ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, split_list, topic_class};
+use crate::dynamic_config::{CleanupPolicy, ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, topic_class};
 use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
 use crate::produce::TopicPaths;
 use crate::protocol::ErrorCode;
@@ -91,7 +91,7 @@ impl TopicProduceConfig {
             rules: BatchRules {
                 log_append_time: view.uses_append_time(topic),
                 message_bytes_max: size("max.message.bytes"),
-                keys_required: split_list(text("cleanup.policy")).any(|policy| policy == "compact"),
+                keys_required: CleanupPolicy::of(&topic.configs, resolver).compacts,
                 inflated_bytes_max: size("max.decompressed.message.bytes").min(records::INFLATED_BYTES_MAX),
                 ..BatchRules::default()
             },

@@ -20,6 +20,7 @@ use crate::cli::table::bytes;
 use crate::config::HostPort;
 use crate::config::mirror_args::TopicsAtSource;
 use crate::config::record_args::Isolation;
+use crate::dynamic_config::CleanupPolicy;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::kafka_client::Connection;
 use crate::kafka_client::requests::{PartitionAtLeader, config_values, configs_request, offsets_request};
@@ -138,7 +139,7 @@ impl<'a> TopicLog<'a> {
     }
 
     pub fn is_compacted(&self) -> bool {
-        self.config("cleanup.policy").contains("compact")
+        CleanupPolicy::parse(self.config(CleanupPolicy::NAME)).compacts
     }
 
     pub async fn start(&self, index: i32) -> anyhow::Result<Offset> {

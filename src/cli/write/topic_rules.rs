@@ -8,8 +8,8 @@ use crate::batch::has_schema_id;
 use crate::batch::records::Record;
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{TOPIC_RESOURCE, metadata_request};
-use crate::dynamic_config::ConfigDef;
 use crate::dynamic_config::schema_ids::{self, SCHEMA_IDS};
+use crate::dynamic_config::{CleanupPolicy, ConfigDef};
 use crate::kafka_client::requests::{config_values, configs_request};
 use crate::security::Operation;
 use crate::types::Timestamp;
@@ -34,13 +34,14 @@ impl TopicRules {
         let text = |name: &str| configs.get(name).map_or(default(name), String::as_str);
         let number = |name: &str| text(name).parse().unwrap_or(i64::MAX);
         let keeps_timestamps = text("message.timestamp.type") == "CreateTime";
-        let expires = keeps_timestamps && text("cleanup.policy").contains("delete");
+        let policy = CleanupPolicy::parse(text(CleanupPolicy::NAME));
+        let expires = keeps_timestamps && policy.deletes;
         let ages =
             number("message.timestamp.after.max.ms").saturating_neg()..=number("message.timestamp.before.max.ms");
         TopicRules {
             batch_bytes_max: is_known.then(|| number("max.message.bytes").min(number("segment.bytes")) as usize),
             recompresses: text("compression.type") != "producer",
-            needs_keys: text("cleanup.policy").contains("compact"),
+            needs_keys: policy.compacts,
             schema_ids: schema_ids::allowed(text(SCHEMA_IDS)),
             accepted_ages: (is_known && keeps_timestamps).then_some(ages),
             retention_ms: Some(number("retention.ms")).filter(|ms| expires && *ms >= 0),
