@@ -24,7 +24,7 @@ all_features=$(features --workspace)
 for selection in milepost-{client,raft,reader,security,shard,types} 'milepost --edges=normal,build'; do
     # shellcheck disable=SC2086 # several arguments
     ! features --package $selection | grep -vxF "$all_features" ||
-        fail "for $selection these crates have fewer features than in 'cargo tree --workspace': add the others in src/features"
+        fail "for $selection these crates have fewer features than in 'cargo tree --workspace': add the others in src/crates/features"
 done
 if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
     echo "skipped: the other checks compare with earlier commits (git fetch --unshallow)"

@@ -5,7 +5,7 @@
 #[path = "../../config/connection_args.rs"]
 pub mod config;
 
-#[path = "../../types"]
+#[path = "../../crates/types"]
 pub mod types {
     pub mod input;
 }
