@@ -15,25 +15,33 @@ pub use milepost_types as types;
 
 #[doc(hidden)]
 pub mod batch;
+#[path = "base/config/mod.rs"]
 pub mod config;
+#[path = "base/kafka_client/mod.rs"]
 mod kafka_client;
 #[doc(hidden)]
+#[path = "base/metrics/mod.rs"]
 pub mod metrics;
 #[doc(hidden)]
 pub mod protocol;
 #[doc(hidden)]
+#[path = "base/rpc/mod.rs"]
 pub mod rpc;
 #[doc(hidden)]
+#[path = "base/runtime/mod.rs"]
 pub mod runtime;
 #[doc(hidden)]
 pub mod server;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
+#[path = "base/simulated.rs"]
 pub mod simulated;
 #[cfg(not(feature = "simulation"))]
+#[path = "base/simulated.rs"]
 mod simulated;
 pub mod storage;
 #[doc(hidden)]
+#[path = "base/tls/mod.rs"]
 pub mod tls;
 
 // cluster metadata, and state read from replicas

@@ -2,7 +2,7 @@
 //! programs accept the same flags and files, and these items stay out of the broker's public interface.
 #![allow(dead_code, reason = "the broker uses the other items of these files")]
 
-#[path = "../../config/connection_args.rs"]
+#[path = "../../base/config/connection_args.rs"]
 pub mod config;
 
 #[path = "../../crates/types"]
@@ -10,7 +10,7 @@ pub mod types {
     pub mod input;
 }
 
-#[path = "../../tls"]
+#[path = "../../base/tls"]
 pub mod tls {
     mod advice;
     mod connector;
@@ -31,7 +31,7 @@ pub mod tls {
     pub(crate) use system_cas::system_cas;
 }
 
-#[path = "../../kafka_client"]
+#[path = "../../base/kafka_client"]
 pub mod kafka_client {
     mod connection;
     mod known_keys;

@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 use x509_parser::asn1_rs::FromDer;
 use x509_parser::x509::X509Name;
 
-#[path = "../../../../src/tls/subject.rs"]
+#[path = "../../../../src/base/tls/subject.rs"]
 mod subject;
 
 fuzz_target!(|input: &[u8]| {
