@@ -14,6 +14,7 @@ pub use milepost_shard as shard;
 pub use milepost_types as types;
 
 #[doc(hidden)]
+#[path = "wire/batch/mod.rs"]
 pub mod batch;
 #[path = "base/config/mod.rs"]
 pub mod config;
@@ -23,6 +24,7 @@ mod kafka_client;
 #[path = "base/metrics/mod.rs"]
 pub mod metrics;
 #[doc(hidden)]
+#[path = "wire/protocol/mod.rs"]
 pub mod protocol;
 #[doc(hidden)]
 #[path = "base/rpc/mod.rs"]
@@ -31,6 +33,7 @@ pub mod rpc;
 #[path = "base/runtime/mod.rs"]
 pub mod runtime;
 #[doc(hidden)]
+#[path = "wire/server/mod.rs"]
 pub mod server;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]

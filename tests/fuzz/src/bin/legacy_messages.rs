@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 
 #[allow(dead_code)]
-#[path = "../../../../src/batch/legacy/message.rs"]
+#[path = "../../../../src/wire/batch/legacy/message.rs"]
 mod message;
 
 fuzz_target!(|input: &[u8]| {
