@@ -48,24 +48,35 @@ pub mod storage;
 pub mod tls;
 
 // cluster metadata, and state read from replicas
+#[path = "cluster/archive/mod.rs"]
 mod archive;
 #[doc(hidden)]
+#[path = "cluster/cache/mod.rs"]
 pub mod cache;
 #[doc(hidden)]
+#[path = "cluster/controller/mod.rs"]
 pub mod controller;
 #[doc(hidden)]
+#[path = "cluster/cost/mod.rs"]
 pub mod cost;
 #[doc(hidden)]
+#[path = "cluster/dynamic_config/mod.rs"]
 pub mod dynamic_config;
+#[path = "cluster/impairment/mod.rs"]
 mod impairment;
+#[path = "cluster/journal/mod.rs"]
 mod journal;
 #[doc(hidden)]
+#[path = "cluster/metadata/mod.rs"]
 pub mod metadata;
 #[doc(hidden)]
+#[path = "cluster/quota/mod.rs"]
 pub mod quota;
 #[doc(hidden)]
+#[path = "cluster/replica/mod.rs"]
 pub mod replica;
 #[doc(hidden)]
+#[path = "cluster/zone/mod.rs"]
 pub mod zone;
 
 // write path and read path

@@ -1,4 +1,4 @@
-//! Writers, backups, disks and the bucket fail. `src/journal/segments_test.rs` has the orders of two uploads.
+//! Writers, backups, disks and the bucket fail. `src/cluster/journal/segments_test.rs` has the orders of two uploads.
 
 use std::time::Duration;
 
