@@ -81,16 +81,22 @@ pub mod zone;
 
 // write path and read path
 #[doc(hidden)]
+#[path = "records/commit/mod.rs"]
 pub mod commit;
 #[doc(hidden)]
+#[path = "records/fetch/mod.rs"]
 pub mod fetch;
 #[doc(hidden)]
+#[path = "records/ingest/mod.rs"]
 pub mod ingest;
 #[doc(hidden)]
+#[path = "records/lifecycle/mod.rs"]
 pub mod lifecycle;
 #[doc(hidden)]
+#[path = "records/produce/mod.rs"]
 pub mod produce;
 #[doc(hidden)]
+#[path = "records/upload/mod.rs"]
 pub mod upload;
 
 // groups, transactions, and the table of Kafka APIs
