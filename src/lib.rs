@@ -110,12 +110,17 @@ pub mod broker;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
+#[path = "admin/console/mod.rs"]
 pub mod console;
+#[path = "admin/mirror/mod.rs"]
 mod mirror;
+#[path = "admin/reports/mod.rs"]
 mod reports;
 #[doc(hidden)]
+#[path = "admin/restore/mod.rs"]
 pub mod restore;
 #[doc(hidden)]
+#[path = "admin/status/mod.rs"]
 pub mod status;
 
 mod program;
