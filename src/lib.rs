@@ -106,8 +106,10 @@ pub mod api;
 pub mod coordinator;
 
 // the process
+#[path = "process/broker/mod.rs"]
 pub mod broker;
 #[doc(hidden)]
+#[path = "process/cli/mod.rs"]
 pub mod cli;
 #[doc(hidden)]
 #[path = "admin/console/mod.rs"]
@@ -123,6 +125,7 @@ pub mod restore;
 #[path = "admin/status/mod.rs"]
 pub mod status;
 
+#[path = "process/program.rs"]
 mod program;
 #[doc(hidden)]
 pub use program::run_program;
