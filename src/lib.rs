@@ -131,6 +131,8 @@ mod program;
 pub use program::run_program;
 
 #[cfg(test)]
+#[path = "tests/compaction_test/mod.rs"]
 mod compaction_test;
 #[cfg(test)]
+#[path = "tests/decoders_test/mod.rs"]
 mod decoders_test;
