@@ -3,19 +3,19 @@
 //! ARCHITECTURE.md describes the modules, the order in which they may import each other, and the path of a record
 //! through them.
 //!
+//! Each layer is a folder, but no module: module paths are released as public names and as log targets.
+//!
 //! A program that embeds a broker needs [`broker::BrokerServer`], [`config::Config`] and, for a store of its own,
 //! [`storage::ObjectStore`]. The modules without documentation here are internal. Their released items keep working.
 
-// foundations; the first two are crates of their own
+// crates
 #[doc(hidden)]
 pub use milepost_security as security;
 #[doc(hidden)]
 pub use milepost_shard as shard;
 pub use milepost_types as types;
 
-#[doc(hidden)]
-#[path = "wire/batch/mod.rs"]
-pub mod batch;
+// base
 #[path = "base/config/mod.rs"]
 pub mod config;
 #[path = "base/kafka_client/mod.rs"]
@@ -24,17 +24,11 @@ mod kafka_client;
 #[path = "base/metrics/mod.rs"]
 pub mod metrics;
 #[doc(hidden)]
-#[path = "wire/protocol/mod.rs"]
-pub mod protocol;
-#[doc(hidden)]
 #[path = "base/rpc/mod.rs"]
 pub mod rpc;
 #[doc(hidden)]
 #[path = "base/runtime/mod.rs"]
 pub mod runtime;
-#[doc(hidden)]
-#[path = "wire/server/mod.rs"]
-pub mod server;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 #[path = "base/simulated.rs"]
@@ -42,12 +36,25 @@ pub mod simulated;
 #[cfg(not(feature = "simulation"))]
 #[path = "base/simulated.rs"]
 mod simulated;
-pub mod storage;
 #[doc(hidden)]
 #[path = "base/tls/mod.rs"]
 pub mod tls;
 
-// cluster metadata, and state read from replicas
+// wire
+#[doc(hidden)]
+#[path = "wire/batch/mod.rs"]
+pub mod batch;
+#[doc(hidden)]
+#[path = "wire/protocol/mod.rs"]
+pub mod protocol;
+#[doc(hidden)]
+#[path = "wire/server/mod.rs"]
+pub mod server;
+
+// storage
+pub mod storage;
+
+// cluster
 #[path = "cluster/archive/mod.rs"]
 mod archive;
 #[doc(hidden)]
@@ -79,7 +86,7 @@ pub mod replica;
 #[path = "cluster/zone/mod.rs"]
 pub mod zone;
 
-// write path and read path
+// records
 #[doc(hidden)]
 #[path = "records/commit/mod.rs"]
 pub mod commit;
@@ -99,18 +106,15 @@ pub mod produce;
 #[path = "records/upload/mod.rs"]
 pub mod upload;
 
-// groups, transactions, and the table of Kafka APIs
-#[doc(hidden)]
-pub mod api;
+// coordinator
 #[doc(hidden)]
 pub mod coordinator;
 
-// the process
-#[path = "process/broker/mod.rs"]
-pub mod broker;
+// api
 #[doc(hidden)]
-#[path = "process/cli/mod.rs"]
-pub mod cli;
+pub mod api;
+
+// admin
 #[doc(hidden)]
 #[path = "admin/console/mod.rs"]
 pub mod console;
@@ -125,6 +129,12 @@ pub mod restore;
 #[path = "admin/status/mod.rs"]
 pub mod status;
 
+// process
+#[path = "process/broker/mod.rs"]
+pub mod broker;
+#[doc(hidden)]
+#[path = "process/cli/mod.rs"]
+pub mod cli;
 #[path = "process/program.rs"]
 mod program;
 #[doc(hidden)]

@@ -1,4 +1,5 @@
-//! Modules of `src/` import only modules that stand before them in the table "Modules" of ARCHITECTURE.md.
+//! Modules of `src/` are in the folder of their layer, and import only modules that stand before them in the section
+//! "Modules" of ARCHITECTURE.md.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,13 +9,27 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The modules in the first column of the table, in order.
-fn module_order(architecture: &str) -> Vec<String> {
-    let table = architecture.split("\n## Modules\n").nth(1).expect("a section on modules");
-    let table = table.split("\n## ").next().expect("text before the next section");
-    let rows = table.lines().filter(|line| line.starts_with("| `"));
-    let names = rows.filter_map(|row| row.split('|').nth(1)).flat_map(|cell| cell.split('`').skip(1).step_by(2));
-    names.filter(|name| !name.ends_with('/')).map(str::to_owned).collect()
+struct Module {
+    name: String,
+    /// Relative to `src/`, without `.rs`.
+    path: PathBuf,
+}
+
+/// The modules in the first column of the tables, in order. The heading of a table names their folder, if they have one.
+fn module_order(architecture: &str) -> Vec<Module> {
+    let section = architecture.split("\n## Modules\n").nth(1).expect("a section on modules");
+    let section = section.split("\n## ").next().expect("text before the next section");
+    let mut modules = Vec::new();
+    for table in section.split("\n### ").skip(1) {
+        let heading = table.lines().next().expect("a heading");
+        let folder = heading.split('`').nth(1).unwrap_or_default().trim_end_matches('/');
+        let cells = table.lines().filter(|line| line.starts_with("| `")).filter_map(|row| row.split('|').nth(1));
+        for name in cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).filter(|name| !name.ends_with('/')) {
+            let path = if folder == name { PathBuf::from(name) } else { Path::new(folder).join(name) };
+            modules.push(Module { name: name.to_owned(), path });
+        }
+    }
+    modules
 }
 
 fn source_files(directory: &Path, found: &mut Vec<PathBuf>) {
@@ -57,47 +72,57 @@ fn imports(source: &str) -> BTreeSet<String> {
     paths.map(|path| path.split(|c| !is_name(c)).next().unwrap_or_default().to_owned()).collect()
 }
 
-/// The imports of a module that do not stand before it.
-fn against_direction<'a>(order: &[String], module: &str, imports: &'a BTreeSet<String>) -> Vec<&'a String> {
-    let position = |name: &str| order.iter().position(|module| module == name);
-    let own = position(module);
-    imports.iter().filter(|import| position(import).is_some_and(|other| Some(other) > own)).collect()
+/// What is wrong with a file of `src/`.
+fn faults(order: &[Module], file: &Path, source: &str) -> Vec<String> {
+    let shown = file.display();
+    let Some(position) = order.iter().position(|module| file.with_extension("").starts_with(&module.path)) else {
+        return vec![format!("{shown} is in no module of ARCHITECTURE.md, or in the folder of another layer")];
+    };
+    let imports = imports(source);
+    let later = order[position + 1..].iter().filter(|module| imports.contains(&module.name));
+    let own = &order[position].name;
+    later
+        .map(|module| format!("{shown} imports {}, which stands after {own} in ARCHITECTURE.md", module.name))
+        .collect()
+}
+
+fn documented_order() -> Vec<Module> {
+    module_order(&fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md"))
 }
 
 #[test]
 fn modules_only_import_modules_that_stand_before_them() {
     let src = root().join("src").canonicalize().expect("the source folder");
-    let order = module_order(&fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md"));
+    let order = documented_order();
     let mut files = Vec::new();
     source_files(&src, &mut files);
     let mut wrong = Vec::new();
     for file in files {
         let relative = file.strip_prefix(&src).expect("a path in the source folder");
-        let module = relative.iter().next().and_then(|part| part.to_str()).expect("a file name");
-        let module = module.trim_end_matches(".rs");
         // The crate's root declares all modules.
-        if is_test(relative) || matches!(module, "lib" | "main") {
-            continue;
+        if !is_test(relative) && !matches!(relative.to_str(), Some("lib.rs" | "main.rs")) {
+            wrong.extend(faults(&order, relative, &fs::read_to_string(&file).expect("a readable file")));
         }
-        assert!(order.iter().any(|known| known == module), "ARCHITECTURE.md does not list the module {module}");
-        let imports = imports(&fs::read_to_string(&file).expect("a readable file"));
-        wrong.extend(against_direction(&order, module, &imports).iter().map(|import| {
-            format!("{} imports {import}, which stands after {module} in ARCHITECTURE.md", relative.display())
-        }));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn an_import_against_the_direction_is_found() {
-    let order = module_order(
-        "\n## Modules\n| module |\n|---|\n| `raft/` | |\n| `types` `shard` | |\n| `api` | |\n\n## X\n| `y` |",
-    );
-    assert_eq!(order, ["types", "shard", "api"]);
+fn an_import_against_the_order_or_a_module_in_another_layer_is_found() {
+    let order = documented_order();
+    let count = |file: &str, source: &str| faults(&order, Path::new(file), source).len();
+    assert_eq!(count("records/fetch/read.rs", "use crate::cache::Cache;\nuse crate::upload::Uploader;"), 0);
+    assert_eq!(count("records/fetch/read.rs", "use crate::produce::Routes;"), 1);
+    assert_eq!(count("storage/paths.rs", "use crate::metadata::Topic;\nuse crate::api::Api;"), 2);
+    assert_eq!(count("base/simulated.rs", "use crate::batch::Codec;"), 1);
+    assert_eq!(count("cluster/fetch/read.rs", ""), 1);
+    assert_eq!(count("fetch/read.rs", ""), 1);
+}
+
+#[test]
+fn imports_in_comments_and_tests_do_not_count() {
     let found = imports(
         "use crate::api::Api;\n// crate::metadata\n#[cfg(test)]\nmod x;\n#[cfg(test)]\nmod tests {\n    crate::y\n}\nuse crate::types::X;",
     );
     assert_eq!(found, BTreeSet::from(["api".to_owned(), "types".to_owned()]));
-    assert_eq!(against_direction(&order, "shard", &found), ["api"]);
-    assert!(against_direction(&order, "api", &found).is_empty());
 }
