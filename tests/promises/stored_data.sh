@@ -4,6 +4,8 @@
 #
 #   tests/promises/stored_data.sh                     checks every tests/golden/releases/*/data.tar.gz
 #   tests/promises/stored_data.sh RELEASE BINARY      records that archive with a release, and what it read from it
+#
+# Settings: ONLY (one release).
 set -u
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=../lib/test_cluster.sh
@@ -21,7 +23,7 @@ client() { # COMMAND [FILE]
 
 # Nothing may expire, however old the archive is.
 start() { # DIRECTORY
-    SASL=127.0.0.1:$(python3 "$CLUSTER_ROOT/examples/free_ports.py" 9501)
+    SASL=127.0.0.1:$(python3 "$CLUSTER_ROOT/examples/free_ports.py" $((${CLUSTER_PORTS_FROM:-9000} + 501)))
     CLUSTER_LISTENERS[1]=,SASL_PLAINTEXT://$SASL
     CLUSTER_ARGS[1]="--sasl-enabled-mechanisms SCRAM-SHA-256,SCRAM-SHA-512 --authorizer acl --super-users User:ANONYMOUS
         --offsets-retention 100years --transactional-id-expiration 100years --group-initial-rebalance-delay 0s ${2:-}"
@@ -84,9 +86,23 @@ check_restore() { # RELEASE
     cluster_stop
 }
 
+# At the same time, because each check mostly waits for compaction and for the fence of the restore.
+check_all() {
+    local content release pids=() from=${CLUSTER_PORTS_FROM:-9000}
+    cluster_build || fail "building the broker"
+    for content in "$RELEASES"/*/content.json; do
+        release=$(basename "$(dirname "$content")")
+        ONLY=$release TEST_DIR=$TEST_DIR/$release CLUSTER_PREBUILT=$CLUSTER_BIN CLUSTER_PORTS_FROM=$((from + 10 * ${#pids[@]})) "$0" &
+        pids+=($!)
+    done
+    wait_all "${pids[@]}" || fail "the data of a release"
+}
+
 install_python || fail "installing the clients"
 if [ $# -gt 0 ]; then
     record "$1" "$2"
+elif [ -n "${ONLY:-}" ]; then
+    check "$ONLY"
 else
-    for content in "$RELEASES"/*/content.json; do check "$(basename "$(dirname "$content")")"; done
+    check_all
 fi
