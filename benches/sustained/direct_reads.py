@@ -16,6 +16,7 @@ from workloads import RECORD_BYTES, Workload
 
 BACKLOG = Workload("backlog", 8, brokers=1)
 SETTINGS = {
+    "AUDIT": "1",
     "MILEPOST_DIRECT_READS": "signed",
     "MILEPOST_COMPACTION_DELAY_MAX": "10s",
     "MILEPOST_GC_INTERVAL": "2s",
@@ -93,7 +94,6 @@ def measure_all(mb: int, counts: list[int]) -> Iterator[Row]:
             for name, command in commands.items():
                 cluster.pids = cluster.restart()
                 yield Row(f"{readers} x {name}", "Milepost", measure_readers(cluster, command, readers, mb * 10**6))
-        subprocess.run(milepost(cluster, "audit"), check=True)
 
 
 def main() -> None:

@@ -119,6 +119,8 @@ def start_cluster(system: str, workload: Workload, **settings: str) -> Iterator[
 
         yield Cluster(bootstrap, pids.split(), metrics.split(), url, binary, zonal, restart)
         print("stop", file=process.stdin)
+    if process.returncode:
+        raise SystemExit(f"the cluster of {system} has ended with an error")
 
 
 class Jvm(subprocess.Popen[str]):
