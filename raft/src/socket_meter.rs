@@ -50,6 +50,7 @@ struct TcpCounters {
     segments_sent: u32,
     segments_received: u32,
     has_timestamps: bool,
+    is_established: bool,
 }
 
 /// Reads the counters of one socket on demand, so sending and receiving cost nothing extra. Needs Linux 4.19; elsewhere
@@ -80,6 +81,12 @@ impl SocketMeter {
         std::mem::take(&mut state.untaken)
     }
 
+    /// Whether the peer has closed or reset the connection, even if its last bytes are not read yet. False if unknown.
+    pub fn is_closed_by_peer(&self) -> bool {
+        let state = lock(&self.0);
+        state.socket.and_then(|socket| tcp_counters(socket.fd?)).is_some_and(|counters| !counters.is_established)
+    }
+
     pub(crate) fn is_attached(&self) -> bool {
         lock(&self.0).socket.is_some()
     }
@@ -105,6 +112,8 @@ impl MeterState {
 fn tcp_counters(fd: RawFd) -> Option<TcpCounters> {
     /// TCPI_OPT_TIMESTAMPS in `linux/tcp.h`.
     const TIMESTAMPS: u8 = 1;
+    /// TCP_ESTABLISHED in `net/tcp_states.h`.
+    const ESTABLISHED: u8 = 1;
     let mut len = size_of::<libc::tcp_info>() as libc::socklen_t;
     // SAFETY: the struct has only integers, so zeros are a valid value. The kernel writes at most `len` bytes to it.
     let (result, info) = unsafe {
@@ -116,6 +125,7 @@ fn tcp_counters(fd: RawFd) -> Option<TcpCounters> {
         segments_sent: info.tcpi_segs_out,
         segments_received: info.tcpi_segs_in,
         has_timestamps: info.tcpi_options & TIMESTAMPS != 0,
+        is_established: info.tcpi_state == ESTABLISHED,
     })
 }
 

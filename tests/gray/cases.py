@@ -10,6 +10,7 @@ import sys
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+import attempts
 import outages
 import undo
 from clocks import recover_from_future_times, wrong_clock
@@ -211,5 +212,5 @@ for name in "store", "isolated", "link", "link_to_controller":
 for name in "store", "store_controller", "key", "store_slow_controller", "isolated", "isolated_controller", "no_outbound":
     CASES[f"{name}_java"] = replace(CASES[name], has_java=True, seconds=130)
 CASES["long_flap"] = replace(CASES["flap"], seconds=600)
-for steps in *outages.SCENARIOS, *undo.SCENARIOS, dead_letters, share_reads_hang:
+for steps in *attempts.SCENARIOS, *outages.SCENARIOS, *undo.SCENARIOS, dead_letters, share_reads_hang:
     CASES[steps.__name__] = Case(steps, None, store="relay", has_load=False)

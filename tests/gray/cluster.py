@@ -55,6 +55,7 @@ class Cluster:
         self.store_delay = lambda _: 0
         self.is_relay_down = False
         self.refused_requests = None  # a pattern, for the relay
+        self.before_relaying = lambda _address, _data: None
         self.healed = threading.Event()
         self.witness = 1  # has no fault
         endpoint = f"http://{host(0)}:{RELAY if case.store == 'relay' else STORE}"
@@ -197,6 +198,7 @@ class Cluster:
                 while (data := source.recv(1 << 20)) and not self.is_relay_down:
                     if (refused := self.refused_requests) and re.match(refused, data):
                         break
+                    self.before_relaying(address, data)
                     if data.startswith(b"HTTP/1.1"):
                         self.healed.wait(self.store_delay(address))
                     target.sendall(data)

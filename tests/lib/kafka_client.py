@@ -104,9 +104,9 @@ def split_batches(data):
     return batches
 
 
-def produce_body(batches):
-    """Body of Produce version 8, with acks=all. `batches` has a list of (partition, batch) by topic."""
-    body = struct.pack(">hhii", -1, -1, 30_000, len(batches))
+def produce_body(batches, acks=-1):
+    """Body of Produce version 8. `batches` has a list of (partition, batch) by topic."""
+    body = struct.pack(">hhii", -1, acks, 30_000, len(batches))
     for topic, partitions in batches.items():
         body += string(topic) + struct.pack(">i", len(partitions))
         body += b"".join(struct.pack(">ii", partition, len(data)) + data for partition, data in partitions)

@@ -48,6 +48,11 @@ impl RequestTrace {
         CURRENT.try_with(Arc::clone).ok()
     }
 
+    /// The time since the start of the current request; zero without one.
+    pub(crate) fn current_age() -> Duration {
+        CURRENT.try_with(|trace| trace.started.elapsed()).unwrap_or_default()
+    }
+
     fn update_current(update: impl FnOnce(&RequestTrace)) {
         let _ = CURRENT.try_with(|trace| update(trace));
     }

@@ -131,6 +131,7 @@ impl ImpairmentMonitor {
 
     async fn run_ticks(&self) {
         loop {
+            self.cluster.pauses().tick();
             let due = Instant::now() + TICK;
             sleep_until(due).await;
             RUNTIME_DELAYS.observe(due.elapsed());

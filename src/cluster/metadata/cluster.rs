@@ -14,6 +14,7 @@ use crate::metadata::archive_wait::RoundRequests;
 use crate::metadata::register::check_broker_id;
 use crate::metadata::{RootEntry, RootRejection, RootResponse, RootState, RootStateMachine};
 use crate::rpc::{self, LeaderError, RpcResponse};
+use crate::runtime::Pauses;
 use crate::types::varint::{self, VarintReader};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel};
 
@@ -64,6 +65,7 @@ struct Inner {
     is_deregistered: AtomicBool,
     standing: watch::Sender<Standing>,
     doubts_clock: watch::Sender<bool>,
+    pauses: Pauses,
     /// The unused part of the latest block of producer ids.
     producer_ids: Mutex<Range<i64>>,
     /// Held while a new block of producer ids is allocated.
@@ -88,6 +90,7 @@ impl Cluster {
             is_deregistered: AtomicBool::new(false),
             standing: watch::Sender::new(Standing::Serving),
             doubts_clock: watch::Sender::new(false),
+            pauses: Pauses::default(),
             producer_ids: Mutex::new(0..0),
             refill: tokio::sync::Mutex::new(()),
             round_requests: RoundRequests::default(),
@@ -153,6 +156,11 @@ impl Cluster {
 
     pub(crate) fn set_doubts_clock(&self, doubts: bool) {
         self.inner.doubts_clock.send_replace(doubts);
+    }
+
+    /// Of this process. `impairment` supplies the ticks.
+    pub(crate) fn pauses(&self) -> &Pauses {
+        &self.inner.pauses
     }
 
     /// For work that deletes by time. It begins when [`Cluster::doubts_clock`] is false.

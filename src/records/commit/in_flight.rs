@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::{oneshot, watch};
 
-use crate::commit::CommitError;
+use crate::commit::{Attempt, CommitError};
 use crate::shard::CommitResult;
 
 /// The produce requests that this broker has in flight.
@@ -88,17 +88,25 @@ pub struct CommitResultSender {
     pub(crate) guard: Option<Arc<dyn Send + Sync>>,
     /// The client has its response already, so the batch must outlast timeouts.
     pub(crate) is_early: bool,
+    /// `None` if the batch outlasts its request: it has a sequence, or its producer does not wait for the result.
+    pub(crate) attempt: Option<Arc<Attempt>>,
 }
 
 impl CommitResultSender {
     pub fn channel(in_flight: &InFlightGuard) -> (CommitResultSender, CommitResultReceiver) {
         let (result, receiver) = oneshot::channel();
-        (CommitResultSender { result, _in_flight: in_flight.clone(), guard: None, is_early: false }, receiver)
+        let _in_flight = in_flight.clone();
+        (CommitResultSender { result, _in_flight, guard: None, is_early: false, attempt: None }, receiver)
     }
 
     /// The client has got no response, and will get none.
     pub(crate) fn is_abandoned(&self) -> bool {
         !self.is_early && self.result.is_closed()
+    }
+
+    /// Whether the batch must not be committed any more, because a retry may have overtaken it.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| attempt.is_outdated(!self.result.is_closed()))
     }
 
     pub fn send(self, result: Result<CommitResult, CommitError>) {

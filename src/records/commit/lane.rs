@@ -19,10 +19,10 @@ use crate::metadata::Cluster;
 use crate::metadata::Standing;
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, RpcResponse};
-use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
+use crate::shard::{BatchMetadata, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
 use crate::simulated;
 use crate::storage::Durable;
-use crate::types::{ObjectId, ShardId, Stream};
+use crate::types::{ObjectId, ShardId, Slot, Stream};
 
 /// Requests of one lane that are in flight. Must be less than
 /// [`OBJECTS_REMEMBERED_MAX`](crate::shard::OBJECTS_REMEMBERED_MAX).
@@ -34,6 +34,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Batches that were acknowledged early get this much longer. It is limited, because an unsettled object holds up compaction
 /// in all shards.
 const EARLY_GRACE: Duration = Duration::from_secs(600);
+/// No partition has this slot, so a shard rejects its batches.
+const NO_SLOT: Slot = Slot(u32::MAX);
 
 /// Why a batch has no [`CommitResult`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -233,6 +235,7 @@ impl CommitLane {
                 Some(previous) => self.queue[previous].object.id().position(),
                 None => self.last_sequence,
             };
+            self.queue[next].withdraw_outdated();
             let body = self.queue[next].encode_request(self.route.shard, previous_sequence);
             let node = self.route.cluster.node().clone();
             self.calls.push_back(Box::pin(async move {
@@ -371,6 +374,42 @@ impl QueuedObject {
             warn!(shard = shard.0, sequence = self.object.id().sequence, "commit timed out");
         }
         !self.parts.is_empty()
+    }
+
+    /// Takes the batches that a retry may have overtaken out of their partitions.
+    ///
+    /// The shard may have applied an earlier request, and then looks its results up by their positions. So all batches keep
+    /// their positions. That lookup returns wrong offsets in a part that was split, so a part stays whole while a client
+    /// needs one. An error for that client would let its later batches overtake this one.
+    fn withdraw_outdated(&mut self) {
+        if !self.batches.iter().any(MergedBatch::is_outdated) {
+            return;
+        }
+        let mut remaining = self.batches.as_mut_slice();
+        for part in std::mem::take(&mut self.parts) {
+            let batches = remaining.split_off_mut(..part.batches.len()).expect("one for each batch");
+            let needs_offset = |(metadata, batch): (&BatchMetadata, &MergedBatch)| {
+                if batch.ends_with_request {
+                    !batch.is_outdated()
+                } else {
+                    metadata.sequence.is_some() && batch.is_awaited()
+                }
+            };
+            if !batches.iter().any(MergedBatch::is_outdated) || part.batches.iter().zip(&*batches).any(needs_offset) {
+                self.parts.push(part);
+                continue;
+            }
+            let mut start = part.start;
+            for (metadata, batch) in part.batches.into_iter().zip(batches) {
+                let mut slot = part.slot;
+                if std::mem::take(&mut batch.ends_with_request) {
+                    batch.time_out();
+                    slot = NO_SLOT;
+                }
+                self.parts.push(PartitionBatches { slot, start, batches: vec![metadata] });
+                start += u64::from(metadata.len);
+            }
+        }
     }
 
     fn encode_request(&self, shard: ShardId, previous_sequence: u64) -> Bytes {

@@ -5,11 +5,11 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::commit::wire::encode_commit_response;
-use crate::commit::{CommitResultReceiver, InFlightBarrier, SettledTracker};
+use crate::commit::{Attempt, CommitResultReceiver, InFlightBarrier, SettledTracker};
 use crate::metadata::{RegistrationRequest, RootEntry, sample};
-use crate::shard::{BatchMetadata, Slot};
+use crate::shard::{ProducerSequence, Slot};
 use crate::storage::{InMemoryStore, ObjectPaths};
-use crate::types::Offset;
+use crate::types::{Offset, Producer};
 
 /// Appends every object, and throttles the producers.
 struct ThrottledLeader;
@@ -136,4 +136,59 @@ async fn only_partitions_with_early_batches_outlast_the_deadline() {
     sleep(EARLY_GRACE).await;
     assert!(!object.expire(ShardId(1)));
     assert_eq!(early.await.unwrap(), Err(CommitError::OutcomeUnknown));
+}
+
+/// An object with a batch for each attempt in one partition, and one more batch in another partition.
+async fn object_with(attempts: Vec<Option<Arc<Attempt>>>) -> (Submission, Vec<CommitResultReceiver>) {
+    let (mut all, ..) = submission(1).await;
+    let batch = all.parts[0].batches[0];
+    all.parts[0].batches = vec![batch; attempts.len()];
+    all.parts.push(PartitionBatches { slot: Slot(1), start: attempts.len() as u64, batches: vec![batch] });
+    let in_flight = Arc::new(InFlightBarrier::default()).enter();
+    let channels = attempts.into_iter().chain([Some(Attempt::for_tests().0)]).map(|attempt| {
+        let (mut sender, receiver) = CommitResultSender::channel(&in_flight);
+        sender.attempt = attempt;
+        (sender, receiver)
+    });
+    let (senders, receivers) = channels.unzip();
+    all.result_senders = senders;
+    (all, receivers)
+}
+
+fn slots_and_starts_after_withdrawal(object: &mut QueuedObject) -> Vec<(Slot, u64)> {
+    object.withdraw_outdated();
+    object.parts.iter().map(|part| (part.slot, part.start)).collect()
+}
+
+#[tokio::test]
+async fn outdated_batches_leave_their_partition_when_no_client_waits_for_a_merged_neighbour() {
+    let ((first, first_end), (second, second_end)) = (Attempt::for_tests(), Attempt::for_tests());
+    // The third batch has `acks=0`.
+    let (submission, mut results) = object_with(vec![Some(first), Some(second), None]).await;
+    let mut object = QueuedObject::from(submission);
+    first_end.mark_closed_by_broker();
+    assert_eq!(slots_and_starts_after_withdrawal(&mut object), [(Slot(0), 0), (Slot(1), 3)]);
+    assert!(results.iter().all(CommitResultReceiver::is_empty));
+
+    second_end.mark_closed_by_broker();
+    for _ in 0..2 {
+        assert_eq!(slots_and_starts_after_withdrawal(&mut object), [(NO_SLOT, 0), (Slot(0), 2), (Slot(1), 3)]);
+    }
+    assert_eq!(results[0].try_recv().unwrap(), Err(CommitError::OutcomeUnknown));
+    assert!(results[2..].iter().all(CommitResultReceiver::is_empty), "the others get their results from the shard");
+    let append = ObjectAppend { object: *object.object.id(), previous_sequence: 0, parts: object.parts };
+    assert_eq!(ObjectAppend::decode(&append.encode()).unwrap(), append);
+}
+
+#[tokio::test]
+async fn a_part_stays_whole_while_an_idempotent_producer_waits_for_its_offset() {
+    let (attempt, end) = Attempt::for_tests();
+    let (mut submission, mut results) = object_with(vec![Some(attempt), None]).await;
+    let sequence = ProducerSequence { producer: Producer { id: 7, epoch: 0 }, base_sequence: 0, transaction: None };
+    submission.parts[0].batches[1].sequence = Some(sequence);
+    let mut object = QueuedObject::from(submission);
+    end.mark_closed_by_broker();
+    assert_eq!(slots_and_starts_after_withdrawal(&mut object), [(Slot(0), 0), (Slot(1), 2)]);
+    results[1].close();
+    assert_eq!(slots_and_starts_after_withdrawal(&mut object), [(NO_SLOT, 0), (Slot(0), 1), (Slot(1), 2)]);
 }

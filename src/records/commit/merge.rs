@@ -4,7 +4,11 @@ use crate::commit::{CommitError, CommitResultSender};
 use crate::shard::{BatchMetadata, CommitResult, PartitionBatches};
 
 /// One batch in the log, which may consist of several batches of clients. Has the senders of their results.
-pub(super) struct MergedBatch(Vec<MergedPart>);
+pub(super) struct MergedBatch {
+    parts: Vec<MergedPart>,
+    /// Its parts have an [`Attempt`](crate::commit::Attempt).
+    pub ends_with_request: bool,
+}
 
 struct MergedPart {
     /// Offset of the part relative to the base offset of the merged batch.
@@ -15,13 +19,22 @@ struct MergedPart {
 impl MergedBatch {
     /// Ends the wait of all producers, and returns whether parts are left that were acknowledged early.
     pub fn time_out(&mut self) -> bool {
-        let waiting = self.0.extract_if(.., |part| !part.result_sender.is_early);
+        let waiting = self.parts.extract_if(.., |part| !part.result_sender.is_early);
         waiting.for_each(|part| part.result_sender.send(Err(CommitError::OutcomeUnknown)));
-        !self.0.is_empty()
+        !self.parts.is_empty()
+    }
+
+    /// Whether retries may have overtaken all parts. Producers retry after [`MergedBatch::time_out`].
+    pub fn is_outdated(&self) -> bool {
+        self.ends_with_request && self.parts.iter().all(|part| part.result_sender.is_outdated())
+    }
+
+    pub fn is_awaited(&self) -> bool {
+        self.parts.iter().any(|part| !part.result_sender.is_abandoned())
     }
 
     pub fn send_result(self, result: Result<CommitResult, CommitError>) {
-        for MergedPart { offset_delta, result_sender } in self.0 {
+        for MergedPart { offset_delta, result_sender } in self.parts {
             let result_of_part = result.map(|result| match result {
                 CommitResult::Appended { base_offset, append_time } => {
                     CommitResult::Appended { base_offset: base_offset + i64::from(offset_delta), append_time }
@@ -34,7 +47,7 @@ impl MergedBatch {
 }
 
 /// Merges adjacent batches of a partition that have no sequences. Only batches with sequences are looked up one by one
-/// later, to detect duplicates.
+/// later, to detect duplicates. A batch that ends with its request is not merged with one that must stay.
 ///
 /// There must be one sender for each batch, in the same order. The returned [`MergedBatch`]es correspond to the batches
 /// of the returned parts.
@@ -43,20 +56,23 @@ pub(super) fn merge_batches(
     result_senders: Vec<CommitResultSender>,
 ) -> (Vec<PartitionBatches>, Vec<MergedBatch>) {
     let mut result_senders = result_senders.into_iter();
-    let mut merged_batches = Vec::new();
+    let mut merged_batches: Vec<MergedBatch> = Vec::new();
     let parts = parts.into_iter().map(|part| {
         let mut batches: Vec<BatchMetadata> = Vec::new();
         for (batch, result_sender) in part.batches.into_iter().zip(&mut result_senders) {
             let merged = batches.last().and_then(|last| Some((last.offset_count, merge(last, &batch)?)));
-            match merged {
+            let ends_with_request = result_sender.attempt.is_some();
+            let is_same_kind = merged_batches.last().is_some_and(|last| last.ends_with_request == ends_with_request);
+            match merged.filter(|_| is_same_kind) {
                 Some((offset_delta, merged)) => {
                     *batches.last_mut().expect("found above") = merged;
-                    let MergedBatch(merged_parts) = merged_batches.last_mut().expect("one for each batch");
-                    merged_parts.push(MergedPart { offset_delta, result_sender });
+                    let last = merged_batches.last_mut().expect("one for each batch");
+                    last.parts.push(MergedPart { offset_delta, result_sender });
                 }
                 None => {
                     batches.push(batch);
-                    merged_batches.push(MergedBatch(vec![MergedPart { offset_delta: 0, result_sender }]));
+                    let parts = vec![MergedPart { offset_delta: 0, result_sender }];
+                    merged_batches.push(MergedBatch { parts, ends_with_request });
                 }
             }
         }

@@ -6,7 +6,7 @@
 //! - **Out**: a [`CommitResult`](crate::shard::CommitResult) for each batch, from applied state only.
 //! - **Promises**: a shard gets the objects of each stream of this broker in order. A request without a
 //!   response is repeated for the same object and gets the first results. An unknown outcome is never reported as a
-//!   failure.
+//!   failure. A batch without a sequence is left out if its producer may have retried it ([`Attempt`]).
 //! - **Never**: reads record bytes; assigns offsets. Applying an entry does.
 //! - **Limits**: [`IN_FLIGHT_MAX`] requests in flight per shard. A submission fails (outcome unknown) after its
 //!   deadline. The state of producers takes at most 64 MB per broker ([`ProducerLimits`]).
@@ -17,6 +17,7 @@
 //!           on every broker     on its leader
 //! ```
 
+mod attempt;
 mod delete_records;
 mod gap_detector;
 mod held_batches;
@@ -35,6 +36,7 @@ mod wire;
 #[cfg(test)]
 mod golden_test;
 
+pub(crate) use attempt::Attempt;
 pub use delete_records::{DeleteRecordsResult, delete_records};
 #[cfg(test)]
 pub(crate) use delete_records::{decode_delete_request, decode_delete_response};

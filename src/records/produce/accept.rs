@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use crate::batch::ValidBatch;
-use crate::commit::{CommitError, SlotError};
+use crate::commit::{Attempt, CommitError, SlotError};
 use crate::dynamic_config::TopicClass;
 use crate::ingest::RELAXED_WAIT_MAX;
 use crate::metadata::Standing;
@@ -38,6 +38,8 @@ pub(super) const TIMEOUT_MIN: Duration = RELAXED_WAIT_MAX.saturating_add(Duratio
 /// State of one request while its partitions are validated.
 struct ValidationState {
     acks: i16,
+    /// `None` with `acks=0`.
+    attempt: Option<Arc<Attempt>>,
     /// Shards that did not return the slot of a partition.
     unavailable_shards: HashSet<ShardId>,
     recompressed: RecompressionMemory,
@@ -49,6 +51,8 @@ pub(super) struct AcceptedPartition {
     pub is_relaxed: bool,
     /// The response need not wait for these batches.
     pub is_early: bool,
+    /// For the batches without a sequence. `None` if there are none, and with `acks=0`.
+    pub attempt: Option<Arc<Attempt>>,
     pub shard: ShardId,
     pub slot: Slot,
     pub partition: Partition,
@@ -71,11 +75,13 @@ impl ProduceService {
         request: ProduceRequest,
         frame: ProduceFrame,
         client: ProducingClient<'_>,
+        attempt: Option<Arc<Attempt>>,
     ) -> Vec<AcceptedTopic> {
         let permissions = client.permissions;
         let in_flight = self.in_flight.enter();
         let mut validation = ValidationState {
             acks: request.acks,
+            attempt,
             unavailable_shards: HashSet::new(),
             recompressed: RecompressionMemory::default(),
         };
@@ -209,6 +215,11 @@ impl ProduceService {
             error_codes::slot_error_code(e)
         })?;
         batches.iter().try_for_each(|batch| self.check_sequence(partition, batch))?;
+        let attempt = validation.attempt.as_ref();
+        let attempt = attempt.filter(|_| batches.iter().any(|batch| producer_sequence(batch).is_none())).cloned();
+        if attempt.as_ref().is_some_and(|attempt| attempt.is_outdated(true)) {
+            return Err(ErrorCode::RequestTimedOut.into());
+        }
         let is_early = config.acknowledges_early
             && self.paths().early.is_some()
             && validation.acks == 1
@@ -217,6 +228,7 @@ impl ProduceService {
             class: config.class,
             is_relaxed: config.is_relaxed,
             is_early,
+            attempt,
             shard,
             slot,
             partition,

@@ -36,9 +36,10 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::batch::BufList;
-use crate::commit::{CommitLanes, InFlightBarrier, SlotResolver, TxnMarkerClient};
+use crate::commit::{Attempt, CommitLanes, InFlightBarrier, SlotResolver, TxnMarkerClient};
 use crate::ingest::Ingest;
 use crate::metadata::{Cluster, RootState};
+use crate::metrics::RequestTrace;
 use crate::protocol::{ErrorCode, ProtocolError, produce};
 use crate::replica::LocalShards;
 use crate::security::Permissions;
@@ -132,10 +133,14 @@ impl ProduceService {
         let request = produce::decode(version, body, &produce::ProduceLimits::default())?;
         let acks = request.acks;
         let in_window = client.meter.window.enter(&request);
-        let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).clamp(accept::TIMEOUT_MIN, TIMEOUT_MAX);
+        let client_timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
+        let timeout = client_timeout.clamp(accept::TIMEOUT_MIN, TIMEOUT_MAX);
         let memory = frame.memory.clone();
         let is_refused = self.lacks_store();
-        let accepted = self.accept_request(version, request, frame, client).await;
+        // During a pause of the process, the request may have waited in its socket.
+        let age = RequestTrace::current_age() + self.cluster.pauses().recent();
+        let attempt = (acks != 0).then(|| Arc::new(Attempt::new(client.meter.end.clone(), client_timeout, age)));
+        let accepted = self.accept_request(version, request, frame, client, attempt).await;
         let this = self.clone();
         Ok(Box::pin(async move {
             let _in_window = in_window;

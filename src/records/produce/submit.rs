@@ -16,7 +16,7 @@ use crate::produce::verify::{TransactionMembership, TransactionMemberships};
 use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
 use crate::protocol::ErrorCode;
 use crate::types::{MemoryPermit, Partition, ShardId};
-use crate::upload::PendingBatch;
+use crate::upload::{PendingBatch, producer_sequence};
 
 type Checked = Result<AcceptedPartition, ProduceFailure>;
 
@@ -125,7 +125,7 @@ impl IngestSubmission {
         accepted: AcceptedPartition,
         memberships: &TransactionMemberships,
     ) -> Result<PendingResults, ErrorCode> {
-        let AcceptedPartition { is_relaxed, is_early, shard, slot, partition, batches, .. } = accepted;
+        let AcceptedPartition { is_relaxed, is_early, attempt, shard, slot, partition, batches, .. } = accepted;
         let membership_of = |batch: &ValidBatch| {
             if !batch.header().attributes.is_transactional() {
                 return Ok(None);
@@ -147,6 +147,7 @@ impl IngestSubmission {
             if is_early {
                 self.early_batches.push((partition, batch.count() as u64, receiver));
             } else {
+                result_sender.attempt = attempt.clone().filter(|_| producer_sequence(&batch).is_none());
                 receivers.push(receiver);
             }
             let transaction = membership.map(|membership| membership.transaction);

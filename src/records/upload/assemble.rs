@@ -115,12 +115,6 @@ impl ShardBatches {
         &mut self,
         is_blocked: impl Fn(Partition, ProducerSequence) -> bool,
     ) -> Vec<CommitResultSender> {
-        let has_blocked = |(part, partition): (&PartitionBatches, &Partition)| {
-            part.batches.iter().filter_map(|batch| batch.sequence).any(|sequence| is_blocked(*partition, sequence))
-        };
-        if !self.parts.iter().zip(&self.partitions).any(has_blocked) {
-            return Vec::new();
-        }
         self.remove(|partition, batch, _| batch.sequence.is_some_and(|sequence| is_blocked(partition, sequence)))
     }
 
@@ -128,6 +122,11 @@ impl ShardBatches {
         &mut self,
         matches: impl Fn(Partition, &BatchMetadata, &CommitResultSender) -> bool,
     ) -> Vec<CommitResultSender> {
+        let parts = self.parts.iter().zip(&self.partitions);
+        let batches = parts.flat_map(|(part, partition)| part.batches.iter().map(|batch| (*partition, batch)));
+        if !batches.zip(&self.result_senders).any(|((partition, batch), sender)| matches(partition, batch, sender)) {
+            return Vec::new();
+        }
         let mut result_senders = std::mem::take(&mut self.result_senders).into_iter();
         let mut kept = ShardBatches::default();
         let mut removed = Vec::new();

@@ -244,9 +244,11 @@ impl Uploader {
                 batches.remove_blocked(|partition, sequence| self.failed_sequences.is_blocked(partition, sequence));
             send_error(blocked, CommitError::NotStored);
             // Their producers have continued at another broker. Without a sequence, they would follow newer records.
-            if self.lanes.has_evicted_clients() {
-                batches.remove(|_, batch, sender| batch.sequence.is_none() && sender.is_abandoned());
-            }
+            // After an eviction, that includes producers with `acks=0`.
+            let has_evicted = self.lanes.has_evicted_clients();
+            batches.remove(|_, batch, sender| {
+                sender.is_outdated() || (has_evicted && batch.sequence.is_none() && sender.is_abandoned())
+            });
             let ShardBatches { parts, result_senders, .. } = batches;
             if parts.is_empty() {
                 continue;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milepost_raft::{SocketMeter, WireBytes};
 
+use crate::server::connection_end::ConnectionEnd;
 use crate::server::deferred_reads::DeferredReads;
 use crate::server::fetched_ends::FetchedEnds;
 use crate::server::open_clients::ActivityCounters;
@@ -37,6 +38,7 @@ pub struct ClientMeter {
     pub address: IpAddr,
     pub listener: Arc<str>,
     pub(super) socket: Arc<SocketMeter>,
+    pub(crate) end: Arc<ConnectionEnd>,
     pub(crate) activity: ActivityCounters,
     pub(crate) window: ProducerWindow,
     pub(crate) fetched_ends: FetchedEnds,
@@ -52,10 +54,12 @@ pub struct ClientMeter {
 
 impl ClientMeter {
     pub fn new(address: IpAddr, listener: Arc<str>) -> ClientMeter {
+        let socket = Arc::<SocketMeter>::default();
         ClientMeter {
             address: address.to_canonical(),
             listener,
-            socket: Arc::default(),
+            end: Arc::new(ConnectionEnd::new(socket.clone())),
+            socket,
             located_bytes: AtomicU64::new(0),
             activity: ActivityCounters::new(),
             window: ProducerWindow::default(),

@@ -290,7 +290,14 @@ impl KafkaServer {
                     None => self.clone().run_plain(client.clone(), socket, shutdown).await,
                 }
             });
-            match self.time_slice.run(connection).await {
+            let result = self.time_slice.run(connection).await;
+            match &result {
+                Ok(()) | Err(ConnectionError::Io(_) | ConnectionError::IncompleteFrame) => {
+                    client.meter.end.mark_closed_by_client()
+                }
+                Err(_) => client.meter.end.mark_closed_by_broker(),
+            }
+            match result {
                 Ok(()) => debug!(%client, "connection closed"),
                 Err(ConnectionError::Io(error)) if is_disconnect(&error) => {
                     debug!(%client, %error, "client disconnected")

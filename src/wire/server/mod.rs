@@ -43,6 +43,7 @@ mod address_counter;
 mod address_queues;
 mod bare_sasl;
 mod client_meter;
+mod connection_end;
 mod deferred_reads;
 mod fetched_ends;
 mod frames;
@@ -84,6 +85,7 @@ use milepost_raft::AddressShare;
 
 pub use address_queues::AddressQueues;
 pub use client_meter::{ActiveClients, ClientMeter, ClientTraffic, RecordBytes};
+pub(crate) use connection_end::ConnectionEnd;
 pub(crate) use deferred_reads::DeferredReads;
 pub(crate) use fetched_ends::FetchedEnd;
 pub use jwks::{Jwks, JwksError};

@@ -1,0 +1,114 @@
+//! Ends a batch without a sequence when its request ends.
+//!
+//! A producer repeats a request that has no successful response, possibly at another broker, and then sends newer records.
+//! A shard recognizes the first attempt only by its sequence. Without one, that attempt would follow the newer records, and
+//! a compacted topic would keep its old value.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::server::ConnectionEnd;
+
+/// Longer than a failover, and shorter than the default request timeout of all common clients.
+const LATE_AFTER_MAX: Duration = Duration::from_secs(5);
+/// The timeout in a request may be 0.
+const LATE_AFTER_MIN: Duration = Duration::from_secs(1);
+
+/// A Produce request whose client expects a response. Its batches without a sequence share it until they have results.
+pub(crate) struct Attempt {
+    connection: Arc<ConnectionEnd>,
+    late_from: Instant,
+}
+
+impl Attempt {
+    /// `timeout` is that of the request, which may have waited for `age` already.
+    pub fn new(connection: Arc<ConnectionEnd>, timeout: Duration, age: Duration) -> Attempt {
+        let late_after = timeout.clamp(LATE_AFTER_MIN, LATE_AFTER_MAX);
+        Attempt { connection, late_from: Instant::now() + late_after.saturating_sub(age) }
+    }
+
+    /// Whether a retry may have overtaken this attempt. `is_awaited` is false once the request has ended.
+    pub fn is_outdated(&self, is_awaited: bool) -> bool {
+        (self.report_if_late() && !is_awaited) || self.connection.is_given_up()
+    }
+
+    fn report_if_late(&self) -> bool {
+        let is_late = Instant::now() >= self.late_from;
+        if is_late {
+            self.connection.mark_late();
+        }
+        is_late
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.report_if_late();
+    }
+}
+
+#[cfg(test)]
+impl Attempt {
+    /// On a new connection.
+    pub(super) fn for_tests() -> (Arc<Attempt>, Arc<ConnectionEnd>) {
+        let connection = crate::server::ClientMeter::new([127, 0, 0, 1].into(), "test".into()).end;
+        (Arc::new(Attempt::new(connection.clone(), Duration::from_secs(30), Duration::ZERO)), connection)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    fn next_on(connection: &Arc<ConnectionEnd>, age: Duration) -> Attempt {
+        Attempt::new(connection.clone(), Duration::from_secs(30), age)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_attempt_lasts_as_long_as_its_client_waits() {
+        let (attempt, _) = Attempt::for_tests();
+        advance(2 * LATE_AFTER_MAX).await;
+        assert!(!attempt.is_outdated(true));
+        assert!(attempt.is_outdated(false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_close_by_the_client_ends_an_attempt_only_when_it_is_late() {
+        let (attempt, connection) = Attempt::for_tests();
+        connection.mark_closed_by_client();
+        advance(LATE_AFTER_MAX - Duration::from_millis(1)).await;
+        assert!(!attempt.is_outdated(true) && !attempt.is_outdated(false));
+        advance(Duration::from_millis(1)).await;
+        assert!(attempt.is_outdated(true));
+    }
+
+    #[test]
+    fn a_close_by_the_broker_ends_an_attempt_at_once() {
+        let (attempt, connection) = Attempt::for_tests();
+        connection.mark_closed_by_broker();
+        assert!(attempt.is_outdated(true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_gives_up_one_request_gives_up_the_later_ones() {
+        let (_, connection) = Attempt::for_tests();
+        drop(next_on(&connection, LATE_AFTER_MAX));
+        connection.mark_closed_by_client();
+        assert!(next_on(&connection, Duration::ZERO).is_outdated(true));
+        advance(Duration::from_secs(60)).await;
+        assert!(next_on(&connection, Duration::ZERO).is_outdated(true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_was_late_long_ago_does_not_count() {
+        let (_, connection) = Attempt::for_tests();
+        drop(next_on(&connection, LATE_AFTER_MAX));
+        advance(Duration::from_secs(60)).await;
+        connection.mark_closed_by_client();
+        assert!(!next_on(&connection, Duration::ZERO).is_outdated(false));
+    }
+}

@@ -1,0 +1,60 @@
+//! Decides whether the client of a connection has given up its requests, and may have repeated them at another broker.
+//!
+//! A client closes its connection for one of two reasons. Either a request has timed out, or the program has ended without
+//! waiting for its last responses. Only in the first case was a request late.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use milepost_raft::SocketMeter;
+use tokio::time::Instant;
+
+/// A late request may get its response just when its client closes the connection.
+const LATE_REMEMBERED_FOR: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct ConnectionEnd {
+    socket: Arc<SocketMeter>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    is_closed_by_client: bool,
+    /// When a request was last seen to be late.
+    late_at: Option<Instant>,
+    is_given_up: bool,
+}
+
+impl ConnectionEnd {
+    pub(super) fn new(socket: Arc<SocketMeter>) -> ConnectionEnd {
+        ConnectionEnd { socket, state: Mutex::default() }
+    }
+
+    pub fn mark_closed_by_client(&self) {
+        self.state().is_closed_by_client = true;
+    }
+
+    /// The client repeats every request that has no response.
+    pub fn mark_closed_by_broker(&self) {
+        self.state().is_given_up = true;
+    }
+
+    pub fn mark_late(&self) {
+        self.state().late_at = Some(Instant::now());
+    }
+
+    /// Once true, it stays true, also for the requests that are still in the socket.
+    pub fn is_given_up(&self) -> bool {
+        let mut state = self.state();
+        if !state.is_given_up && state.late_at.is_some_and(|at| at.elapsed() < LATE_REMEMBERED_FOR) {
+            // The kernel knows of the end before the requests in front of it are read.
+            state.is_given_up = state.is_closed_by_client || self.socket.is_closed_by_peer();
+        }
+        state.is_given_up
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder panics")
+    }
+}

@@ -1,0 +1,115 @@
+"""The first attempt of a producer without idempotence never follows a record that the producer has sent after its retry."""
+
+import re
+import signal
+import threading
+import time
+
+from cluster import KAFKA, host, zone_of
+from confluent_kafka import Producer
+from kafka_client import PRODUCE, Client, batch, produce_body, record
+from kafka_wire import frame
+from waiting import wait_until
+
+VICTIM = 3
+TOPICS = {"regional": "", "journal": "--config milepost.storage.class=journal"}
+
+
+def create_topics(cluster, topics):
+    for topic in topics:
+        cluster.must(f"topics create {topic} --partitions 1 --config cleanup.policy=compact {TOPICS[topic]}")
+
+
+def values(cluster, topic):
+    return [message.value() for message in cluster.read(zone_of(cluster.witness), [(topic, 0)])]
+
+
+def overwrite(cluster, begin, end, topics=TOPICS, **settings):
+    """For each topic, a producer with default settings writes 0, 1, 2 and a tombstone, and waits for each acknowledgement."""
+    create_topics(cluster, topics)
+    producers = {topic: Producer(cluster.client(zone_of(VICTIM), **settings)) for topic in topics}
+
+    def write(value):
+        errors = []
+        for topic, producer in producers.items():
+            producer.produce(topic, value, b"key", 0, on_delivery=lambda error, _: errors.append(error))
+        for producer in producers.values():
+            producer.flush(150)
+        assert errors == [None] * len(producers), errors
+
+    for topic, producer in producers.items():
+        wait_until(lambda t=topic, p=producer: p.list_topics(t, 20).topics[t].partitions[0].leader == VICTIM, "the leader", 60)
+    write(b"0")
+    begin()
+    for value in b"1", b"2", None:
+        write(value)
+    end()
+    # The victim commits in order. So when it has stored a marker, it has no older batch left.
+    for topic in topics:
+        def write_marker(topic=topic):
+            return Client(f"{host(VICTIM)}:{KAFKA}").produce(topic, batch([record(0, b"marker", b"other")])) == 0
+
+        wait_until(write_marker, "the return of the broker", 120, retry_on=OSError)
+        log = [value for value in values(cluster, topic) if value != b"marker"]
+        assert log[log.index(b"2") :] in ([b"2", None], [b"2", b"2", None]), f"{topic} has {log}"
+
+
+def stale_cut(cluster):
+    overwrite(cluster, lambda: cluster.cut([VICTIM], cluster.others(VICTIM)), cluster.reconnect)
+
+
+def stale_frozen(cluster):
+    send = cluster.processes[VICTIM].send_signal
+    overwrite(cluster, lambda: send(signal.SIGSTOP), lambda: send(signal.SIGCONT))
+
+
+def hold_records(cluster):
+    """Returns an event that ends the delay of the victim's PUTs with records."""
+    released = threading.Event()
+
+    def hold(address, data):
+        if address == host(VICTIM) and re.match(rb"PUT \S*/wal/", data):
+            released.wait(14)
+
+    cluster.before_relaying = hold
+    return released
+
+
+def stale_drained(cluster):
+    """No broker fails. One PUT takes longer than the producer waits, and its broker is drained meanwhile."""
+    held = []
+
+    def begin():
+        held.append(hold_records(cluster))
+        threading.Timer(0.5, cluster.command, [f"brokers drain {VICTIM}"]).start()
+
+    overwrite(cluster, begin, lambda: held[0].set(), ["regional"], request_timeout_ms=3000, topic_metadata_refresh_interval_ms=1000)
+
+
+def unawaited_requests(cluster):
+    """A producer closes its connection directly after its last request. With acks=0, its records also outlast a slow PUT."""
+    create_topics(cluster, TOPICS)
+
+    def send_and_close(topic, acks):
+        client = Client(f"{host(VICTIM)}:{KAFKA}")
+        for number in range(20):
+            body = produce_body({topic: [(0, batch([record(0, b"%d" % acks, b"%d %d" % (acks, number))]))]}, acks)
+            client.socket.sendall(frame(PRODUCE, 8, body))
+        client.socket.close()
+
+    def expect(topic, value):
+        wait_until(lambda: values(cluster, topic).count(value) == 20, f"all records in {topic}", 30)
+
+    for topic in TOPICS:
+        wait_until(lambda t=topic: Client(f"{host(VICTIM)}:{KAFKA}").produce(t, batch([record(0)])) == 0, "the topic", 30)
+        for acks in -1, 1:
+            send_and_close(topic, acks)
+            expect(topic, b"%d" % acks)
+    released = hold_records(cluster)
+    send_and_close("regional", 0)
+    time.sleep(7)
+    released.set()
+    expect("regional", b"0")
+
+
+SCENARIOS = [stale_cut, stale_frozen, stale_drained, unawaited_requests]
