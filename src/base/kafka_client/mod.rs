@@ -1,4 +1,4 @@
-//! What the Kafka clients of commands and mirrors share: addresses, TLS and SASL, and the content of common requests.
+//! The shared parts of the Kafka clients in commands and mirrors: addresses, TLS and SASL, and common requests.
 //!
 //! - **In**: flags, variables, and files with the properties of Kafka's clients.
 //! - **Out**: a [`Connection`], and from it the configuration of a [`milepost_client::Client`]; [`requests`] for it.

@@ -67,7 +67,7 @@ pub(crate) fn offsets_request(partitions: &[PartitionAtLeader<'_>], timestamp: T
     ListOffsetsRequest::default().with_replica_id(CONSUMER_REPLICA_ID.into()).with_topics(topics.collect())
 }
 
-/// Asks for all configs of each resource.
+/// Requests all configs of each resource.
 pub(crate) fn configs_request(resource_type: i8, names: &[&str]) -> DescribeConfigsRequest {
     let resources = names.iter().map(|name| {
         let resource = DescribeConfigsResource::default().with_resource_type(resource_type);

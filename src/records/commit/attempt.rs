@@ -16,7 +16,7 @@ const LATE_AFTER_MAX: Duration = Duration::from_secs(5);
 /// The timeout in a request may be 0.
 const LATE_AFTER_MIN: Duration = Duration::from_secs(1);
 
-/// A Produce request whose client expects a response. Its batches without a sequence share it until they have results.
+/// A Produce request with `acks=1` or `acks=all`. Its batches without a sequence hold it until they have results.
 pub(crate) struct Attempt {
     connection: Arc<ConnectionEnd>,
     late_from: Instant,

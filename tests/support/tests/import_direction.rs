@@ -72,7 +72,7 @@ fn imports(source: &str) -> BTreeSet<String> {
     paths.map(|path| path.split(|c| !is_name(c)).next().unwrap_or_default().to_owned()).collect()
 }
 
-/// What is wrong with a file of `src/`.
+/// The violations of the layers and the import order in one file of `src/`.
 fn faults(order: &[Module], file: &Path, source: &str) -> Vec<String> {
     let shown = file.display();
     let Some(position) = order.iter().position(|module| file.with_extension("").starts_with(&module.path)) else {
