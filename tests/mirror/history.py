@@ -15,7 +15,7 @@ from clusters import (
     spawn,
     verify,
 )
-from recorder import Recorder
+from recorder import TOPICS, Recorder
 
 kafka.wait_ready()
 recorder = Recorder(kafka, milepost)
@@ -24,7 +24,7 @@ recorder = Recorder(kafka, milepost)
 def wait_for_all(condition, pause=0.5):
     def attempt():
         topics = describe()["topics"].values()
-        check(len(topics) == 6 and all(map(condition, topics)), f"the topics stay {list(topics)}")
+        check(len(topics) == TOPICS and all(map(condition, topics)), f"the topics stay {list(topics)}")
 
     eventually(attempt, pause)
 

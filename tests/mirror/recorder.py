@@ -7,6 +7,8 @@ import subprocess
 from clusters import TEST_DIR, check, eventually, join, output, spawn
 
 PROGRAM, FILE = os.environ["HISTORY"], TEST_DIR / "history.jsonl"
+# Six of --topics-max, and two of the default producers.
+TOPICS = 8
 
 
 class Recorder:
@@ -44,4 +46,4 @@ class Recorder:
         join(self.process)
         done = subprocess.run([PROGRAM, "check", "--history", FILE], capture_output=True, text=True, check=False)
         check(done.returncode == 0, done.stdout + done.stderr)
-        return "; ".join(done.stdout.splitlines()[:2])
+        return "; ".join(done.stdout.splitlines()[:3])

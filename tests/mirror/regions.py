@@ -21,7 +21,7 @@ from clusters import (
 )
 from clusters import kafka as a
 from clusters import milepost as b
-from recorder import Recorder
+from recorder import TOPICS, Recorder
 
 PARTITIONS, SOURCE_OF = 3, {a: "b", b: "a"}
 
@@ -50,13 +50,13 @@ def planned_switches_lose_and_repeat_nothing():
     recorder = Recorder(a, b, a)
     mirror(b, "create", "a", "--topics", ".*", "--groups", ".*")
     for active, passive in [(a, b), (b, a)]:
-        wait_for(passive, is_following("history", 6))
+        wait_for(passive, is_following("history", TOPICS))
         recorder.stop()
         mirror(active, "demote", "--topics", "history.*")
         mirror(passive, "promote", SOURCE_OF[passive], "--topics", "history.*", "--quiet", "1s")
         mirror(active, "create", SOURCE_OF[active], "--topics", ".*", "--groups", ".*")
         recorder.move()
-    wait_for(b, is_following("history", 6))
+    wait_for(b, is_following("history", TOPICS))
     return recorder.check()
 
 

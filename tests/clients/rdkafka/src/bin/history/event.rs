@@ -117,6 +117,22 @@ pub enum EventKind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         error: Option<String>,
     },
+    /// A producer without idempotence is about to send this value; see `defaults`.
+    Update {
+        key: Key,
+        value: Value,
+    },
+    /// Without an error, the update was acknowledged. With one, it may still be in the log.
+    Updated {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        error: Option<String>,
+    },
+    /// All records of a key with updates, with their offsets.
+    Scanned {
+        key: Key,
+        records: Vec<(i64, Value)>,
+        bad: Vec<Bad>,
+    },
 }
 
 /// The end of a transaction, as far as its client can know.
@@ -158,6 +174,10 @@ pub enum Role {
     Worker,
     /// A member of the group that copies the input to the output in transactions.
     Copier,
+    /// A producer with the defaults of its library.
+    DefaultWriter,
+    /// Reads the topics of those producers once after the faults.
+    DefaultScan,
 }
 
 /// Values `value..value + count` at offsets `offset..offset + count`.

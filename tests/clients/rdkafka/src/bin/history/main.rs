@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! history run        --bootstrap HOSTS --history FILE [--zones az1,az2] [--seconds N] [--records-per-second N]
-//! history check      --history FILE [--faults FILE] [--restores FILE]
+//! history check      --history FILE [--faults FILE] [--restores FILE] [--unfenced-until WALL_NS]
 //! history self-test  [--history FILE]
 //! ```
 //! More arguments of `run`: --life-seconds-min, the shortest lifetime of a client (default 5); --transactions N, the
@@ -13,10 +13,13 @@
 //! --list-pause-ms is the pause between the end-offset lookups of two partitions (default 20).
 //! With --bootstrap HOSTS/HOSTS/… the clients move from cluster to cluster. SIGUSR1 stops them, and `stopped` is printed.
 //! The next SIGUSR1 starts them with the next addresses.
+//! Each zone also has a producer with the defaults of librdkafka, for two more topics. With --only-defaults true, no
+//! other client runs. A18 and A19 do not apply to the records that these producers sent before --unfenced-until.
 
 mod check;
 mod clean;
 mod copier;
+mod defaults;
 mod event;
 mod lister;
 mod mutants;
@@ -40,6 +43,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use rdkafka_cases::args::Args;
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::event::{EventKind, Role};
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -82,11 +87,16 @@ async fn record(args: Args) -> Result<()> {
 fn check(mut args: Args) -> Result<()> {
     let (path, faults) = (args.required("history")?, args.optional("faults", String::new())?);
     let restores = args.optional("restores", String::new())?;
+    let unfenced_until: u64 = args.optional("unfenced-until", 0)?;
     args.finish()?;
     let events = event::load(&path)?;
     let restores = if restores.is_empty() { Vec::new() } else { restore::load(&restores, &events)? };
+    let Some(EventKind::Began { wall_ns, .. }) = events.first().map(|event| &event.kind) else {
+        bail!("the history has no first line");
+    };
+    let exceptions = check::Exceptions { restores: &restores, unfenced_until: unfenced_until.saturating_sub(*wall_ns) };
     let began = Instant::now();
-    let report = check::check_with_restores(&events, &restores);
+    let report = check::check_with(&events, &exceptions);
     let count = &report.count;
     println!(
         "{} lines, {} ops of {} processes: {} values sent ({} acknowledged, {} unknown, {} refused), {} read, {} end offsets requested",
@@ -114,6 +124,11 @@ fn check(mut args: Args) -> Result<()> {
         edges.g0,
         edges.g1c_with_writes
     );
+    let check::Updates { sent, acknowledged, repeated, excepted } = report.updates;
+    println!(
+        "without idempotence: {sent} updates sent ({acknowledged} acknowledged); \
+         allowed: {repeated} repeated, {excepted} out of order by a restore or an old release"
+    );
     println!("{} rules checked in {:.1} s", check::RULES.len(), began.elapsed().as_secs_f32());
     if !restores.is_empty() {
         let rules = check::RESTORE_RULES.len();
@@ -136,7 +151,11 @@ fn check(mut args: Args) -> Result<()> {
     if report.violations() > 0 {
         bail!("the history has violations");
     }
-    if report.count.acked == 0 || report.count.read == 0 {
+    if acknowledged == 0 {
+        bail!("no update was acknowledged: the history proves nothing about producers without idempotence");
+    }
+    let has_writers = events.iter().any(|event| matches!(event.kind, EventKind::Open { role: Role::Writer, .. }));
+    if has_writers && (report.count.acked == 0 || report.count.read == 0) {
         bail!("no value was written and read: the history proves nothing");
     }
     let has_begun = report.transactions.values().sum::<usize>() > 0;

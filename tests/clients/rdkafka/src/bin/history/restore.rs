@@ -11,6 +11,7 @@ use std::ops::Range;
 use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
 
+use crate::defaults;
 use crate::event::{Event, EventKind, Key};
 
 #[derive(Default)]
@@ -53,6 +54,9 @@ pub fn load(path: &str, events: &[Event]) -> Result<Vec<Restore>> {
     };
     let prefix = format!("history-{run}-");
     let with_key = |gap: &Gap| {
+        if let Some(topic) = defaults::TOPICS.iter().find(|topic| topic.name(*run) == gap.topic) {
+            return Some((topic.first_key + gap.partition, gap.first_offset..gap.end_offset));
+        }
         let topic: u32 = gap.topic.strip_prefix(&prefix)?.parse().ok()?;
         Some((topic * partitions + gap.partition, gap.first_offset..gap.end_offset))
     };

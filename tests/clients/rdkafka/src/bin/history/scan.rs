@@ -12,13 +12,13 @@ use crate::event::{Isolation, Key, Role};
 use crate::reader::Reader;
 use crate::workload::Workload;
 
-const REOPEN_AFTER: Duration = Duration::from_secs(10);
+pub const REOPEN_AFTER: Duration = Duration::from_secs(10);
 /// Time limit without a record. A total limit would depend on the amount of data.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
+pub const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 /// Longer than a transaction may be open.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
 const SETTLE_PAUSE: Duration = Duration::from_millis(200);
-const POLL_TIME: Duration = Duration::from_millis(100);
+pub const POLL_TIME: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWERS_MAX: u32 = 10;
 

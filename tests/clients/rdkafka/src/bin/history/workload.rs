@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::event::{Isolation, Key};
 use crate::random::Random;
 use crate::recorder::Recorder;
-use crate::{copier, lister, reader, scan, worker, writer};
+use crate::{copier, defaults, lister, reader, scan, worker, writer};
 
 /// The group of copiers reads this topic.
 const INPUT: u32 = 0;
@@ -29,6 +29,7 @@ const TOPICS_WRITTEN: u32 = 4;
 /// Writers without transactions write rarely to keys with transactions, so that these are not outnumbered.
 const SHARED_ONE_IN: u64 = 8;
 const BATCH_RECORDS_MAX: u64 = 100;
+const UPDATES_PER_SECOND_MAX: u64 = 20;
 
 pub struct Workload {
     /// The cluster in use, and those that the clients move to.
@@ -56,6 +57,8 @@ pub struct Workload {
     topics: AtomicU32,
     /// Number of workers with transactions. With any, each zone also has a copier.
     transactions: u64,
+    /// No other clients run than the producers of `defaults`.
+    has_only_defaults: bool,
     acknowledged_next: Mutex<HashMap<(Isolation, Key), i64>>,
 }
 
@@ -86,6 +89,7 @@ impl Workload {
             seed: args.optional("seed", 1)?,
             topics: AtomicU32::new(0),
             transactions: args.optional("transactions", 6)?,
+            has_only_defaults: args.optional("only-defaults", false)?,
             acknowledged_next: Mutex::default(),
         };
         args.finish()?;
@@ -96,8 +100,13 @@ impl Workload {
     pub async fn run(self: &Arc<Workload>, stopped: impl Future<Output = ()>) -> Result<()> {
         let mut next_step = signal(SignalKind::user_defined1())?;
         let mut admin = client::admin(self.bootstrap(), "history")?;
-        for _ in 0..TOPICS_KEPT + TOPICS_WRITTEN {
-            self.add_topic(&admin).await?;
+        if !self.has_only_defaults {
+            for _ in 0..TOPICS_KEPT + TOPICS_WRITTEN {
+                self.add_topic(&admin).await?;
+            }
+        }
+        for topic in &defaults::TOPICS {
+            self.create_topic(&admin, &topic.name(self.recorder.run), defaults::PARTITIONS, topic.configs).await?;
         }
         for _ in 1..self.bootstraps.len() {
             self.work(&admin, async { _ = next_step.recv().await }).await?;
@@ -108,6 +117,14 @@ impl Workload {
             admin = client::admin(self.bootstrap(), "history")?;
         }
         self.work(&admin, stopped).await?;
+        let scans = self.zones.iter().map(|zone| self.spawn(zone, defaults::scan)).collect();
+        if !self.has_only_defaults {
+            self.scan()?;
+        }
+        join(scans)
+    }
+
+    fn scan(self: &Arc<Workload>) -> Result<()> {
         let zones = self.zones.clone();
         join(zones.iter().map(|zone| self.spawn(zone, scan::settle)).collect())?;
         if self.transactions > 0 {
@@ -120,9 +137,11 @@ impl Workload {
         Ok(())
     }
 
-    /// Runs the workers until `stopped` resolves.
-    async fn work(self: &Arc<Workload>, admin: &client::Admin, stopped: impl Future<Output = ()>) -> Result<()> {
-        let mut workers = Vec::new();
+    fn spawn_workers(self: &Arc<Workload>) -> Vec<thread::JoinHandle<Result<()>>> {
+        let mut workers: Vec<_> = self.zones.iter().map(|zone| self.spawn(zone, defaults::write)).collect();
+        if self.has_only_defaults {
+            return workers;
+        }
         for (number, zone) in (0..).zip(self.zones.clone()) {
             workers.push(self.spawn(&zone, move |w, zone| writer::run(w, zone, w.seed().wrapping_add(number))));
             workers.push(self.spawn(&zone, move |w, zone| reader::run(w, zone, w.seed().wrapping_add(100 + number))));
@@ -136,6 +155,12 @@ impl Workload {
             let seed = self.seed().wrapping_add(300 + number);
             workers.push(self.spawn(zone, move |w, zone| copier::run(w, zone, number, seed)));
         }
+        workers
+    }
+
+    /// Runs the workers until `stopped` resolves.
+    async fn work(self: &Arc<Workload>, admin: &client::Admin, stopped: impl Future<Output = ()>) -> Result<()> {
+        let workers = self.spawn_workers();
         let mut stopped = std::pin::pin!(stopped);
         loop {
             let pause = tokio::time::sleep(Duration::from_secs(self.topic_seconds));
@@ -143,7 +168,8 @@ impl Workload {
                 () = &mut stopped => break,
                 () = pause => {
                     // During faults creating a topic may fail; the next iteration tries again.
-                    if self.topics.load(Ordering::Relaxed) < self.topics_max
+                    if !self.has_only_defaults
+                        && self.topics.load(Ordering::Relaxed) < self.topics_max
                         && let Err(error) = self.add_topic(admin).await
                     {
                         eprintln!("history: creating a topic failed: {error:#}");
@@ -175,18 +201,23 @@ impl Workload {
 
     async fn add_topic(&self, admin: &client::Admin) -> Result<()> {
         let topic = self.topic(self.topics.load(Ordering::Relaxed));
-        let mut new = NewTopic::new(&topic, self.partitions as i32, TopicReplication::Fixed(-1));
-        for config in &self.topic_configs {
+        self.create_topic(admin, &topic, self.partitions, &[]).await?;
+        self.topics.fetch_add(1, Ordering::Release);
+        Ok(())
+    }
+
+    async fn create_topic(&self, admin: &client::Admin, topic: &str, partitions: u32, configs: &[&str]) -> Result<()> {
+        let mut new = NewTopic::new(topic, partitions as i32, TopicReplication::Fixed(-1));
+        for config in self.topic_configs.iter().map(String::as_str).chain(configs.iter().copied()) {
             let (name, value) = config.split_once('=').ok_or_else(|| anyhow!("--topic-config {config}: no value"))?;
             new = new.set(name, value);
         }
         // A creation without a response may have succeeded. The topic is used once its leaders are known.
         if let Err(error) = client::create_topic_with(admin, new).await {
-            let all = self.partitions as usize;
-            let led = |metadata: &Metadata| client::leaders(metadata, &topic).is_ok_and(|leaders| leaders.len() == all);
-            client::wait_metadata(admin, &topic, led).await.map_err(|_| error)?;
+            let all = partitions as usize;
+            let led = |metadata: &Metadata| client::leaders(metadata, topic).is_ok_and(|leaders| leaders.len() == all);
+            client::wait_metadata(admin, topic, led).await.map_err(|_| error)?;
         }
-        self.topics.fetch_add(1, Ordering::Release);
         Ok(())
     }
 
@@ -276,6 +307,15 @@ impl Workload {
             0 => BATCH_RECORDS_MAX,
             rate => (rate / 100).clamp(1, BATCH_RECORDS_MAX),
         }
+    }
+
+    /// The time between two updates of a producer of `defaults`. It sends at most half as many records as a writer.
+    pub fn update_pause(&self) -> Duration {
+        let per_second = match self.records_per_second {
+            0 => UPDATES_PER_SECOND_MAX,
+            rate => (rate / 2).clamp(1, UPDATES_PER_SECOND_MAX),
+        };
+        Duration::from_secs(1) / per_second as u32
     }
 
     /// Records that all offsets below `next` are in the log and visible to readers of this isolation level.

@@ -2,7 +2,7 @@
 //!
 //! - **In**: events ordered by time. **Out**: the violated rules, with places in the history.
 //! - **Promises**: no rule fires for a log that kept every acknowledged record, once, in order. Retention and
-//!   compaction must be off while the history is recorded.
+//!   compaction must be off while the history is recorded, except in the compacted topic of `defaults`.
 //! - **Never**: sends requests, reads a clock, or guesses: a send with an unknown result is never a violation.
 //!
 //! | rule | violation |
@@ -20,6 +20,8 @@
 //! | A13 | a scan with read_committed shows only a part of a transaction |
 //! | A15 | a committed input value does not have exactly one committed copy in the output |
 //! | A14 | a record differs from what was sent, or was never sent |
+//! | A18 | without idempotence: an attempt of a record follows a record that its producer sent after that record's acknowledgement |
+//! | A19 | without idempotence: a scan does not end with the last acknowledged value or tombstone of a record key |
 //! | D1 | a broker returned an end offset below an offset acknowledged earlier, or a reader's position did not exist |
 //! | D2 | the scans of two zones differ |
 //! | D3 | an end or start offset decreased, or the start is above the end, or the last stable offset above the high watermark |
@@ -27,6 +29,11 @@
 //!
 //! Readers with read_committed and the others are checked separately. The first must get plain records and those of
 //! transactions with an acknowledged commit, the others everything that was acknowledged.
+//!
+//! A16 and A17 are the rules for groups, in tests/clients/franz/coordinator.
+//!
+//! Producers without idempotence have their own topics, of which one is compacted. A retry may repeat a record there,
+//! so only A4, A14, A18 and A19 apply. A18 and A19 have the exceptions in `Exceptions`.
 //!
 //! A restore moves the tail of a key behind a gap, and drops the records of open transactions from it. A2 and A6 to A10
 //! then apply to the log of each incarnation, and A1 to all of them together. A3 and A15 have one exception each, in
@@ -43,6 +50,9 @@
 mod aborted;
 mod copies;
 mod cycles;
+mod defaults;
+#[cfg(test)]
+mod defaults_test;
 mod gaps;
 mod order;
 mod overlay;
@@ -63,13 +73,14 @@ use crate::event::{Event, Key};
 use crate::restore::Restore;
 
 pub use cycles::Edges;
+pub use defaults::{Exceptions, Updates};
 pub use table::Count;
 pub use transactions::TransactionResult;
 
 /// The rules, in the order of the table above.
-pub const RULES: [&str; 19] = [
-    "A1", "A2", "A3", "A4", "A5", "A6", "A7", "A8", "A9", "A10", "A11", "A12", "A13", "A14", "A15", "D1", "D2", "D3",
-    "D5",
+pub const RULES: [&str; 21] = [
+    "A1", "A2", "A3", "A4", "A5", "A6", "A7", "A8", "A9", "A10", "A11", "A12", "A13", "A14", "A15", "A18", "A19",
+    "D1", "D2", "D3", "D5",
 ];
 pub const RESTORE_RULES: [&str; 5] = ["R1", "R2", "R3", "R4", "R5"];
 
@@ -86,6 +97,7 @@ pub struct Report {
     pub copies: u64,
     /// Number of values that clients saw at an offset which a restore has changed.
     pub moved: u64,
+    pub updates: Updates,
 }
 
 impl Report {
@@ -122,6 +134,11 @@ pub fn check(events: &[Event]) -> Report {
 
 /// `restores` are ordered by time.
 pub fn check_with_restores(events: &[Event], restores: &[Restore]) -> Report {
+    check_with(events, &Exceptions { restores, unfenced_until: 0 })
+}
+
+pub fn check_with(events: &[Event], exceptions: &Exceptions<'_>) -> Report {
+    let restores = exceptions.restores;
     let mut tables = table::Tables::new(events);
     let mut report = Report::default();
     if !restores.is_empty() {
@@ -134,6 +151,7 @@ pub fn check_with_restores(events: &[Event], restores: &[Restore]) -> Report {
         watermarks::check(*key, table, &tables.zones, &mut report);
         aborted::check(*key, table, &tables.transactions, &mut report);
     }
+    defaults::check(events, exceptions, &mut report);
     own_reads::check(&tables, &mut report);
     torn::check(&tables, &mut report);
     report.edges = cycles::check(&tables, &mut report);

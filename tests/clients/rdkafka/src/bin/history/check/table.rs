@@ -112,7 +112,7 @@ impl Tables {
             let (process, t) = (event.process, event.t);
             let (role, isolation) = opened.get(&process).copied().unwrap_or((Role::Lister, Isolation::Committed));
             match &event.kind {
-                EventKind::Began { .. } => {}
+                EventKind::Began { .. } | EventKind::Update { .. } | EventKind::Scanned { .. } => {}
                 EventKind::Open { role, zone, isolation } => {
                     tables.count.processes += 1;
                     opened.insert(process, (*role, *isolation));
@@ -124,7 +124,7 @@ impl Tables {
                         }
                     }
                 }
-                EventKind::Closed { error } => {
+                EventKind::Closed { error } | EventKind::Updated { error } => {
                     error.iter().for_each(|error| tables.count.error(error));
                 }
                 EventKind::Send { key, value, count, txn, copy_of } => {

@@ -36,7 +36,7 @@ impl Log {
         self.op
     }
 
-    fn record_result(&mut self, process: Process, op: u64, kind: EventKind) {
+    pub fn record_result(&mut self, process: Process, op: u64, kind: EventKind) {
         let t = self.events.len() as u64 * 1000;
         self.events.push(Event { process, op, t, kind });
     }

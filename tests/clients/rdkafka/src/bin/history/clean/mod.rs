@@ -2,7 +2,8 @@
 
 mod log;
 
-use crate::event::{End, Event, EventKind, Isolation, Key, Process, Role, Run, SendStatus};
+use crate::defaults::{COMPACTED, RETAINED, record_key};
+use crate::event::{End, Event, EventKind, Isolation, Key, Process, Role, Run, SendStatus, Value, value};
 use crate::random::Random;
 use log::{Log, Positions};
 
@@ -15,6 +16,7 @@ const ZONES: [&str; 3] = ["az1", "az2", "az3"];
 const ROUNDS: u64 = 900;
 const BATCH_RECORDS_MAX: u64 = 20;
 const STEPS_MAX: u64 = 4;
+const UPDATES: u64 = 40;
 
 struct History {
     log: Log,
@@ -78,6 +80,8 @@ pub fn history(seed: u64) -> Vec<Event> {
             history.log.read(scan, &KEYS, &mut Positions::new(), None);
         }
     }
+    history.update(RETAINED.first_key);
+    history.update(COMPACTED.first_key);
     history.log.events
 }
 
@@ -97,6 +101,33 @@ impl History {
             3 => (SendStatus::Somewhere, true),
             _ => (SendStatus::At(offset), true),
         });
+    }
+
+    /// Producers without idempotence write to a key, and some retries repeat a record. Then each zone scans it.
+    fn update(&mut self, key: Key) {
+        let writers = self.open(Role::DefaultWriter, Isolation::Committed);
+        let mut records: Vec<(i64, Value)> = Vec::new();
+        for sequence in 0..UPDATES {
+            for writer in writers {
+                let value = value(writer, sequence);
+                let op = self.log.record_call(writer, EventKind::Update { key, value });
+                for _ in 0..=u64::from(self.random.one_in(8)) {
+                    records.push((records.len() as i64, value));
+                }
+                self.log.record_result(writer, op, EventKind::Updated { error: None });
+            }
+        }
+        if key == COMPACTED.first_key {
+            // Log cleaning has reached the middle.
+            let cleaned: Vec<(i64, Value)> = records.drain(..records.len() / 2).collect();
+            let is_last = |(offset, value): &&(i64, Value)| {
+                !cleaned.iter().any(|(later, other)| later > offset && record_key(*other) == record_key(*value))
+            };
+            records.splice(0..0, cleaned.iter().filter(is_last).copied());
+        }
+        for scan in self.open(Role::DefaultScan, Isolation::Committed) {
+            self.log.record_call(scan, EventKind::Scanned { key, records: records.clone(), bad: Vec::new() });
+        }
     }
 
     fn step_back(&mut self, reader: Process) {

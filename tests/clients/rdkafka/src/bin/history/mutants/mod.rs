@@ -1,5 +1,6 @@
 //! Tests each rule with a history that violates it: a rule that never fires proves nothing.
 
+mod defaults;
 mod edit;
 mod plain;
 mod transactions;
@@ -12,12 +13,13 @@ use crate::event::Event;
 type Mutate = fn(&mut [Event]) -> Option<()>;
 
 /// The rule that must fire, the description of the change, and the function that makes it.
-const MUTANTS: [(&str, &str, Mutate); 27] = [
+const MUTANTS: [(&str, &str, Mutate); 31] = [
     ("A1", "one reader sees another value at an offset", plain::other_value),
     ("A2", "a value is read again behind the end", plain::second_place),
     ("A3", "the send of a read value was refused", plain::refused),
     ("A3", "a transaction that was read was aborted", transactions::aborted),
     ("A4", "an acknowledged value is in no poll", plain::lost),
+    ("A4", "an acknowledged update is not in a scan", defaults::lost),
     ("A5", "the last acknowledged value is in no poll", plain::lost_at_the_end),
     ("A6", "one poll of a reader is missing", plain::poll_gone),
     ("A7", "a reader's poll repeats the one before", plain::poll_twice),
@@ -34,6 +36,9 @@ const MUTANTS: [(&str, &str, Mutate); 27] = [
     ("A14", "a value is read that was never sent", plain::never_sent),
     ("A15", "an input value's copy is in no poll", transactions::copy_gone),
     ("A15", "an input value has two copies", transactions::copied_twice),
+    ("A18", "a first attempt follows later records", defaults::old_attempt),
+    ("A19", "a deleted record key has its old value", defaults::deleted_key_returns),
+    ("A19", "the last update of a record key is missing", defaults::last_update_gone),
     ("D1", "a broker's end lies before an acknowledged offset", plain::stale_end),
     ("D1", "a reader's position is out of range", plain::out_of_range),
     ("D2", "one zone's scan lacks a record", plain::scans_differ),
