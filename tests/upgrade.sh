@@ -210,6 +210,8 @@ OLD_LEVEL=$(report "$OLD" "c['format_level']") || fail "reading the format level
 history_start
 for order in $ORDERS; do upgrade_and_return "$order"; done
 upgrade_and_finalize
+# Releases up to 0.2.1 can commit an old attempt after newer records.
+UNFENCED_UNTIL=$(date +%s%N)
 switch_to_journal
 history_finish
 restarts=$(wc -l <"$FAULTS")

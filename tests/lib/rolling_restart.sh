@@ -8,6 +8,7 @@
 #   history_finish        stops the clients. Fails on a violation or an error of a client; prints the longest pauses
 #
 # Settings: RATE=200 (records per second and writer), PAUSE_SECONDS=2 (load between two restarts).
+# A script with a release that does not fence old attempts sets UNFENCED_UNTIL: when it last ran, in nanoseconds since 1970.
 
 HISTORY_FILE=$TEST_DIR/history.jsonl FAULTS=$TEST_DIR/faults
 
@@ -66,7 +67,8 @@ history_finish() {
     kill "$TEST_CHILD"
     wait "$TEST_CHILD" || fail "the recorder: $(cat "$TEST_DIR/run.out")"
     TEST_CHILD=
-    "$RDKAFKA_HISTORY" check --history "$HISTORY_FILE" --faults "$FAULTS" || fail "checking the history"
+    "$RDKAFKA_HISTORY" check --history "$HISTORY_FILE" --faults "$FAULTS" --unfenced-until "${UNFENCED_UNTIL:-0}" ||
+        fail "checking the history"
     python3 "$CLUSTER_ROOT/tests/lib/client_errors.py" "$HISTORY_FILE" "$FAULTS" || fail "clients got errors"
     audit || fail "auditing the store"
 }

@@ -89,6 +89,7 @@ wait_for_load() {
 check_history() {
     { kill "$TEST_CHILD" && wait "$TEST_CHILD"; } || fail "the recorder: $(tail "$TEST_DIR/run.out")"
     TEST_CHILD=
-    "$RDKAFKA_HISTORY" check --history "$HISTORY_FILE" --restores "$RESTORES" || fail "checking the history"
+    "$RDKAFKA_HISTORY" check --history "$HISTORY_FILE" --restores "$RESTORES" --unfenced-until "${UNFENCED_UNTIL:-0}" ||
+        fail "checking the history"
     audit || fail "auditing the store"
 }

@@ -41,6 +41,8 @@ for n in 1 2 3; do
     unset "CLUSTER_BINARY[n]"
     restart_broker "$n"
 done
+# shellcheck disable=SC2034 # for check_history
+UNFENCED_UNTIL=$(date +%s%N)
 milepost finalize-upgrade || fail "raising the format level"
 # These changes are not in the first checkpoints.
 step fill new
