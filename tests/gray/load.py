@@ -1,9 +1,10 @@
-"""In each zone: a producer for each class, a transactional one, a group, and new consumers. Also new topics."""
+"""In each zone: an idempotent and a default producer for each class, a transactional one, a group, and new consumers. Also new topics."""
 
 import collections
 import itertools
 import math
 import os
+import re
 import subprocess
 import threading
 from dataclasses import dataclass
@@ -18,6 +19,7 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
+from waiting import wait_until
 
 CLASSES = ["regional", "journal"]
 
@@ -37,6 +39,27 @@ def retried(step):
                 raise
 
 
+class DefaultProducers:
+    """The producers without idempotence of the history checker. They keep their timeouts also if a fault hides a broker."""
+
+    def __init__(self, cluster, kind):
+        self.program, self.history = os.environ["RDKAFKA_HISTORY"], cluster.directory / f"defaults-{kind}.jsonl"
+        self.history.touch()
+        arguments = f"""--only-defaults true --bootstrap {cluster.client(None)["bootstrap.servers"]} --zones {",".join(ZONES)}
+            --topic-config milepost.storage.class={kind} --records-per-second 4"""
+        command = [self.program, "run", "--history", self.history, *arguments.split()]
+        self.process = cluster.processes[f"defaults-{kind}"] = subprocess.Popen(command)
+        wait_until(lambda: '"f":"updated"}' in self.history.read_text(), "the default producers", 90)
+
+    def check(self, may_time_out):
+        self.process.terminate()
+        assert self.process.wait(240) == 0, "the default producers have failed"
+        result = subprocess.run([self.program, "check", "--history", self.history], text=True, capture_output=True, check=False)
+        assert result.returncode == 0, result.stdout + result.stderr
+        errors = set(re.findall(r"returned to clients \d+ times: (.*)", result.stdout))
+        assert errors <= ({"MessageTimedOut"} if may_time_out else set()), f"the default producers got {errors}"
+
+
 class Load:
     def __init__(self, cluster):
         self.cluster, self.stop = cluster, threading.Event()
@@ -49,6 +72,7 @@ class Load:
             for n in cluster.all:
                 cluster.must(f"topics create {kind}{n} --partitions 2" + " --config milepost.storage.class=journal" * (kind == "journal"))
             self.partitions[kind] = [(f"{kind}{n}", index) for index in (0, 1) for n in cluster.all]
+        self.default_producers = [DefaultProducers(cluster, kind) for kind in CLASSES]
         self.writers = [spawn(self.guard, self.produce, zone, kind) for zone in ZONES for kind in CLASSES]
         self.writers += [spawn(self.guard, self.keep_transacting, zone) for zone in ZONES]
         for zone in ZONES:
@@ -201,6 +225,8 @@ class Load:
         return [name for name, all_ in self.with_reads().items() if any(of.start < before and of.end == math.inf for of in all_)]
 
     def check_records(self):
+        for producers in self.default_producers:
+            producers.check(may_time_out=not self.cluster.case.seconds_max)
         for zone in ZONES:
             records = self.cluster.read(zone, [partition for of_kind in self.partitions.values() for partition in of_kind])
             values, last = {record.value() for record in records}, {}

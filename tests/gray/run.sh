@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Partial failures of real brokers. While a fault lasts, the clients of all zones must work again within 30 s, and `health`
 # must name the cause. Afterwards they must return to their zones. No record may be lost, repeated or reordered.
+# Only producers without idempotence may repeat a record, and the history checker checks their order.
 #
 #   tests/gray/run.sh [CASE…]      the cases of cases.py; by default those of a few minutes
 #
@@ -15,9 +16,10 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/../clients/install.sh"
 
 install_python || fail "installing the client"
+build_rdkafka_cases || fail "building the default producers"
 cluster_build || fail "building the broker"
 cc -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$HERE/shim.c" -ldl || fail "building the shim"
-export CLUSTER_BIN TEST_DIR PYTHONDONTWRITEBYTECODE=1 CLASSPATH_FILE=$STOCK_BUILD/kafka-tools.classpath OWN_NETWORK=
+export CLUSTER_BIN RDKAFKA_HISTORY TEST_DIR PYTHONDONTWRITEBYTECODE=1 CLASSPATH_FILE=$STOCK_BUILD/kafka-tools.classpath OWN_NETWORK=
 main=("$STOCK_BUILD/python/bin/python" "$HERE/main.py")
 cases=${*:-$("${main[@]}")}
 [[ $cases != *java* ]] || install_clients java || fail "installing the Java client"

@@ -8,6 +8,7 @@
 # Settings: KILLS=10, MEMBERS=100, PROFILE=dev, TARGET=milepost.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/default_producers.sh"
 
 KILLS=${KILLS:-10} MEMBERS=${MEMBERS:-100}
 # Time from one kill to the next.
@@ -18,6 +19,7 @@ HISTORY=$TEST_DIR/groups.jsonl COORDINATOR=$TEST_DIR/coordinator
     fail "building the members"
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
 "$COORDINATOR" settle "$CLUSTER_BOOTSTRAP" "$MEMBERS" || fail "the group did not become stable"
+default_producers_start "$CLUSTER_ZONES"
 
 # Runs long enough for all members to see the state after the last kill.
 "$COORDINATOR" run "$CLUSTER_BOOTSTRAP" $((KILLS * (ROUND_SECONDS + 4) + 20)) "$HISTORY" >"$TEST_DIR/groups.out" 2>&1 &
@@ -37,4 +39,5 @@ wait "$TEST_CHILD" || fail "the members: $(cat "$TEST_DIR/groups.out")"
 TEST_CHILD=
 sort "$TEST_DIR/groups.out" | uniq -c
 "$COORDINATOR" check "$HISTORY" || fail "checking the history"
+default_producers_finish
 echo "$KILLS kills of the coordinator: no committed offset decreased, was lost or reappeared"

@@ -7,6 +7,7 @@
 # Settings: OUTAGE_SECONDS=50 (longer than all timeouts of a broker), PROFILE=dev.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/default_producers.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/health.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/rolling_restart.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/python_clients.sh"
@@ -40,6 +41,7 @@ inject() { # CASE
 
 [ $# -gt 0 ] || set -- restarts outage sigkill drain
 cluster_start "$TEST_DIR" 3 || fail "starting the cluster"
+default_producers_start "$CLUSTER_ZONES"
 for name in "$@"; do
     : >"$KILL_FILE"
     clients_start early_acks.py "$name" "$KILL_FILE"
@@ -49,5 +51,7 @@ for name in "$@"; do
     sleep "$PAUSE_SECONDS"
     clients_finish
 done
+# shellcheck disable=SC2119 # no further arguments
+default_producers_finish
 audit || fail "auditing the store"
 echo "early acknowledgement: $*: no violation"

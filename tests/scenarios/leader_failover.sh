@@ -7,6 +7,7 @@
 # Settings: ROUNDS=3, RATE=2000 (records per second), PROFILE=dev, TARGET=milepost.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/default_producers.sh"
 
 ROUNDS=${ROUNDS:-3} RATE=${RATE:-2000} TOPIC=acked
 ACKED=$TEST_DIR/acked.log
@@ -42,6 +43,7 @@ until [ -e "$ACKED" ]; do
     kill -0 "$TEST_CHILD" 2>/dev/null || fail "the producer exited: $(cat "$TEST_DIR/produce.out")"
     sleep 0.1
 done
+default_producers_start "$CLUSTER_ZONES"
 
 for round in $(seq "$ROUNDS"); do
     wait_progress
@@ -60,5 +62,6 @@ TEST_CHILD=
 cat "$TEST_DIR/produce.out"
 "$RDKAFKA_CASES" verify --bootstrap "$CLUSTER_BOOTSTRAP" --topic "$TOPIC" --log "$ACKED" --zones "$CLUSTER_ZONES" ||
     fail "acknowledged records are missing or duplicated"
+default_producers_finish
 audit || fail "auditing the store"
 echo "leader failover: $ROUNDS kills survived, no record lost or duplicated"

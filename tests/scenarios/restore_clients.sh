@@ -7,6 +7,8 @@
 set -u
 # shellcheck source=restore_lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/restore_lib.sh"
+# shellcheck source=../lib/default_producers.sh
+. "$CLUSTER_ROOT/tests/lib/default_producers.sh"
 PYTHON=$STOCK_BUILD/python/bin/python STOP=$TEST_DIR/stop
 
 step() { "$PYTHON" "$CLUSTER_ROOT/tests/scenarios/restore_clients.py" "$1" "$CLUSTER_BOOTSTRAP" "$TEST_DIR" || fail "$1"; }
@@ -19,6 +21,7 @@ launch() { # NAME COMMAND…
 CLUSTER_STORES=directory prepare_cluster 3
 start_all
 step prepare
+default_producers_start "$CLUSTER_ZONES"
 launch java java -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.io.tmpdir="$TEST_DIR" \
     -cp "$(cat "$STOCK_BUILD/kafka-streams.classpath")" "$STOCK_DIR/java/Restore.java"
 launch librdkafka "$PYTHON" "$STOCK_DIR/python/restore.py"
@@ -42,5 +45,6 @@ step wait
 
 touch "$STOP"
 step check
+default_producers_finish --restores "$RESTORES"
 audit_after_collection
 echo "restore with running clients: passed after $SECONDS s"

@@ -11,6 +11,7 @@
 # Topics have three replicas, so each broker lacks some partitions. It still serves them to clients in its zone.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/default_producers.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../clients/install.sh"
 
 MINUTES=${1:-10} RATE=${RATE:-50} DOWN_SECONDS=${DOWN_SECONDS:-5} PERIOD_SECONDS=${PERIOD_SECONDS:-60}
@@ -63,6 +64,7 @@ wait_until_started() {
 # possible.
 if [ -z "${OWN_NETWORK:-}" ]; then
     install_clients "${CLIENTS[@]}" || fail "installing the clients"
+    build_rdkafka_cases || fail "building the default producers"
     cluster_build || fail "building the cluster"
     export TEST_DIR OWN_NETWORK=no
     if unshare -n ip link set lo up 2>/dev/null; then
@@ -74,6 +76,7 @@ cluster_start "$TEST_DIR" 4 || fail "starting the cluster"
 : >"$BOUNCES"
 for at in "${!CLIENTS[@]}"; do launch "${CLIENTS[at]}" "az$((1 + at % 4))"; done
 wait_until_started
+default_producers_start "$CLUSTER_ZONES"
 
 echo "${#CLIENTS[@]} clients at $RATE records per second each; a bounce every $PERIOD_SECONDS s for $MINUTES min"
 for bounce in $(seq $((MINUTES * 60 / PERIOD_SECONDS))); do
@@ -103,4 +106,5 @@ for name in "${CLIENTS[@]}"; do
 done
 PID=()
 python3 "$CLUSTER_ROOT/tests/scenarios/rolling_bounce.py" "$TEST_DIR" "$PROGRESS_SECONDS_MAX" "${CLIENTS[@]}" || fail "a client was stuck"
+default_producers_finish
 audit || fail "auditing the store"

@@ -15,10 +15,11 @@ if [ $# -eq 0 ]; then
     exit
 fi
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../lib/default_producers.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/health.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../clients/install.sh"
 
-BROKERS=$1 START=${2:-} TOPICS=()
+BROKERS=$1 START=${2:-} TOPICS=() UNFENCED_UNTIL=0
 
 brokers_of() { seq "$1" 3 "$BROKERS"; } # ZONE
 
@@ -53,6 +54,7 @@ upgrade() {
         unset "CLUSTER_BINARY[n]"
         start_brokers "$n"
     done
+    UNFENCED_UNTIL=$(date +%s%N)
     milepost cluster | grep '^cluster '
 }
 
@@ -81,6 +83,7 @@ upgraded)
     ;;
 *) fail "START is at-once, by-zone or upgraded" ;;
 esac
+default_producers_start az1,az2,az3
 coproc CLIENTS {
     exec "$STOCK_BUILD/python/bin/python" -u "$CLUSTER_ROOT/tests/scenarios/zone_failures.py" "$CLUSTER_BOOTSTRAP" \
         "${TOPICS[@]}" 2>"$TEST_DIR/logs/clients.log"
@@ -92,5 +95,6 @@ check_clients "with all zones"
 [ "$START" != upgraded ] || upgrade
 for zone in 1 2 3; do fail_zone "$zone"; done
 check_clients end
+default_producers_finish --unfenced-until "$UNFENCED_UNTIL"
 eventually audit
 echo "passed after $SECONDS s"
