@@ -5,9 +5,10 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+from broker_process import BrokerProcess
 from cases import Case
 from clients import HERE, JAVA_OPTIONS
-from cluster import KAFKA, PEER, STORE, Cluster, host, zone_of
+from cluster import BIN, HTTP, KAFKA, PEER, STORE, Cluster, host, zone_of
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
@@ -23,6 +24,13 @@ def tc(command: str) -> None:
 class Milepost(Cluster):
     def __init__(self, directory: Path) -> None:
         super().__init__(directory, Case(None, None))
+
+    def start_broker(self, n: int, *_: object, **__: object) -> None:
+        """With default settings. The early compaction of tests/gray would send each record over a limited link again."""
+        flags = f"""--broker-id {n} --zone {zone_of(n)} --listen {host(n)}:{KAFKA} --internal-listen {self.peer(n)} --store {self.store}
+            --metrics-listen {host(n)}:{HTTP} --seeds {",".join(map(self.peer, self.all))} --data-dir broker-{n}"""
+        log = self.directory / f"broker-{n}.log"
+        self.processes[n] = BrokerProcess(f"{BIN}/milepost", flags.split(), log, env=self.env(n), cwd=self.directory)
 
     def controller(self) -> int:
         return int(self.shards()[0]["leader"])
