@@ -1,16 +1,14 @@
 //! Budgets, limits, and closing of connections.
 
 use std::net::IpAddr;
-use std::pin::pin;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncWriteExt, split};
+use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::server::time_slice::TimeSlice;
 
 #[tokio::test]
 async fn no_frame_is_read_beyond_the_memory_budget() {
@@ -230,18 +228,21 @@ async fn at_most_eight_requests_without_acquired_response_memory_run_at_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_connection_is_closed_but_not_one_with_a_request_in_progress() {
-    let limits = ServerLimits { idle_timeout: Duration::from_millis(5), ..ServerLimits::default() };
+    let limits = ServerLimits::default();
+    let idle_timeout = limits.idle_timeout;
     let (running, mut calls) = TestServer::scripted(limits).await;
-    let mut idle = running.client().await;
-    let mut busy = running.client().await;
-    busy.write_all(&metadata(1)).await.unwrap();
+    let (_stop, shutdown) = watch::channel(false);
+    let (_idle_client, idle) = running.session_in_memory(shutdown.clone());
+    let (mut busy_client, busy) = running.session_in_memory(shutdown);
+    busy_client.write_all(&metadata(1)).await.unwrap();
     let call = calls.recv().await.unwrap();
-    assert!(closed(&mut idle).await);
+    sleep(3 * idle_timeout).await;
+    assert!(idle.is_finished() && !busy.is_finished());
     call.respond(b"");
-    assert_eq!(read_response(&mut busy).await.0, 1);
-    assert!(closed(&mut busy).await);
+    assert_eq!(read_response(&mut busy_client).await.0, 1);
+    timeout(2 * idle_timeout, busy).await.unwrap().unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -249,11 +250,8 @@ async fn the_idle_timeout_begins_with_the_last_request_and_may_be_endless() {
     let minutes = Duration::from_mins;
     for (idle_timeout, closed_after) in [(minutes(10), Some(minutes(10))), (Duration::MAX, None)] {
         let running = TestServer::new(DecodingRouter, ServerLimits { idle_timeout, ..ServerLimits::default() }).await;
-        let connection = Arc::new(ClientConnection::new(1, ([127, 0, 0, 1], 1).into(), "test".into()));
-        let (mut client, socket) = tokio::io::duplex(1000);
-        let (_stop, shutdown) = tokio::sync::watch::channel(false);
-        let session = crate::server::session::run(running.server.clone(), connection, split(socket), shutdown);
-        let session = tokio::spawn(async { TimeSlice::new(1).run(pin!(session)).await });
+        let (_stop, shutdown) = watch::channel(false);
+        let (mut client, session) = running.session_in_memory(shutdown);
         for request in 0..3 {
             sleep(minutes(9)).await;
             client.write_all(&metadata(request)).await.unwrap();

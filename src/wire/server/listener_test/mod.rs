@@ -6,19 +6,21 @@ mod limits;
 mod memory;
 mod order;
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{MetadataRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt, DuplexStream, duplex, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::*;
 use crate::protocol::{decode, produce};
+use crate::server::time_slice::TimeSlice;
 
 /// Supports all versions of the codec, except of SASL.
 fn codec_support(api_key: i16, version: i16) -> ApiSupport {
@@ -81,6 +83,8 @@ impl Router for DecodingRouter {
     }
 }
 
+type SessionResult = Result<(), ConnectionError>;
+
 struct TestServer {
     server: Arc<KafkaServer>,
     address: SocketAddr,
@@ -112,6 +116,14 @@ impl TestServer {
 
     async fn client(&self) -> TcpStream {
         TcpStream::connect(self.address).await.unwrap()
+    }
+
+    /// For tests in paused time, which would advance while a socket has bytes in transit.
+    fn session_in_memory(&self, shutdown: watch::Receiver<bool>) -> (DuplexStream, JoinHandle<SessionResult>) {
+        let connection = Arc::new(ClientConnection::new(1, ([127, 0, 0, 1], 1).into(), "test".into()));
+        let (client, socket) = duplex(1000);
+        let session = session::run(self.server.clone(), connection, split(socket), shutdown);
+        (client, tokio::spawn(async { TimeSlice::new(1).run(pin!(session)).await }))
     }
 
     /// Yields until the condition is true. Panics after a minute.
@@ -146,7 +158,7 @@ fn metadata(correlation_id: i32) -> Bytes {
     frame(3, 0, correlation_id, &[0, 0, 0, 0])
 }
 
-async fn read_response(client: &mut TcpStream) -> (i32, Vec<u8>) {
+async fn read_response(client: &mut (impl AsyncRead + Unpin)) -> (i32, Vec<u8>) {
     let length = client.read_i32().await.unwrap();
     let correlation_id = client.read_i32().await.unwrap();
     let mut body = vec![0; length as usize - 4];
