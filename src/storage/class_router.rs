@@ -52,6 +52,10 @@ impl ClassRouter {
 
 #[async_trait]
 impl ObjectStore for ClassRouter {
+    fn is_remote(&self) -> bool {
+        buckets(self).iter().all(|bucket| bucket.store.is_remote())
+    }
+
     fn class_router(&self) -> Option<&ClassRouter> {
         Some(self)
     }

@@ -189,6 +189,10 @@ impl CountedStore {
 
 #[async_trait]
 impl ObjectStore for CountedStore {
+    fn is_remote(&self) -> bool {
+        self.inner.is_remote()
+    }
+
     fn as_s3(&self) -> Option<&super::S3Store> {
         self.inner.as_s3()
     }

@@ -1,8 +1,7 @@
 use tokio::time::Instant;
 
-use crate::storage::{
-    ChunkedBytes, FencedStore, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent,
-};
+use crate::storage::put_idempotent::put_in_turn;
+use crate::storage::{ChunkedBytes, FencedStore, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, Turn};
 use crate::types::ObjectId;
 
 /// Proof that the store has acknowledged the object. Only [`Durable::put`] and the journal make one, so no pointer can
@@ -15,7 +14,7 @@ pub struct Durable<T> {
 
 impl<T: Copy + Into<ObjectName>> Durable<T> {
     /// # Errors
-    /// Those of [`put_idempotent`]; after any of them the name must not be used for other bytes.
+    /// Those of [`put_idempotent`](crate::storage::put_idempotent); after any of them the name must not be used for other bytes.
     pub async fn put(
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
@@ -23,9 +22,19 @@ impl<T: Copy + Into<ObjectName>> Durable<T> {
         bytes: impl Into<ChunkedBytes>,
         deadline: Instant,
     ) -> Result<Durable<T>, StorageError> {
-        let bytes = bytes.into();
+        Durable::put_in_turn(store, paths, id, bytes.into(), deadline, None).await
+    }
+
+    pub(crate) async fn put_in_turn(
+        store: &dyn ObjectStore,
+        paths: &ObjectPaths,
+        id: T,
+        bytes: ChunkedBytes,
+        deadline: Instant,
+        turn: Option<&Turn>,
+    ) -> Result<Durable<T>, StorageError> {
         let len = bytes.len() as u64;
-        put_idempotent(store, &paths.key(id), bytes, deadline).await?;
+        put_in_turn(store, &paths.key(id), bytes, deadline, turn).await?;
         Ok(Durable { id, len })
     }
 
@@ -70,9 +79,23 @@ impl Durable<ObjectId> {
         deadline: Instant,
         hedger: &Hedger,
     ) -> Result<Durable<ObjectId>, StorageError> {
+        Durable::put_hedged_in_turn(store, paths, id, bytes, deadline, hedger, None).await
+    }
+
+    /// As [`Durable::put_hedged`]. There is no second PUT while the window is full.
+    pub(crate) async fn put_hedged_in_turn(
+        store: &dyn ObjectStore,
+        paths: &ObjectPaths,
+        id: ObjectId,
+        bytes: ChunkedBytes,
+        deadline: Instant,
+        hedger: &Hedger,
+        turn: Option<&Turn>,
+    ) -> Result<Durable<ObjectId>, StorageError> {
         let next_attempt = ObjectId { attempt: id.attempt + 1, ..id };
-        let first = Durable::put(store, paths, id, bytes.clone(), deadline);
-        hedger.run(first, || Durable::put(store, paths, next_attempt, bytes, deadline)).await
+        let first = Durable::put_in_turn(store, paths, id, bytes.clone(), deadline, turn);
+        let second = || Durable::put_in_turn(store, paths, next_attempt, bytes, deadline, turn);
+        hedger.run_if(|| !turn.is_some_and(Turn::is_window_full), first, second).await
     }
 }
 

@@ -19,7 +19,7 @@ use crate::runtime;
 use crate::simulated::has_mutant;
 use crate::storage::{
     ChunkedBytes, ClassRouter, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore,
-    RequestCounters, StorageError, contested,
+    PutWindows, RequestCounters, StorageError, contested,
 };
 use crate::types::ByteRange;
 
@@ -44,6 +44,7 @@ pub(crate) struct FencedStore {
     is_unclaimed: AtomicBool,
     /// When a request last failed or was slow.
     trouble_at: Mutex<Option<Instant>>,
+    pub windows: Arc<PutWindows>,
 }
 
 impl FencedStore {
@@ -56,7 +57,12 @@ impl FencedStore {
             has_renewal_failed: AtomicBool::default(),
             is_unclaimed: AtomicBool::default(),
             trouble_at: Mutex::default(),
+            windows: Arc::default(),
         }
+    }
+
+    pub fn with_windows(self, windows: Arc<PutWindows>) -> FencedStore {
+        FencedStore { windows, ..self }
     }
 
     /// While this is set, nothing is written or deleted: the keys of this broker epoch may belong to a copy of the cluster.
@@ -165,6 +171,10 @@ impl FencedStore {
 
 #[async_trait]
 impl ObjectStore for FencedStore {
+    fn is_remote(&self) -> bool {
+        self.store.is_remote()
+    }
+
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         self.expect_no_fence().and(self.expect_claim())?;
         self.watch(self.store.put_if_absent(key, bytes)).await?;
@@ -217,6 +227,10 @@ impl ObjectStore for FencedStore {
 
     fn request_counters(&self) -> Option<&RequestCounters> {
         self.store.request_counters()
+    }
+
+    fn put_windows(&self) -> Option<&PutWindows> {
+        Some(&self.windows)
     }
 }
 

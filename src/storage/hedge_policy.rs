@@ -17,6 +17,10 @@ const WINDOW: usize = 128;
 /// With fewer latencies the 95th percentile is meaningless.
 const SAMPLES_MIN: usize = 20;
 
+/// If so many requests in a row have taken so long, the link is saturated. A second request would only slow the first one down.
+const CONGESTED_REQUESTS: usize = 3;
+const CONGESTED_LATENCY: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct HedgeConfig {
     /// The fraction of requests that may be sent a second time.
@@ -69,6 +73,11 @@ impl HedgePolicy {
         self.budget = (self.budget + self.config.fraction).min(self.config.burst);
         let HedgeConfig { delay_min, delay_initial, delay_max, .. } = self.config;
         self.p95().unwrap_or(delay_initial).clamp(delay_min, delay_max)
+    }
+
+    pub fn is_congested(&self) -> bool {
+        let slow = self.latencies.iter().rev().take_while(|latency| **latency >= CONGESTED_LATENCY);
+        slow.count() >= CONGESTED_REQUESTS
     }
 
     /// Takes one second request from the budget, if there is one.
@@ -141,6 +150,13 @@ mod tests {
             policy.record_latency(300 * MS);
         }
         assert!(long_delays > 0, "twenty slow responses must move the 95th percentile of {WINDOW}");
+    }
+
+    #[test]
+    fn only_several_slow_requests_in_a_row_show_congestion() {
+        let slow = CONGESTED_LATENCY;
+        assert!(policy_after([MS, slow, slow, slow]).is_congested());
+        assert!(!policy_after([slow, MS, slow, slow]).is_congested());
     }
 
     #[test]

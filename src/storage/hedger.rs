@@ -54,11 +54,22 @@ impl Hedger {
         first: impl Future<Output = Result<T, StorageError>>,
         second: impl FnOnce() -> B,
     ) -> Result<T, StorageError> {
+        self.run_if(|| true, first, second).await
+    }
+
+    /// As [`Hedger::run`]. `may_repeat` is called when the second request is due.
+    pub(super) async fn run_if<T, B: Future<Output = Result<T, StorageError>>>(
+        &self,
+        may_repeat: impl Fn() -> bool,
+        first: impl Future<Output = Result<T, StorageError>>,
+        second: impl FnOnce() -> B,
+    ) -> Result<T, StorageError> {
         let started = Instant::now();
         let delay = self.policy().start_request();
         let mut first = pin!(first);
         let result = match timeout(delay, &mut first).await {
             Ok(result) => result,
+            Err(_) if !may_repeat() || self.policy().is_congested() => first.await,
             Err(_) if !self.policy().try_spend_budget() => {
                 self.metrics.over_budget.inc();
                 first.await

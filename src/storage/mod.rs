@@ -13,6 +13,7 @@
 //! [`open_store`] selects the implementation by URL: [`S3Store`], `CloudStore`, [`DirectoryStore`] or [`InMemoryStore`].
 //! [`ZonalStore`] combines one bucket per zone into a store, and [`ClassRouter`] adds a regional store.
 //! [`put_idempotent`] retries a PUT until its outcome is known, and [`Hedger`] repeats slow requests within a budget.
+//! `PutWindow` limits the bytes in PUTs to the capacity of the link.
 //! [`layout`] is the format of a write-ahead object, [`marker`] the object that assigns a bucket to a cluster.
 
 use std::fmt;
@@ -48,9 +49,12 @@ mod own_threads;
 pub mod paths;
 mod probe;
 mod put_idempotent;
+mod put_window;
+mod put_windows;
 mod responsive;
 pub(crate) mod retry;
 pub mod s3;
+mod saturation;
 pub(crate) mod store_requests;
 pub mod zonal;
 
@@ -85,6 +89,9 @@ pub use paths::{KeyPrefix, ObjectKey, ObjectName, ObjectPaths};
 pub use probe::probe;
 pub(crate) use probe::{diagnose, probe_at_start};
 pub use put_idempotent::put_idempotent;
+pub(crate) use put_idempotent::put_in_turn;
+pub(crate) use put_window::{PutWindow, Turn};
+pub(crate) use put_windows::{PutWindows, UploadKind};
 pub(crate) use responsive::ResponsiveBuckets;
 pub(crate) use s3::RangeSigner;
 pub use s3::S3Store;
@@ -169,6 +176,19 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// The bucket, if the store is a single one of S3.
     #[doc(hidden)]
     fn as_s3(&self) -> Option<&S3Store> {
+        None
+    }
+
+    /// Whether the bucket is behind a network. Its requests then end by themselves when their bytes stop arriving, and a PUT that
+    /// is interrupted stops using the link.
+    #[doc(hidden)]
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    /// The limits for the bytes in PUTs, if this is the store of a broker.
+    #[doc(hidden)]
+    fn put_windows(&self) -> Option<&PutWindows> {
         None
     }
 

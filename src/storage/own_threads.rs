@@ -52,6 +52,10 @@ impl OwnThreads {
 
 #[async_trait]
 impl ObjectStore for OwnThreads {
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let key = key.clone();
         self.run(|store| async move { store.put_if_absent(&key, bytes).await }).await

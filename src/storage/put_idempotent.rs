@@ -1,7 +1,12 @@
-use tokio::time::Instant;
+use std::time::Duration;
 
+use futures::FutureExt;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::storage::http::transfer_timeout;
+use crate::storage::put_window::no_response;
 use crate::storage::retry::{Backoff, with_deadline};
-use crate::storage::{ChunkedBytes, ObjectKey, ObjectStore, StorageError};
+use crate::storage::{ChunkedBytes, ObjectKey, ObjectStore, StorageError, Turn};
 
 /// Creates an object under a key that no other caller writes; retries until the outcome is certain or the deadline has
 /// passed. If the key is taken, equal length and checksum count as success: an earlier attempt took effect, but its
@@ -18,12 +23,43 @@ pub async fn put_idempotent(
     bytes: impl Into<ChunkedBytes>,
     deadline: Instant,
 ) -> Result<(), StorageError> {
-    let bytes = bytes.into();
+    put_in_turn(store, key, bytes.into(), deadline, None).await
+}
+
+/// As [`put_idempotent`]. With a turn, each attempt waits for room in its window.
+pub(crate) async fn put_in_turn(
+    store: &dyn ObjectStore,
+    key: &ObjectKey,
+    bytes: ChunkedBytes,
+    deadline: Instant,
+    turn: Option<&Turn>,
+) -> Result<(), StorageError> {
     let mut backoff = Backoff::new();
     let mut may_be_written = false;
+    let mut error = StorageError::retryable("put", "earlier uploads have taken all the time");
+    // The link is assumed to be half as fast after each timeout.
+    let mut weight = bytes.len() as u64;
+    let current_deadline = || turn.map_or(deadline, |turn| turn.extend(deadline));
     loop {
+        if let Some(turn) = turn
+            && timeout_at(current_deadline(), turn.wait()).await.is_err()
+        {
+            if Instant::now() < current_deadline() {
+                continue;
+            }
+            break;
+        }
+        let deadline = current_deadline();
+        let started = Instant::now();
+        // A write to a directory would continue beside its retry.
+        let limit = if store.is_remote() { transfer_timeout(weight) } else { Duration::MAX };
+        let limit = limit.min(deadline.saturating_duration_since(started));
         let put = store.put_if_absent(key, bytes.clone());
-        let error = match with_deadline("put", deadline, put).await {
+        let put = match turn {
+            Some(turn) => turn.attempt(limit, put).left_future(),
+            None => timeout(limit, put).map(|result| result.unwrap_or_else(|_| Err(no_response(limit)))).right_future(),
+        };
+        error = match with_deadline("put", deadline, put).await {
             Ok(()) => return Ok(()),
             Err(StorageError::AlreadyExists { .. }) => {
                 match with_deadline("put", deadline, store.has_content(key, &bytes)).await {
@@ -38,15 +74,17 @@ pub async fn put_idempotent(
             Err(error) => return Err(error),
         };
         may_be_written |= matches!(error, StorageError::OutcomeUnknown { .. });
-        if !backoff.wait(deadline).await {
-            return Err(match error {
-                StorageError::Retryable { reason, .. } if may_be_written => {
-                    StorageError::outcome_unknown("put", reason)
-                }
-                error => error,
-            });
+        if started.elapsed() >= limit {
+            weight = weight.saturating_mul(2);
+        }
+        if !backoff.wait(current_deadline()).await {
+            break;
         }
     }
+    Err(match error {
+        StorageError::Retryable { reason, .. } if may_be_written => StorageError::outcome_unknown("put", reason),
+        error => error,
+    })
 }
 
 #[cfg(test)]

@@ -92,6 +92,10 @@ impl WatchedBucket {
 
 #[async_trait]
 impl ObjectStore for WatchedBucket {
+    fn is_remote(&self) -> bool {
+        self.bucket.store.is_remote()
+    }
+
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         self.send(self.bucket.store.put_if_absent(key, bytes)).await
     }

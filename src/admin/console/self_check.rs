@@ -14,6 +14,7 @@ use crate::console::html::units::count;
 use crate::console::screens::Severity::{self, Critical, Info, Warning};
 use crate::console::{Readiness, ReadinessState};
 use crate::dynamic_config::topic_class::may_use_journal;
+use crate::impairment::{ImpairmentMonitor, Resource};
 use crate::journal::Segments;
 use crate::metadata::{Cluster, RootState, Topic, is_internal};
 use crate::produce::EarlyAcks;
@@ -91,6 +92,7 @@ pub(crate) struct SelfChecker {
     pub store: Arc<FencedStore>,
     pub segments: Arc<Segments>,
     pub early: Arc<EarlyAcks>,
+    pub impairment: Arc<ImpairmentMonitor>,
 }
 
 impl SelfChecker {
@@ -121,7 +123,10 @@ impl SelfChecker {
         if self.config.auto_restore {
             found.extend([no_archive(&view), journal_topics(&view), few_replicas(&view)]);
         }
-        found.into_iter().flatten().collect()
+        // An impaired broker has its own warning.
+        let saturated =
+            self.impairment.saturated().into_iter().filter(|_| view.impairment(self.config.broker_id).is_none());
+        found.into_iter().flatten().chain(saturated.map(saturation)).collect()
     }
 
     fn early_records(&self) -> Option<Finding> {
@@ -170,6 +175,22 @@ impl SelfChecker {
         Finding::new(severity, format!("The store is lost with the {place} of {BROKERS}."), advice)
             .restore_risk("store_on_broker")
     }
+}
+
+fn saturation(resource: Resource) -> Finding {
+    let (severity, subject, advice) = match resource {
+        Resource::Store => (
+            Warning,
+            "The link to the object store is saturated, or the store throttles,",
+            "Producers are slowed down until their backlog is stored. If that lasts, add brokers to the zone, or raise the limits \
+             of the link or the store.",
+        ),
+        Resource::Disk => {
+            (Info, "The disk is saturated", "Its syncs delay commits. Use a faster disk, or add brokers.")
+        }
+        Resource::Cpu => (Info, "The processor is saturated", "All requests are delayed. Add cores or brokers."),
+    };
+    Finding::new(severity, format!("{subject} on {BROKERS}."), advice)
 }
 
 /// Only a notice, because a cluster that has grown from one broker cannot end it.

@@ -22,8 +22,8 @@ use crate::commit::{ObjectInFlight, decode_commit_response};
 use crate::ingest::RELAXED_WAIT_MAX;
 use crate::rpc;
 use crate::shard::{CopiedPart, EntryOutcome, MirrorEntry, ShardEntry};
-use crate::storage::Durable;
 use crate::storage::layout::{ObjectBuilder, SectionContents};
+use crate::storage::{Durable, UploadKind};
 use crate::types::{ObjectId, Partition, ShardId, StorageClass};
 use crate::upload::{UploadConfig, Uploader, crc32c_of_batches};
 
@@ -232,8 +232,11 @@ async fn put(writer: &ObjectWriter, id: ObjectId, parts: &mut [Part]) -> anyhow:
     let (bytes, sections) = builder.finish();
     // Directory buckets need one buffer.
     let bytes = if id.class == StorageClass::Zonal { bytes.into_joined() } else { bytes };
+    let ObjectWriter { store, paths, hedger, .. } = writer;
+    let turn = UploadKind::Mirrored.window(&**store).enter(bytes.len());
+    turn.wait().await;
     let deadline = Instant::now() + writer.config.put_timeout;
-    let stored = Durable::put_hedged(&*writer.store, &writer.paths, id, bytes.clone(), deadline, &writer.hedger).await;
+    let stored = Durable::put_hedged_in_turn(&**store, paths, id, bytes.clone(), deadline, hedger, Some(&turn)).await;
     writer.object_access.add_written(id, sections.iter().map(|section| (section.partition.topic, section.range.len)));
     let stored = stored.inspect_err(|_| _ = writer.counters.failed.fetch_add(1, Relaxed))?;
     writer.counters.objects.fetch_add(1, Relaxed);

@@ -21,8 +21,23 @@ use crate::protocol::{self, ApiKey};
 use crate::quota::{PollTimer, QuotaType};
 use crate::security::{AuthorizerMode, Permissions};
 use crate::server::{
-    ApiSupport, ClientConnection, ConnectionRejection, KafkaRequest, RequestOutcome, ResponseFuture, Router,
+    ApiSupport, ClientConnection, ConnectionRejection, KafkaRequest, LATE_AFTER_MAX, RequestOutcome, ResponseFuture,
+    Router,
 };
+
+/// The connection of a command outlasts a service epoch, but these requests do not.
+const CHANGES: [ApiKey; 10] = [
+    ApiKey::CreateTopics,
+    ApiKey::DeleteTopics,
+    ApiKey::CreatePartitions,
+    ApiKey::DeleteRecords,
+    ApiKey::AlterConfigs,
+    ApiKey::IncrementalAlterConfigs,
+    ApiKey::CreateAcls,
+    ApiKey::DeleteAcls,
+    ApiKey::AlterClientQuotas,
+    ApiKey::AlterUserScramCredentials,
+];
 
 /// Passes each request to its handler, and throttles clients that exceed their quotas.
 ///
@@ -55,8 +70,8 @@ impl Router for ApiRouter {
         connection: &Arc<ClientConnection>,
         request: KafkaRequest,
     ) -> ResponseFuture {
-        if self.0.admin.cluster.standing() == Standing::CutOff && connection.meter.client_id() != COMMAND_CLIENT_ID {
-            return std::future::ready(RequestOutcome::Close("the broker is cut off".into())).boxed();
+        if let Some(outcome) = self.refuse(connection, request.api) {
+            return std::future::ready(outcome).boxed();
         }
         let quotas = self.0.admin.quotas.clone();
         let api = request.api;
@@ -119,11 +134,13 @@ impl Router for ApiRouter {
 
     /// The requests of a client may wait for the very thing that has failed, and its Metadata request would wait behind them.
     fn eviction(&self, connection: &ClientConnection) -> BoxFuture<'static, ()> {
-        let mut standing = self.0.admin.cluster.watch_standing();
-        let meter = connection.meter.clone();
+        let (cluster, meter) = (self.0.admin.cluster.clone(), connection.meter.clone());
+        let mut epoch = cluster.watch_service_epoch();
+        meter.end.join_service_epoch(|| epoch.clone());
         Box::pin(async move {
-            while standing.changed().await.is_ok() {
-                if *standing.borrow() != Standing::Serving && meter.client_id() != COMMAND_CLIENT_ID {
+            while epoch.changed().await.is_ok() {
+                let must_move = cluster.standing() != Standing::Serving && meter.client_id() != COMMAND_CLIENT_ID;
+                if must_move || meter.end.has_service_epoch() {
                     return;
                 }
             }
@@ -136,6 +153,26 @@ impl Router for ApiRouter {
 }
 
 impl ApiRouter {
+    /// The outcome of a request that must not be executed.
+    fn refuse(&self, connection: &ClientConnection, api: ApiKey) -> Option<RequestOutcome> {
+        let (cluster, end) = (&self.0.admin.cluster, &connection.meter.end);
+        if connection.meter.client_id() == COMMAND_CLIENT_ID {
+            // Operators need a broker that is out of service most.
+            end.leave_service_epoch();
+        } else if cluster.standing() == Standing::CutOff {
+            return Some(RequestOutcome::Close("the broker is cut off".into()));
+        }
+        // Produce decides for each batch.
+        if api == ApiKey::Produce {
+            return None;
+        }
+        // The request may have waited in its socket, while its client has repeated it elsewhere and continued.
+        if cluster.pauses().recent() >= LATE_AFTER_MAX {
+            end.mark_late();
+        }
+        end.is_given_up().then_some(RequestOutcome::NoResponse)
+    }
+
     async fn start_handler(
         &self,
         key: i16,
@@ -144,6 +181,8 @@ impl ApiRouter {
     ) -> ResponseFuture {
         let KafkaRequest { api, version, client_id, body, frame_bytes, memory, response_memory, poll_time_max, .. } =
             request;
+        let is_command = connection.meter.client_id() == COMMAND_CLIENT_ID;
+        let epoch = (is_command && CHANGES.contains(&api)).then(|| self.0.admin.cluster.watch_service_epoch());
         let entry =
             all_apis().find(|api| api.number() == key).expect("the server only starts requests of supported APIs");
         let client = ClientInfo {
@@ -183,10 +222,18 @@ impl ApiRouter {
             response_memory,
             poll_time_max,
         };
-        match entry.handler {
+        let response = match entry.handler {
             Handler::Concurrent(handler) => handler(context, version, body),
             Handler::Ordered(handler) => handler(context, version, body).await,
-        }
+        };
+        let Some(mut epoch) = epoch else { return response };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = epoch.changed() => RequestOutcome::Close("the broker was taken out of service".into()),
+                outcome = response => outcome,
+            }
+        })
     }
 
     fn throttled_fetch(&self, version: i16, body: Bytes, throttle_time: Duration) -> ResponseFuture {

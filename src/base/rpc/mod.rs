@@ -150,10 +150,20 @@ request_kinds! {
     SHARE_GROUP = 46, "share_group", Brokers;
     /// Returns records of `__consumer_offsets`, from the group coordinator.
     GROUP_RECORDS = 47, "group_records", Brokers, FormatLevel::THIRD;
+    /// [`COMMIT`] behind a stamp (`metadata/service_epoch.rs`).
+    STAMPED_COMMIT = 48, "commit", Brokers, FormatLevel::FOURTH;
+    /// [`PROPOSE_ROOT_ENTRY`] behind a stamp.
+    STAMPED_ROOT_ENTRY = 49, "propose_root_entry", Brokers, FormatLevel::FOURTH;
+    /// [`DELETE_RECORDS`] behind a stamp.
+    STAMPED_DELETE_RECORDS = 50, "delete_records", Brokers, FormatLevel::FOURTH;
     /// Returns its body.
     #[cfg(feature = "test-format-level")]
     TEST = 27, "test", Brokers, FormatLevel::TEST;
 }
+
+/// The kinds with a stamp, each with the kind of the request behind the stamp.
+pub(crate) const STAMPED: [(u8, u8); 3] =
+    [(STAMPED_COMMIT, COMMIT), (STAMPED_ROOT_ENTRY, PROPOSE_ROOT_ENTRY), (STAMPED_DELETE_RECORDS, DELETE_RECORDS)];
 
 /// Whether the caller may send requests of this kind. Unknown kinds are rejected.
 pub fn is_allowed(caller: PeerIdentity, kind: u8) -> bool {
@@ -238,16 +248,26 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// See [`LeaderError`].
 pub async fn call_leader(
     node: &RaftNode,
-    mut next_candidate: impl FnMut() -> Option<NodeId>,
+    next_candidate: impl FnMut() -> Option<NodeId>,
     kind: u8,
     body: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, LeaderError> {
+    call_leader_with(node, next_candidate, || (kind, body.clone()), timeout).await
+}
+
+/// As [`call_leader`]. `request` returns the kind and the body for each attempt.
+pub(crate) async fn call_leader_with(
+    node: &RaftNode,
+    mut next_candidate: impl FnMut() -> Option<NodeId>,
+    request: impl Fn() -> (u8, Bytes),
     timeout: Duration,
 ) -> Result<Bytes, LeaderError> {
     let deadline = Instant::now() + timeout;
     let mut is_outcome_unknown = false;
     loop {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        match call_leader_once(node, &mut next_candidate, kind, body.clone(), remaining).await {
+        match call_until_received(node, &mut next_candidate, &request, remaining).await {
             Err(LeaderError::OutcomeUnknown) => is_outcome_unknown = true,
             Err(LeaderError::NoLeader) if is_outcome_unknown => return Err(LeaderError::OutcomeUnknown),
             result => return result,
@@ -263,19 +283,29 @@ pub async fn call_leader(
 /// See [`LeaderError`].
 pub async fn call_leader_once(
     node: &RaftNode,
-    mut next_candidate: impl FnMut() -> Option<NodeId>,
+    next_candidate: impl FnMut() -> Option<NodeId>,
     kind: u8,
     body: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, LeaderError> {
+    call_until_received(node, next_candidate, || (kind, body.clone()), timeout).await
+}
+
+async fn call_until_received(
+    node: &RaftNode,
+    mut next_candidate: impl FnMut() -> Option<NodeId>,
+    request: impl Fn() -> (u8, Bytes),
     timeout: Duration,
 ) -> Result<Bytes, LeaderError> {
     let deadline = Instant::now() + timeout;
     let mut leader_hint = None;
     while Instant::now() < deadline {
         if let Some(target) = leader_hint.take().or_else(&mut next_candidate) {
+            let (kind, body) = request();
             // The references of a large shard take seconds.
             let attempt_timeout = if kind == REFERENCED_OBJECTS { timeout / 2 } else { ATTEMPT_TIMEOUT };
             let attempt_timeout = attempt_timeout.min(deadline - Instant::now());
-            match node.call(target, kind, body.clone(), attempt_timeout).await.map(RpcResponse::decode) {
+            match node.call(target, kind, body, attempt_timeout).await.map(RpcResponse::decode) {
                 Ok(Ok(RpcResponse::Done(body))) => return Ok(body),
                 Ok(Ok(RpcResponse::NotLeader { leader })) => leader_hint = leader.filter(|leader| *leader != target),
                 Ok(Ok(RpcResponse::Rejected(reason))) => return Err(LeaderError::Rejected(reason)),

@@ -24,6 +24,8 @@ const SHORT_OBJECT_BYTES: u64 = 64 << 10;
 const SHORT_GETS_MAX: usize = 128;
 /// After this many short objects in a row, the next ones are expected to be short.
 const SHORT_OBJECTS_MIN: u64 = 4;
+/// A remote store ends an attempt itself when its bytes stop arriving.
+const REMOTE_GET_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The purpose of a fetch. Each has its own budget, so that none delays another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +146,7 @@ impl Fetcher {
         let _permit = retry::with_deadline("get", deadline, async { Ok(self.acquire(Some(range.len)).await) }).await?;
         match owner {
             Some(owner) => self.read_from_peer(owner, name, range, deadline).await,
-            None => self.read_from_store(name, range, deadline).await,
+            None => self.read_from_store(name, range).await,
         }
     }
 
@@ -181,7 +183,7 @@ impl Fetcher {
         } else if let Some(bytes) = self.read_from_peers(key.name, range, deadline).await {
             (bytes, Location::InMem)
         } else {
-            (self.read_from_store(key.name, range, deadline).await?, Location::Default)
+            (self.read_from_store(key.name, range).await?, Location::Default)
         };
         let len = bytes.len() as u64;
         if !self.is_catching_up() {
@@ -203,7 +205,7 @@ impl Fetcher {
         if *self.source.short_in_a_row.borrow() < SHORT_OBJECTS_MIN {
             return Ok(None);
         }
-        let bytes = self.read_from_store(name, ByteRange::new(0, SHORT_OBJECT_BYTES), deadline).await?;
+        let bytes = self.read_from_store(name, ByteRange::new(0, SHORT_OBJECT_BYTES)).await?;
         if bytes.len() as u64 == SHORT_OBJECT_BYTES {
             self.source.short_in_a_row.send_replace(0);
             return Ok(None);
@@ -249,7 +251,7 @@ impl Fetcher {
             let owner = zone_peers.owner(&name)?;
             let read = self.read_from_peer(owner, name, range, deadline);
             // If the owner is slow, read from the store in parallel, within the budget for second requests.
-            let error = match peer_hedger.run(read, || self.read_from_store(name, range, deadline)).await {
+            let error = match peer_hedger.run(read, || self.read_from_store(name, range)).await {
                 Ok(bytes) => return Some(bytes),
                 Err(error) => error,
             };
@@ -262,12 +264,7 @@ impl Fetcher {
         None
     }
 
-    async fn read_from_store(
-        &self,
-        name: ObjectName,
-        range: ByteRange,
-        deadline: Instant,
-    ) -> Result<Bytes, StorageError> {
+    async fn read_from_store(&self, name: ObjectName, range: ByteRange) -> Result<Bytes, StorageError> {
         let FetchSource { store, paths, store_hedger, catch_up_hedger, metrics, .. } = &*self.source;
         let hedger = if self.is_catching_up() { catch_up_hedger } else { store_hedger };
         let key = paths.key(name);
@@ -275,6 +272,9 @@ impl Fetcher {
             metrics.gets.inc();
             store.get_range(&key, range)
         };
+        // The wait for the budget must not shorten a GET, and all GETs of the budget may share a saturated link. Otherwise
+        // they would be interrupted late, and nothing would be read.
+        let deadline = Instant::now() + if store.is_remote() { REMOTE_GET_TIMEOUT } else { self.source.get_timeout };
         let first = retry::with_retries("get", GET_ATTEMPTS_MAX, deadline, get);
         let bytes = hedger.run(first, || retry::with_deadline("get", deadline, get())).await?;
         metrics.store_reads.inc();

@@ -91,7 +91,7 @@ enum FrameContent {
 impl FrameContent {
     fn of(kind: u8) -> FrameContent {
         match kind {
-            rpc::COMMIT | rpc::FOLLOW_REPLICA | APPEND_KIND => FrameContent::Pointers,
+            rpc::COMMIT | rpc::STAMPED_COMMIT | rpc::FOLLOW_REPLICA | APPEND_KIND => FrameContent::Pointers,
             rpc::JOURNAL_APPEND | rpc::JOURNAL_READ => FrameContent::Records,
             _ => FrameContent::Other,
         }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::impairment::symptoms::{Observed, SILENT, Symptom, symptoms};
+use crate::impairment::symptoms::{DISK, Observed, SILENT, Symptom, symptoms};
 use crate::metadata::Impairment;
+use crate::simulated::has_mutant;
 use crate::types::BrokerId;
 
 /// Longer than an election, and than the time between the probes of two brokers at the start or the end of an outage.
@@ -17,6 +18,10 @@ const RECOVERY_TIME: Duration = Duration::from_secs(30);
 const RELAPSE_TIME: Duration = Duration::from_secs(300);
 /// A broker that goes silent again within this time is impaired immediately.
 const FLAP_TIME: Duration = Duration::from_secs(60);
+/// For this time, a symptom that has moved with the clients does not take the broker out again.
+const EXCUSE_TIME: Duration = Duration::from_secs(600);
+/// Load can delay a sync for seconds. A longer one hangs.
+const LOADED_SYNC_MS_MAX: u32 = 10_000;
 
 /// The memory of one controller. The next one starts from the impairments in the metadata.
 #[derive(Debug, Default)]
@@ -31,6 +36,8 @@ struct History {
     silent_at: Option<Instant>,
     impaired_at: Option<Instant>,
     is_relapse: bool,
+    /// The cause that has ended when the clients left, and when the broker had to return.
+    excuse: Option<(String, Instant)>,
 }
 
 /// Ordered by the strength of the reason.
@@ -40,6 +47,8 @@ enum Verdict {
     Slow,
     Failing,
 }
+
+type Judged<'a> = (&'a Observed, Verdict, Impairment);
 
 impl Judge {
     /// The brokers that are impaired from now on.
@@ -51,6 +60,7 @@ impl Judge {
             let verdict = self.0.entry(broker.id).or_default().update(broker, symptoms.remove(&broker.id), now);
             verdicts.extend(verdict.map(|(verdict, impairment)| (broker, verdict, impairment)));
         }
+        self.return_to_overloaded(brokers, &mut verdicts, now);
         // Overload looks like slowness, and spreads with the moved clients. So slowness takes out no further zone.
         verdicts.sort_by_key(|(broker, verdict, _)| (broker.impairment.is_none(), *verdict == Verdict::Slow));
         let first_zone = verdicts.first().map(|(broker, ..)| broker.zone.clone());
@@ -65,6 +75,30 @@ impl Judge {
             }
         }
         verdicts.into_iter().map(|(broker, _, impairment)| (broker.id, impairment)).collect()
+    }
+
+    /// Each eviction is a test. If the symptom ends there and appears at a serving broker, the load has caused it.
+    fn return_to_overloaded(&mut self, brokers: &[Observed], verdicts: &mut Vec<Judged>, now: Instant) {
+        let serving = brokers.iter().filter(|broker| broker.is_alive && broker.impairment.is_none());
+        let is_saturated = serving.filter_map(|broker| broker.vitals.as_ref()).any(|vitals| vitals.is_saturated);
+        let has_symptom = verdicts.iter().any(|(broker, ..)| broker.impairment.is_none());
+        verdicts.retain(|(broker, verdict, impairment)| {
+            let history = self.0.entry(broker.id).or_default();
+            let is_excused = |(cause, at): &(String, Instant)| *cause == impairment.cause && now - *at < EXCUSE_TIME;
+            let is_excused = history.excuse.as_ref().is_some_and(is_excused);
+            let serves = match verdict {
+                Verdict::Recovering => is_saturated || has_symptom,
+                Verdict::Slow => is_saturated || is_excused,
+                Verdict::Failing => {
+                    let is_loaded = broker.vitals.as_ref().is_some_and(|vitals| vitals.sync_ms < LOADED_SYNC_MS_MAX);
+                    is_excused && impairment.cause == DISK && is_loaded
+                }
+            };
+            if serves && *verdict == Verdict::Recovering {
+                history.excuse = Some((impairment.cause.clone(), now));
+            }
+            !serves || has_mutant("saturation")
+        });
     }
 }
 

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::judge::Judge;
 use super::symptoms::Observed;
-use super::vitals::{FAILED_MS, Vitals};
+use super::vitals::{DENIED_MS, FAILED_MS, Vitals};
 use crate::types::BrokerId;
 
 /// Brokers in three zones. Broker 0 is the controller.
@@ -104,7 +104,64 @@ fn slowness_does_not_spread_to_a_second_zone() {
     model.vitals(2).pause_ms = 900;
     assert_eq!(model.after(6), "2 cpu");
     [model.vitals(1).pause_ms, model.vitals(2).pause_ms, model.vitals(5).pause_ms] = [900, 0, 900];
-    assert_eq!(model.after(20), "2 cpu, 5 cpu");
+    assert_eq!(model.after(20), "1 cpu");
+}
+
+#[test]
+fn a_saturated_broker_keeps_its_clients_although_its_probes_fail() {
+    let mut model = Model::new(3);
+    model.vitals(1).store = Some([FAILED_MS, 40, 40, 40, 40]);
+    model.vitals(1).is_saturated = true;
+    assert_eq!(model.after(60), "");
+    model.vitals(1).is_saturated = false;
+    assert_eq!(model.after(6), "1 store");
+}
+
+#[test]
+fn saturation_does_not_hide_denied_access() {
+    let mut model = Model::new(3);
+    model.vitals(1).store = Some([FAILED_MS, DENIED_MS, 40, 40, 40]);
+    model.vitals(1).is_saturated = true;
+    assert_eq!(model.after(6), "1 store");
+}
+
+#[test]
+fn only_a_failing_broker_stays_out_while_another_one_is_saturated() {
+    for (sync_ms, impaired) in [(0, ""), (900, ""), (FAILED_MS, "1 disk")] {
+        let mut model = Model::new(3);
+        model.vitals(1).sync_ms = FAILED_MS;
+        assert_eq!(model.after(6), "1 disk");
+        model.vitals(1).sync_ms = sync_ms;
+        model.vitals(2).is_saturated = true;
+        assert_eq!(model.after(1), impaired);
+    }
+}
+
+#[test]
+fn a_symptom_that_follows_the_load_takes_each_broker_out_once_in_ten_minutes() {
+    for overloaded_ms in [900, FAILED_MS] {
+        let mut model = Model::new(3);
+        let mut seconds_out = 0;
+        for _ in 0..600 {
+            // The clients of broker 1 overload whichever broker serves them.
+            let serving = [1, 2, 0].into_iter().find(|id| model.brokers[*id].impairment.is_none());
+            (0..3).for_each(|id| model.vitals(id).sync_ms = overloaded_ms * u32::from(Some(id) == serving));
+            seconds_out += u32::from(!model.after(1).is_empty());
+        }
+        assert!((1..=15).contains(&seconds_out), "{seconds_out} s with syncs of {overloaded_ms} ms");
+        assert_eq!(model.after(1), "");
+        model.vitals(1).sync_ms = 20_000;
+        assert_eq!(model.after(1), "1 disk", "a disk that hangs has no excuse");
+    }
+}
+
+#[test]
+fn a_store_that_fails_again_takes_a_broker_out_that_had_to_return() {
+    let mut model = Model::new(3);
+    for (failing, impaired) in [(1, "1 store"), (2, "2 store"), (1, "1 store")] {
+        (0..3).for_each(|id| model.vitals(id).store = Some([if id == failing { FAILED_MS } else { 40 }; 5]));
+        assert_eq!(model.after(6), impaired);
+    }
 }
 
 #[test]

@@ -3,7 +3,8 @@
 //! - **In**: the vitals of each broker: its store, disk, processor and clock, and the brokers that it cannot call.
 //! - **Out**: the impaired brokers in the cluster metadata; the [`Standing`](crate::metadata::Standing) of this broker; the
 //!   agreed time.
-//! - **Promises**: a broker is impaired only in favour of one that is not. It keeps its votes and its records.
+//! - **Promises**: a broker is impaired only in favour of one that is not. It keeps its votes and its records. Overload does not
+//!   spread: a saturated broker keeps its clients, and a broker without a symptom returns when the others need it.
 //! - **Never**: stops a process, moves a replica, or probes a store whose requests all succeed quickly.
 //! - **Limits**: nothing is decided while a live broker has a release without vitals.
 //!
@@ -21,7 +22,7 @@ mod symptoms;
 mod vitals;
 mod witness;
 
-pub(crate) use monitor::{ImpairmentMonitor, RUNTIME_DELAYS};
+pub(crate) use monitor::{ImpairmentMonitor, RUNTIME_DELAYS, Resource};
 pub(crate) use vitals::VITALS_REQUEST;
 pub(crate) use witness::{WITNESS_REQUEST, witnesses_of_outage};
 #[cfg(test)]

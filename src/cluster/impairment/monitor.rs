@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use crate::impairment::judge::{CONFIRM_TIME, Judge};
 use crate::impairment::store_probe::{RecentProbes, StoreProbe};
 use crate::impairment::symptoms::Observed;
-use crate::impairment::vitals::{Contact, FAILED_MS, VITALS_REQUEST, Vitals, seems_cut_off};
+use crate::impairment::vitals::{Contact, FAILED_MS, SLOW_MS, VITALS_REQUEST, Vitals, seems_cut_off};
 use crate::impairment::witness::Witness;
 use crate::metadata::{BrokerRegistration, Cluster, RootState, Standing};
 use crate::metrics::Histogram;
@@ -48,6 +48,14 @@ pub(crate) struct ImpairmentMonitor {
     clock_log: LogLimit,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    /// The object store, or the link to it.
+    Store,
+    Disk,
+    Cpu,
+}
+
 #[derive(Default)]
 struct State {
     /// Of the other brokers, each with the time of its request.
@@ -58,6 +66,8 @@ struct State {
     cut_off_since: Option<Instant>,
     lacked_descriptors_at: Option<Instant>,
     is_witness: bool,
+    slow_disk_since: Option<Instant>,
+    slow_cpu_since: Option<Instant>,
 }
 
 /// A program may continue after its broker has stopped.
@@ -99,10 +109,22 @@ impl ImpairmentMonitor {
             return RpcResponse::NotLeader { leader: None };
         };
         // The caller cannot write until all operations work. That must not replace a broker that still can.
-        let has_failed_puts = self.state().probes.best().is_some_and(|[put, ..]| put == FAILED_MS);
+        let has_failed_puts = self.state().probes.best().is_some_and(|[put, ..]| put >= FAILED_MS);
         let applied = self.shards.all().iter().map(|shard| (shard.id, shard.group.applied().borrow().index)).collect();
         let witness = Witness { caller_epoch, lacks_store: has_failed_puts || self.store.is_unreachable(), applied };
         RpcResponse::Done(rmp_serde::to_vec_named(&witness).expect("writing to memory does not fail").into())
+    }
+
+    /// The resources of this broker that have delayed its requests for some seconds.
+    pub fn saturated(&self) -> Vec<Resource> {
+        let has_lasted = |since: Option<Instant>| since.is_some_and(|since| since.elapsed() >= CONFIRM_TIME);
+        let state = self.state();
+        let resources = [
+            (Resource::Store, self.store.windows.saturation.is_saturated()),
+            (Resource::Disk, has_lasted(state.slow_disk_since)),
+            (Resource::Cpu, has_lasted(state.slow_cpu_since)),
+        ];
+        resources.into_iter().filter_map(|(resource, is_saturated)| is_saturated.then_some(resource)).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -126,6 +148,7 @@ impl ImpairmentMonitor {
             store: state.probes.best(),
             is_store_erratic: state.probes.are_erratic(),
             lacks_descriptors: state.lacked_descriptors_at.is_some_and(|at| at.elapsed() < ROUND),
+            is_saturated: self.store.windows.saturation.is_saturated(),
         }
     }
 
@@ -153,6 +176,9 @@ impl ImpairmentMonitor {
     fn standing(&self, view: &RootState) -> Standing {
         let (id, own) = (self.cluster.broker_id(), self.vitals());
         let mut state = self.state();
+        let since = |earlier: Option<Instant>, ms| (ms >= SLOW_MS).then(|| earlier.unwrap_or_else(Instant::now));
+        state.slow_disk_since = since(state.slow_disk_since, own.sync_ms);
+        state.slow_cpu_since = since(state.slow_cpu_since, own.pause_ms);
         let peers = state.contacts.iter().filter(|(id, _)| is_alive(view, **id)).map(|(_, (_, contact))| contact);
         let seems_cut_off = seems_cut_off(id, &own, &Vec::from_iter(peers)) && view.avoids_impaired();
         state.cut_off_since = seems_cut_off.then(|| state.cut_off_since.unwrap_or_else(Instant::now));

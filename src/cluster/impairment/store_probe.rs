@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use crate::impairment::vitals::{FAILED_MS, SLOW_MS, StoreLatencies};
+use crate::impairment::vitals::{DENIED_MS, FAILED_MS, SLOW_MS, StoreLatencies};
 use crate::storage::retry::with_retries;
 use crate::storage::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, paths};
 use crate::types::BrokerId;
@@ -77,7 +77,8 @@ impl<'a> StoreProbe<'a> {
 async fn latency<T, F: Future<Output = Result<T, StorageError>>>(request: impl FnMut() -> F) -> u32 {
     let started = Instant::now();
     match with_retries("probe", ATTEMPTS_MAX, started + TIMEOUT, request).await {
-        Err(error) if error.is_failure_of_access() => FAILED_MS,
+        Err(error) if error.is_outage() => FAILED_MS,
+        Err(error) if error.is_failure_of_access() => DENIED_MS,
         _ => started.elapsed().min(TIMEOUT).as_millis() as u32,
     }
 }
@@ -133,10 +134,12 @@ mod tests {
         let store = FaultyStore::new(Arc::new(InMemoryStore::default()), 1);
         let mut probe = StoreProbe::new(&store, BrokerId(1));
         let operations = [Put, Get, Head, List, Delete];
-        for fault in [StoreFault::Hang, StoreFault::Refused, StoreFault::Retryable] {
+        for (fault, ms) in
+            [(StoreFault::Hang, FAILED_MS), (StoreFault::Refused, DENIED_MS), (StoreFault::Retryable, FAILED_MS)]
+        {
             for failing in operations {
                 store.inject_at_rate(failing, 1.0, fault.clone());
-                assert_eq!(probe.run().await, operations.map(|operation| FAILED_MS * u32::from(operation == failing)));
+                assert_eq!(probe.run().await, operations.map(|operation| ms * u32::from(operation == failing)));
                 store.clear_faults();
             }
         }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::impairment::vitals::{FAILED_MS, SLOW_MS, STORE_OPERATIONS, Vitals};
+use crate::impairment::vitals::{DENIED_MS, FAILED_MS, SLOW_MS, STORE_OPERATIONS, Vitals};
 use crate::metadata::Impairment;
+use crate::simulated::has_mutant;
 use crate::types::BrokerId;
 
 /// A broker is slow only if another one is this many times as fast.
 const FASTER_MIN: u32 = 4;
+pub(super) const DISK: &str = "disk";
 pub(super) const SILENT: &str = "silent";
 
 /// A broker that has started, and has neither stopped nor exited.
@@ -66,10 +68,11 @@ fn own_symptom(own: &Vitals, brokers: &[Observed]) -> Option<Symptom> {
     // Like overload, this may move with the clients.
     let descriptors = if_worse(&|of| Some(FAILED_MS * u32::from(of.lacks_descriptors)))
         .map(|_| symptom("descriptors", "it has no free file descriptor".to_owned(), true));
-    let disk = if_worse(&|of| Some(of.sync_ms)).map(|ms| slow("disk", "syncs of the disk", ms));
+    let disk = if_worse(&|of| Some(of.sync_ms)).map(|ms| slow(DISK, "syncs of the disk", ms));
+    let is_saturated = own.is_saturated && !has_mutant("saturation");
     let store = STORE_OPERATIONS.iter().enumerate().filter_map(|(operation, name)| {
         let ms = if_worse(&|of| Some(of.store.filter(|_| of == own || !of.is_store_erratic)?[operation]))?;
-        Some(slow("store", &format!("{name} requests to the object store"), ms))
+        (!is_saturated || ms == DENIED_MS).then(|| slow("store", &format!("{name} requests to the object store"), ms))
     });
     // In this order, because each can cause the later ones.
     descriptors.or([clock, cpu, disk].into_iter().flatten().chain(store).min_by_key(|found| found.is_slowness))

@@ -10,6 +10,8 @@ pub(crate) const VITALS_REQUEST: &[u8] = b"v";
 
 /// The latency of an operation that has failed, or that hangs.
 pub(super) const FAILED_MS: u32 = 2500;
+/// That of an operation that the store has refused, which no load can cause.
+pub(super) const DENIED_MS: u32 = FAILED_MS + 1;
 /// Nothing that is faster impairs a broker.
 pub(super) const SLOW_MS: u32 = 600;
 
@@ -49,6 +51,9 @@ pub(crate) struct Vitals {
     /// It has recently failed to open a file, because too many are open.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lacks_descriptors: bool,
+    /// Uploads wait, although it stores about as much as usual. Its probes compete with them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_saturated: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -118,7 +123,7 @@ mod tests {
         let decode = |json: serde_json::Value| rmp_serde::from_slice::<Vitals>(&rmp_serde::to_vec(&json).unwrap()).ok();
         let all = serde_json::json!({"wall_ms": 1, "clock_error_ms": -2, "hears": 3, "leads": true, "unreachable": [4],
             "sync_ms": 5, "pause_ms": 6, "doubts_store": true, "is_store_erratic": true, "store": [1, 2, 3, 4, 5],
-            "lacks_descriptors": true});
+            "lacks_descriptors": true, "is_saturated": true});
         assert_eq!(serde_json::to_value(decode(all.clone())).unwrap(), all);
         assert_eq!(decode(serde_json::json!({"wall_ms": 0, "later": 1})), Some(Vitals::default()));
         assert_eq!(decode(serde_json::json!({"broker": 1, "store": null})), None);

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use milepost_raft::{LogDisk, LogLimit};
 use tokio::sync::{OnceCell, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::{error, warn};
 
 use crate::journal::directory::{DAMAGED, LONGER, has_segments, name_of};
@@ -24,8 +24,7 @@ use crate::journal::kept_files::KeptFiles;
 use crate::journal::segment::Segment;
 use crate::runtime::spawn_blocking;
 use crate::simulated::limit;
-use crate::storage::retry::with_deadline;
-use crate::storage::{ObjectKey, ObjectPaths, ObjectStore, StorageError};
+use crate::storage::{ObjectKey, ObjectPaths, ObjectStore, PutWindows, StorageError, UploadKind};
 use crate::types::{ByteRange, ObjectId};
 
 /// How long the start of a broker waits for the upload of its files.
@@ -37,6 +36,8 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(crate) struct Segments {
     /// Not fenced: a restore waits for these PUTs.
     store: Arc<dyn ObjectStore>,
+    /// Those of the broker. Segments are its first uploads.
+    pub windows: Arc<PutWindows>,
     dir: PathBuf,
     pub bytes_max: u64,
     /// Gets each segment as the bucket has it.
@@ -79,6 +80,7 @@ impl Segments {
     pub async fn start(store: Arc<dyn ObjectStore>, dir: PathBuf, bytes_max: usize) -> RunningSegments {
         let running = RunningSegments(Arc::new(Segments {
             store,
+            windows: Arc::default(),
             unread: watch::Sender::new(matches!(dir.try_exists(), Ok(false)).then(BTreeMap::new)),
             dir,
             bytes_max: limit("journal_bytes", bytes_max, 8_000..=200_000) as u64,
@@ -241,7 +243,12 @@ impl Segments {
         let mut factor = 1;
         loop {
             let timeout = PUT_TIMEOUT_MIN * factor + Duration::from_micros(bytes.len() as u64 / 4);
-            match with_deadline("put", Instant::now() + timeout, self.put(key, bytes)).await {
+            // A turn for each attempt, so that a segment that always fails holds up no other.
+            let turn = self.windows.get(UploadKind::Segment).enter(bytes.len());
+            turn.wait().await;
+            let result = turn.attempt(timeout, self.put(key, bytes)).await;
+            drop(turn);
+            match result {
                 Ok(len) => return len,
                 Err(error) => {
                     _ = self

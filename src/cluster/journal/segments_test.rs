@@ -3,6 +3,8 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use super::recovery::{DOUBT_WAIT, LONGER_KEPT};
+use tokio::time::Instant;
+
 use super::*;
 use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
 use crate::storage::layout::segment::put_frame;

@@ -12,7 +12,7 @@ use crate::metadata::Incarnation;
 use crate::metadata::addresses::AddressBook;
 use crate::metadata::archive_wait::RoundRequests;
 use crate::metadata::register::check_broker_id;
-use crate::metadata::{RootEntry, RootRejection, RootResponse, RootState, RootStateMachine};
+use crate::metadata::{RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, Stamp};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::runtime::Pauses;
 use crate::types::varint::{self, VarintReader};
@@ -63,7 +63,7 @@ struct Inner {
     broker_id: BrokerId,
     epoch: BrokerEpoch,
     is_deregistered: AtomicBool,
-    standing: watch::Sender<Standing>,
+    standing: Mutex<Standing>,
     doubts_clock: watch::Sender<bool>,
     pauses: Pauses,
     /// The unused part of the latest block of producer ids.
@@ -81,6 +81,7 @@ impl Cluster {
         broker_id: BrokerId,
         epoch: BrokerEpoch,
     ) -> Self {
+        root.state_machine().service_epoch.broker.get_or_init(|| broker_id);
         let inner = Inner {
             node,
             root,
@@ -88,7 +89,7 @@ impl Cluster {
             broker_id,
             epoch,
             is_deregistered: AtomicBool::new(false),
-            standing: watch::Sender::new(Standing::Serving),
+            standing: Mutex::new(Standing::Serving),
             doubts_clock: watch::Sender::new(false),
             pauses: Pauses::default(),
             producer_ids: Mutex::new(0..0),
@@ -137,16 +138,26 @@ impl Cluster {
     }
 
     pub(crate) fn standing(&self) -> Standing {
-        *self.inner.standing.borrow()
-    }
-
-    pub(crate) fn watch_standing(&self) -> watch::Receiver<Standing> {
-        self.inner.standing.subscribe()
+        *self.inner.standing.lock().expect("no holder panics")
     }
 
     /// Returns whether that was a change.
     pub(crate) fn set_standing(&self, standing: Standing) -> bool {
-        self.inner.standing.send_if_modified(|current| std::mem::replace(current, standing) != standing)
+        let previous = std::mem::replace(&mut *self.inner.standing.lock().expect("no holder panics"), standing);
+        if standing != previous && standing != Standing::Serving {
+            self.inner.root.state_machine().service_epoch.end();
+        }
+        standing != previous
+    }
+
+    /// Changes when the current service epoch of this broker ends.
+    pub(crate) fn watch_service_epoch(&self) -> watch::Receiver<()> {
+        self.inner.root.state_machine().service_epoch.watch()
+    }
+
+    /// To be taken before the decision to send a request. `None` below format level 4.
+    pub(crate) fn stamp(&self) -> Option<Stamp> {
+        (self.format_level() >= FormatLevel::FOURTH).then(|| self.inner.root.state_machine().stamp())
     }
 
     /// No other broker has confirmed the clock since the start. Nothing may expire until one does.
@@ -223,8 +234,9 @@ impl Cluster {
     pub async fn propose(&self, entry: RootEntry, timeout: Duration) -> Result<RootResponse, MetadataError> {
         let root = &self.inner.root;
         let known_leader = || root.leadership().borrow().leader;
-        let body =
-            rpc::call_leader(&self.inner.node, known_leader, rpc::PROPOSE_ROOT_ENTRY, entry.encode(), timeout).await;
+        let entry = entry.encode();
+        let request = || Stamp::add(self.stamp(), rpc::PROPOSE_ROOT_ENTRY, entry.clone());
+        let body = rpc::call_leader_with(&self.inner.node, known_leader, request, timeout).await;
         let body = body.map_err(|e| match e {
             LeaderError::NoLeader => MetadataError::Unavailable,
             LeaderError::OutcomeUnknown | LeaderError::Rejected(_) => MetadataError::OutcomeUnknown,

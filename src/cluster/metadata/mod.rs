@@ -30,6 +30,7 @@ mod quorum;
 mod register;
 #[cfg(test)]
 pub(crate) mod sample;
+mod service_epoch;
 mod state;
 mod state_machine;
 
@@ -53,6 +54,7 @@ pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
+pub(crate) use service_epoch::Stamp;
 pub(crate) use state::deleted::Deletion;
 pub(crate) use state::impaired::{AVOID_IMPAIRED_CONFIG, Impairment};
 pub(crate) use state::mirrors::{

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use milepost_raft::{LogPosition, StateMachine, StateMachineError, WriteSnapshot};
 
 use crate::metadata::format_level::check_readable;
+use crate::metadata::service_epoch::{ServiceEpoch, Stamp};
 use crate::metadata::{CLAIMS, ConfigResourceId, RootEntry, RootResponse, RootState};
 use crate::types::{FormatLevel, FormatVersions};
 
@@ -24,6 +25,8 @@ pub struct RootStateMachine {
     index: AtomicU64,
     /// Of the last entry that may have changed a serving broker. Also written under that lock.
     serving_index: AtomicU64,
+    /// Ends under that lock too, so a stamp never includes an entry whose effect on requests is still missing.
+    pub(crate) service_epoch: ServiceEpoch,
 }
 
 impl RootStateMachine {
@@ -41,6 +44,16 @@ impl RootStateMachine {
     pub(crate) fn serving(&self) -> (u64, Arc<RootState>) {
         let state = self.state.read().expect("no writer panics");
         (self.serving_index.load(Relaxed), state.clone())
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        let _state = self.state.read().expect("no writer panics");
+        Stamp { applied: self.index.load(Relaxed), change: self.serving_index.load(Relaxed) }
+    }
+
+    /// Whether a request with this stamp may be executed.
+    pub(crate) fn accepts(&self, received: Stamp) -> bool {
+        self.service_epoch.accepts(self.stamp(), received)
     }
 
     /// # Errors
@@ -97,7 +110,11 @@ impl StateMachine for RootStateMachine {
         if may_change_serving_brokers(&entry) {
             self.serving_index.store(at.index, Relaxed);
         }
+        let was_down = self.service_epoch.is_down(&state);
         let response = Arc::make_mut(&mut state).apply(entry);
+        if self.service_epoch.is_down(&state) && !was_down {
+            self.service_epoch.end();
+        }
         self.index.store(at.index, Relaxed);
         check_format_level(&state)?;
         Ok(response)
@@ -118,6 +135,8 @@ impl StateMachine for RootStateMachine {
         check_format_level(&state)?;
         let mut current = self.state.write().expect("no writer panics");
         *current = Arc::new(state);
+        // The broker may have been out of service in the skipped entries.
+        self.service_epoch.end();
         self.serving_index.store(at.index, Relaxed);
         self.index.store(at.index, Relaxed);
         Ok(())

@@ -4,7 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use milepost_raft::NodeId;
 
-use crate::metadata::{Cluster, RootState};
+use crate::metadata::{Cluster, RootState, Stamp};
 use crate::replica::LocalShards;
 use crate::rpc::{self, LeaderError};
 use crate::types::ShardId;
@@ -48,7 +48,8 @@ impl LeaderCandidates {
     /// See [`call_leader`](crate::rpc::call_leader).
     pub async fn call(mut self, kind: u8, body: Bytes, timeout: Duration) -> Result<Bytes, LeaderError> {
         let cluster = self.cluster.clone();
-        rpc::call_leader(cluster.node(), || self.next_candidate(), kind, body, timeout).await
+        let request = || Stamp::add(cluster.stamp(), kind, body.clone());
+        rpc::call_leader_with(cluster.node(), || self.next_candidate(), request, timeout).await
     }
 
     /// As [`LeaderCandidates::call`], for a request that must not take effect twice.

@@ -17,8 +17,10 @@ impl FormatLevel {
     pub const SECOND: FormatLevel = FormatLevel(2);
     /// The formats of release 0.2.1.
     pub const THIRD: FormatLevel = FormatLevel(3);
+    /// The formats of release 0.2.2.
+    pub const FOURTH: FormatLevel = FormatLevel(4);
     /// The highest level of this release.
-    pub const LATEST: FormatLevel = FormatLevel::THIRD;
+    pub const LATEST: FormatLevel = FormatLevel::FOURTH;
     /// Only supported with the cargo feature `test-format-level`, in which it stands for the next release.
     pub const TEST: FormatLevel = FormatLevel(FormatLevel::LATEST.0 + 1);
 

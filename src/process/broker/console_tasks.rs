@@ -30,6 +30,7 @@ pub(super) fn start_console(
         store: context.recovery.store.clone(),
         segments: context.journal.segments.clone(),
         early: context.early.clone(),
+        impairment: context.impairment.clone(),
     }));
     let history = Arc::new(history);
     rpc.set_history(history.clone());

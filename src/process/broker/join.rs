@@ -20,7 +20,7 @@ use crate::metadata::{
 };
 use crate::simulated::limit;
 use crate::storage::marker::INCARNATION_FIRST;
-use crate::storage::{FencedStore, ObjectPaths, ObjectStore};
+use crate::storage::{FencedStore, ObjectPaths, ObjectStore, PutWindows};
 use crate::tls::monitored_internal_tls;
 use crate::types::ROOT_SHARD;
 
@@ -48,6 +48,7 @@ pub(super) struct BucketWriters {
 pub(super) async fn join_cluster(
     config: &Config,
     store: &Arc<dyn ObjectStore>,
+    windows: Arc<PutWindows>,
     late: Option<LateStore>,
     clients: &ClientListeners,
     keys: &ArchiveKeys,
@@ -92,7 +93,8 @@ pub(super) async fn join_cluster(
     };
     let incarnation = Incarnation(identity.incarnation);
     let paths = ObjectPaths::new(&identity.cluster_id, INCARNATION_FIRST)?;
-    let store = Arc::new(FencedStore::new(store.clone(), paths.of_incarnation(incarnation.0).fence_key()));
+    let fence = paths.of_incarnation(incarnation.0).fence_key();
+    let store = Arc::new(FencedStore::new(store.clone(), fence).with_windows(windows));
     store.set_unclaimed(matches!(store_state, StoreState::Late(_)));
     let archive = ArchiveBucket::new(store.clone(), &paths, incarnation);
     let root = Arc::new(RootStateMachine::default());

@@ -146,7 +146,7 @@ impl BrokerServer {
         let segments = Segments::start(store.clone(), config.journal_dir.clone(), config.journal_bytes).await;
         let _reporting = crate::restore::report_while_starting(&store, &config);
         let JoinedCluster { cluster, rpc, paths, store, archive, writers } =
-            join_cluster(&config, &store, late, &clients, &keys, &report_wait).await?;
+            join_cluster(&config, &store, segments.0.windows.clone(), late, &clients, &keys, &report_wait).await?;
         warn_of_longer_window(&cluster, &config);
         let shards: Arc<LocalShards> = Arc::default();
         let archive = Arc::new(Archive::new(cluster.clone(), shards.clone(), archive, keys, config.clone()));

@@ -18,7 +18,7 @@ use crate::impairment::{ImpairmentMonitor, VITALS_REQUEST, WITNESS_REQUEST};
 use crate::ingest::PutShare;
 use crate::journal::Journal;
 use crate::lifecycle::{JobRunner, handle_referenced_objects, handle_settled_watermark};
-use crate::metadata::{Cluster, Incarnation, RELEASE, RootStateMachine};
+use crate::metadata::{Cluster, Incarnation, RELEASE, RootStateMachine, Stamp};
 use crate::mirror::Mirrors;
 use crate::produce::EarlyAcks;
 use crate::replica::{LocalShards, StateCopies, handle_follow_request, handle_read_index, handle_replica_query};
@@ -124,6 +124,15 @@ impl Service for RpcService {
             return ready(RpcResponse::Rejected(reason).encode()).boxed();
         }
         let Some(handlers) = self.handlers.get() else { return ready(NOT_LEADER.encode()).boxed() };
+        if let Some((_, kind)) = rpc::STAMPED.into_iter().find(|(stamped, _)| *stamped == kind) {
+            let refusal = match Stamp::split(body) {
+                Ok((stamp, body)) if self.root.accepts(stamp) => return self.call(caller, kind, body),
+                // The sender repeats the request here when it has caught up.
+                Ok(_) => RpcResponse::NotLeader { leader: Some(handlers.cluster.node_id()) },
+                Err(e) => RpcResponse::Rejected(e.to_string()),
+            };
+            return ready(refusal.encode()).boxed();
+        }
         match kind {
             // Brokers of the next incarnation may have this one as a seed.
             rpc::JOIN | rpc::FIND_ROOT_LEADER if self.store.is_fenced() => ready(NOT_LEADER.encode()).boxed(),

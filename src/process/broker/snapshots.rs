@@ -9,11 +9,15 @@ use milepost_raft::{GroupId, LogPosition, SnapshotStore};
 use tokio::time::Instant;
 
 use crate::archive::Owner;
-use crate::storage::{FencedStore, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, put_idempotent};
+use crate::storage::{
+    FencedStore, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, UploadKind, put_in_turn,
+};
 use crate::types::ROOT_SHARD;
 
 /// Limit for one part, including retries.
 const PUT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A large part gets more time on a saturated link.
+const BYTES_PER_SECOND_MIN: usize = 128 << 10;
 
 /// Stores the parts of Raft snapshots as objects under `snap/`. The key of a snapshot is that of its first part.
 /// Snapshots of the root shard contain credentials and are refused.
@@ -49,9 +53,12 @@ impl SnapshotStore for ObjectSnapshotStore {
     fn put_part(&self, key: &str, part: u32, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         let key = self.part_key(key, part);
         async move {
-            let deadline = Instant::now() + PUT_TIMEOUT;
             let owner = self.owner.get().ok_or_else(|| io::Error::other("the bucket is not claimed yet"))?;
-            put_idempotent(&*owner.store(), &key?, bytes, deadline).await.map_err(io::Error::other)
+            let turn = self.store.windows.get(UploadKind::Snapshot).enter(bytes.len());
+            turn.wait().await;
+            let deadline =
+                Instant::now() + PUT_TIMEOUT + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
+            put_in_turn(&*owner.store(), &key?, bytes.into(), deadline, Some(&turn)).await.map_err(io::Error::other)
         }
         .boxed()
     }

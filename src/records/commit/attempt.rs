@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::server::ConnectionEnd;
+use crate::server::{ConnectionEnd, LATE_AFTER_MAX};
+use crate::simulated::has_mutant;
 
-/// Longer than a failover, and shorter than the default request timeout of all common clients.
-const LATE_AFTER_MAX: Duration = Duration::from_secs(5);
 /// The timeout in a request may be 0.
 const LATE_AFTER_MIN: Duration = Duration::from_secs(1);
 
@@ -31,7 +30,7 @@ impl Attempt {
 
     /// Whether a retry may have overtaken this attempt. `is_awaited` is false once the request has ended.
     pub fn is_outdated(&self, is_awaited: bool) -> bool {
-        (self.report_if_late() && !is_awaited) || self.connection.is_given_up()
+        ((self.report_if_late() && !is_awaited) || self.connection.is_given_up()) && !has_mutant("attempts")
     }
 
     fn report_if_late(&self) -> bool {

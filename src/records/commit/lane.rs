@@ -16,10 +16,10 @@ use crate::commit::merge::{MergedBatch, merge_batches};
 use crate::commit::settled_watermark::ObjectInFlight;
 use crate::commit::wire::{decode_commit_response, decode_outcome, with_shard};
 use crate::metadata::Cluster;
-use crate::metadata::Standing;
+use crate::metadata::{Stamp, Standing};
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, RpcResponse};
-use crate::shard::{BatchMetadata, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
+use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
 use crate::simulated;
 use crate::storage::Durable;
 use crate::types::{ObjectId, ShardId, Slot, Stream};
@@ -235,11 +235,15 @@ impl CommitLane {
                 Some(previous) => self.queue[previous].object.id().position(),
                 None => self.last_sequence,
             };
-            self.queue[next].withdraw_outdated();
-            let body = self.queue[next].encode_request(self.route.shard, previous_sequence);
+            let (stamp, object) = (self.route.cluster.stamp(), &mut self.queue[next]);
+            object.withdraw_outdated();
+            // Other batches are committed also while this broker is behind in the root shard.
+            let stamp = stamp.filter(|_| object.batches.iter().any(|batch| batch.ends_with_request));
+            let body = object.encode_request(self.route.shard, previous_sequence);
+            let (kind, body) = Stamp::add(stamp, rpc::COMMIT, body);
             let node = self.route.cluster.node().clone();
             self.calls.push_back(Box::pin(async move {
-                let response = node.call(leader, rpc::COMMIT, body, CALL_TIMEOUT).await?;
+                let response = node.call(leader, kind, body, CALL_TIMEOUT).await?;
                 RpcResponse::decode(response).map_err(|e| CallError::OutcomeUnknown(e.to_string()))
             }));
         }
@@ -379,8 +383,9 @@ impl QueuedObject {
     /// Takes the batches that a retry may have overtaken out of their partitions.
     ///
     /// The shard may have applied an earlier request, and then looks its results up by their positions. So all batches keep
-    /// their positions. That lookup returns wrong offsets in a part that was split, so a part stays whole while a client
-    /// needs one. An error for that client would let its later batches overtake this one.
+    /// their positions. That lookup returns wrong offsets in a part that was split, so an idempotent producer gets a timeout,
+    /// and its offset with the retry. The part stays whole for a waiting producer without idempotence, whose later batches
+    /// would overtake its retry.
     fn withdraw_outdated(&mut self) {
         if !self.batches.iter().any(MergedBatch::is_outdated) {
             return;
@@ -388,24 +393,17 @@ impl QueuedObject {
         let mut remaining = self.batches.as_mut_slice();
         for part in std::mem::take(&mut self.parts) {
             let batches = remaining.split_off_mut(..part.batches.len()).expect("one for each batch");
-            let needs_offset = |(metadata, batch): (&BatchMetadata, &MergedBatch)| {
-                if batch.ends_with_request {
-                    !batch.is_outdated()
-                } else {
-                    metadata.sequence.is_some() && batch.is_awaited()
-                }
-            };
-            if !batches.iter().any(MergedBatch::is_outdated) || part.batches.iter().zip(&*batches).any(needs_offset) {
+            let needs_offset = |batch: &MergedBatch| batch.ends_with_request && !batch.is_outdated();
+            if !batches.iter().any(MergedBatch::is_outdated) || batches.iter().any(needs_offset) {
                 self.parts.push(part);
                 continue;
             }
             let mut start = part.start;
             for (metadata, batch) in part.batches.into_iter().zip(batches) {
-                let mut slot = part.slot;
-                if std::mem::take(&mut batch.ends_with_request) {
+                if batch.ends_with_request || metadata.sequence.is_some() {
                     batch.time_out();
-                    slot = NO_SLOT;
                 }
+                let slot = if std::mem::take(&mut batch.ends_with_request) { NO_SLOT } else { part.slot };
                 self.parts.push(PartitionBatches { slot, start, batches: vec![metadata] });
                 start += u64::from(metadata.len);
             }

@@ -7,7 +7,7 @@ use super::*;
 use crate::commit::wire::encode_commit_response;
 use crate::commit::{Attempt, CommitResultReceiver, InFlightBarrier, SettledTracker};
 use crate::metadata::{RegistrationRequest, RootEntry, sample};
-use crate::shard::{ProducerSequence, Slot};
+use crate::shard::{BatchMetadata, ProducerSequence, Slot};
 use crate::storage::{InMemoryStore, ObjectPaths};
 use crate::types::{Offset, Producer};
 
@@ -181,14 +181,13 @@ async fn outdated_batches_leave_their_partition_when_no_client_waits_for_a_merge
 }
 
 #[tokio::test]
-async fn a_part_stays_whole_while_an_idempotent_producer_waits_for_its_offset() {
+async fn an_idempotent_neighbour_of_an_outdated_batch_is_committed_but_gets_no_offset() {
     let (attempt, end) = Attempt::for_tests();
     let (mut submission, mut results) = object_with(vec![Some(attempt), None]).await;
     let sequence = ProducerSequence { producer: Producer { id: 7, epoch: 0 }, base_sequence: 0, transaction: None };
     submission.parts[0].batches[1].sequence = Some(sequence);
     let mut object = QueuedObject::from(submission);
     end.mark_closed_by_broker();
-    assert_eq!(slots_and_starts_after_withdrawal(&mut object), [(Slot(0), 0), (Slot(1), 2)]);
-    results[1].close();
     assert_eq!(slots_and_starts_after_withdrawal(&mut object), [(NO_SLOT, 0), (Slot(0), 1), (Slot(1), 2)]);
+    assert_eq!(results[1].try_recv().unwrap(), Err(CommitError::OutcomeUnknown));
 }

@@ -29,10 +29,6 @@ impl MergedBatch {
         self.ends_with_request && self.parts.iter().all(|part| part.result_sender.is_outdated())
     }
 
-    pub fn is_awaited(&self) -> bool {
-        self.parts.iter().any(|part| !part.result_sender.is_abandoned())
-    }
-
     pub fn send_result(self, result: Result<CommitResult, CommitError>) {
         for MergedPart { offset_delta, result_sender } in self.parts {
             let result_of_part = result.map(|result| match result {

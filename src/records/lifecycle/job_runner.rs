@@ -169,6 +169,9 @@ impl JobRunner {
 
     async fn work(&self, request: &[u8]) -> Result<Bytes, WorkerError> {
         let Compactor { publisher, catch_up_cache, .. } = &self.compactor;
+        if publisher.is_saturated() {
+            return Err(WorkerError::Failed("the link to the store is saturated".to_owned()));
+        }
         let _memory = self.acquire_memory().await;
         let JobRequest { shard, object, inputs } = JobRequest::decode(request)?;
         let sources: BTreeSet<_> =

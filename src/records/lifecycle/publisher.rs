@@ -18,8 +18,11 @@ use crate::runtime::spawn_blocking;
 use crate::shard::{EntryOutcome, Extent, ReplacePointers, ShardEntry, Slot};
 use crate::simulated;
 use crate::storage::layout::LayoutError;
-use crate::storage::{ChunkedBytes, Durable, ObjectPaths, ObjectStore, StorageError};
+use crate::storage::{ChunkedBytes, Durable, ObjectPaths, ObjectStore, StorageError, UploadKind};
 use crate::types::{ObjectId, ObjectKind, ShardId, TopicId};
+
+/// Under a lasting overload, objects are still compacted, because their pointers take memory.
+const YIELD_MAX: Duration = Duration::from_secs(120);
 
 /// The most extents of one log entry.
 const EXTENTS_PER_ENTRY: usize = 1024;
@@ -192,9 +195,22 @@ impl ObjectPublisher {
         ReservedObject { id, shard, term, unpublished: self.unpublished.clone(), may_still_commit: false }
     }
 
+    /// Whether producers wait for the link to the store.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.store.put_windows().is_some_and(|windows| windows.saturation.is_saturated())
+    }
+
+    /// Lets a backlog of producers pass first.
     pub(super) async fn put(&self, id: ObjectId, built: &BuiltObject) -> Result<Durable<ObjectId>, PublishError> {
+        let started = Instant::now();
+        while self.is_saturated() && started.elapsed() < YIELD_MAX {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        let bytes = ChunkedBytes::from(built.bytes.clone());
+        let turn = UploadKind::Compacted.window(&*self.store).enter(bytes.len());
+        turn.wait().await;
         let deadline = Instant::now() + self.put_timeout;
-        let stored = Durable::put(&*self.store, &self.paths, id, built.bytes.clone(), deadline).await;
+        let stored = Durable::put_in_turn(&*self.store, &self.paths, id, bytes, deadline, Some(&turn)).await;
         self.object_access.add_written(id, built.topics.iter().copied());
         Ok(stored?)
     }

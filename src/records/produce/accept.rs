@@ -18,7 +18,7 @@ use crate::produce::failure::ProduceFailure;
 use crate::produce::recompress::{RecompressError, RecompressionMemory};
 use crate::produce::response::{PartitionProduceResult, TopicProduceResult};
 use crate::produce::schema_ids::check_schema_ids;
-use crate::produce::submit::PendingResults;
+use crate::produce::submit::{AdmissionLimit, PendingResults};
 use crate::produce::topic_config::TopicProduceConfig;
 use crate::produce::verify::is_transaction_denied;
 use crate::produce::{ProduceFrame, ProduceService, ProducingClient, error_codes};
@@ -34,6 +34,9 @@ use crate::upload::producer_sequence;
 /// The shortest wait for commit results. Applies if the timeout of the request is shorter, for example zero. Batches of
 /// relaxed topics may wait for a second before they are stored.
 pub(super) const TIMEOUT_MIN: Duration = RELAXED_WAIT_MAX.saturating_add(Duration::from_secs(2));
+
+/// The longest wait for room in a window. It leaves the time of an upload within the 30 s for which most clients wait.
+const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// State of one request while its partitions are validated.
 struct ValidationState {
@@ -122,7 +125,9 @@ impl ProduceService {
         };
         let partitions =
             validated.iter_mut().flat_map(|(_, _, partitions)| partitions).map(|(_, partition)| partition).collect();
-        let mut submission = self.begin_submission(client, partitions, in_flight, memory).await;
+        let limit =
+            AdmissionLimit { attempt: validation.attempt.as_deref(), deadline: Instant::now() + ADMISSION_WAIT_MAX };
+        let mut submission = self.begin_submission(client, partitions, in_flight, memory, limit).await;
         let mut accepted = Vec::with_capacity(validated.len());
         for (topic, strict, partitions) in validated {
             let partitions = partitions.into_iter().map(|(index, partition)| {

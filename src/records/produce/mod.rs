@@ -137,6 +137,12 @@ impl ProduceService {
         let timeout = client_timeout.clamp(accept::TIMEOUT_MIN, TIMEOUT_MAX);
         let memory = frame.memory.clone();
         let is_refused = self.lacks_store();
+        if acks == 0 {
+            // No retry overtakes these requests, and a close would lose those in the socket.
+            client.meter.end.leave_service_epoch();
+        } else {
+            client.meter.end.join_service_epoch(|| self.cluster.watch_service_epoch());
+        }
         // During a pause of the process, the request may have waited in its socket.
         let age = RequestTrace::current_age() + self.cluster.pauses().recent();
         let attempt = (acks != 0).then(|| Arc::new(Attempt::new(client.meter.end.clone(), client_timeout, age)));

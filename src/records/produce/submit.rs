@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tokio::time::{Instant, sleep_until};
+
 use crate::batch::ValidBatch;
-use crate::commit::{CommitResultReceiver, CommitResultSender, InFlightGuard};
+use crate::commit::{Attempt, CommitError, CommitResultReceiver, CommitResultSender, InFlightGuard};
 use crate::ingest::IngestCall;
 use crate::metadata::slice_of;
 use crate::metrics::{ProduceStage, RequestTrace};
@@ -15,7 +17,8 @@ use crate::produce::routes::{ChosenRoutes, Route, TopicLoad};
 use crate::produce::verify::{TransactionMembership, TransactionMemberships};
 use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
 use crate::protocol::ErrorCode;
-use crate::types::{MemoryPermit, Partition, ShardId};
+use crate::storage::UploadKind;
+use crate::types::{MemoryPermit, Partition, ShardId, StorageClass};
 use crate::upload::{PendingBatch, producer_sequence};
 
 type Checked = Result<AcceptedPartition, ProduceFailure>;
@@ -25,6 +28,13 @@ pub(super) struct PendingResults {
     pub receivers: Vec<CommitResultReceiver>,
     /// See [`TransactionMembership::unverified`].
     pub unverified: bool,
+}
+
+/// How long a request waits for room in a window.
+pub(super) struct AdmissionLimit<'a> {
+    /// `None` with `acks=0`. Such a producer would not repeat a refused request, so its batches continue at the deadline.
+    pub attempt: Option<&'a Attempt>,
+    pub deadline: Instant,
 }
 
 pub(super) struct IngestSubmission {
@@ -42,9 +52,10 @@ impl ProduceService {
     pub(super) async fn begin_submission(
         &self,
         client: ProducingClient<'_>,
-        partitions: Vec<&mut Checked>,
+        mut partitions: Vec<&mut Checked>,
         in_flight: InFlightGuard,
         memory: MemoryPermit,
+        limit: AdmissionLimit<'_>,
     ) -> IngestSubmission {
         let mut topics = BTreeMap::new();
         for &AcceptedPartition { class, is_relaxed, shard, partition, ref batches, .. } in
@@ -54,6 +65,7 @@ impl ProduceService {
             load.bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
         }
         let routes = self.choose_routes(&topics).await;
+        let memory = self.admit(&mut partitions, &routes, memory, limit).await;
         let (mut early, mut tickets) = (BTreeMap::<ShardId, Vec<_>>::new(), BTreeMap::new());
         for checked in partitions {
             if let Ok(AcceptedPartition { is_early: true, shard, .. }) = checked {
@@ -65,6 +77,49 @@ impl ProduceService {
             tickets.extend(Box::pin(self.admit_early(client, shard, partitions)).await.map(|ticket| (shard, ticket)));
         }
         IngestSubmission { in_flight, memory, routes, tickets, calls: BTreeMap::new(), early_batches: Vec::new() }
+    }
+
+    /// Waits until the window of each bucket has room for the batches. The connection is not read meanwhile, which slows its
+    /// producer down. Batches that have no room at the deadline, or whose client has given up, are refused.
+    async fn admit(
+        &self,
+        partitions: &mut [&mut Checked],
+        routes: &ChosenRoutes,
+        mut memory: MemoryPermit,
+        AdmissionLimit { attempt, deadline }: AdmissionLimit<'_>,
+    ) -> MemoryPermit {
+        let Some(store) = &self.paths().store else { return memory };
+        for class in StorageClass::ALL {
+            let is_in_class = |of: &&AcceptedPartition| {
+                routes.get(&(of.partition.topic, of.shard)).is_some_and(|(route, _)| *route == Route::Bucket(class))
+            };
+            let accepted = partitions.iter().flat_map(|checked| checked.iter()).filter(is_in_class);
+            let bytes: usize = accepted.flat_map(|of| &of.batches).map(|batch| batch.bytes().len()).sum();
+            if bytes == 0 {
+                continue;
+            }
+            let window = store.windows.get(UploadKind::Produced(class));
+            let admitted = tokio::select! {
+                biased;
+                admitted = window.admit(bytes) => Some(admitted),
+                () = sleep_until(deadline) => None,
+                // In an outage, the requests in the socket would be refused later, and lost.
+                () = window.stalled(), if attempt.is_none() => None,
+            };
+            let is_given_up = attempt.is_some_and(|attempt| attempt.is_outdated(true));
+            if admitted.is_some() && !is_given_up || attempt.is_none() {
+                memory = Arc::new((memory, admitted));
+                continue;
+            }
+            for checked in partitions.iter_mut() {
+                let Some(refused) = checked.as_ref().ok().filter(is_in_class) else { continue };
+                // After a close, the retry may have arrived already.
+                let sequences = refused.batches.iter().filter_map(producer_sequence).filter(|_| !is_given_up);
+                sequences.for_each(|sequence| self.failed_sequences.add(refused.partition, sequence));
+                **checked = Err(CommitError::NotStored.into());
+            }
+        }
+        memory
     }
 
     /// Rejects the partitions that another broker serves to this client.

@@ -9,7 +9,7 @@
 //! - **Never**: deletes an object; references an object after a failed upload (it remains an orphan for garbage
 //!   collection).
 //! - **Limits**: [`UPLOADS_MAX`] concurrent uploads, [`OBJECTS_IN_FLIGHT_MAX`] objects between upload and commit
-//!   result.
+//!   result. The `PutWindow` limits their bytes.
 //!
 //! ```text
 //! seal ─▶ assemble (shares or copies the bytes) ─▶ PUT ─▶ cache ─▶ commit (per shard) ─▶ commit result per batch

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::error;
 
 use crate::cache::Cache;
@@ -15,7 +15,7 @@ use crate::controller::ServedBytes;
 use crate::cost::ObjectAccess;
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::shard::ProducerSequence;
-use crate::storage::{Durable, Hedger, ObjectPaths, ObjectStore, StorageError};
+use crate::storage::{Durable, Hedger, ObjectPaths, ObjectStore, PutWindow, StorageError, Turn, UploadKind};
 use crate::types::{BrokerEpoch, BrokerId, MemoryPermit, ObjectId, Partition, ShardId, StorageClass, Stream};
 use crate::upload::assemble::{AssembledObject, ShardBatches, assemble};
 use crate::upload::{FailedSequences, OBJECTS_IN_FLIGHT_MAX, PendingBatch, UPLOADS_MAX, UploadFailureLog};
@@ -25,6 +25,8 @@ use crate::upload::{FailedSequences, OBJECTS_IN_FLIGHT_MAX, PendingBatch, UPLOAD
 const FIRST_ATTEMPT: u16 = 1;
 /// Between two uploads of an object with batches that were acknowledged early.
 const EARLY_RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// While the window is full, the next buffers grow for this time. So a store that throttles requests gets larger objects.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A buffer that accepts no more batches.
 pub struct SealedBuffer {
@@ -123,6 +125,8 @@ impl Uploader {
         let limits = [OBJECTS_IN_FLIGHT_MAX, UPLOADS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
         let mut uploads: FuturesOrdered<JoinHandle<Option<Uploaded>>> = FuturesOrdered::new();
         let mut is_open = true;
+        // That of the previous object.
+        let mut window = Arc::<PutWindow>::default();
         while is_open || !uploads.is_empty() {
             tokio::select! {
                 Some(stored) = uploads.next() => match stored {
@@ -131,10 +135,12 @@ impl Uploader {
                     // The result senders were dropped with the task, so the producers get an unknown outcome.
                     Err(e) => error!(error = %e, "upload task failed"),
                 },
-                next = next_buffer(&limits, &mut buffers), if is_open => match next {
+                next = next_buffer(&limits, &window, &mut buffers), if is_open => match next {
                     Some((buffer, [permit, slot])) => {
                         let in_flight = this.settled.begin(permit);
-                        uploads.push_back(tokio::spawn(this.clone().upload(stream, buffer, in_flight, slot)));
+                        window = UploadKind::Produced(buffer.class).window(&*this.store);
+                        let turn = window.enter(buffer.pending.iter().map(|of| of.batch.bytes().len()).sum());
+                        uploads.push_back(tokio::spawn(this.clone().upload(stream, buffer, in_flight, slot, turn)));
                     }
                     None => is_open = false,
                 },
@@ -148,6 +154,7 @@ impl Uploader {
         buffer: SealedBuffer,
         in_flight: ObjectInFlight,
         slot: OwnedSemaphorePermit,
+        turn: Turn,
     ) -> Option<Uploaded> {
         let UploadConfig { broker, epoch, put_timeout, .. } = self.config;
         let (sequence, attempt) = (in_flight.sequence, stream.lowest_attempt() + FIRST_ATTEMPT);
@@ -162,13 +169,15 @@ impl Uploader {
         // Directory buckets need one buffer. Otherwise each attempt at each bucket would make its own copy.
         let bytes = if buffer.class == StorageClass::Zonal { bytes.into_joined() } else { bytes };
         let put = || {
-            Durable::put_hedged(
+            let deadline = Instant::now() + put_timeout;
+            Durable::put_hedged_in_turn(
                 &*self.store,
                 &self.paths,
                 id,
                 bytes.clone(),
-                Instant::now() + put_timeout,
+                deadline,
                 &self.hedger,
+                Some(&turn),
             )
         };
         let (mut stored, mut unstored) = (put().await, Some(unstored));
@@ -280,8 +289,10 @@ fn send_error(result_senders: Vec<CommitResultSender>, error: CommitError) {
 /// Waits until another object may be in flight, then for the next buffer.
 async fn next_buffer(
     [in_flight, uploads]: &[Arc<Semaphore>; 2],
+    window: &PutWindow,
     buffers: &mut mpsc::Receiver<SealedBuffer>,
 ) -> Option<(SealedBuffer, [OwnedSemaphorePermit; 2])> {
+    let _ = timeout(ROOM_WAIT_MAX, window.has_room()).await;
     let permit = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
     let slot = uploads.clone().acquire_owned().await.expect("the semaphore is never closed");
     Some((buffers.recv().await?, [permit, slot]))

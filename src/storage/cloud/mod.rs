@@ -144,6 +144,10 @@ impl CloudStore {
 
 #[async_trait]
 impl ObjectStore for CloudStore {
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         let expected = crc32c_to_store(key, &bytes);
         let crc32c = format_crc32c(expected);

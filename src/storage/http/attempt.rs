@@ -16,8 +16,11 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit for listing or deleting a page of keys, which takes seconds on busy servers.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The slowest transfer rate that is accepted.
+/// The slowest transfer rate of a healthy link.
 const BYTES_PER_SECOND_MIN: u64 = 2 << 20;
+
+/// The slowest rate of one of the many transfers on a saturated link.
+const SATURATED_BYTES_PER_SECOND_MIN: u64 = 8 << 10;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Attempt<'a> {
@@ -47,10 +50,11 @@ impl Attempt<'_> {
         }
     }
 
-    /// Interrupts a request that exceeds its time limit. That of a GET ends with the header of the response.
+    /// Interrupts a request that exceeds its time limit. That of a GET ends with the header of the response. The caller of a
+    /// PUT may set a shorter one, because it knows whether the link is saturated.
     pub async fn in_time<T>(self, request: impl Future<Output = T>) -> Result<T, StorageError> {
         let limit = match self {
-            Attempt::Put { len, .. } => transfer_timeout(len as u64),
+            Attempt::Put { len, .. } => saturated_timeout(len as u64),
             Attempt::Get(..) | Attempt::Head(_) => ATTEMPT_TIMEOUT,
             Attempt::List | Attempt::Delete => PAGE_TIMEOUT,
         };
@@ -64,8 +68,13 @@ impl Attempt<'_> {
     }
 }
 
-fn transfer_timeout(bytes: u64) -> Duration {
+/// The time limit of an attempt on a healthy link.
+pub fn transfer_timeout(bytes: u64) -> Duration {
     ATTEMPT_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
+}
+
+fn saturated_timeout(bytes: u64) -> Duration {
+    2 * ATTEMPT_TIMEOUT + Duration::from_secs(bytes / SATURATED_BYTES_PER_SECOND_MIN)
 }
 
 /// The checksum that the bytes of a PUT must have.
@@ -105,21 +114,24 @@ pub async fn read_object<E: Error + 'static>(
     if len > range.map_or(OBJECT_BYTES_MAX, |range| range.len) {
         return Err(StorageError::corrupt(key, format!("{len} bytes are more than expected")));
     }
-    let bytes = Attempt::Get(key, range).within(transfer_timeout(len), collect(body, len as usize)).await??;
+    let attempt = Attempt::Get(key, range);
+    let bytes = attempt.within(saturated_timeout(len), collect(attempt, body, len as usize)).await??;
     if range.is_none() && crc32c_stored.is_some_and(|stored| stored != crc32c(&bytes)) {
         return Err(StorageError::corrupt(key, "does not match its checksum"));
     }
     Ok(bytes)
 }
 
-/// Reads a body of known length into one buffer. A body that arrives in one piece is not copied.
+/// Reads a body of known length into one buffer. A body that arrives in one piece is not copied. A slow body continues as long as
+/// bytes arrive: on a saturated link, a retry would be slower still.
 async fn collect<E: Error + 'static>(
+    attempt: Attempt<'_>,
     body: impl Stream<Item = Result<Bytes, E>>,
     len: usize,
 ) -> Result<Bytes, StorageError> {
     let mut body = pin!(body.map_err(|e| StorageError::retryable("get", with_causes(&e))));
     let mut bytes = BytesMut::new();
-    while let Some(piece) = body.try_next().await? {
+    while let Some(piece) = attempt.within(ATTEMPT_TIMEOUT, body.try_next()).await?? {
         if piece.len() > len - bytes.len() {
             return Err(StorageError::retryable("get", "the body is longer than its announced length"));
         }

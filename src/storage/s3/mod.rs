@@ -185,6 +185,10 @@ impl S3Store {
 
 #[async_trait]
 impl ObjectStore for S3Store {
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     fn as_s3(&self) -> Option<&S3Store> {
         Some(self)
     }

@@ -7,8 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use milepost_raft::SocketMeter;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+/// Longer than a failover, and shorter than the default request timeout of all common clients.
+pub(crate) const LATE_AFTER_MAX: Duration = Duration::from_secs(5);
 /// A late request may get its response just when its client closes the connection.
 const LATE_REMEMBERED_FOR: Duration = Duration::from_secs(1);
 
@@ -24,6 +27,8 @@ struct State {
     /// When a request was last seen to be late.
     late_at: Option<Instant>,
     is_given_up: bool,
+    /// Changes when the service epoch of the connection ends.
+    service_epoch: Option<watch::Receiver<()>>,
 }
 
 impl ConnectionEnd {
@@ -40,6 +45,20 @@ impl ConnectionEnd {
         self.state().is_given_up = true;
     }
 
+    /// Has no effect if the connection belongs to a service epoch already.
+    pub fn join_service_epoch(&self, current: impl FnOnce() -> watch::Receiver<()>) {
+        self.state().service_epoch.get_or_insert_with(current);
+    }
+
+    /// From now on, the requests of the connection outlast service epochs.
+    pub fn leave_service_epoch(&self) {
+        self.state().service_epoch = None;
+    }
+
+    pub fn has_service_epoch(&self) -> bool {
+        self.state().service_epoch.is_some()
+    }
+
     pub fn mark_late(&self) {
         self.state().late_at = Some(Instant::now());
     }
@@ -51,7 +70,7 @@ impl ConnectionEnd {
             // The kernel knows of the end before the requests in front of it are read.
             state.is_given_up = state.is_closed_by_client || self.socket.is_closed_by_peer();
         }
-        state.is_given_up
+        state.is_given_up || state.service_epoch.as_ref().is_some_and(|epoch| epoch.has_changed().unwrap_or(false))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

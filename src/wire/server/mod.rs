@@ -85,7 +85,7 @@ use milepost_raft::AddressShare;
 
 pub use address_queues::AddressQueues;
 pub use client_meter::{ActiveClients, ClientMeter, ClientTraffic, RecordBytes};
-pub(crate) use connection_end::ConnectionEnd;
+pub(crate) use connection_end::{ConnectionEnd, LATE_AFTER_MAX};
 pub(crate) use deferred_reads::DeferredReads;
 pub(crate) use fetched_ends::FetchedEnd;
 pub use jwks::{Jwks, JwksError};

@@ -57,9 +57,15 @@ pub(super) async fn run(
     let mut ended: Option<(Result<(), ConnectionError>, Instant)> = None;
     loop {
         let drain_at = ended.as_ref().map(|(_, drain_at)| *drain_at);
+        if requests.is_none() && writer.is_empty() && pending.is_empty() && waiting.is_none() {
+            writer.close();
+            return ended.map_or(Ok(()), |(end, _)| end);
+        }
         tokio::select! {
-            // All responses that are ready are queued first, so that one system call writes them.
             biased;
+            // First, so that no request continues after its service epoch.
+            () = &mut eviction => return Err(ConnectionError::Closed("the broker was taken out of service".into())),
+            // All responses that are ready are queued first, so that one system call writes them.
             (response, charge) = wait_for_memory(&mut waiting), if waiting.is_some() => {
                 waiting = None;
                 writer.push(response, charge)?;
@@ -98,16 +104,7 @@ pub(super) async fn run(
                     ended = Some((end, Instant::now() + limits.drain_timeout));
                 }
             },
-            () = &mut eviction, if ended.is_none() => return Err(ConnectionError::Closed("the broker is impaired".into())),
-            () = until(drain_at), if drain_at.is_some()
-                && !(writer.is_empty() && pending.is_empty() && waiting.is_none()) =>
-            {
-                return Err(ConnectionError::DrainTimeout);
-            }
-            else => {
-                writer.close();
-                return ended.map_or(Ok(()), |(end, _)| end);
-            }
+            () = until(drain_at), if drain_at.is_some() => return Err(ConnectionError::DrainTimeout),
         }
     }
 }

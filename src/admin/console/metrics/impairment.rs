@@ -6,7 +6,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
-use crate::console::metrics::{MetricSources, encode_counter, encode_gauge_family};
+use crate::console::metrics::{MetricSources, encode_counter, encode_gauge, encode_gauge_family};
 use crate::impairment::RUNTIME_DELAYS;
 
 impl MetricSources {
@@ -18,6 +18,10 @@ impl MetricSources {
         });
         let help = "1 for each broker that is impaired, according to the cluster metadata";
         encode_gauge_family(encoder, "broker_impaired", help, impaired)?;
+        let is_saturated =
+            self.produce.paths().store.as_ref().is_some_and(|store| store.windows.saturation.is_saturated());
+        let help = "1 while uploads wait for a link or a store that carries as much as it can";
+        encode_gauge(encoder, "store_saturated", help, is_saturated.into())?;
         let (delays, help) = (RUNTIME_DELAYS.snapshot(), "How late a timer runs on the threads of clients and Raft");
         let mut metric = encoder.encode_descriptor("runtime_delay_seconds", help, None, MetricType::Histogram)?;
         metric.encode_histogram::<NoLabelSet>(delays.sum().as_secs_f64(), delays.count(), &delays.buckets(), None)?;

@@ -15,6 +15,7 @@ mod shards;
 mod stored_records;
 mod transactions;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -378,8 +379,11 @@ impl MetricSources {
         ];
         for (name, help, read) in families {
             let mut metric: MetricEncoder = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            for counters in &traffic {
-                ConstCounter::new(read(counters)).encode(metric.encode_family(&labels(counters))?)?;
+            // A request has the same label with and without a stamp.
+            let mut totals = BTreeMap::<_, u64>::new();
+            traffic.iter().for_each(|counters| *totals.entry(labels(counters)).or_default() += read(counters));
+            for (labels, total) in totals {
+                ConstCounter::new(total).encode(metric.encode_family(&labels)?)?;
             }
         }
         Ok(())

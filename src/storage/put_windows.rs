@@ -1,0 +1,67 @@
+//! The windows of a broker.
+
+use std::sync::Arc;
+
+use crate::storage::saturation::Saturation;
+use crate::storage::{ObjectStore, PutWindow};
+use crate::types::StorageClass;
+
+/// One for each kind of upload, so that a large compacted object or an unavailable bucket delays no other kind. They share the
+/// link as TCP connections do. The log archive and probes use none, and never wait.
+///
+/// The type is public only because [`ObjectStore`] returns it.
+#[derive(Debug)]
+pub struct PutWindows {
+    pub(crate) saturation: Arc<Saturation>,
+    regional: Arc<PutWindow>,
+    zonal: Arc<PutWindow>,
+    segments: Arc<PutWindow>,
+    mirrored: Arc<PutWindow>,
+    compacted: Arc<PutWindow>,
+    snapshots: Arc<PutWindow>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum UploadKind {
+    Produced(StorageClass),
+    Segment,
+    Mirrored,
+    Compacted,
+    Snapshot,
+}
+
+impl Default for PutWindows {
+    fn default() -> PutWindows {
+        let saturation = Arc::<Saturation>::default();
+        let window = |is_background| Arc::new(PutWindow::new(saturation.clone(), is_background));
+        PutWindows {
+            regional: window(false),
+            zonal: window(false),
+            segments: window(false),
+            mirrored: window(false),
+            compacted: window(true),
+            snapshots: window(true),
+            saturation,
+        }
+    }
+}
+
+impl PutWindows {
+    pub(crate) fn get(&self, kind: UploadKind) -> &Arc<PutWindow> {
+        match kind {
+            UploadKind::Produced(StorageClass::Regional) => &self.regional,
+            UploadKind::Produced(StorageClass::Zonal) => &self.zonal,
+            UploadKind::Segment => &self.segments,
+            UploadKind::Mirrored => &self.mirrored,
+            UploadKind::Compacted => &self.compacted,
+            UploadKind::Snapshot => &self.snapshots,
+        }
+    }
+}
+
+impl UploadKind {
+    /// For a store that belongs to no broker, this is a new window, which limits nothing.
+    pub fn window(self, store: &dyn ObjectStore) -> Arc<PutWindow> {
+        store.put_windows().map_or_else(Arc::default, |windows| windows.get(self).clone())
+    }
+}

@@ -1,0 +1,87 @@
+//! Tells a store or link that is saturated from one that fails: uploads wait in both cases, but only a failure stores less than usual.
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const CURRENT: Duration = Duration::from_secs(10);
+const USUAL: Duration = Duration::from_secs(300);
+/// Longer than the time between two PUTs on a saturated link.
+const REMEMBERED: Duration = Duration::from_secs(8);
+
+#[derive(Debug)]
+pub(crate) struct Saturation(Mutex<Stored>);
+
+#[derive(Debug)]
+struct Stored {
+    current: RecentBytes,
+    usual: RecentBytes,
+    /// When a PUT last succeeded in front of a backlog.
+    backlog_moved_at: Option<Instant>,
+}
+
+impl Default for Saturation {
+    fn default() -> Saturation {
+        let (current, usual) = (RecentBytes::new(CURRENT), RecentBytes::new(USUAL));
+        Saturation(Mutex::new(Stored { current, usual, backlog_moved_at: None }))
+    }
+}
+
+impl Saturation {
+    pub(super) fn record(&self, len: u64, has_backlog: bool) {
+        let mut stored = self.stored();
+        stored.current.add(len);
+        stored.usual.add(len);
+        stored.backlog_moved_at = has_backlog.then(Instant::now).or(stored.backlog_moved_at);
+    }
+
+    /// Whether uploads wait, although the broker stores at least half of its usual bytes per second.
+    pub fn is_saturated(&self) -> bool {
+        let stored = self.stored();
+        let has_backlog = stored.backlog_moved_at.is_some_and(|at| at.elapsed() < REMEMBERED);
+        has_backlog && 2.0 * stored.current.per_second() >= stored.usual.per_second()
+    }
+
+    fn stored(&self) -> MutexGuard<'_, Stored> {
+        self.0.lock().expect("no holder panics")
+    }
+}
+
+/// A sum that decays exponentially. At a steady rate it is the bytes of the last `period`.
+#[derive(Debug)]
+pub(super) struct RecentBytes {
+    period: Duration,
+    created: Instant,
+    sum: f64,
+    added_at: Instant,
+}
+
+impl RecentBytes {
+    pub fn new(period: Duration) -> RecentBytes {
+        RecentBytes { period, created: Instant::now(), sum: 0.0, added_at: Instant::now() }
+    }
+
+    pub fn add(&mut self, len: u64) {
+        self.sum = self.sum * self.decay(self.added_at) + len as f64;
+        self.added_at = Instant::now();
+    }
+
+    pub fn bytes(&self) -> u64 {
+        (self.sum * self.decay(self.added_at)) as u64
+    }
+
+    pub fn added_at(&self) -> Instant {
+        self.added_at
+    }
+
+    /// The time before the start does not count as idle.
+    fn per_second(&self) -> f64 {
+        let seconds = self.period.as_secs_f64() * (1.0 - self.decay(self.created));
+        self.bytes() as f64 / seconds.max(1.0)
+    }
+
+    fn decay(&self, since: Instant) -> f64 {
+        (-since.elapsed().div_duration_f64(self.period)).exp()
+    }
+}
