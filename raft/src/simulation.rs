@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, Id};
+use tokio::time::Instant;
 
 use crate::log::disk_memory::MemoryDisk;
 use crate::sync::lock;
@@ -23,9 +24,29 @@ const SYNC_TIME: Duration = Duration::from_millis(4);
 pub struct Machine {
     /// Added to each sync, and to all work on blocking threads.
     pub disk_delay_ms: AtomicU64,
+    /// Syncs and work on blocking threads wait for the earlier writes. 0 for no limit.
+    pub disk_bytes_per_second: AtomicU64,
+    disk_busy_until: Mutex<Option<Instant>>,
     pub clock_error_ms: AtomicI64,
     /// In place of a static variable of the broker.
     pub agreed_clock: AtomicI64,
+}
+
+impl Machine {
+    pub(crate) fn write_to_disk(&self, len: usize) {
+        if let rate @ 1.. = self.disk_bytes_per_second.load(Ordering::Relaxed) {
+            let time = self.disk_backlog() + Duration::from_secs_f64(len as f64 / rate as f64);
+            *lock(&self.disk_busy_until) = Some(Instant::now() + time);
+        }
+    }
+
+    fn disk_backlog(&self) -> Duration {
+        lock(&self.disk_busy_until).map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
+    }
+
+    fn disk_delay(&self) -> Duration {
+        self.disk_backlog() + Duration::from_millis(self.disk_delay_ms.load(Ordering::Relaxed))
+    }
 }
 
 static MACHINES: Mutex<Vec<(Id, Arc<Machine>)>> = Mutex::new(Vec::new());
@@ -42,7 +63,7 @@ pub fn machine() -> Arc<Machine> {
 }
 
 pub(crate) fn sync_time() -> Duration {
-    SYNC_TIME + Duration::from_millis(machine().disk_delay_ms.load(Ordering::Relaxed))
+    SYNC_TIME + machine().disk_delay()
 }
 
 static DISK_DELAY_MS: AtomicU64 = AtomicU64::new(0);
@@ -53,9 +74,9 @@ pub fn set_disk_delay(delay: Duration) {
 }
 
 pub(crate) async fn wait_for_disk_delay() {
-    let delay_ms = DISK_DELAY_MS.load(Ordering::Relaxed) + machine().disk_delay_ms.load(Ordering::Relaxed);
-    if delay_ms > 0 {
-        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+    let delay = Duration::from_millis(DISK_DELAY_MS.load(Ordering::Relaxed)) + machine().disk_delay();
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
     }
 }
 

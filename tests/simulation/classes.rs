@@ -11,7 +11,7 @@ use crate::cluster::SimulatedCluster;
 use crate::operator::{Resource, alter_config};
 use crate::producer::BACKOFF;
 use crate::restore::{Buckets, STRICT_TOPIC};
-use crate::{compacted, trace};
+use crate::{compacted, trace, unsequenced};
 
 /// At this price in dollars, the bucket is cheaper for padded batches, and the journal for the others.
 pub const CROSS_ZONE_GB: f64 = 5.0;
@@ -64,7 +64,7 @@ pub async fn change_topics(cluster: &SimulatedCluster) {
     let Some(default) = setup.class.filter(|_| cluster.mutant.is_none()) else { return };
     let mut classes = vec!["regional", "regional", if default == Class::Auto { "journal" } else { "auto" }];
     classes.extend((setup.buckets() == Buckets::Both).then_some("zonal"));
-    let mut topics = vec![compacted::TOPIC];
+    let mut topics = vec![compacted::TOPIC, unsequenced::TOPIC];
     topics.extend(setup.topics.iter().filter(|topic| **topic != STRICT_TOPIC));
     cluster.wait_for_topics().await;
     while cluster.is_producing.get() {

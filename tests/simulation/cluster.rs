@@ -19,7 +19,7 @@ use milepost::metadata::Cluster;
 use milepost::protocol::ErrorCode;
 use milepost::replica::{LocalShard, LocalShards};
 use milepost::storage::ObjectStore;
-use milepost::types::{BrokerId, NodeId, ROOT_SHARD};
+use milepost::types::{BrokerId, NodeId, Partition, ROOT_SHARD};
 use milepost_raft::simulation::{Machine, machine};
 use rand::Rng;
 use rand::seq::IteratorRandom;
@@ -35,7 +35,7 @@ use crate::journals::JournalChecker;
 use crate::layout::BrokerPlace;
 use crate::restore::{Buckets, Plan, STRICT_TOPIC};
 use crate::store::SimulatedStore;
-use crate::{compacted, trace};
+use crate::{compacted, trace, unsequenced};
 
 pub const ZONES: i32 = 3;
 pub const REPLICAS: usize = 3;
@@ -69,6 +69,8 @@ pub struct Setup {
     /// Whether object compaction and garbage collection run at intervals of seconds instead of hours, and
     /// there is a topic for log cleaning.
     pub has_fast_lifecycle: bool,
+    /// Otherwise, the delay of object compaction if it is not the default.
+    pub compaction_delay: Option<Duration>,
     pub restore: Option<Plan>,
     /// The default of the cluster. Without it, topics use the bucket.
     pub class: Option<Class>,
@@ -82,6 +84,7 @@ impl Setup {
             topics: &TOPICS,
             topic_partitions: TOPIC_PARTITIONS,
             has_fast_lifecycle: true,
+            compaction_delay: None,
             restore: None,
             class,
         }
@@ -217,6 +220,16 @@ impl SimulatedCluster {
         unsettled
     }
 
+    /// The highest end offset of a partition in any running replica.
+    pub fn end_offset_of(&self, topic: &str, index: i32) -> i64 {
+        let topic = self.newest_metadata().and_then(|metadata| Some(metadata.view().topic_by_name(topic)?.id));
+        let shards = Vec::from_iter(self.brokers.borrow().values().flat_map(|broker| broker.shards.all()));
+        let end_in = |shard: &Arc<LocalShard>| {
+            Some(shard.replica().applied().1.partition(&Partition { topic: topic?, index })?.high_watermark.0)
+        };
+        shards.iter().filter_map(end_in).max().unwrap_or(i64::MAX)
+    }
+
     pub fn data_dir(&self, broker: i32) -> PathBuf {
         PathBuf::from(host(broker))
     }
@@ -332,6 +345,7 @@ impl SimulatedCluster {
         // 1/200 of the defaults, because a shard has only about a thousand entries in a run.
         config.raft_log = Some(RaftLogConfig { snapshot_entries: 100, kept_entries: 25, caught_up_entries: 5 });
         config.transaction_topic_partitions = 2;
+        config.compaction_delay_max = self.setup.compaction_delay.unwrap_or(config.compaction_delay_max);
         if self.setup.has_fast_lifecycle {
             config.compaction_delay_max = Duration::from_millis(500);
             config.compacted_object_bytes = 32 * 1024;
@@ -339,7 +353,7 @@ impl SimulatedCluster {
             config.erase_interval = Duration::from_secs(3);
             config.restore_window = config.gc_interval;
         }
-        if self.setup.class == Some(Class::Auto) {
+        if self.setup.class == Some(Class::Auto) && self.setup.has_fast_lifecycle {
             config.prices.cross_zone_gb = classes::CROSS_ZONE_GB;
         }
         if let Some(plan) = self.setup.restore {
@@ -352,7 +366,7 @@ impl SimulatedCluster {
     pub async fn create_topics(&self) {
         let (late, mut first): (Vec<&str>, Vec<&str>) =
             self.setup.topics.iter().copied().partition(|name| *name == LATE_TOPIC);
-        first.extend(self.setup.has_fast_lifecycle.then_some(compacted::TOPIC));
+        first.extend([compacted::TOPIC, unsequenced::TOPIC].into_iter().filter(|_| self.setup.has_fast_lifecycle));
         classes::set_default(self).await;
         self.create(&first).await;
         self.has_topics.set(true);
@@ -377,7 +391,7 @@ impl SimulatedCluster {
         let topic = |name: &&'static str| {
             let name = *name;
             let configs = match name {
-                compacted::TOPIC => compacted::topic_configs(),
+                compacted::TOPIC | unsequenced::TOPIC => compacted::topic_configs(),
                 EXPIRING_TOPIC => vec![("retention.ms", RETENTION_MS.to_string())],
                 STRICT_TOPIC => vec![("milepost.archive.strict", "true".to_owned())],
                 _ if self.setup.buckets() == Buckets::Both && self.setup.class.is_none() => {

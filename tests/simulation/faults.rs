@@ -28,6 +28,8 @@ enum ClusterFault {
     IsolateFromBrokers,
     IsolateFromClients,
     HoldMessages,
+    /// For longer than clients wait. Sometimes those of the clients too, so the broker does not see them leave.
+    HoldAllMessages,
     RaiseLatency,
     LoseMessages,
     SlowDisks,
@@ -42,7 +44,7 @@ enum ClusterFault {
 }
 
 /// All faults with their weights.
-const CLUSTER_FAULTS: [(ClusterFault, u32); 17] = [
+const CLUSTER_FAULTS: [(ClusterFault, u32); 18] = [
     (ClusterFault::Crash, 4),
     (ClusterFault::SilentCrash, 4),
     (ClusterFault::OrderlyRestart, 5),
@@ -52,6 +54,7 @@ const CLUSTER_FAULTS: [(ClusterFault, u32); 17] = [
     (ClusterFault::IsolateFromBrokers, 2),
     (ClusterFault::IsolateFromClients, 2),
     (ClusterFault::HoldMessages, 2),
+    (ClusterFault::HoldAllMessages, 2),
     (ClusterFault::RaiseLatency, 2),
     (ClusterFault::LoseMessages, 2),
     (ClusterFault::SlowDisks, 2),
@@ -78,6 +81,7 @@ impl ClusterFault {
             ClusterFault::IsolateFromBrokers => "broker partitioned from all brokers",
             ClusterFault::IsolateFromClients => "broker partitioned from clients",
             ClusterFault::HoldMessages => "messages delayed until released",
+            ClusterFault::HoldAllMessages => "all messages of a broker delayed",
             ClusterFault::RaiseLatency => "high network latency",
             ClusterFault::LoseMessages => "messages lost",
             ClusterFault::SlowDisks => "slow disks",
@@ -229,6 +233,9 @@ impl FaultInjector {
                 None => self.start_fault(sim, now),
                 Some(Mutant::Producer) => self.start_cluster_fault(sim, now, ClusterFault::SilentCrash),
                 Some(Mutant::Unregistered) => self.start_cluster_fault(sim, now, ClusterFault::RemoveDead),
+                Some(Mutant::Attempts | Mutant::ServiceEpoch) if self.has_ended() && self.cluster.has_recovered() => {
+                    self.start_cluster_fault(sim, now, ClusterFault::HoldAllMessages);
+                }
                 Some(_) => {}
             }
             let pause_ms = self.rng.random_range(50..1_800);
@@ -343,6 +350,7 @@ impl FaultInjector {
             | ClusterFault::IsolateZone
             | ClusterFault::IsolateFromClients
             | ClusterFault::HoldMessages
+            | ClusterFault::HoldAllMessages
             | ClusterFault::RaiseLatency
             | ClusterFault::LoseMessages => self.start_network_fault(sim, now, fault, broker, other),
         }
@@ -397,6 +405,14 @@ impl FaultInjector {
                 sim.hold(&*a, &*b);
                 let end = self.random_end(now, 5_000);
                 self.scheduled_ends.push((end, FaultEnd::ReleaseMessages(a, b)));
+            }
+            ClusterFault::HoldAllMessages => {
+                let end = self.random_end(now + Duration::from_secs(7), 7_000);
+                let clients = (1..=ZONES).map(client_host).take(self.rng.random_range(0..2) * ZONES as usize);
+                for peer in self.cluster.broker_ids().filter(|peer| *peer != broker).map(host).chain(clients) {
+                    sim.hold(&*a, &*peer);
+                    self.scheduled_ends.push((end, FaultEnd::ReleaseMessages(a.clone(), peer)));
+                }
             }
             ClusterFault::RaiseLatency => {
                 let latency_ms = self.rng.random_range(20..600);

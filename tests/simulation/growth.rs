@@ -29,6 +29,7 @@ const SETUP: Setup = Setup {
     topics: &["wide"],
     topic_partitions: 128,
     has_fast_lifecycle: false,
+    compaction_delay: None,
     restore: None,
     class: None,
 };

@@ -59,6 +59,13 @@ impl PartitionLeaders {
         Ok(self.connections[&broker].clone())
     }
 
+    /// After a failure, the next call refreshes the leaders.
+    pub async fn connect_to_leader(&mut self, partition: i32) -> Option<Rc<SimulatedConnection>> {
+        self.refresh_if_due().await;
+        let connected = self.connect(self.leader(partition)?).await;
+        connected.inspect_err(|_| self.request_refresh()).ok()
+    }
+
     /// Called after an error.
     pub fn request_refresh(&mut self) {
         self.refresh_at = Instant::now();

@@ -3,7 +3,7 @@
 //!
 //!     cargo run --features simulation --example simulation -- SEED [--seconds N] [--trace FILE] [--mutant KIND]
 //!     cargo run --features simulation --example simulation -- SEED --growth [--trace FILE]
-//!     cargo run --features simulation --example simulation -- SEED --restore|--lasting [--trace FILE] [--mutant KIND]
+//!     cargo run --features simulation --example simulation -- SEED --restore|--lasting|--overload [--trace FILE] [--mutant KIND]
 //!
 //! The same seed produces the same trace, byte for byte. `tests/simulation/run.sh` runs many seeds. `--mutant` adds a
 //! bug that the simulation must detect ([`Mutant`]), and leaves out the faults that are not needed for that.
@@ -24,6 +24,8 @@
 //! With `--restore` the cluster loses its disks and is restored from its bucket ([`restore`]).
 //!
 //! With `--lasting` a minority of the brokers has faults that never end, and all work must continue ([`lasting`]).
+//!
+//! With `--overload` links, store or disks have a limited capacity, and a burst exceeds it ([`overload`]).
 //!
 //! # Decisions
 //! **The simulation replaces the environment, not the code.** Complete brokers, listeners included, run on
@@ -50,6 +52,7 @@ mod lasting;
 mod layout;
 mod leaders;
 mod operator;
+mod overload;
 mod producer;
 mod progress;
 mod reader;
@@ -58,6 +61,7 @@ mod restore;
 mod session;
 mod store;
 mod trace;
+mod unsequenced;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -80,6 +84,7 @@ use crate::reader::BrokerReader;
 use crate::reassignments::MoveCounter;
 use crate::session::Protocol;
 use crate::store::SimulatedStoreFault;
+use crate::unsequenced::UnsequencedProducer;
 
 /// Default duration of the phase with faults.
 const FAULT_SECONDS: u64 = 45;
@@ -104,6 +109,7 @@ struct SimulationArgs {
     is_growth: bool,
     is_restore: bool,
     is_lasting: bool,
+    is_overload: bool,
 }
 
 fn parse_args() -> Option<SimulationArgs> {
@@ -117,6 +123,7 @@ fn parse_args() -> Option<SimulationArgs> {
         is_growth: false,
         is_restore: false,
         is_lasting: false,
+        is_overload: false,
     };
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
@@ -127,6 +134,7 @@ fn parse_args() -> Option<SimulationArgs> {
             "--growth" => parsed.is_growth = true,
             "--restore" => parsed.is_restore = true,
             "--lasting" => parsed.is_lasting = true,
+            "--overload" => parsed.is_overload = true,
             "--trace" => parsed.trace = args.next()?.into(),
             seed => parsed.seed = seed.parse().ok()?,
         }
@@ -137,7 +145,7 @@ fn parse_args() -> Option<SimulationArgs> {
 fn main() -> ExitCode {
     let Some(args) = parse_args() else {
         eprintln!(
-            "usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore | --lasting]"
+            "usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore | --lasting | --overload]"
         );
         eprintln!("       except with --growth: [--class journal|auto]");
         eprintln!(
@@ -146,6 +154,7 @@ fn main() -> ExitCode {
         eprintln!(
             "      with --class: writer_sync, backup_sync or closing; with both: commit_segments; with --lasting: impaired"
         );
+        eprintln!("      for the fence: attempts or service_epoch; with --overload: window or saturation");
         return ExitCode::from(2);
     };
     entropy::seed(args.seed);
@@ -164,6 +173,8 @@ fn main() -> ExitCode {
         growth::run(args.seed, args.mutant)
     } else if args.is_lasting {
         lasting::run(args.seed, args.mutant, args.class, started)
+    } else if args.is_overload {
+        overload::run(args.seed, args.mutant, args.class, started)
     } else if args.is_restore {
         restore::run(args.seed, args.mutant, args.class, started)
     } else {
@@ -402,7 +413,7 @@ async fn run_operator(cluster: Rc<SimulatedCluster>) {
 }
 
 /// The clients of a zone: two producers, a reader for each broker of the zone, a client that requests end offsets, and a
-/// producer and a consumer of the compacted topic. The first zone also has the operator. After production has ended, the
+/// producer and a consumer of the compacted topic, and a producer without idempotence. The first zone also has the operator. After production has ended, the
 /// readers scan all partitions.
 async fn run_clients(cluster: Rc<SimulatedCluster>, zone: i32) {
     if zone == 1 {
@@ -411,16 +422,20 @@ async fn run_clients(cluster: Rc<SimulatedCluster>, zone: i32) {
     let protocol = [Protocol::Idempotent, Protocol::TransactionsV1, Protocol::TransactionsV2][zone as usize - 1];
     let producers = (1..=2).map(|nth| SimulatedProducer::run(cluster.clone(), format!("p{zone}{nth}")));
     let producing = async {
-        tokio::join!(join_all(producers), KeyedProducer::run(&cluster, protocol));
+        let keyed = KeyedProducer::run(&cluster, protocol);
+        let (.., unsequenced) = tokio::join!(join_all(producers), keyed, UnsequencedProducer::run(&cluster, zone));
         cluster.producing_zones.set(cluster.producing_zones.get() - 1);
+        unsequenced
     };
     let brokers = || cluster.brokers_in(zone);
     let tailing = join_all(brokers().map(|broker| BrokerReader::tail(cluster.clone(), broker)));
     let reading = BrokerReader::read_repeatedly(cluster.clone(), brokers().collect());
     let end_offsets = reader::check_end_offsets(cluster.clone());
-    tokio::join!(producing, tailing, reading, end_offsets, compacted::scan_repeatedly(&cluster));
+    let (unsequenced, ..) =
+        tokio::join!(producing, tailing, reading, end_offsets, compacted::scan_repeatedly(&cluster));
     join_all(brokers().map(|broker| BrokerReader::scan(cluster.clone(), broker, RECOVERY_MAX / 2))).await;
     join_all(brokers().map(|broker| compacted::final_scan(&cluster, broker))).await;
+    unsequenced.check(cluster.random_broker()).await;
     cluster.scanning_zones.set(cluster.scanning_zones.get() - 1);
     // The simulation stops when its clients return.
     std::future::pending().await

@@ -381,7 +381,7 @@ pub fn produce_request((name, index): (&'static str, i32), bytes: &Bytes) -> Pro
         .with_topic_data(vec![topic])
 }
 
-async fn init_producer_id(cluster: &SimulatedCluster, name: &str) -> i64 {
+pub async fn init_producer_id(cluster: &SimulatedCluster, name: &str) -> i64 {
     loop {
         cluster.wait_for_topics().await;
         let broker = rand::rng().random_range(1..=cluster.setup.brokers);

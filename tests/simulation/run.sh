@@ -6,15 +6,16 @@
 #   tests/simulation/run.sh --growth [SEED]      instead, one cluster that grows from 3 to 12 brokers and shrinks back
 #   tests/simulation/run.sh --restore [SEEDS] [FIRST]    instead, clusters that lose their disks and are restored
 #   tests/simulation/run.sh --lasting [SEEDS] [FIRST]    instead, clusters that must work while some brokers keep a fault
+#   tests/simulation/run.sh --overload [SEEDS] [FIRST]   instead, bursts that exceed the capacity of links, store or disks
 #
-# CLASS=journal or CLASS=auto sets the default storage class, also for --restore and --lasting. Except for the latter, these
-# runs have more faults, and their own mutants.
+# CLASS=journal or CLASS=auto sets the default storage class, except for --growth. The ordinary runs and those of --restore then
+# have more faults, and their own mutants.
 #
 # Before the seeds, each deliberate bug of MUTANTS (default: all; may be empty) must cause the violation that is expected
 # of it. SIMULATION_PREBUILT is the absolute path of a binary to use instead of building one.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
-mode='' mutants='store producer gc cleaner zones unregistered' known_seeds=tests/simulation/seeds
+mode='' mutants='store producer gc cleaner zones unregistered attempts service_epoch' known_seeds=tests/simulation/seeds
 if [ "${1:-}" = --restore ]; then
     mode=$1 mutants='fence commit_wait horizon unclaimed' known_seeds=/dev/null
     shift
@@ -25,6 +26,11 @@ if [ -n "${CLASS:-}" ]; then
 fi
 if [ "${1:-}" = --lasting ]; then
     mode=$1 mutants=impaired known_seeds=/dev/null
+    shift
+fi
+if [ "${1:-}" = --overload ]; then
+    mode=$1 mutants='window saturation' known_seeds=/dev/null
+    [ -z "${CLASS:-}" ] || mutants=''
     shift
 fi
 seeds=${1:-20} first=${2:-1}
@@ -87,6 +93,10 @@ declare -A expected=(
     [closing]='J[23]: '
     [commit_segments]='R6: '
     [impaired]='L[1-4]: '
+    [attempts]='A1[89]: '
+    [service_epoch]='A1[89]: '
+    [window]='O[1-3]: '
+    [saturation]='O[1-3]: '
 )
 
 # Most seeds find a mutant, because it runs with the faults that it needs. The first one that fails decides.

@@ -1,6 +1,7 @@
 //! The object store of all simulated brokers, with injected faults. It is not restarted with the brokers, so a delayed
 //! write takes effect even if the broker that sent it has crashed.
 
+mod capacity;
 mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
+use self::capacity::Capacity;
+pub use self::capacity::StoreLimit;
 pub use self::faults::{BrokerStoreFault, Effect, SimulatedStoreFault, StoreRequest};
 use crate::trace;
 
@@ -50,6 +53,7 @@ pub struct StoredSegment {
 pub struct SimulatedStore {
     /// The regional bucket, then those of the zones.
     pub buckets: Arc<[InMemoryStore; 4]>,
+    pub capacity: Arc<Capacity>,
     bucket: usize,
     /// The broker that has opened it.
     broker: BrokerId,
@@ -101,9 +105,10 @@ impl SimulatedStore {
             claims: BTreeSet::new(),
             claim_listing_delay: Duration::ZERO,
         };
-        let (buckets, bucket, broker, misses_fence) = Default::default();
+        let (buckets, capacity, bucket, broker, misses_fence) = Default::default();
         Arc::new(SimulatedStore {
             buckets,
+            capacity,
             bucket,
             broker,
             misses_fence,
@@ -196,7 +201,10 @@ impl SimulatedStore {
     }
 
     async fn put_with_faults(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
-        match self.start_request(StoreRequest::Put).await? {
+        let fault = self.start_request(StoreRequest::Put).await?;
+        self.capacity.put(self.broker, bytes.len()).await?;
+        object_id(key).inspect(|object| self.capacity.add_stored(self.broker, *object, bytes.len()));
+        match fault {
             Some(SimulatedStoreFault::DelayedPut) => {
                 self.put_later(key, bytes);
                 Err(response_lost())
@@ -343,6 +351,10 @@ fn response_lost() -> StorageError {
 
 #[async_trait]
 impl ObjectStore for SimulatedStore {
+    fn is_remote(&self) -> bool {
+        self.capacity.is_limited()
+    }
+
     async fn put_if_absent(&self, key: &ObjectKey, bytes: ChunkedBytes) -> Result<(), StorageError> {
         self.with_state(|state| state.has_owner_conflict |= key.as_str().contains("/owner/conflict"));
         let Some(compacted) = object_id(key).filter(|object| object.kind == ObjectKind::Compacted) else {
@@ -369,7 +381,9 @@ impl ObjectStore for SimulatedStore {
 
     async fn get_range(&self, key: &ObjectKey, range: ByteRange) -> Result<Bytes, StorageError> {
         self.start_request(StoreRequest::Get).await?;
-        self.objects().get_range(key, range).await
+        let bytes = self.objects().get_range(key, range).await?;
+        self.capacity.get(self.broker, bytes.len()).await;
+        Ok(bytes)
     }
 
     async fn head(&self, key: &ObjectKey) -> Result<ObjectMetadata, StorageError> {

@@ -140,6 +140,8 @@ struct MemoryFile {
 
 impl LogFile for MemoryFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        #[cfg(feature = "simulation")]
+        crate::simulation::machine().write_to_disk(bytes.len());
         let mut state = self.disk.0.lock().unwrap();
         let written = bytes.len().min(state.free_bytes.unwrap_or(usize::MAX));
         if let Some(free_bytes) = &mut state.free_bytes {

@@ -31,6 +31,14 @@ pub enum Mutant {
     CommitSegments,
     /// Impaired brokers keep their clients and leaders.
     Impaired,
+    /// A batch without a sequence outlasts its request.
+    Attempts,
+    /// Connections outlast their service epoch, and leaders accept every stamp.
+    ServiceEpoch,
+    /// Nothing limits the bytes in PUTs.
+    Window,
+    /// A saturated broker counts as failing.
+    Saturation,
 }
 
 impl Mutant {
@@ -53,6 +61,10 @@ impl Mutant {
             "closing" => Some(Mutant::Closing),
             "commit_segments" => Some(Mutant::CommitSegments),
             "impaired" => Some(Mutant::Impaired),
+            "attempts" => Some(Mutant::Attempts),
+            "service_epoch" => Some(Mutant::ServiceEpoch),
+            "window" => Some(Mutant::Window),
+            "saturation" => Some(Mutant::Saturation),
             _ => None,
         }
     }

@@ -52,8 +52,7 @@ async fn scan(cluster: &SimulatedCluster, broker: i32, partition: i32) -> Option
     // Small responses begin and end inside of transactions.
     let bytes_max = if rand::random_bool(0.3) { 1_000 } else { 1 << 20 };
     loop {
-        let mut response = call(broker, 11, &fetch_request(&scan, bytes_max)).await.ok()?;
-        let fetched = response.responses.pop()?.partitions.pop()?;
+        let fetched = fetch_records(broker, (TOPIC, partition), scan.end, bytes_max).await?;
         if fetched.error_code == ErrorCode::OffsetOutOfRange.code() {
             report(cluster, broker, Err(format!("partition {partition}: offset {} is out of range", scan.end)));
         }
@@ -79,18 +78,25 @@ fn report(cluster: &SimulatedCluster, broker: i32, result: Result<(), String>) -
         .ok()
 }
 
-fn fetch_request(scan: &Scan, bytes_max: i32) -> FetchRequest {
+/// Reads with `read_committed`. `None` without a response.
+pub async fn fetch_records(
+    broker: i32,
+    (topic, partition): (&'static str, i32),
+    offset: i64,
+    bytes_max: i32,
+) -> Option<PartitionData> {
     let partition = FetchPartition::default()
-        .with_partition(scan.partition)
-        .with_fetch_offset(scan.end)
+        .with_partition(partition)
+        .with_fetch_offset(offset)
         .with_partition_max_bytes(bytes_max);
     let topic =
-        FetchTopic::default().with_topic(StrBytes::from_static_str(TOPIC).into()).with_partitions(vec![partition]);
-    FetchRequest::default()
+        FetchTopic::default().with_topic(StrBytes::from_static_str(topic).into()).with_partitions(vec![partition]);
+    let request = FetchRequest::default()
         .with_isolation_level(READ_COMMITTED)
         .with_max_wait_ms(500)
         .with_min_bytes(1)
-        .with_topics(vec![topic])
+        .with_topics(vec![topic]);
+    call(broker, 11, &request).await.ok()?.responses.pop()?.partitions.pop()
 }
 
 /// Passes the records that an application would receive to the model.

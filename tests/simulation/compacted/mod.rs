@@ -5,7 +5,7 @@ mod consumer;
 mod model;
 mod producer;
 
-pub use consumer::{final_scan, scan_repeatedly, visible_records};
+pub use consumer::{fetch_records, final_scan, scan_repeatedly, visible_records};
 pub use model::Model;
 pub use producer::KeyedProducer;
 
