@@ -2,13 +2,14 @@
 
 import re
 import signal
+import struct
 import threading
 import time
 
 from cluster import KAFKA, host, zone_of
 from confluent_kafka import Producer
 from kafka_client import PRODUCE, Client, batch, produce_body, record
-from kafka_wire import frame
+from kafka_wire import frame, string
 from waiting import wait_until
 
 VICTIM = 3
@@ -112,4 +113,68 @@ def unawaited_requests(cluster):
     expect("regional", b"0")
 
 
-SCENARIOS = [stale_cut, stale_frozen, stale_drained, unawaited_requests]
+def old_admin_requests(name):
+    """They empty the topic `name`, change its retention, and delete the topic `name`.gone."""
+    one, timeout = struct.pack(">i", 1), struct.pack(">i", 60_000)
+    delete_records, delete_topics, alter_configs = 21, 20, 44
+    return [
+        frame(delete_records, 0, one + string(name) + one + struct.pack(">iq", 0, -1) + timeout),
+        frame(alter_configs, 0, one + b"\2" + string(name) + one + string("retention.ms") + b"\0" + string("1234567") + b"\0"),
+        frame(delete_topics, 1, one + string(f"{name}.gone") + timeout),
+    ]
+
+
+def stale_admin(cluster):
+    """A frozen broker does not execute the requests in its sockets, whether it sees that their clients have left or not."""
+    names = ["closed", "open"]
+    for name in names:
+        cluster.must(f"topics create {name},{name}.gone --partitions 1")
+    connections = [(name, Client(f"{host(VICTIM)}:{KAFKA}"), request) for name in names for request in old_admin_requests(name)]
+    for name, client, _ in connections:
+        wait_until(lambda c=client, n=name: c.produce(n, batch([record(0, b"old")])) == 0, "the topic", 30)
+    cluster.processes[VICTIM].send_signal(signal.SIGSTOP)
+    for name, client, request in connections:
+        client.socket.sendall(request)
+        if name == "closed":
+            client.socket.close()
+    time.sleep(8)
+    for name in names:
+        other = Client(f"{host(cluster.witness)}:{KAFKA}")
+        wait_until(lambda c=other, n=name: c.produce(n, batch([record(0, b"new")])) == 0, "a newer record", 60)
+    cluster.processes[VICTIM].send_signal(signal.SIGCONT)
+    for name in names:
+        wait_until(lambda n=name: Client(f"{host(VICTIM)}:{KAFKA}").produce(n, batch([record(0)])) == 0, "the return", 90, retry_on=OSError)
+    time.sleep(3)
+    for name in names:
+        assert b"new" in values(cluster, name), f"the records of {name} were deleted"
+        assert "1234567" not in cluster.must(f"topics describe {name} --json")
+        cluster.must(f"topics describe {name}.gone")
+
+
+def stale_command(cluster):
+    """An operator ends a command that hangs at a cut-off broker, and sets another value through another broker."""
+    cluster.must("topics create t --partitions 1")
+    cluster.cut([VICTIM], cluster.others(VICTIM))
+    cluster.command("topics alter t --config retention.ms=1111111", via=VICTIM, seconds=4)
+    wait_until(lambda: cluster.command("topics alter t --config retention.ms=9999999").returncode == 0, "the newer value", 60)
+    cluster.reconnect()
+    wait_until(lambda: Client(f"{host(VICTIM)}:{KAFKA}").produce("t", batch([record(0)])) == 0, "the return", 90, retry_on=OSError)
+    time.sleep(5)
+    assert "9999999" in cluster.must("topics describe t --json")
+
+
+def unacknowledged_pause(cluster):
+    """A pause in which the broker is marked as down loses no record with acks=0."""
+    create_topics(cluster, ["regional"])
+    client = Client(f"{host(VICTIM)}:{KAFKA}")
+    wait_until(lambda: client.produce("regional", batch([record(0, b"first", b"first")])) == 0, "the topic", 30)
+    for number in range(100):
+        if number in (10, 55):
+            cluster.processes[VICTIM].send_signal(signal.SIGSTOP if number == 10 else signal.SIGCONT)
+        body = produce_body({"regional": [(0, batch([record(0, b"0", b"%d" % number)]))]}, 0)
+        client.socket.sendall(frame(PRODUCE, 8, body))
+        time.sleep(0.1)
+    wait_until(lambda: values(cluster, "regional").count(b"0") == 100, "all records", 30)
+
+
+SCENARIOS = [stale_cut, stale_frozen, stale_drained, stale_admin, stale_command, unawaited_requests, unacknowledged_pause]
