@@ -10,6 +10,8 @@
 //! Latency alone is no sign of a limit, because a distant store is slow at any load. So only PUTs that exceed their time limit, or
 //! several failures in a row, close the window: to the bytes that were stored in the last seconds. Then a fast PUT adds up to its
 //! length, and a failed one takes its length away. The window opens again when nothing waits. The oldest upload always runs.
+//!
+//! While an upload takes much longer than the last one, few bytes are admitted. That limits a burst until the window has an example.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -26,7 +28,7 @@ use crate::storage::saturation::{RecentBytes, Saturation};
 
 /// 320 MiB/s with PUTs of 200 ms.
 const INITIAL_BYTES: usize = 64 << 20;
-/// A light load is never delayed because the store is slow.
+/// So many bytes are always admitted.
 const FLOOR_BYTES: usize = 256 << 10;
 /// The window grows to this multiple of its use, which leaves room for a burst.
 const HEADROOM: u64 = 16;

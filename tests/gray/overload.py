@@ -95,4 +95,5 @@ def reconnect_storm(cluster):
         assert not any(client.done() for client in clients)
 
     asyncio.run(storm())
-    assert set(cluster.logged(r'broker impaired.*cause="?(\w+)')) <= {"silent"}
+    # The pause may impair its broker.
+    assert set(cluster.logged(r"broker impaired.*peer=(\d+)")) <= {str(VICTIM)}

@@ -139,8 +139,8 @@ impl Router for ApiRouter {
         meter.end.join_service_epoch(|| epoch.clone());
         Box::pin(async move {
             while epoch.changed().await.is_ok() {
-                let must_move = cluster.standing() != Standing::Serving && meter.client_id() != COMMAND_CLIENT_ID;
-                if must_move || meter.end.has_service_epoch() {
+                let must_close = cluster.standing() != Standing::Serving || meter.end.has_service_epoch();
+                if must_close && meter.client_id() != COMMAND_CLIENT_ID {
                     return;
                 }
             }

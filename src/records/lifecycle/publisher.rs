@@ -206,7 +206,7 @@ impl ObjectPublisher {
         while self.is_saturated() && started.elapsed() < YIELD_MAX {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        let bytes = ChunkedBytes::from(built.bytes.clone());
+        let bytes = built.bytes.clone();
         let turn = UploadKind::Compacted.window(&*self.store).enter(bytes.len());
         turn.wait().await;
         let deadline = Instant::now() + self.put_timeout;

@@ -76,7 +76,9 @@ async fn isolate_replica(three: ThreeBrokers, topic: TestTopic, isolated: usize,
     let keep_clients =
         RootEntry::AlterConfigs { resource: ConfigResourceId::AllBrokers, before: Configs::new(), after };
     three.brokers[isolated].cluster().propose(keep_clients, TEST_TIMEOUT).await.unwrap();
-    let mut isolated_client = three.client(isolated).await;
+    // Only the connections of commands outlast a time in which their broker is marked as down.
+    let connect = async || TestClient::connect_as(&three.brokers[isolated], "milepost-cli").await;
+    let mut isolated_client = connect().await;
     let mut other_client = three.client(other).await;
     produce(&topic, &mut other_client, 0).await;
     wait_until("the isolated broker to show the first record", async || {
@@ -86,13 +88,13 @@ async fn isolate_replica(three: ThreeBrokers, topic: TestTopic, isolated: usize,
 
     three.isolate(isolated);
     // The batch goes to the isolated broker and, since there is no response, also to another one.
-    let mut uncommitted_client = three.client(isolated).await;
+    let mut uncommitted_client = connect().await;
     uncommitted_client
         .send(ApiKey::Produce, 9, &topic.produce_request(9, -1, &[record_batch(1, &idempotent_options(0, 1))]))
         .await;
     produce(&topic, &mut other_client, 1).await;
     // The other broker has acknowledged the batch: from now on a latest offset of 1 would be stale.
-    let mut offsets_client = three.client(isolated).await;
+    let mut offsets_client = connect().await;
     // Both requests are sent before the broker detects its isolation.
     let stops = wait_until("the isolated broker to stop serving", async || {
         // Its own high watermark, and that of the other replicas.
