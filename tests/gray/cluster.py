@@ -56,7 +56,7 @@ class Cluster:
         self.is_relay_down = False
         self.refused_requests = None  # a pattern, for the relay
         self.before_relaying = lambda _address, _data: None
-        self.before_uploading = lambda _address, _data: None  # only for the bytes from a broker
+        self.before_uploading = lambda _socket, _data: None  # only for the bytes from a broker
         self.healed = threading.Event()
         self.witness = 1  # has no fault
         endpoint = f"http://{host(0)}:{RELAY if case.store == 'relay' else STORE}"
@@ -201,7 +201,7 @@ class Cluster:
                         break
                     self.before_relaying(address, data)
                     if source.getsockname()[1] == RELAY:
-                        self.before_uploading(address, data)
+                        self.before_uploading(source, data)
                     if data.startswith(b"HTTP/1.1"):
                         self.healed.wait(self.store_delay(address))
                     target.sendall(data)

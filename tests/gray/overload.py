@@ -3,7 +3,9 @@
 import asyncio
 import os
 import resource
+import select
 import signal
+import socket
 import struct
 import threading
 import time
@@ -15,19 +17,29 @@ from waiting import wait_until
 
 VICTIM = 3
 LINK_BYTES_PER_SECOND = 1_000_000
+PACKET_BYTES = 1 << 15
 RECORD = os.urandom(100_000)
 RECORDS = 400
 CLIENTS = 10_000
 
 
 def limit_link(cluster):
-    lock = threading.Lock()
+    """All connections of the victim share the link. One that is closed no longer uses it."""
+    lock, free_at = threading.Lock(), 0
 
-    def transfer(address, data):
-        if address == host(VICTIM):
-            for start in range(0, len(data), 1 << 15):
-                with lock:
-                    time.sleep(min(1 << 15, len(data) - start) / LINK_BYTES_PER_SECOND)
+    def transfer(source, data):
+        nonlocal free_at
+        if source.getpeername()[0] != host(VICTIM):
+            return
+        closed = select.poll()
+        closed.register(source, select.POLLRDHUP)
+        for start in range(0, len(data), PACKET_BYTES):
+            if closed.poll(0):
+                source.shutdown(socket.SHUT_RDWR)
+                raise ConnectionError
+            with lock:
+                end = free_at = max(free_at, time.monotonic() - 0.1) + min(PACKET_BYTES, len(data) - start) / LINK_BYTES_PER_SECOND
+            time.sleep(max(0, end - time.monotonic()))
 
     cluster.before_uploading = transfer
 
