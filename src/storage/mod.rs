@@ -179,8 +179,8 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
         None
     }
 
-    /// Whether the bucket is behind a network. Its requests then end by themselves when their bytes stop arriving, and a PUT that
-    /// is interrupted stops using the link.
+    /// Whether the bucket is behind a network. Its requests then have their own timeouts, and a cancelled PUT closes its
+    /// connection.
     #[doc(hidden)]
     fn is_remote(&self) -> bool {
         false

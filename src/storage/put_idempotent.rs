@@ -51,7 +51,7 @@ pub(crate) async fn put_in_turn(
         }
         let deadline = current_deadline();
         let started = Instant::now();
-        // A write to a directory would continue beside its retry.
+        // A write to a directory cannot be cancelled, so a retry would only add load.
         let limit = if store.is_remote() { transfer_timeout(weight) } else { Duration::MAX };
         let limit = limit.min(deadline.saturating_duration_since(started));
         let put = store.put_if_absent(key, bytes.clone());

@@ -1,4 +1,4 @@
-//! Limits the bytes in PUTs to what the link and the store carry within the time limit of an attempt.
+//! A congestion window for PUTs: limits the bytes in flight, so that each attempt ends within its time limit.
 //!
 //! With more bytes in flight, all attempts time out late and start again, and nothing is stored.
 //!
@@ -11,7 +11,7 @@
 //! several failures in a row, close the window: to the bytes that were stored in the last seconds. Then a fast PUT adds up to its
 //! length, and a failed one takes its length away. The window opens again when nothing waits. The oldest upload always runs.
 //!
-//! While an upload takes much longer than the last one, few bytes are admitted. That limits a burst until the window has an example.
+//! While an upload takes much longer than the last one, few bytes are admitted. That limits a burst until a PUT has measured the new latency.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -198,7 +198,7 @@ impl State {
         self.oldest_age().min(self.stored.added_at().elapsed())
     }
 
-    /// What the store has proved to carry.
+    /// The bytes stored in the last [`BACKLOG`], or the floor if that is more.
     fn proved(&self) -> u64 {
         self.stored.bytes().max(floor())
     }
@@ -218,7 +218,7 @@ impl State {
         self.backlog_moved_at.is_some_and(|at| at.elapsed() < BACKLOG_REMEMBERED)
     }
 
-    /// The time that a PUT may need in a backlog, by the example of the last one. Otherwise zero.
+    /// The time that a PUT may need in a backlog, estimated from the last one. Otherwise zero.
     fn expected_time_max(&self, len: u64) -> Duration {
         let factor = if self.had_backlog() { 2.0 * (len as f64 / self.last_len.max(1) as f64).max(1.0) } else { 0.0 };
         self.last_latency.mul_f64(factor).min(EXPECTED_TIME_MAX)

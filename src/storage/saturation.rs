@@ -1,4 +1,4 @@
-//! Tells a store or link that is saturated from one that fails: uploads wait in both cases, but only a failure stores less than usual.
+//! Distinguishes a saturated store or link from a failing one. Uploads wait in both cases, but only a failure lowers the throughput.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

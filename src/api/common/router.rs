@@ -157,7 +157,7 @@ impl ApiRouter {
     fn refuse(&self, connection: &ClientConnection, api: ApiKey) -> Option<RequestOutcome> {
         let (cluster, end) = (&self.0.admin.cluster, &connection.meter.end);
         if connection.meter.client_id() == COMMAND_CLIENT_ID {
-            // Operators need a broker that is out of service most.
+            // Commands must be able to diagnose a broker that is out of service.
             end.leave_service_epoch();
         } else if cluster.standing() == Standing::CutOff {
             return Some(RequestOutcome::Close("the broker is cut off".into()));

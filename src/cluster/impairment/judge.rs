@@ -36,7 +36,7 @@ struct History {
     silent_at: Option<Instant>,
     impaired_at: Option<Instant>,
     is_relapse: bool,
-    /// The cause that has ended when the clients left, and when the broker had to return.
+    /// The cause of the last impairment that ended early because other brokers were overloaded, and the time of that end.
     excuse: Option<(String, Instant)>,
 }
 

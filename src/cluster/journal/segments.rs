@@ -36,7 +36,7 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(crate) struct Segments {
     /// Not fenced: a restore waits for these PUTs.
     store: Arc<dyn ObjectStore>,
-    /// Those of the broker. Segments are its first uploads.
+    /// Shared by the whole broker. Created here, because segments are uploaded before the broker joins.
     pub windows: Arc<PutWindows>,
     dir: PathBuf,
     pub bytes_max: u64,

@@ -1,12 +1,13 @@
 //! Keeps a broker from executing a request after its client has continued at another broker.
 //!
-//! 1. A **service epoch** of a broker ends when the root shard marks the broker as down, or when its [`Standing`](super::Standing) worsens. A connection belongs to the
-//!    epoch of its start, and its requests end with that epoch.
-//! 2. The broker may not know that yet, and the network may delay what it has sent. So a request to a leader has a **stamp**: the
-//!    index of the root shard that its sender had applied. The leader refuses a stamp from before the latest change of serving
-//!    brokers. The sender catches up, and decides again.
+//! 1. A **service epoch** of a broker ends when the root shard marks the broker as down, or when its
+//!    [`Standing`](super::Standing) becomes impaired or cut off. A connection belongs to the epoch of its start, and its requests
+//!    end with that epoch.
+//! 2. The broker may not have applied that entry yet, and the network may delay its requests. So a request to a leader has a
+//!    **stamp**: the index of the root shard that its sender had applied. The leader refuses a stamp from before the latest
+//!    change of serving brokers. The sender catches up, and checks its attempts again.
 //!
-//! A stamp also names the sender's latest change. So the retry of a client informs a leader that is behind.
+//! A stamp also has the index of the sender's latest change. So the retry of a client updates a leader that is behind.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -54,7 +55,7 @@ impl ServiceEpoch {
         self.broker.get().and_then(|id| state.broker(*id)).is_some_and(|own| own.ready && !own.alive)
     }
 
-    /// Whether the sender of a request knew all changes that this broker knows of.
+    /// Whether the sender had applied every change of serving brokers that this broker has applied or received in a stamp.
     pub(super) fn accepts(&self, own: Stamp, received: Stamp) -> bool {
         let reported = self.reported_change.fetch_max(received.change, Relaxed);
         received.applied >= reported.max(own.change) || has_mutant("service_epoch")

@@ -25,7 +25,7 @@ pub struct RootStateMachine {
     index: AtomicU64,
     /// Of the last entry that may have changed a serving broker. Also written under that lock.
     serving_index: AtomicU64,
-    /// Ends under that lock too, so a stamp never includes an entry whose effect on requests is still missing.
+    /// Ends under that lock too. So the epoch has ended before a stamp can have the index of the entry that ends it.
     pub(crate) service_epoch: ServiceEpoch,
 }
 

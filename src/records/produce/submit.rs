@@ -79,8 +79,8 @@ impl ProduceService {
         IngestSubmission { in_flight, memory, routes, tickets, calls: BTreeMap::new(), early_batches: Vec::new() }
     }
 
-    /// Waits until the window of each bucket has room for the batches. The connection is not read meanwhile, which slows its
-    /// producer down. Batches that have no room at the deadline, or whose client has given up, are refused.
+    /// Waits until the window of each bucket has room for the batches. The connection is not read meanwhile
+    /// (backpressure). Batches are refused at the deadline, and if their attempt is outdated.
     async fn admit(
         &self,
         partitions: &mut [&mut Checked],

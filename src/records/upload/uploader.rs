@@ -51,7 +51,8 @@ pub struct UploadGuard {
 pub struct UploadConfig {
     pub broker: BrokerId,
     pub epoch: BrokerEpoch,
-    /// Time limit for an upload including retries. After that its batches are refused.
+    /// Time limit for an upload including retries. After that its batches are refused. In a backlog that moves, the window
+    /// extends the limit.
     pub put_timeout: Duration,
     /// Time limit for the commit results of a durable object.
     pub commit_timeout: Duration,

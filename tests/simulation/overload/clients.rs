@@ -36,7 +36,7 @@ pub struct Load {
     pub acked: Cell<u64>,
     pub read: Cell<u64>,
     pub failed_attempts: Cell<u64>,
-    /// `offered` at each time whose bytes are not all acknowledged.
+    /// The values of `offered` above `acked`, each with its time.
     waiting: RefCell<VecDeque<(u64, Duration)>>,
     /// The longest delivery since this was taken.
     pub latency_max: Cell<Duration>,

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | O1 | while there is a backlog, at least 80 % of the capacity does useful work |
 //! | O2 | the producers of the other zones are not delayed for more than [`BYSTANDER_DELAY_MAX`] |
-//! | O3 | afterwards, the latency is what it was |
+//! | O3 | afterwards, the latency returns to its earlier value |
 //!
-//! Useful work is the first acknowledgement of a batch, or a compacted object. With a limited downlink, it is what consumers read.
+//! Useful work is the first acknowledgement of a batch, or a compacted object. With a limited downlink, it is the bytes that consumers read.
 //! With the journal, a batch counts when the bucket has it.
 
 mod clients;
