@@ -137,7 +137,7 @@ async fn a_permanent_error_is_returned_immediately() {
     assert_eq!(hedger.metrics.lost.get(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_budget_only_the_first_request_is_awaited() {
     let hedger = fast_hedger();
     let slow = || tokio::time::sleep(Duration::from_millis(20)).map(|()| Ok(()));
