@@ -5,7 +5,6 @@ import os
 import resource
 import select
 import signal
-import socket
 import struct
 import threading
 import time
@@ -24,18 +23,17 @@ CLIENTS = 10_000
 
 
 def limit_link(cluster):
-    """All connections of the victim share the link. One that is closed no longer uses it."""
+    """All connections of the victim share the link. A reset discards the bytes that wait, and a normal close does not."""
     lock, free_at = threading.Lock(), 0
 
     def transfer(source, data):
         nonlocal free_at
         if source.getpeername()[0] != host(VICTIM):
             return
-        closed = select.poll()
-        closed.register(source, select.POLLRDHUP)
+        reset = select.poll()
+        reset.register(source, select.POLLHUP)
         for start in range(0, len(data), PACKET_BYTES):
-            if closed.poll(0):
-                source.shutdown(socket.SHUT_RDWR)
+            if reset.poll(0):
                 raise ConnectionError
             with lock:
                 end = free_at = max(free_at, time.monotonic() - 0.1) + min(PACKET_BYTES, len(data) - start) / LINK_BYTES_PER_SECOND

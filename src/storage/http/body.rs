@@ -77,6 +77,7 @@ mod tests {
     use hyper::Request;
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
     use tokio::time::{sleep, timeout};
 
@@ -131,8 +132,10 @@ mod tests {
     #[tokio::test]
     async fn the_rest_of_a_cancelled_request_is_not_sent() {
         let mut socket = cancel_put(&vec![0; 1 << 20].into(), Duration::from_secs(10)).await;
-        let received = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.unwrap();
-        assert!(received < (BODY_MIB as u64) << 20);
+        let mut received = Vec::new();
+        let end = socket.read_to_end(&mut received).await.unwrap_err();
+        assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset, "the kernel discards its part too");
+        assert!(received.len() < BODY_MIB << 20);
     }
 
     #[tokio::test]

@@ -104,7 +104,7 @@ impl Connector {
             Some(_) => return Err("HTTPS_PROXY must be an http:// URL".into()),
         };
         let cause = match timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Ok(connection)) => return Ok(reset_on_close(connection)),
             Ok(Err(error)) => with_causes(&*error),
             Err(_) => format!("no connection within {CONNECT_TIMEOUT:?}"),
         };
@@ -115,6 +115,18 @@ impl Connector {
         };
         Err(format!("{route}: {cause}: {advice}").into())
     }
+}
+
+/// After a normal close, the kernel would still send the megabytes of a cancelled PUT that it has accepted. On a saturated link, they
+/// would compete with the retry.
+fn reset_on_close(connection: Connection) -> Connection {
+    let socket = match &connection {
+        MaybeHttpsStream::Http(tcp) => tcp.inner(),
+        MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
+    };
+    // Fails only if the connection has ended already.
+    let _ = socket.set_zero_linger();
+    connection
 }
 
 impl Service<Uri> for Connector {

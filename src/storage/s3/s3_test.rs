@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milepost_test_support::s3::{Operation, S3Fault, S3Server, S3ServerOptions};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
@@ -250,8 +250,9 @@ async fn the_rest_of_a_cancelled_put_is_not_sent_directly_or_by_the_sdk() {
             result = store.put_if_absent(&key, object.clone().into()) => panic!("ended without a response: {result:?}"),
             socket = accept => socket,
         };
-        let received = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.unwrap();
-        assert!(received < object.len() as u64, "uses_sdk: {uses_sdk}");
+        let mut received = Vec::new();
+        socket.read_to_end(&mut received).await.expect_err("a reset");
+        assert!(received.len() < object.len(), "uses_sdk: {uses_sdk}");
     }
 }
 
