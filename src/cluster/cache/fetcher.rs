@@ -24,7 +24,7 @@ const SHORT_OBJECT_BYTES: u64 = 64 << 10;
 const SHORT_GETS_MAX: usize = 128;
 /// After this many short objects in a row, the next ones are expected to be short.
 const SHORT_OBJECTS_MIN: u64 = 4;
-/// A remote store ends an attempt itself when its bytes stop arriving.
+/// A remote store ends an attempt itself when its bytes stop arriving. A cache outside of a broker keeps the limit of its config.
 const REMOTE_GET_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The purpose of a fetch. Each has its own budget, so that none delays another.
@@ -274,7 +274,8 @@ impl Fetcher {
         };
         // The wait for the budget must not shorten a GET, and all GETs of the budget may share a saturated link. Otherwise
         // they would be interrupted late, and nothing would be read.
-        let deadline = Instant::now() + if store.is_remote() { REMOTE_GET_TIMEOUT } else { self.source.get_timeout };
+        let is_brokers_link = store.is_remote() && store.put_windows().is_some();
+        let deadline = Instant::now() + if is_brokers_link { REMOTE_GET_TIMEOUT } else { self.source.get_timeout };
         let first = retry::with_retries("get", GET_ATTEMPTS_MAX, deadline, get);
         let bytes = hedger.run(first, || retry::with_deadline("get", deadline, get())).await?;
         metrics.store_reads.inc();

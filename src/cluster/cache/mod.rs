@@ -114,8 +114,8 @@ pub struct CacheConfig {
     pub gets_max: usize,
     /// The most concurrent fetches of whole parts for readers that catch up.
     pub catch_up_gets_max: usize,
-    /// Time limit for one part, retries included. A GET has it again after the wait for its budget. A remote store interrupts
-    /// only a GET that makes no progress.
+    /// Time limit for one part, retries included. A GET has it again after the wait for its budget. In a broker, a remote store
+    /// interrupts only a GET that makes no progress.
     pub get_timeout: Duration,
     /// For GETs and for reads from other brokers, with separate budgets.
     pub hedging: HedgeConfig,
