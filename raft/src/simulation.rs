@@ -115,9 +115,5 @@ pub fn copy_disks(from: &Path, to: &Path) {
 
 /// The files of a disk, each with the number of its bytes that every power failure keeps.
 pub fn synced_lengths(dir: &Path) -> Vec<(String, usize)> {
-    use crate::LogDisk;
-    let Some(disk) = disks().get(dir).cloned() else { return Vec::new() };
-    let synced = disk.crash(|_| 0);
-    let with_len = |name: String| (name.clone(), synced.read(&name).map_or(0, |bytes| bytes.len()));
-    disk.list().into_iter().flatten().map(with_len).collect()
+    disks().get(dir).map(MemoryDisk::synced_lengths).unwrap_or_default()
 }

@@ -45,6 +45,14 @@ impl MemoryDisk {
         }
         MemoryDisk(Arc::new(Mutex::new(DiskState { durable: files.clone(), files, ..DiskState::default() })))
     }
+
+    /// The current files, each with its length after a power failure that keeps no unsynced byte.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn synced_lengths(&self) -> Vec<(String, usize)> {
+        let state = self.0.lock().unwrap();
+        let synced = |name, file: &FileState| if state.durable.contains_key(name) { file.synced } else { 0 };
+        state.files.iter().map(|(name, file)| (name.clone(), synced(name, file))).collect()
+    }
 }
 
 #[cfg(test)]
