@@ -82,7 +82,7 @@ impl Durable<ObjectId> {
         Durable::put_hedged_in_turn(store, paths, id, bytes, deadline, hedger, None).await
     }
 
-    /// As [`Durable::put_hedged`]. There is no second PUT while the window is full.
+    /// As [`Durable::put_hedged`]. There is no second PUT while the link is busy.
     pub(crate) async fn put_hedged_in_turn(
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
@@ -95,7 +95,7 @@ impl Durable<ObjectId> {
         let next_attempt = ObjectId { attempt: id.attempt + 1, ..id };
         let first = Durable::put_in_turn(store, paths, id, bytes.clone(), deadline, turn);
         let second = || Durable::put_in_turn(store, paths, next_attempt, bytes, deadline, turn);
-        hedger.run_if(|| !turn.is_some_and(Turn::is_window_full), first, second).await
+        hedger.run_if(|| !turn.is_some_and(Turn::is_link_busy), first, second).await
     }
 }
 

@@ -90,7 +90,7 @@ pub use probe::probe;
 pub(crate) use probe::{diagnose, probe_at_start};
 pub use put_idempotent::put_idempotent;
 pub(crate) use put_idempotent::put_in_turn;
-pub(crate) use put_window::{PutWindow, Turn};
+pub(crate) use put_window::{BACKLOG_GRACE, PutWindow, Turn};
 pub(crate) use put_windows::{PutWindows, UploadKind};
 pub(crate) use responsive::ResponsiveBuckets;
 pub(crate) use s3::RangeSigner;

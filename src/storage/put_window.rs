@@ -11,7 +11,7 @@
 //! several failures in a row, close the window: to the bytes that were stored in the last seconds. Then a fast PUT adds up to its
 //! length, and a failed one takes its length away. The window opens again when nothing waits. The oldest upload always runs.
 //!
-//! While an upload takes much longer than the last one, few bytes are admitted. That limits a burst until a PUT has measured the new latency.
+//! While an upload takes much longer than the last one, few bytes are admitted or sent. That limits a burst until a PUT has measured the new latency.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -40,13 +40,12 @@ const BACKLOG: Duration = Duration::from_secs(4);
 /// capacity.
 const OVERDUE_MIN: Duration = Duration::from_secs(1);
 const OVERDUE_MAX: Duration = Duration::from_secs(5);
-const EXPECTED_TIME_MAX: Duration = Duration::from_secs(60);
 /// In a row. A timeout counts twice.
 const FAILURES_MAX: u32 = 2;
 /// The window stays closed for this time after a backlog.
 const BACKLOG_REMEMBERED: Duration = Duration::from_secs(10);
 /// An upload in a backlog that moves has this much longer. Its failure would make the later objects of its producers useless.
-const BACKLOG_GRACE: Duration = Duration::from_secs(15);
+pub(crate) const BACKLOG_GRACE: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct PutWindow {
@@ -62,9 +61,9 @@ pub(crate) struct PutWindow {
 #[derive(Debug)]
 struct State {
     window: u64,
-    /// In the order of their arrival.
+    /// In the order of their turns.
     uploads: BTreeMap<u64, Upload>,
-    next_ticket: u64,
+    last_ticket: u64,
     /// The bytes of `uploads`.
     queued: u64,
     /// Accepted from producers and not stored yet.
@@ -72,11 +71,16 @@ struct State {
     stored: RecentBytes,
     /// When a PUT last succeeded in front of a backlog.
     backlog_moved_at: Option<Instant>,
-    /// Of the last success.
-    last_latency: Duration,
-    last_len: u64,
+    last_success: Success,
     /// Since the last success.
     failures: u32,
+}
+
+#[derive(Debug)]
+struct Success {
+    started: Instant,
+    latency: Duration,
+    len: u64,
 }
 
 #[derive(Debug)]
@@ -109,13 +113,12 @@ impl PutWindow {
         let state = State {
             window: initial(),
             uploads: BTreeMap::new(),
-            next_ticket: 0,
+            last_ticket: 0,
             queued: 0,
             admitted: 0,
             stored: RecentBytes::new(BACKLOG),
             backlog_moved_at: None,
-            last_latency: Duration::ZERO,
-            last_len: 0,
+            last_success: Success { started: Instant::now(), latency: Duration::ZERO, len: 0 },
             failures: 0,
         };
         PutWindow {
@@ -137,11 +140,9 @@ impl PutWindow {
     }
 
     pub fn enter(self: &Arc<Self>, len: usize) -> Turn {
-        let mut state = self.state();
-        let (ticket, len) = (state.next_ticket, len as u64);
-        state.next_ticket += 1;
+        let (mut state, len) = (self.state(), len as u64);
         state.queued += len;
-        state.uploads.insert(ticket, Upload { len, entered: Instant::now() });
+        let ticket = state.add(Upload { len, entered: Instant::now() });
         Turn { window: self.clone(), ticket, len }
     }
 
@@ -186,12 +187,19 @@ fn floor() -> u64 {
 }
 
 impl State {
+    /// Returns the ticket.
+    fn add(&mut self, upload: Upload) -> u64 {
+        self.last_ticket += 1;
+        self.uploads.insert(self.last_ticket, upload);
+        self.last_ticket
+    }
+
     fn is_full(&self) -> bool {
         self.uploads.len() > 1 && self.queued > self.window
     }
 
     fn oldest_age(&self) -> Duration {
-        self.uploads.first_key_value().map_or(Duration::ZERO, |(_, oldest)| oldest.entered.elapsed())
+        self.uploads.values().map(|upload| upload.entered).min().map_or(Duration::ZERO, |entered| entered.elapsed())
     }
 
     fn stall_time(&self) -> Duration {
@@ -204,13 +212,19 @@ impl State {
     }
 
     fn admitted_max(&self) -> u64 {
-        let is_overdue = self.oldest_age() >= (2 * self.last_latency).clamp(OVERDUE_MIN, OVERDUE_MAX);
+        let is_overdue = self.oldest_age() >= (2 * self.last_success.latency).clamp(OVERDUE_MIN, OVERDUE_MAX);
         if is_overdue { self.proved() } else { self.proved().max(self.window) }
+    }
+
+    fn sent_max(&self) -> u64 {
+        self.window.min(self.admitted_max())
     }
 
     /// Whether more than a light load waits for room, behind an upload that is not new.
     fn has_backlog(&self) -> bool {
-        let is_waiting = self.is_full() && 2 * self.queued >= floor() || self.admitted >= self.admitted_max();
+        // Segments and mirrors do not pass the admission.
+        let is_above_max = self.admitted.max(self.queued) >= self.admitted_max();
+        let is_waiting = self.is_full() && 2 * self.queued >= floor() || is_above_max;
         is_waiting && self.oldest_age() >= OVERDUE_MIN
     }
 
@@ -218,21 +232,18 @@ impl State {
         self.backlog_moved_at.is_some_and(|at| at.elapsed() < BACKLOG_REMEMBERED)
     }
 
-    /// The time that a PUT may need in a backlog, estimated from the last one. Otherwise zero.
-    fn expected_time_max(&self, len: u64) -> Duration {
-        let factor = if self.had_backlog() { 2.0 * (len as f64 / self.last_len.max(1) as f64).max(1.0) } else { 0.0 };
-        self.last_latency.mul_f64(factor).min(EXPECTED_TIME_MAX)
-    }
-
     fn fits(&self, ticket: u64, len: u64) -> bool {
         let mut older = self.uploads.range(..ticket).map(|(_, upload)| upload.len);
-        self.queued <= self.window
-            || older.try_fold(len, |sum, len| Some(sum + len).filter(|sum| *sum <= self.window)).is_some()
+        let bytes_max = self.sent_max();
+        self.queued <= bytes_max
+            || older.try_fold(len, |sum, len| Some(sum + len).filter(|sum| *sum <= bytes_max)).is_some()
     }
 
     /// Returns whether a backlog waits behind the PUT.
-    fn record_success(&mut self, len: u64, latency: Duration) -> bool {
-        (self.last_latency, self.last_len, self.failures) = (latency, len, 0);
+    fn record_success(&mut self, len: u64, started: Instant) -> bool {
+        let latency = started.elapsed();
+        self.last_success = Success { started, latency, len };
+        self.failures = 0;
         let has_backlog = self.has_backlog();
         self.backlog_moved_at = has_backlog.then(Instant::now).or(self.backlog_moved_at);
         self.stored.add(len);
@@ -263,6 +274,14 @@ impl Turn {
         self.window.until(|state| state.fits(self.ticket, self.len)).await;
     }
 
+    /// Lets the other uploads go first. The upload keeps its age.
+    pub fn move_to_end(&mut self) {
+        self.window.change(|state| {
+            let upload = state.uploads.remove(&self.ticket).expect("a turn has an upload");
+            self.ticket = state.add(upload);
+        });
+    }
+
     /// The end of the upload, which the caller has set to `deadline`. It may become later.
     pub fn extend(&self, deadline: Instant) -> Instant {
         let state = self.window.state();
@@ -270,13 +289,17 @@ impl Turn {
         if has_moved && !has_mutant("window") { deadline + BACKLOG_GRACE } else { deadline }
     }
 
-    /// A second PUT of the object would then take the place of another object.
-    pub fn is_window_full(&self) -> bool {
-        self.window.state().is_full() && !has_mutant("window")
+    /// Whether a second PUT of the object would only take the link from the first ones. Before the window closes, the sign is that no PUT ends.
+    pub fn is_link_busy(&self) -> bool {
+        let state = self.window.state();
+        let is_behind = state.uploads.range(..self.ticket).next().is_some();
+        let is_stuck = is_behind && state.stored.added_at() <= state.uploads[&self.ticket].entered;
+        let is_full = state.uploads.len() > 1 && state.queued > state.sent_max();
+        (is_full || is_stuck) && !has_mutant("window")
     }
 
-    /// Runs a PUT, and adapts the window to its result. The PUT may exceed `time_limit` if it shares the link with a backlog that
-    /// moves.
+    /// Runs a PUT, and adapts the window to its result. The PUT may exceed `time_limit` while it shares the link with a backlog, because
+    /// an interruption would waste the bytes that it has sent.
     pub async fn attempt<T>(
         &self,
         time_limit: Duration,
@@ -284,24 +307,31 @@ impl Turn {
     ) -> Result<T, StorageError> {
         let started = Instant::now();
         let mut put = pin!(put);
-        let expected =
-            if has_mutant("window") { Duration::ZERO } else { self.window.state().expected_time_max(self.len) };
-        let mut result = timeout(time_limit.max(expected), &mut put).await;
-        let is_moving = |state: &State| state.has_backlog() && state.stored.added_at() > started;
-        if result.is_err() && is_moving(&self.window.state()) && !has_mutant("window") {
-            result = timeout(transfer_timeout(self.len), put).await;
+        let mut result = timeout(time_limit, &mut put).await;
+        while result.is_err() && started.elapsed() < time_limit + BACKLOG_GRACE && self.shares_link(started) {
+            result = timeout(OVERDUE_MIN, &mut put).await;
         }
         let is_timeout = result.is_err();
         let result = result.unwrap_or_else(|_| Err(no_response(started.elapsed())));
         match &result {
             Ok(_) => self.window.change(|state| {
-                let has_backlog = state.record_success(self.len, started.elapsed());
+                let has_backlog = state.record_success(self.len, started);
                 self.window.saturation.record(self.len, has_backlog && !self.window.is_background);
             }),
             Err(error) if error.is_outage() => self.window.state().record_failure(self.len, is_timeout),
             Err(_) => {}
         }
         result
+    }
+
+    /// Whether a PUT is slow because it shares the link with a backlog. It hangs instead if a later PUT of similar length has ended,
+    /// or if no upload of any kind has been stored for twice the time limit.
+    fn shares_link(&self, started: Instant) -> bool {
+        let state = self.window.state();
+        let is_overtaken = state.last_success.started > started && 2 * state.last_success.len >= self.len;
+        let stall_time = state.oldest_age().min(self.window.saturation.stored_at().elapsed());
+        let hangs = is_overtaken || stall_time >= 2 * transfer_timeout(self.len);
+        (state.has_backlog() || state.had_backlog()) && !hangs && !has_mutant("window")
     }
 }
 

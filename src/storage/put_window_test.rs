@@ -123,6 +123,41 @@ async fn an_overloaded_link_stays_busy_with_puts_that_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_puts_of_a_burst_are_not_wasted() {
+    let mut broker = Broker::with_latency(40);
+    broker.store.bytes_per_second.store(MIB, Relaxed);
+    let useful = broker.offer(2 * MIB, 8 * MIB, 10 * SECOND).await * 8.0;
+    assert!(useful > 0.75, "{useful}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_that_hangs_in_a_backlog_is_interrupted() {
+    for is_overtaken in [true, false] {
+        let (window, started) = (Arc::<PutWindow>::default(), Instant::now());
+        let [hanging, later, _waiting] = [1_000, 1_000, INITIAL_BYTES].map(|len| window.enter(len));
+        let limit = transfer_timeout(1_000);
+        let overtake = async {
+            sleep(SECOND).await;
+            if is_overtaken {
+                later.attempt(limit, std::future::ready(Ok(()))).await.unwrap();
+            }
+        };
+        tokio::join!(hanging.attempt::<()>(limit, std::future::pending()), overtake).0.unwrap_err();
+        assert_eq!(started.elapsed(), if is_overtaken { limit } else { 2 * limit });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_no_put_ends_only_the_oldest_is_hedged() {
+    let window = Arc::<PutWindow>::default();
+    let [oldest, second, third] = [100; 3].map(|len| window.enter(len));
+    sleep(STEP).await;
+    assert_eq!([&oldest, &second].map(Turn::is_link_busy), [false, true]);
+    third.attempt(SECOND, std::future::ready(Ok(()))).await.unwrap();
+    assert!(!second.is_link_busy());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_link_that_carries_much_less_than_usual_is_not_saturated() {
     let mut broker = Broker::with_latency(40);
     broker.offer(MIB, 20 * MIB, 60 * SECOND).await;
@@ -150,7 +185,7 @@ async fn several_failures_in_a_row_let_the_oldest_upload_go_first_until_nothing_
         third.attempt(SECOND, failed).await.unwrap_err();
     }
     assert_eq!([&oldest, &second, &third].map(may_run), [true, false, false]);
-    assert!(oldest.is_window_full());
+    assert!(oldest.is_link_busy());
     drop(oldest);
     assert_eq!([&second, &third].map(may_run), [true, false]);
     drop(second);

@@ -36,6 +36,10 @@ impl Saturation {
         stored.backlog_moved_at = has_backlog.then(Instant::now).or(stored.backlog_moved_at);
     }
 
+    pub(super) fn stored_at(&self) -> Instant {
+        self.stored().current.added_at()
+    }
+
     /// Whether uploads wait, although the broker stores at least half of its usual bytes per second.
     pub fn is_saturated(&self) -> bool {
         let stored = self.stored();

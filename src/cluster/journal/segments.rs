@@ -241,14 +241,11 @@ impl Segments {
 
     async fn upload(&self, key: &ObjectKey, bytes: &Bytes) -> u64 {
         let mut factor = 1;
+        let mut turn = self.windows.get(UploadKind::Segment).enter(bytes.len());
         loop {
             let timeout = PUT_TIMEOUT_MIN * factor + Duration::from_micros(bytes.len() as u64 / 4);
-            // A turn for each attempt, so that a segment that always fails holds up no other.
-            let turn = self.windows.get(UploadKind::Segment).enter(bytes.len());
             turn.wait().await;
-            let result = turn.attempt(timeout, self.put(key, bytes)).await;
-            drop(turn);
-            match result {
+            match turn.attempt(timeout, self.put(key, bytes)).await {
                 Ok(len) => return len,
                 Err(error) => {
                     _ = self
@@ -257,6 +254,8 @@ impl Segments {
                         .map(|omitted| warn!(%key, %error, omitted, "segment not stored, retrying"))
                 }
             }
+            // A segment that always fails must hold up no other.
+            turn.move_to_end();
             sleep(RETRY_PAUSE_MIN * factor).await;
             factor = (2 * factor).min(16);
         }

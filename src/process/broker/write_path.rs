@@ -16,14 +16,16 @@ use crate::coordinator::transaction::TransactionVerifier;
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::ingest::{Ingest, IngestConfig};
 use crate::produce::{ProduceService, Recompressor, Routes, StrictMemory, TopicPaths, TopicProduceConfigs};
-use crate::storage::{HedgeConfig, HedgeMetrics, Hedger};
+use crate::storage::{BACKLOG_GRACE, HedgeConfig, HedgeMetrics, Hedger};
 use crate::types::{FormatLevel, StorageClass, Stream};
 use crate::upload::{ChunkWriter, FailedSequences, UploadConfig, UploadCounters, UploadFailureLog, Uploader};
 
 /// Timeout of an upload. Kafka producers wait 30 s by default.
 pub(super) const PUT_TIMEOUT: Duration = Duration::from_secs(15);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
-const _: () = assert!(PUT_TIMEOUT.as_secs() + COMMIT_TIMEOUT.as_secs() <= PREDECESSOR_WAIT_MAX.as_secs());
+const _: () = assert!(
+    PUT_TIMEOUT.as_secs() + BACKLOG_GRACE.as_secs() + COMMIT_TIMEOUT.as_secs() <= PREDECESSOR_WAIT_MAX.as_secs()
+);
 /// Sealed buffers that wait for the uploader. With only one, the next buffer keeps growing in the meantime.
 const SEALED_QUEUE: usize = 1;
 /// Requests that wait for the next chunk.

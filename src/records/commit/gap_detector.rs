@@ -10,7 +10,7 @@ use crate::types::ShardId;
 
 /// The longest time that a broker tries to upload and commit an object. A missing batch that has not arrived by then
 /// only arrives if its producer sends it again.
-pub const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(45);
+pub const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Longer than the pause of clients between two retries. If a producer pauses for longer, its wait starts again.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -175,11 +175,11 @@ mod tests {
         let detector = GapDetector::default();
         let start = Instant::now();
         let is_final = |producer, seconds| detector.is_gap_final(producer, None, start + Duration::from_secs(seconds));
-        assert!((0..45).all(|seconds| !is_final(PRODUCER, seconds)));
-        assert!(!is_final(OTHER_PRODUCER, 45));
-        assert!(is_final(PRODUCER, 45) && !is_final(PRODUCER, 46));
-        assert!((57..102).all(|seconds| !is_final(PRODUCER, seconds)));
-        assert!(is_final(PRODUCER, 102));
+        assert!((0..60).all(|seconds| !is_final(PRODUCER, seconds)));
+        assert!(!is_final(OTHER_PRODUCER, 60));
+        assert!(is_final(PRODUCER, 60) && !is_final(PRODUCER, 61));
+        assert!((72..132).all(|seconds| !is_final(PRODUCER, seconds)));
+        assert!(is_final(PRODUCER, 132));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! | rule | statement |
 //! |---|---|
 //! | O1 | while there is a backlog, at least 80 % of the capacity does useful work |
-//! | O2 | the producers of the other zones are not delayed for more than [`BYSTANDER_DELAY_MAX`] |
+//! | O2 | the producers of the other zones, except that of a journal's backup, are not delayed for more than [`BYSTANDER_DELAY_MAX`] |
 //! | O3 | afterwards, the latency returns to its earlier value |
 //!
 //! Useful work is the first acknowledgement of a batch, or a compacted object. With a limited downlink, it is the bytes that consumers read.
@@ -100,7 +100,10 @@ impl Run {
     }
 
     fn check_burst(&self, simulation: &mut Simulation, seed: u64) {
-        let (busy, bystanders) = self.loads.split_at(PRODUCERS);
+        let busy = &self.loads[..PRODUCERS];
+        // The backup of a journal is in the next zone, and uploads the same segments if the writer is late.
+        let loaded_zones = if self.cluster.setup.class.is_some() { 2 } else { 1 };
+        let bystanders = &self.loads[loaded_zones * PRODUCERS..];
         let offer = |loads: &[Load], share: f64| {
             loads.iter().for_each(|load| load.bytes_per_second.set(share * self.capacity / PRODUCERS as f64));
         };
