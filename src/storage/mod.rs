@@ -89,7 +89,7 @@ pub use paths::{KeyPrefix, ObjectKey, ObjectName, ObjectPaths};
 pub use probe::probe;
 pub(crate) use probe::{diagnose, probe_at_start};
 pub use put_idempotent::put_idempotent;
-pub(crate) use put_idempotent::put_in_turn;
+pub(crate) use put_idempotent::{put_in_turn, put_patiently};
 pub(crate) use put_window::{BACKLOG_GRACE, PutWindow, Turn};
 pub(crate) use put_windows::{PutWindows, UploadKind};
 pub(crate) use responsive::ResponsiveBuckets;

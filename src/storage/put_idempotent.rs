@@ -3,7 +3,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::storage::http::transfer_timeout;
+use crate::storage::http::{patience, transfer_timeout};
 use crate::storage::put_window::no_response;
 use crate::storage::retry::{Backoff, with_deadline};
 use crate::storage::{ChunkedBytes, ObjectKey, ObjectStore, StorageError, Turn};
@@ -26,6 +26,18 @@ pub async fn put_idempotent(
     put_in_turn(store, key, bytes.into(), deadline, None).await
 }
 
+/// As [`put_idempotent`], for an object that may be large. It gets more time than `timeout`, according to its length.
+pub(crate) async fn put_patiently(
+    store: &dyn ObjectStore,
+    key: &ObjectKey,
+    bytes: impl Into<ChunkedBytes>,
+    timeout: Duration,
+) -> Result<(), StorageError> {
+    let bytes = bytes.into();
+    let patience = patience(bytes.len() as u64);
+    put_with_retries(store, key, bytes, Instant::now() + timeout + patience, None, patience).await
+}
+
 /// As [`put_idempotent`]. With a turn, each attempt waits for room in its window.
 pub(crate) async fn put_in_turn(
     store: &dyn ObjectStore,
@@ -33,6 +45,18 @@ pub(crate) async fn put_in_turn(
     bytes: ChunkedBytes,
     deadline: Instant,
     turn: Option<&Turn>,
+) -> Result<(), StorageError> {
+    put_with_retries(store, key, bytes, deadline, turn, turn.map_or(Duration::ZERO, Turn::patience)).await
+}
+
+/// `patience` is added to the time limit of each attempt.
+async fn put_with_retries(
+    store: &dyn ObjectStore,
+    key: &ObjectKey,
+    bytes: ChunkedBytes,
+    deadline: Instant,
+    turn: Option<&Turn>,
+    patience: Duration,
 ) -> Result<(), StorageError> {
     let mut backoff = Backoff::new();
     let mut may_be_written = false;
@@ -52,7 +76,7 @@ pub(crate) async fn put_in_turn(
         let deadline = current_deadline();
         let started = Instant::now();
         // A write to a directory cannot be cancelled, so a retry would only add load.
-        let limit = if store.is_remote() { transfer_timeout(weight) } else { Duration::MAX };
+        let limit = if store.is_remote() { transfer_timeout(weight) + patience } else { Duration::MAX };
         let limit = limit.min(deadline.saturating_duration_since(started));
         let put = store.put_if_absent(key, bytes.clone());
         let put = match turn {

@@ -22,9 +22,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::simulated::{has_mutant, limit};
-use crate::storage::StorageError;
-use crate::storage::http::transfer_timeout;
+use crate::storage::http::{patience, transfer_timeout};
 use crate::storage::saturation::{RecentBytes, Saturation};
+use crate::storage::{StorageError, UploadKind};
+use crate::types::StorageClass;
 
 /// 320 MiB/s with PUTs of 200 ms.
 const INITIAL_BYTES: usize = 64 << 20;
@@ -54,8 +55,7 @@ pub(crate) struct PutWindow {
     /// Keeps the order of the requests that wait.
     admission: tokio::sync::Mutex<()>,
     saturation: Arc<Saturation>,
-    /// Its uploads wait also on a healthy link, because they are large and start together.
-    is_background: bool,
+    kind: UploadKind,
 }
 
 #[derive(Debug)]
@@ -104,12 +104,12 @@ pub(crate) struct Turn {
 
 impl Default for PutWindow {
     fn default() -> PutWindow {
-        PutWindow::new(Arc::default(), false)
+        PutWindow::new(Arc::default(), UploadKind::Produced(StorageClass::Regional))
     }
 }
 
 impl PutWindow {
-    pub(super) fn new(saturation: Arc<Saturation>, is_background: bool) -> PutWindow {
+    pub(super) fn new(saturation: Arc<Saturation>, kind: UploadKind) -> PutWindow {
         let state = State {
             window: initial(),
             uploads: BTreeMap::new(),
@@ -121,13 +121,7 @@ impl PutWindow {
             last_success: Success { started: Instant::now(), latency: Duration::ZERO, len: 0 },
             failures: 0,
         };
-        PutWindow {
-            state: Mutex::new(state),
-            changed: Notify::new(),
-            admission: Default::default(),
-            saturation,
-            is_background,
-        }
+        PutWindow { state: Mutex::new(state), changed: Notify::new(), admission: Default::default(), saturation, kind }
     }
 
     /// Waits until the bytes of a request can be stored within seconds. Otherwise the request would time out, and its retry
@@ -282,6 +276,11 @@ impl Turn {
         });
     }
 
+    /// The additional time for each attempt.
+    pub fn patience(&self) -> Duration {
+        if self.window.kind.is_awaited() { Duration::ZERO } else { patience(self.len) }
+    }
+
     /// The end of the upload, which the caller has set to `deadline`. It may become later.
     pub fn extend(&self, deadline: Instant) -> Instant {
         let state = self.window.state();
@@ -316,7 +315,7 @@ impl Turn {
         match &result {
             Ok(_) => self.window.change(|state| {
                 let has_backlog = state.record_success(self.len, started);
-                self.window.saturation.record(self.len, has_backlog && !self.window.is_background);
+                self.window.saturation.record(self.len, has_backlog && !self.window.kind.is_background());
             }),
             Err(error) if error.is_outage() => self.window.state().record_failure(self.len, is_timeout),
             Err(_) => {}

@@ -33,14 +33,14 @@ pub(crate) enum UploadKind {
 impl Default for PutWindows {
     fn default() -> PutWindows {
         let saturation = Arc::<Saturation>::default();
-        let window = |is_background| Arc::new(PutWindow::new(saturation.clone(), is_background));
+        let window = |kind| Arc::new(PutWindow::new(saturation.clone(), kind));
         PutWindows {
-            regional: window(false),
-            zonal: window(false),
-            segments: window(false),
-            mirrored: window(false),
-            compacted: window(true),
-            snapshots: window(true),
+            regional: window(UploadKind::Produced(StorageClass::Regional)),
+            zonal: window(UploadKind::Produced(StorageClass::Zonal)),
+            segments: window(UploadKind::Segment),
+            mirrored: window(UploadKind::Mirrored),
+            compacted: window(UploadKind::Compacted),
+            snapshots: window(UploadKind::Snapshot),
             saturation,
         }
     }
@@ -60,6 +60,16 @@ impl PutWindows {
 }
 
 impl UploadKind {
+    /// Clients with timeouts wait for such uploads, so a PUT that hangs must be repeated soon.
+    pub(super) fn is_awaited(self) -> bool {
+        matches!(self, UploadKind::Produced(_) | UploadKind::Segment)
+    }
+
+    /// Such uploads wait also on a healthy link, because they are large and start together.
+    pub(super) fn is_background(self) -> bool {
+        matches!(self, UploadKind::Compacted | UploadKind::Snapshot)
+    }
+
     /// For a store that belongs to no broker, this is a new window, which limits nothing.
     pub fn window(self, store: &dyn ObjectStore) -> Arc<PutWindow> {
         store.put_windows().map_or_else(Arc::default, |windows| windows.get(self).clone())

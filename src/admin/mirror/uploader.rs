@@ -80,7 +80,7 @@ impl Drop for Unconfirmed {
 }
 
 struct Upload {
-    /// No pointer refers to it if no part has batches. It is not stored then.
+    /// No pointer refers to it if no part has batches, or all are lost. It is not stored then.
     object: anyhow::Result<ObjectId>,
     parts: Unconfirmed,
     _in_flight: ObjectInFlight,
@@ -235,7 +235,10 @@ async fn put(writer: &ObjectWriter, id: ObjectId, parts: &mut [Part]) -> anyhow:
     let ObjectWriter { store, paths, hedger, .. } = writer;
     let turn = UploadKind::Mirrored.window(&**store).enter(bytes.len());
     turn.wait().await;
-    let deadline = Instant::now() + writer.config.put_timeout;
+    if parts.iter().all(Part::is_lost) {
+        return Ok(id);
+    }
+    let deadline = Instant::now() + writer.config.put_timeout + turn.patience();
     let stored = Durable::put_hedged_in_turn(&**store, paths, id, bytes.clone(), deadline, hedger, Some(&turn)).await;
     writer.object_access.add_written(id, sections.iter().map(|section| (section.partition.topic, section.range.len)));
     let stored = stored.inspect_err(|_| _ = writer.counters.failed.fetch_add(1, Relaxed))?;

@@ -74,12 +74,21 @@ impl Restore<'_> {
         id: SegmentId,
         listed: &BTreeSet<SegmentId>,
     ) -> Result<RestorePoint, StorageError> {
+        self.load_point_with(id, listed, CONCURRENT_SEGMENTS).await
+    }
+
+    pub(super) async fn load_point_with(
+        &self,
+        id: SegmentId,
+        listed: &BTreeSet<SegmentId>,
+        concurrent_segments: usize,
+    ) -> Result<RestorePoint, StorageError> {
         let mut segment = self.bucket.segment(id).await?;
         let mut point = RestorePoint { manifest: segment.manifest.clone(), entries: BTreeMap::new(), damage: None };
         let from = point.manifest.needs_from().min(id);
         let earlier = stream::iter(Vec::from_iter(listed.range(from..id).rev().copied()));
         let mut earlier =
-            earlier.map(|id| async move { (id, self.bucket.segment(id).await) }).buffered(CONCURRENT_SEGMENTS);
+            earlier.map(|id| async move { (id, self.bucket.segment(id).await) }).buffered(concurrent_segments);
         loop {
             let Manifest { id, previous, .. } = segment.manifest;
             for (shard, entries) in segment.entries {

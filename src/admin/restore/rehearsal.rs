@@ -25,6 +25,8 @@ const GC_INTERVALS: u32 = 6;
 /// After the start of a broker, and after a failure. Each further failure doubles it.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_secs(1);
+/// Fewer than in a restore. On a slow link, more would delay the other requests, and impair the controller.
+const CONCURRENT_SEGMENTS: usize = 4;
 
 /// Runs on every broker; works only while this broker leads the root shard.
 pub(crate) async fn rehearse_regularly(
@@ -97,7 +99,7 @@ async fn rehearse(
     if let Some(newest) = segments.last().filter(|newest| newest.term > cluster.root().leadership().borrow().term) {
         return Ok(Some(format!("a restore would take segment {newest}, which this cluster has not written")));
     }
-    let mut point = restore.load_point(id, &segments).await?;
+    let mut point = restore.load_point_with(id, &segments, CONCURRENT_SEGMENTS).await?;
     if restore.load_root(&mut point).await?.lacks_key {
         return Ok(Some("no key in the controller's archive_key_file decrypts the users".to_owned()));
     }

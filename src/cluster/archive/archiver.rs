@@ -18,7 +18,6 @@ use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
 use crate::shard::ShardEntry;
 use crate::storage::StorageError;
-use crate::storage::retry::with_deadline;
 use crate::types::{ROOT_SHARD, ShardId};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -335,8 +334,8 @@ impl Archiver {
     async fn store(&mut self, mut segment: Segment, id: SegmentId) -> Result<(), StorageError> {
         segment.seal(id);
         self.budget.0 -= 1.0;
-        let deadline = Instant::now() + PUT_TIMEOUT_MIN * (1 << self.failures_in_a_row.min(4));
-        with_deadline("put", deadline, self.archive.writer()?.put_segment(&segment)).await?;
+        let timeout = PUT_TIMEOUT_MIN * (1 << self.failures_in_a_row.min(4));
+        self.archive.writer()?.put_segment_within(&segment, timeout).await?;
         self.archive.shared().status.segments += 1;
         self.set_manifest(segment.manifest);
         Ok(())

@@ -29,7 +29,7 @@ use crate::storage::marker::{self, ClusterMarker};
 use crate::storage::store_requests::{retried, visit_listed};
 use crate::storage::{
     KeyPrefix, ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c,
-    contested, crc32c, delete_with_retries, put_idempotent,
+    contested, crc32c, delete_with_retries, put_idempotent, put_patiently,
 };
 use crate::types::{NodeId, ShardId, Timestamp};
 
@@ -271,11 +271,17 @@ impl ArchiveWriter {
 
     pub async fn put(&self, object: ArchiveObject, content: &[u8]) -> Result<(), StorageError> {
         let key = self.key(object);
-        put_idempotent(&*self.store, &key, frame(&key, content), Instant::now() + PUT_TIMEOUT).await
+        put_patiently(&*self.store, &key, frame(&key, content), PUT_TIMEOUT).await
     }
 
     pub async fn put_segment(&self, segment: &Segment) -> Result<(), StorageError> {
-        self.put(ArchiveObject::Segment(segment.manifest.id), &encode(segment)).await
+        self.put_segment_within(segment, PUT_TIMEOUT).await
+    }
+
+    /// A large segment gets more time.
+    pub(super) async fn put_segment_within(&self, segment: &Segment, timeout: Duration) -> Result<(), StorageError> {
+        let key = self.key(ArchiveObject::Segment(segment.manifest.id));
+        put_patiently(&*self.store, &key, frame(&key, &encode(segment)), timeout).await
     }
 
     /// Adds the next bytes of a state to its checkpoint.

@@ -16,8 +16,6 @@ use crate::types::ROOT_SHARD;
 
 /// Limit for one part, including retries.
 const PUT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A large part gets more time on a saturated link.
-const BYTES_PER_SECOND_MIN: usize = 128 << 10;
 
 /// Stores the parts of Raft snapshots as objects under `snap/`. The key of a snapshot is that of its first part.
 /// Snapshots of the root shard contain credentials and are refused.
@@ -56,8 +54,7 @@ impl SnapshotStore for ObjectSnapshotStore {
             let owner = self.owner.get().ok_or_else(|| io::Error::other("the bucket is not claimed yet"))?;
             let turn = self.store.windows.get(UploadKind::Snapshot).enter(bytes.len());
             turn.wait().await;
-            let deadline =
-                Instant::now() + PUT_TIMEOUT + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
+            let deadline = Instant::now() + PUT_TIMEOUT + turn.patience();
             put_in_turn(&*owner.store(), &key?, bytes.into(), deadline, Some(&turn)).await.map_err(io::Error::other)
         }
         .boxed()

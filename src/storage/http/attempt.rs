@@ -19,6 +19,9 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The slowest transfer rate of a healthy link.
 const BYTES_PER_SECOND_MIN: u64 = 2 << 20;
 
+/// The rate that a large upload may have if no client with a timeout waits for it.
+const PATIENT_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
+
 /// The slowest rate of one of the many transfers on a saturated link.
 const SATURATED_BYTES_PER_SECOND_MIN: u64 = 8 << 10;
 
@@ -71,6 +74,11 @@ impl Attempt<'_> {
 /// The time limit of an attempt on a healthy link.
 pub fn transfer_timeout(bytes: u64) -> Duration {
     ATTEMPT_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
+}
+
+/// The additional time of an upload for which no client with a timeout waits. On a slow link, its retry would be no faster.
+pub fn patience(bytes: u64) -> Duration {
+    Duration::from_secs(bytes / PATIENT_BYTES_PER_SECOND_MIN)
 }
 
 fn saturated_timeout(bytes: u64) -> Duration {
