@@ -12,6 +12,7 @@ from pathlib import Path
 
 import attempts
 import outages
+import overloaded_loops
 import undo
 from clocks import recover_from_future_times, wrong_clock
 from cluster import KAFKA, PEER, STORE, ZONES, host, spawn, zone_of
@@ -214,4 +215,6 @@ for name in "store", "store_controller", "key", "store_slow_controller", "isolat
     CASES[f"{name}_java"] = replace(CASES[name], has_java=True, seconds=130)
 CASES["long_flap"] = replace(CASES["flap"], seconds=600)
 for steps in *attempts.SCENARIOS, *outages.SCENARIOS, *undo.SCENARIOS, dead_letters, share_reads_hang, saturated_link, reconnect_storm:
+    CASES[steps.__name__] = Case(steps, None, store="relay", has_load=False)
+for steps in overloaded_loops.SCENARIOS:
     CASES[steps.__name__] = Case(steps, None, store="relay", has_load=False)

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import re
+import select
 import signal
 import socket
 import struct
@@ -20,6 +21,7 @@ BIN = os.environ["CLUSTER_BIN"]
 FIRST_PORT = int(os.environ.get("CLUSTER_PORTS_FROM", "18000"))
 STORE, RELAY, KAFKA, PEER, HTTP = (FIRST_PORT + offset for offset in (0, 1, 92, 192, 292))
 ZONES = ["az1", "az2", "az3"]
+PACKET_BYTES = 1 << 15
 
 
 def spawn(work, *args):
@@ -47,6 +49,29 @@ def nft(rules):
     subprocess.run(["nft", "-f", "-"], input=rules + "\n", text=True, check=True)
 
 
+class Link:
+    """One direction between a broker and the store. All its connections share it. One that is closed no longer uses it."""
+
+    def __init__(self, bytes_per_second):
+        self.bytes_per_second = bytes_per_second
+        self.carried_bytes = 0
+        self.lock, self.free_at = threading.Lock(), 0
+
+    def send(self, source, target, data):
+        closed = select.poll()
+        closed.register(source if source.getsockname()[1] == RELAY else target, select.POLLRDHUP)
+        for start in range(0, len(data), PACKET_BYTES):
+            if closed.poll(0):
+                source.shutdown(socket.SHUT_RDWR)
+                raise ConnectionError
+            packet = data[start : start + PACKET_BYTES]
+            with self.lock:
+                end = self.free_at = max(self.free_at, time.monotonic() - 0.1) + len(packet) / self.bytes_per_second
+                self.carried_bytes += len(packet)
+            time.sleep(max(0, end - time.monotonic()))
+            target.sendall(packet)
+
+
 class Cluster:
     def __init__(self, directory, case):
         self.directory, self.case = directory, case
@@ -57,6 +82,7 @@ class Cluster:
         self.refused_requests = None  # a pattern, for the relay
         self.before_relaying = lambda _address, _data: None
         self.before_uploading = lambda _socket, _data: None  # only for the bytes from a broker
+        self.uplinks, self.downlinks = {}, {}  # by the address of the broker; without one, there is no limit
         self.healed = threading.Event()
         self.witness = 1  # has no fault
         endpoint = f"http://{host(0)}:{RELAY if case.store == 'relay' else STORE}"
@@ -98,7 +124,8 @@ class Cluster:
         (self.directory / f"peer-{n}").write_text(peer_address or host(n))
         arguments = f"""--broker-id {n} --zone {zone_of(n)} --listen {host(n)}:{KAFKA} --internal-listen {self.peer(n)}
             --metrics-listen {host(n)}:{HTTP} --seeds {",".join(map(self.peer, (1, 2, 3)))}
-            --data-dir broker-{n} --gc-interval 15s --compaction-delay-max 30s --group-initial-rebalance-delay 0s"""
+            --data-dir broker-{n} --gc-interval 15s --compaction-delay-max 30s --group-initial-rebalance-delay 0s
+            --mirror-sources-dir ."""
         flags, log = ["--store", store or self.store, *arguments.split()], self.directory / f"broker-{n}.log"
         self.processes[n] = BrokerProcess(f"{BIN}/milepost", flags, log, env=self.env(n), cwd=self.directory)
 
@@ -187,6 +214,11 @@ class Cluster:
         with (self.directory / f"shim-{n}").open("r+b") as file:
             file.write(struct.pack("qq", sync_ms, clock_seconds))
 
+    def limit_links(self, bytes_per_second):
+        """For the relay. Each broker has its own link."""
+        self.uplinks = {host(n): Link(bytes_per_second) for n in self.all}
+        self.downlinks = {host(n): Link(bytes_per_second) for n in self.all}
+
     def expire_keys(self, *brokers):
         keys = {f"k{n}": "s" for n in [0, *self.others(*brokers)]}
         http(0, STORE, "/_milepost/settings", {"keys": keys, "expired": [f"k{n}" for n in brokers]}, "PUT")
@@ -200,11 +232,14 @@ class Cluster:
                     if (refused := self.refused_requests) and re.match(refused, data):
                         break
                     self.before_relaying(address, data)
-                    if source.getsockname()[1] == RELAY:
+                    if is_upload := source.getsockname()[1] == RELAY:
                         self.before_uploading(source, data)
                     if data.startswith(b"HTTP/1.1"):
                         self.healed.wait(self.store_delay(address))
-                    target.sendall(data)
+                    if link := (self.uplinks if is_upload else self.downlinks).get(address):
+                        link.send(source, target, data)
+                    else:
+                        target.sendall(data)
                 target.shutdown(socket.SHUT_WR)
 
         while True:
