@@ -50,7 +50,7 @@ def nft(rules):
 
 
 class Link:
-    """One direction between a broker and the store. All its connections share it. One that is closed no longer uses it."""
+    """One direction between a broker and the store. All its connections share it. A reset discards the bytes that wait, and a normal close does not."""
 
     def __init__(self, bytes_per_second):
         self.bytes_per_second = bytes_per_second
@@ -58,11 +58,10 @@ class Link:
         self.lock, self.free_at = threading.Lock(), 0
 
     def send(self, source, target, data):
-        closed = select.poll()
-        closed.register(source if source.getsockname()[1] == RELAY else target, select.POLLRDHUP)
+        reset = select.poll()
+        reset.register(source if source.getsockname()[1] == RELAY else target, select.POLLHUP)
         for start in range(0, len(data), PACKET_BYTES):
-            if closed.poll(0):
-                source.shutdown(socket.SHUT_RDWR)
+            if reset.poll(0):
                 raise ConnectionError
             packet = data[start : start + PACKET_BYTES]
             with self.lock:
@@ -81,7 +80,6 @@ class Cluster:
         self.is_relay_down = False
         self.refused_requests = None  # a pattern, for the relay
         self.before_relaying = lambda _address, _data: None
-        self.before_uploading = lambda _socket, _data: None  # only for the bytes from a broker
         self.uplinks, self.downlinks = {}, {}  # by the address of the broker; without one, there is no limit
         self.healed = threading.Event()
         self.witness = 1  # has no fault
@@ -232,11 +230,10 @@ class Cluster:
                     if (refused := self.refused_requests) and re.match(refused, data):
                         break
                     self.before_relaying(address, data)
-                    if is_upload := source.getsockname()[1] == RELAY:
-                        self.before_uploading(source, data)
                     if data.startswith(b"HTTP/1.1"):
                         self.healed.wait(self.store_delay(address))
-                    if link := (self.uplinks if is_upload else self.downlinks).get(address):
+                    links = self.uplinks if source.getsockname()[1] == RELAY else self.downlinks
+                    if link := links.get(address):
                         link.send(source, target, data)
                     else:
                         target.sendall(data)

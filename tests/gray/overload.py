@@ -3,10 +3,8 @@
 import asyncio
 import os
 import resource
-import select
 import signal
 import struct
-import threading
 import time
 
 from cluster import KAFKA, host, zone_of
@@ -16,30 +14,9 @@ from waiting import wait_until
 
 VICTIM = 3
 LINK_BYTES_PER_SECOND = 1_000_000
-PACKET_BYTES = 1 << 15
 RECORD = os.urandom(100_000)
 RECORDS = 400
 CLIENTS = 10_000
-
-
-def limit_link(cluster):
-    """All connections of the victim share the link. A reset discards the bytes that wait, and a normal close does not."""
-    lock, free_at = threading.Lock(), 0
-
-    def transfer(source, data):
-        nonlocal free_at
-        if source.getpeername()[0] != host(VICTIM):
-            return
-        reset = select.poll()
-        reset.register(source, select.POLLHUP)
-        for start in range(0, len(data), PACKET_BYTES):
-            if reset.poll(0):
-                raise ConnectionError
-            with lock:
-                end = free_at = max(free_at, time.monotonic() - 0.1) + min(PACKET_BYTES, len(data) - start) / LINK_BYTES_PER_SECOND
-            time.sleep(max(0, end - time.monotonic()))
-
-    cluster.before_uploading = transfer
 
 
 def saturated_link(cluster):
@@ -48,7 +25,7 @@ def saturated_link(cluster):
     producers = [Producer(cluster.client(zone_of(VICTIM))) for _ in range(4)]
     for producer in producers:
         wait_until(lambda p=producer: p.list_topics("bulk", 20).topics["bulk"].partitions[0].leader == VICTIM, "the leader", 60)
-    limit_link(cluster)
+    cluster.limit_links(LINK_BYTES_PER_SECOND)
     errors, began = [], time.monotonic()
     for number in range(RECORDS):
         producers[number % 4].produce("bulk", RECORD, partition=number % 4, on_delivery=lambda error, _: errors.append(error))
