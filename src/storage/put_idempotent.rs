@@ -73,20 +73,19 @@ async fn put_with_retries(
             }
             break;
         }
-        let deadline = current_deadline();
         let started = Instant::now();
         // A write to a directory cannot be cancelled, so a retry would only add load.
         let limit = if store.is_remote() { transfer_timeout(weight) + patience } else { Duration::MAX };
-        let limit = limit.min(deadline.saturating_duration_since(started));
+        let limit = limit.min(current_deadline().saturating_duration_since(started));
         let put = store.put_if_absent(key, bytes.clone());
         let put = match turn {
-            Some(turn) => turn.attempt(limit, put).left_future(),
+            Some(turn) => turn.attempt_until(limit, deadline, put).left_future(),
             None => timeout(limit, put).map(|result| result.unwrap_or_else(|_| Err(no_response(limit)))).right_future(),
         };
-        error = match with_deadline("put", deadline, put).await {
+        error = match put.await {
             Ok(()) => return Ok(()),
             Err(StorageError::AlreadyExists { .. }) => {
-                match with_deadline("put", deadline, store.has_content(key, &bytes)).await {
+                match with_deadline("put", current_deadline(), store.has_content(key, &bytes)).await {
                     Ok(true) => return Ok(()),
                     Ok(false) => return Err(StorageError::AlreadyExists { key: key.clone() }),
                     // The key is taken, but its content could not be compared.

@@ -9,7 +9,8 @@
 //! ```
 //! Latency alone is no sign of a limit, because a distant store is slow at any load. So only PUTs that exceed their time limit, or
 //! several failures in a row, close the window: to the bytes that were stored in the last seconds. Then a fast PUT adds up to its
-//! length, and a failed one takes its length away. The window opens again when nothing waits. The oldest upload always runs.
+//! length, and a failed one takes its length away. The window opens again when nothing waits. The oldest upload always runs, and
+//! each success restores the room for the usual load.
 //!
 //! While an upload takes much longer than the last one, few bytes are admitted or sent. That limits a burst until a PUT has measured the new latency.
 
@@ -19,11 +20,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::simulated::{has_mutant, limit};
 use crate::storage::http::{patience, transfer_timeout};
-use crate::storage::saturation::{RecentBytes, Saturation};
+use crate::storage::saturation::{RecentBytes, Saturation, USUAL};
 use crate::storage::{StorageError, UploadKind};
 use crate::types::StorageClass;
 
@@ -41,6 +42,8 @@ const BACKLOG: Duration = Duration::from_secs(4);
 /// capacity.
 const OVERDUE_MIN: Duration = Duration::from_secs(1);
 const OVERDUE_MAX: Duration = Duration::from_secs(5);
+/// A slow store keeps its usual throughput up to this latency.
+const ASSURED_TIME_MAX: Duration = Duration::from_secs(8);
 /// In a row. A timeout counts twice.
 const FAILURES_MAX: u32 = 2;
 /// The window stays closed for this time after a backlog.
@@ -69,6 +72,8 @@ struct State {
     /// Accepted from producers and not stored yet.
     admitted: u64,
     stored: RecentBytes,
+    /// Timeouts and very slow PUTs halve it, because the link may no longer carry the usual load.
+    usual: RecentBytes,
     /// When a PUT last succeeded in front of a backlog.
     backlog_moved_at: Option<Instant>,
     last_success: Success,
@@ -117,6 +122,7 @@ impl PutWindow {
             queued: 0,
             admitted: 0,
             stored: RecentBytes::new(BACKLOG),
+            usual: RecentBytes::new(USUAL),
             backlog_moved_at: None,
             last_success: Success { started: Instant::now(), latency: Duration::ZERO, len: 0 },
             failures: 0,
@@ -200,9 +206,16 @@ impl State {
         self.oldest_age().min(self.stored.added_at().elapsed())
     }
 
-    /// The bytes stored in the last [`BACKLOG`], or the floor if that is more.
+    /// The bytes that the usual load needs at the current latency, with room to catch up. With fewer, a slow store would store less, which
+    /// would shrink the window again.
+    fn assured(&self) -> u64 {
+        let time = (2 * self.last_success.latency).min(ASSURED_TIME_MAX);
+        (self.usual.per_second() * time.as_secs_f64()) as u64
+    }
+
+    /// At least the bytes stored in the last [`BACKLOG`].
     fn proved(&self) -> u64 {
-        self.stored.bytes().max(floor())
+        self.stored.bytes().max(self.assured()).max(floor())
     }
 
     fn admitted_max(&self) -> u64 {
@@ -241,6 +254,10 @@ impl State {
         let has_backlog = self.has_backlog();
         self.backlog_moved_at = has_backlog.then(Instant::now).or(self.backlog_moved_at);
         self.stored.add(len);
+        self.usual.add(len);
+        if latency > ASSURED_TIME_MAX {
+            self.usual.halve();
+        }
         let load = latency.div_duration_f64(transfer_timeout(len));
         if load > 1.0 {
             let excess = (len as f64 * (1.0 - TARGET / load)) as u64;
@@ -250,6 +267,7 @@ impl State {
         } else if self.window < HEADROOM * self.queued {
             self.window += (len as f64 * (1.0 - load / TARGET).max(0.0)) as u64;
         }
+        self.window = self.window.max(self.assured());
         has_backlog
     }
 
@@ -257,6 +275,9 @@ impl State {
         self.failures = self.failures.saturating_add(1 + u32::from(is_timeout));
         if self.failures > FAILURES_MAX {
             self.window = self.window.min(self.stored.bytes());
+            if is_timeout {
+                self.usual.halve();
+            }
         }
         self.window = self.window.saturating_sub(len);
     }
@@ -297,18 +318,28 @@ impl Turn {
         (is_full || is_stuck) && !has_mutant("window")
     }
 
-    /// Runs a PUT, and adapts the window to its result. The PUT may exceed `time_limit` while it shares the link with a backlog, because
-    /// an interruption would waste the bytes that it has sent.
+    /// [`Turn::attempt_until`], for an upload without a deadline.
     pub async fn attempt<T>(
         &self,
         time_limit: Duration,
         put: impl Future<Output = Result<T, StorageError>>,
     ) -> Result<T, StorageError> {
+        self.attempt_until(time_limit, Instant::now() + time_limit + BACKLOG_GRACE, put).await
+    }
+
+    /// Runs a PUT, and adapts the window to its result. A PUT that is merely slow may exceed `time_limit` until the end of the upload,
+    /// because an interruption would waste the bytes that it has sent.
+    pub async fn attempt_until<T>(
+        &self,
+        time_limit: Duration,
+        deadline: Instant,
+        put: impl Future<Output = Result<T, StorageError>>,
+    ) -> Result<T, StorageError> {
         let started = Instant::now();
         let mut put = pin!(put);
         let mut result = timeout(time_limit, &mut put).await;
-        while result.is_err() && started.elapsed() < time_limit + BACKLOG_GRACE && self.shares_link(started) {
-            result = timeout(OVERDUE_MIN, &mut put).await;
+        while result.is_err() && Instant::now() < self.extend(deadline) && self.is_merely_slow(started) {
+            result = timeout_at(self.extend(deadline).min(Instant::now() + OVERDUE_MIN), &mut put).await;
         }
         let is_timeout = result.is_err();
         let result = result.unwrap_or_else(|_| Err(no_response(started.elapsed())));
@@ -323,14 +354,15 @@ impl Turn {
         result
     }
 
-    /// Whether a PUT is slow because it shares the link with a backlog. It hangs instead if a later PUT of similar length has ended,
+    /// Whether a PUT is slow because it shares the link with a backlog, or because all are. It hangs instead if a later PUT of similar length has ended,
     /// or if no upload of any kind has been stored for twice the time limit.
-    fn shares_link(&self, started: Instant) -> bool {
+    fn is_merely_slow(&self, started: Instant) -> bool {
         let state = self.window.state();
         let is_overtaken = state.last_success.started > started && 2 * state.last_success.len >= self.len;
         let stall_time = state.oldest_age().min(self.window.saturation.stored_at().elapsed());
         let hangs = is_overtaken || stall_time >= 2 * transfer_timeout(self.len);
-        (state.has_backlog() || state.had_backlog()) && !hangs && !has_mutant("window")
+        let is_usual = started.elapsed() < 2 * state.last_success.latency;
+        (state.has_backlog() || state.had_backlog() || is_usual) && !hangs && !has_mutant("window")
     }
 }
 

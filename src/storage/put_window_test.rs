@@ -112,6 +112,42 @@ async fn latency_and_single_failures_do_not_limit_the_rate() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_store_that_becomes_slower_than_the_time_limit_keeps_its_throughput() {
+    let mut broker = Broker::with_latency(40);
+    broker.offer(MIB / 2, 2 * MIB, 120 * SECOND).await;
+    broker.store.latency_ms.store(6_000, Relaxed);
+    broker.offer(MIB / 2, 2 * MIB, 15 * SECOND).await;
+    let share = broker.offer(MIB / 2, 2 * MIB, 60 * SECOND).await;
+    assert!(share > 0.9, "{share}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_has_its_throughput_again_after_an_outage() {
+    let mut broker = Broker::with_latency(4_200);
+    broker.offer(MIB / 2, 2 * MIB, 120 * SECOND).await;
+    broker.store.fails_every.store(1, Relaxed);
+    broker.offer(MIB / 2, 2 * MIB, 8 * SECOND).await;
+    broker.store.fails_every.store(0, Relaxed);
+    broker.offer(MIB / 2, 2 * MIB, 10 * SECOND).await;
+    let share = broker.offer(MIB / 2, 2 * MIB, 30 * SECOND).await;
+    assert!(share > 0.9, "{share}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_loses_most_of_its_capacity_stays_useful() {
+    for divisor in [2, 4, 20] {
+        let mut broker = Broker::with_latency(40);
+        broker.offer(MIB, 20 * MIB, 120 * SECOND).await;
+        broker.store.bytes_per_second.store(20 * MIB / divisor, Relaxed);
+        broker.offer(MIB, 20 * MIB, 30 * SECOND).await;
+        let useful = broker.offer(MIB, 20 * MIB, 200 * SECOND).await * divisor as f64;
+        assert!(useful > 0.85, "{useful} of the link divided by {divisor}");
+        let latency = broker.window.state().last_success.latency;
+        assert!(latency < 10 * SECOND, "{latency:?} with the link divided by {divisor}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_overloaded_link_stays_busy_with_puts_that_succeed() {
     for (len, link, factor) in [(MIB, 5 * MIB, 2), (MIB, 5 * MIB, 10), (7 * MIB, 5 * MIB, 100), (MIB / 8, MIB / 4, 3)] {
         let mut broker = Broker::with_latency(40);

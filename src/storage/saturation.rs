@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const CURRENT: Duration = Duration::from_secs(10);
-const USUAL: Duration = Duration::from_secs(300);
+pub(super) const USUAL: Duration = Duration::from_secs(300);
 /// Longer than the time between two PUTs on a saturated link.
 const REMEMBERED: Duration = Duration::from_secs(8);
 
@@ -71,6 +71,10 @@ impl RecentBytes {
         self.added_at = Instant::now();
     }
 
+    pub fn halve(&mut self) {
+        self.sum /= 2.0;
+    }
+
     pub fn bytes(&self) -> u64 {
         (self.sum * self.decay(self.added_at)) as u64
     }
@@ -80,7 +84,7 @@ impl RecentBytes {
     }
 
     /// The time before the start does not count as idle.
-    fn per_second(&self) -> f64 {
+    pub fn per_second(&self) -> f64 {
         let seconds = self.period.as_secs_f64() * (1.0 - self.decay(self.created));
         self.bytes() as f64 / seconds.max(1.0)
     }
