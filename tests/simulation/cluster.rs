@@ -71,6 +71,8 @@ pub struct Setup {
     pub has_fast_lifecycle: bool,
     /// Otherwise, the delay of object compaction if it is not the default.
     pub compaction_delay: Option<Duration>,
+    /// The same for the size of its objects.
+    pub compacted_object_bytes: Option<usize>,
     pub restore: Option<Plan>,
     /// The default of the cluster. Without it, topics use the bucket.
     pub class: Option<Class>,
@@ -85,6 +87,7 @@ impl Setup {
             topic_partitions: TOPIC_PARTITIONS,
             has_fast_lifecycle: true,
             compaction_delay: None,
+            compacted_object_bytes: None,
             restore: None,
             class,
         }
@@ -346,6 +349,7 @@ impl SimulatedCluster {
         config.raft_log = Some(RaftLogConfig { snapshot_entries: 100, kept_entries: 25, caught_up_entries: 5 });
         config.transaction_topic_partitions = 2;
         config.compaction_delay_max = self.setup.compaction_delay.unwrap_or(config.compaction_delay_max);
+        config.compacted_object_bytes = self.setup.compacted_object_bytes.unwrap_or(config.compacted_object_bytes);
         if self.setup.has_fast_lifecycle {
             config.compaction_delay_max = Duration::from_millis(500);
             config.compacted_object_bytes = 32 * 1024;

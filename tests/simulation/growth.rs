@@ -30,6 +30,7 @@ const SETUP: Setup = Setup {
     topic_partitions: 128,
     has_fast_lifecycle: false,
     compaction_delay: None,
+    compacted_object_bytes: None,
     restore: None,
     class: None,
 };

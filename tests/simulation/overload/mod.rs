@@ -61,6 +61,8 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Ins
         topic_partitions: partitions,
         has_fast_lifecycle: false,
         compaction_delay: compacts.then_some(Duration::from_secs(20)),
+        // A full object is compacted before its delay has passed.
+        compacted_object_bytes: (kind == "throttled bytes").then_some(256 << 20),
         ..Setup::for_faults(ZONES, class)
     };
     let cluster = SimulatedCluster::new(setup, layout::in_order(&[1, 2, 3], Duration::ZERO), seed, mutant);
