@@ -65,8 +65,11 @@ impl UnsequencedProducer<'_> {
         let request = produce_request((TOPIC, self.partition()), &batch(&[record], &BatchOptions::default()))
             .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32);
         let response = connection.send_request::<_, ProduceResponse>(ApiKey::Produce, 9, &request, REQUEST_TIMEOUT);
-        let Ok(response) = response.await else { return false };
-        let code = response.responses[0].partition_responses[0].error_code;
+        tracing::debug!(zone = self.zone, record = self.acked_count, "record without a sequence sent");
+        let result = response.await.ok().map(|response| response.responses[0].partition_responses[0].clone());
+        let outcome = result.as_ref().map(|of| (of.error_code, of.base_offset));
+        tracing::debug!(zone = self.zone, record = self.acked_count, ?outcome, "record without a sequence ended");
+        let Some((code, _)) = outcome else { return false };
         if code != 0 && RETRIABLE.iter().all(|error| error.code() != code) {
             self.cluster.history.report_violation(format!("{TOPIC}: fatal error {code}"));
         }

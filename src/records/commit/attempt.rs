@@ -19,18 +19,26 @@ const LATE_AFTER_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Attempt {
     connection: Arc<ConnectionEnd>,
     late_from: Instant,
+    /// The timeout of the response begins only when the batches are accepted. The client's began earlier, and its close may be unread.
+    ends_at: Instant,
 }
 
 impl Attempt {
     /// `timeout` is that of the request, which may have waited for `age` already.
     pub fn new(connection: Arc<ConnectionEnd>, timeout: Duration, age: Duration) -> Attempt {
         let late_after = timeout.clamp(LATE_AFTER_MIN, LATE_AFTER_MAX);
-        Attempt { connection, late_from: Instant::now() + late_after.saturating_sub(age) }
+        let now = Instant::now();
+        Attempt {
+            connection,
+            late_from: now + late_after.saturating_sub(age),
+            ends_at: now + timeout.max(LATE_AFTER_MAX),
+        }
     }
 
     /// Whether a retry may have overtaken this attempt. `is_awaited` is false once the request has ended.
     pub fn is_outdated(&self, is_awaited: bool) -> bool {
-        ((self.report_if_late() && !is_awaited) || self.connection.is_given_up()) && !has_mutant("attempts")
+        let has_ended = !is_awaited || Instant::now() >= self.ends_at;
+        ((self.report_if_late() && has_ended) || self.connection.is_given_up()) && !has_mutant("attempts")
     }
 
     fn report_if_late(&self) -> bool {
@@ -73,6 +81,15 @@ mod tests {
         advance(2 * LATE_AFTER_MAX).await;
         assert!(!attempt.is_outdated(true));
         assert!(attempt.is_outdated(false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_ends_with_its_timeout_also_if_it_is_not_accepted_yet() {
+        let (attempt, _) = Attempt::for_tests();
+        advance(Duration::from_secs(29)).await;
+        assert!(!attempt.is_outdated(true));
+        advance(Duration::from_secs(1)).await;
+        assert!(attempt.is_outdated(true));
     }
 
     #[tokio::test(start_paused = true)]
