@@ -132,7 +132,7 @@ def stale_admin(cluster):
     connections = [(name, Client(f"{host(VICTIM)}:{KAFKA}"), request) for name in names for request in old_admin_requests(name)]
     for name, client, _ in connections:
         wait_until(lambda c=client, n=name: c.produce(n, batch([record(0, b"old")])) == 0, "the topic", 30)
-    cluster.processes[VICTIM].send_signal(signal.SIGSTOP)
+    cluster.freeze(VICTIM)
     for name, client, request in connections:
         client.socket.sendall(request)
         if name == "closed":

@@ -109,6 +109,11 @@ class Cluster:
         for n in brokers:
             self.processes[n].wait(60)
 
+    def freeze(self, n):
+        """Returns when all threads have stopped. Until then, the broker still executes requests."""
+        self.processes[n].send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.processes[n].pid, os.WSTOPPED)
+
     def restart(self, *brokers, how=signal.SIGKILL):
         self.stop_brokers(*brokers, how=how)
         for n in brokers:
