@@ -19,7 +19,7 @@ const LATE_AFTER_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Attempt {
     connection: Arc<ConnectionEnd>,
     late_from: Instant,
-    /// The timeout of the response begins only when the batches are accepted. The client's began earlier, and its close may be unread.
+    /// The timeout of the request, counted from its arrival. During the wait for admission, the broker may miss a close by the client.
     ends_at: Instant,
 }
 

@@ -79,7 +79,7 @@ impl ProduceService {
         IngestSubmission { in_flight, memory, routes, tickets, calls: BTreeMap::new(), early_batches: Vec::new() }
     }
 
-    /// Waits until the window of each bucket has room for the batches. The connection is not read meanwhile
+    /// Waits until the window of each bucket has room for the batches. The connection is not read during the wait
     /// (backpressure). Batches are refused at the deadline, and if their attempt is outdated.
     async fn admit(
         &self,
