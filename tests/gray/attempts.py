@@ -2,6 +2,7 @@
 
 import re
 import signal
+import socket
 import struct
 import threading
 import time
@@ -93,6 +94,8 @@ def unawaited_requests(cluster):
 
     def send_and_close(topic, acks):
         client = Client(f"{host(VICTIM)}:{KAFKA}")
+        # A close with an unread response resets the connection, and the kernel discards the requests that it has held back.
+        client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for number in range(20):
             body = produce_body({topic: [(0, batch([record(0, b"%d" % acks, b"%d %d" % (acks, number))]))]}, acks)
             client.socket.sendall(frame(PRODUCE, 8, body))
