@@ -7,6 +7,7 @@ import contextlib
 import os
 import re
 import signal
+import threading
 import time
 from collections import Counter
 
@@ -192,6 +193,25 @@ def archive_backlog(cluster):
     cluster.must(f"restore --verify --store {cluster.store}")
 
 
+def hanging_segment(cluster):
+    """The first PUT of a large segment hangs. The creation of a topic waits for the log archive."""
+    group, hangs, has_hung = create_group(cluster), threading.Event(), threading.Event()
+
+    def hold(_address, data):
+        length = re.match(rb"PUT \S*/archive/log/.*?content-length: (\d+)", data, re.DOTALL | re.IGNORECASE)
+        if length and int(length[1]) > 2_000_000 and not has_hung.is_set():
+            has_hung.set()
+            hangs.wait(60)
+
+    cluster.before_relaying = hold
+    group.commit(offsets=[TopicPartition("offsets", index, 1, OFFSET_METADATA) for index in range(1000)], asynchronous=False)
+    assert has_hung.wait(30)
+    began = time.monotonic()
+    cluster.must("topics create awaited")
+    assert time.monotonic() - began < 15
+    hangs.set()
+
+
 def rehearsal_of_large_archive(cluster):
     """A rehearsal saturates the link from the store to the controller. After a checkpoint it reads less, so the share is too high."""
     commit_offsets(create_group(cluster), REHEARSED_BYTES, 20 * LINK_BYTES_PER_SECOND)
@@ -258,4 +278,4 @@ def auto_burst(cluster):
 
 
 SCENARIOS = [mirror_backlog, strict_burst, archive_backlog, rehearsal_of_large_archive, snapshot_alone, snapshot_in_burst,
-             journal_burst, auto_burst]
+             journal_burst, auto_burst, hanging_segment]

@@ -9,7 +9,9 @@ use tracing::{info, warn};
 
 use crate::archive::checkpoints::Checkpoints;
 use crate::archive::shard_reader::{ShardReader, ShardReads};
-use crate::archive::{Archive, ArchivedEntry, Manifest, Owner, Segment, commit_list, confirm_leadership};
+use crate::archive::{
+    Archive, ArchiveWriter, ArchivedEntry, Manifest, Owner, Segment, commit_list, confirm_leadership,
+};
 use crate::metadata::{
     ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, IMPAIRED, RootEntry, RootState, RoundId,
     SegmentId,
@@ -295,7 +297,7 @@ impl Archiver {
         }
         if root.needs_checkpoint {
             let checkpoint = Checkpoint::new(root.index, id);
-            archive.writer()?.put_root(RootState::clone(&root.state), &archive.keys, checkpoint, next).await?;
+            self.writer()?.put_root(RootState::clone(&root.state), &archive.keys, checkpoint, next).await?;
             archive.shared().status.checkpoints += 1;
         } else {
             next.shards.entry(ROOT_SHARD).or_default().index = root.index;
@@ -331,11 +333,16 @@ impl Archiver {
         SegmentId { term: self.term, time: self.last_time, number: self.manifest.id.number + 1 }
     }
 
+    /// Clients wait for a round, so a PUT that hangs must end soon. After a failure the link may be slow instead.
+    fn writer(&self) -> Result<ArchiveWriter, StorageError> {
+        Ok(self.archive.writer()?.with_urgency(self.failures_in_a_row == 0))
+    }
+
     async fn store(&mut self, mut segment: Segment, id: SegmentId) -> Result<(), StorageError> {
         segment.seal(id);
         self.budget.0 -= 1.0;
         let timeout = PUT_TIMEOUT_MIN * (1 << self.failures_in_a_row.min(4));
-        self.archive.writer()?.put_segment_within(&segment, timeout).await?;
+        self.writer()?.put_segment_within(&segment, timeout).await?;
         self.archive.shared().status.segments += 1;
         self.set_manifest(segment.manifest);
         Ok(())

@@ -105,13 +105,17 @@ pub(crate) struct ArchiveBucket {
 
 /// Writes and deletes objects of an archive. Only the owner of the bucket gets one, and a restore that has fenced it.
 #[derive(Clone)]
-pub(crate) struct ArchiveWriter(ArchiveBucket);
+pub(crate) struct ArchiveWriter {
+    bucket: ArchiveBucket,
+    /// Its PUTs get no additional time for their length.
+    is_urgent: bool,
+}
 
 impl Deref for ArchiveWriter {
     type Target = ArchiveBucket;
 
     fn deref(&self) -> &ArchiveBucket {
-        &self.0
+        &self.bucket
     }
 }
 
@@ -141,12 +145,12 @@ impl ArchiveBucket {
     /// Ends this incarnation, and returns the writer of the next one.
     pub async fn fence(&self) -> Result<ArchiveWriter, StorageError> {
         contested::decide(&*self.store, &self.paths.fence_key(), Bytes::from_static(b"milepost\n")).await?;
-        Ok(ArchiveWriter(self.next()))
+        Ok(ArchiveWriter::new(self.next()))
     }
 
     /// Fails while another copy of the cluster uses the bucket too.
     pub fn writer(&self, owner: &Owner) -> Result<ArchiveWriter, StorageError> {
-        owner.expect_no_conflict().map(|()| ArchiveWriter(self.clone()))
+        owner.expect_no_conflict().map(|()| ArchiveWriter::new(self.clone()))
     }
 
     /// The segment with which a restore has begun this incarnation.
@@ -189,7 +193,7 @@ impl ArchiveBucket {
 
     /// Needs no owner: a broker reports only on its own data directory.
     pub async fn set_lost(&self, node: NodeId, is_lost: bool) -> Result<(), StorageError> {
-        let writer = ArchiveWriter(self.clone());
+        let writer = ArchiveWriter::new(self.clone());
         let report = ArchiveObject::LostNode(node);
         match if is_lost { writer.put(report, &[]).await } else { writer.delete(&[report].into()).await } {
             // With damaged content. The key is the report.
@@ -262,6 +266,14 @@ impl ArchiveBucket {
 }
 
 impl ArchiveWriter {
+    fn new(bucket: ArchiveBucket) -> ArchiveWriter {
+        ArchiveWriter { bucket, is_urgent: false }
+    }
+
+    pub(super) fn with_urgency(self, is_urgent: bool) -> ArchiveWriter {
+        ArchiveWriter { is_urgent, ..self }
+    }
+
     /// Begins this incarnation with a stored segment. Returns false if another restore was faster.
     pub async fn publish(&self, segment: SegmentId) -> Result<bool, StorageError> {
         let key = self.paths.restored_key();
@@ -270,18 +282,25 @@ impl ArchiveWriter {
     }
 
     pub async fn put(&self, object: ArchiveObject, content: &[u8]) -> Result<(), StorageError> {
-        let key = self.key(object);
-        put_patiently(&*self.store, &key, frame(&key, content), PUT_TIMEOUT).await
+        self.put_within(object, content, PUT_TIMEOUT).await
     }
 
     pub async fn put_segment(&self, segment: &Segment) -> Result<(), StorageError> {
         self.put_segment_within(segment, PUT_TIMEOUT).await
     }
 
-    /// A large segment gets more time.
     pub(super) async fn put_segment_within(&self, segment: &Segment, timeout: Duration) -> Result<(), StorageError> {
-        let key = self.key(ArchiveObject::Segment(segment.manifest.id));
-        put_patiently(&*self.store, &key, frame(&key, &encode(segment)), timeout).await
+        self.put_within(ArchiveObject::Segment(segment.manifest.id), &encode(segment), timeout).await
+    }
+
+    async fn put_within(&self, object: ArchiveObject, content: &[u8], timeout: Duration) -> Result<(), StorageError> {
+        let key = self.key(object);
+        let bytes = frame(&key, content);
+        if self.is_urgent {
+            put_idempotent(&*self.store, &key, bytes, Instant::now() + timeout).await
+        } else {
+            put_patiently(&*self.store, &key, bytes, timeout).await
+        }
     }
 
     /// Adds the next bytes of a state to its checkpoint.
