@@ -44,6 +44,8 @@ const OVERDUE_MIN: Duration = Duration::from_secs(1);
 const OVERDUE_MAX: Duration = Duration::from_secs(5);
 /// A slow store keeps its usual throughput up to this latency.
 const ASSURED_TIME_MAX: Duration = Duration::from_secs(8);
+/// The usual throughput is that of the times with a load.
+const PAUSE_COUNTED_MAX: Duration = Duration::from_secs(1);
 /// In a row. A timeout counts twice.
 const FAILURES_MAX: u32 = 2;
 /// The window stays closed for this time after a backlog.
@@ -141,6 +143,10 @@ impl PutWindow {
 
     pub fn enter(self: &Arc<Self>, len: usize) -> Turn {
         let (mut state, len) = (self.state(), len as u64);
+        if state.uploads.is_empty() {
+            let idle = state.usual.added_at().elapsed().saturating_sub(PAUSE_COUNTED_MAX);
+            state.usual.skip(idle);
+        }
         state.queued += len;
         let ticket = state.add(Upload { len, entered: Instant::now() });
         Turn { window: self.clone(), ticket, len }
@@ -287,6 +293,11 @@ impl Turn {
     /// Returns when the window has room for an attempt. After a failure, a younger upload may have to wait again.
     pub async fn wait(&self) {
         self.window.until(|state| state.fits(self.ticket, self.len)).await;
+    }
+
+    /// Whether the older uploads fill the window.
+    pub fn is_outside(&self) -> bool {
+        !self.window.state().fits(self.ticket, self.len) && !has_mutant("window")
     }
 
     /// Lets the other uploads go first. The upload keeps its age.

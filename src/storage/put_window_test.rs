@@ -122,6 +122,17 @@ async fn a_store_that_becomes_slower_than_the_time_limit_keeps_its_throughput() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_store_keeps_the_throughput_of_a_load_that_began_after_an_idle_time() {
+    let mut broker = Broker::with_latency(40);
+    sleep(600 * SECOND).await;
+    broker.offer(MIB / 8, 2 * MIB, 3 * SECOND).await;
+    broker.store.latency_ms.store(5_500, Relaxed);
+    broker.offer(MIB / 8, 2 * MIB, 15 * SECOND).await;
+    let share = broker.offer(MIB / 8, 2 * MIB, 60 * SECOND).await;
+    assert!(share > 0.9, "{share}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_store_has_its_throughput_again_after_an_outage() {
     let mut broker = Broker::with_latency(4_200);
     broker.offer(MIB / 2, 2 * MIB, 120 * SECOND).await;

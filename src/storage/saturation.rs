@@ -71,6 +71,12 @@ impl RecentBytes {
         self.added_at = Instant::now();
     }
 
+    /// Takes this part of the time since the last addition out of the average.
+    pub fn skip(&mut self, time: Duration) {
+        self.created += time;
+        self.added_at += time;
+    }
+
     pub fn halve(&mut self) {
         self.sum /= 2.0;
     }
