@@ -39,6 +39,26 @@ def saturated_link(cluster):
     wait_until(lambda: "saturated" not in cluster.problems(), "the end of the report", 30, pause=2)
 
 
+def falling_link(cluster):
+    """The link falls to an eighth of the load. Most requests in the broker exceed their timeout, and must not delay their retries."""
+    cluster.must("topics create bulk --partitions 1")
+    producer, acknowledged = Producer(cluster.client(zone_of(VICTIM), request_timeout_ms=10_000)), []
+    wait_until(lambda: producer.list_topics("bulk", 20).topics["bulk"].partitions[0].leader == VICTIM, "the leader", 60)
+
+    def send(seconds):
+        began = time.monotonic()
+        for number in range(seconds * 300):
+            producer.poll(max(0, began + number / 300 - time.monotonic()))
+            producer.produce("bulk", RECORD[:10_000], on_delivery=lambda error, _: acknowledged.append(not error))
+
+    send(8)
+    cluster.limit_links(400_000)
+    send(25)
+    acknowledged.clear()
+    send(15)
+    assert sum(acknowledged) >= 150, f"{sum(acknowledged)} records were acknowledged, and the link carries 600"
+
+
 async def stay_connected(served):
     """As a stock client: ApiVersions, then Metadata. After a failure, it starts again."""
     api_versions, metadata = frame(18, 0, b""), frame(3, 1, struct.pack(">i", 1) + string("bulk"))

@@ -19,7 +19,8 @@ const LATE_AFTER_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Attempt {
     connection: Arc<ConnectionEnd>,
     late_from: Instant,
-    /// The timeout of the request, counted from its arrival. During the wait for admission, the broker may miss a close by the client.
+    /// The timeout of the request, including the wait for admission, in which the broker may miss a close by the client. It does
+    /// not count `age`, which after a pause of the process is too high for new requests.
     ends_at: Instant,
 }
 
@@ -39,6 +40,11 @@ impl Attempt {
     pub fn is_outdated(&self, is_awaited: bool) -> bool {
         let has_ended = !is_awaited || Instant::now() >= self.ends_at;
         ((self.report_if_late() && has_ended) || self.connection.is_given_up()) && !has_mutant("attempts")
+    }
+
+    /// Whether the client has left the connection, and may have repeated its requests at another broker.
+    pub fn is_given_up(&self) -> bool {
+        self.connection.is_given_up()
     }
 
     fn report_if_late(&self) -> bool {

@@ -106,8 +106,9 @@ impl ProduceService {
                 // In an outage, the requests in the socket would be refused later, and lost.
                 () = window.stalled(), if attempt.is_none() => None,
             };
-            let is_given_up = attempt.is_some_and(|attempt| attempt.is_outdated(true));
-            if admitted.is_some() && !is_given_up || attempt.is_none() {
+            let is_outdated = attempt.is_some_and(|attempt| attempt.is_outdated(true));
+            let is_given_up = attempt.is_some_and(|attempt| attempt.is_given_up());
+            if admitted.is_some() && !is_outdated || attempt.is_none() {
                 memory = Arc::new((memory, admitted));
                 continue;
             }

@@ -25,6 +25,7 @@ use crate::upload::{FailedSequences, OBJECTS_IN_FLIGHT_MAX, PendingBatch, UPLOAD
 const FIRST_ATTEMPT: u16 = 1;
 /// Between two uploads of an object with batches that were acknowledged early.
 const EARLY_RETRY_PAUSE: Duration = Duration::from_millis(500);
+const OUTDATED_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// While the window is full, the next buffers grow for this time. So a store that throttles requests gets larger objects.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -181,7 +182,12 @@ impl Uploader {
                 Some(&turn),
             )
         };
-        let (mut stored, mut unstored) = (put().await, Some(unstored));
+        let mut stored = tokio::select! {
+            biased;
+            stored = put() => stored,
+            () = become_useless(&shards, &turn) => return None,
+        };
+        let mut unstored = Some(unstored);
         let ended = Instant::now();
         buffer.traces.iter().for_each(|trace| trace.end_put(buffer.class, ended));
         self.object_access.add_written(id, topics);
@@ -269,6 +275,17 @@ impl Uploader {
             let submission =
                 Submission { object: stored.object, parts, result_senders, deadline, in_flight: in_flight.clone() };
             self.lanes.submit(shard, submission);
+        }
+    }
+}
+
+/// Returns when an upload has no room in the window, and all its batches are outdated. Its PUT would only delay their retries.
+async fn become_useless(shards: &BTreeMap<ShardId, ShardBatches>, turn: &Turn) {
+    let senders = || shards.values().flat_map(|batches| &batches.result_senders);
+    loop {
+        sleep(OUTDATED_CHECK_PAUSE).await;
+        if senders().all(CommitResultSender::is_outdated) && turn.is_outside() {
+            return;
         }
     }
 }
