@@ -137,16 +137,13 @@ impl<S: StateMachine> RaftGroup<S> {
         if payload.len() > self.payload_bytes_max {
             return Err(ProposeError::TooLarge { bytes: payload.len(), bytes_max: self.payload_bytes_max });
         }
-        if self.replica.stop_reason().is_some() {
-            return Err(ProposeError::Stopped);
-        }
         let (responder, completed) = ProgressResponder::complete_only();
         let raft = self.replica.raft();
         let leader = CommittedLeaderIdOf::<TypeConfig>::new(term);
         let write = raft.write(Payload(payload)).with_leader(leader).responder(responder);
-        match write.await {
-            Ok(()) => Ok(Proposal { completed, response: PhantomData }),
-            Err(_) => Err(ProposeError::Stopped),
+        match self.replica.unless_stopped(write.into_future()).await {
+            Ok(Ok(())) => Ok(Proposal { completed, response: PhantomData }),
+            _ => Err(ProposeError::Stopped),
         }
     }
 

@@ -45,7 +45,9 @@ pub(crate) async fn send_heartbeats(dispatcher: Arc<RequestDispatcher>, period: 
         let triggers = triggered.into_iter().map(|(replica, pace)| async move {
             let trigger = replica.raft().trigger();
             // An error means that the replica has stopped. The task that watches the replica reports it.
-            let _ = if pace == Pace::Campaign { trigger.elect(true).await } else { trigger.heartbeat().await };
+            let call =
+                async { if pace == Pace::Campaign { trigger.elect(true).await } else { trigger.heartbeat().await } };
+            let _ = replica.unless_stopped(call).await;
         });
         // A group that is too busy to accept the trigger does not delay the others. It needs no heartbeats.
         let _ = timeout(period, join_all(triggers)).await;

@@ -127,7 +127,7 @@ impl RaftReplica {
     /// `None` when the replica has stopped.
     pub(crate) async fn applied_checksum(&self) -> Option<AppliedChecksum> {
         let read = self.parts.raft.with_state_machine(|applier| Box::pin(std::future::ready(applier.checksum())));
-        read.await.ok()
+        self.unless_stopped(read).await.ok()?.ok()
     }
 
     /// Stops this replica and marks the data directory, so that it does not start again.

@@ -23,7 +23,7 @@ impl RaftReplica {
         if self.parts.log.missing_commit().is_some() {
             return Ok(());
         }
-        match self.parts.raft.initialize(voters).await {
+        match self.unless_stopped(self.parts.raft.initialize(voters)).await? {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error @ InitializeError::NotInMembers(_))) => {
                 Err(NodeError::Refused(error.to_string()))
@@ -46,7 +46,7 @@ impl RaftReplica {
     ) -> Result<(), NodeError> {
         self.check_is_member()?;
         let change = self.parts.raft.change_membership(members, retain_removed_as_learners);
-        match timeout(CHANGE_TIMEOUT, change).await {
+        match self.unless_stopped(timeout(CHANGE_TIMEOUT, change)).await? {
             Err(_) => Err(NodeError::Timeout("a membership change is not committed; it may still be".into())),
             Ok(result) => self.map_change_result(result.map(|_| ())),
         }
@@ -54,7 +54,8 @@ impl RaftReplica {
 
     pub(crate) async fn add_learner(&self, node: NodeId) -> Result<(), NodeError> {
         self.check_is_member()?;
-        match timeout(CHANGE_TIMEOUT, self.parts.raft.add_learner(node, EmptyNode {}, false)).await {
+        let change = self.parts.raft.add_learner(node, EmptyNode {}, false);
+        match self.unless_stopped(timeout(CHANGE_TIMEOUT, change)).await? {
             Err(_) => Err(NodeError::Timeout("a learner is not committed; it may still be".into())),
             Ok(result) => self.map_change_result(result.map(|_| ())),
         }
@@ -100,7 +101,9 @@ impl RaftReplica {
             Ok(Err(_)) => return Err(NodeError::Stopped("replica has stopped".into())),
             Err(_) => return Err(NodeError::Refused(format!("the log of node {to} is not equal"))),
         }
-        self.parts.raft.trigger().transfer_leader(to).await.map_err(|error| self.fatal(&error))?;
+        self.unless_stopped(self.parts.raft.trigger().transfer_leader(to))
+            .await?
+            .map_err(|error| self.fatal(&error))?;
         let mut leading = self.leadership.subscribe();
         let transferred = leading.wait_for(|now| now.term > leadership.term && now.leader.is_some());
         match timeout(catch_up_timeout * 2, transferred).await {
@@ -142,7 +145,8 @@ impl RaftReplica {
         // The same request that a leader sends when it transfers leadership. The voters then ignore the lease, which
         // ended with the process.
         let request = TransferLeaderRequest::new(metrics.vote, self.parts.node, None);
-        match self.parts.raft.handle_transfer_leader(request).await {
+        let Ok(result) = self.unless_stopped(self.parts.raft.handle_transfer_leader(request)).await else { return };
+        match result {
             Ok(Ok(())) => tracing::info!(
                 shard = self.parts.group.0,
                 exited_leader = exited_leader.0,

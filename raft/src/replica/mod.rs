@@ -155,6 +155,17 @@ impl RaftReplica {
         self.stop_reason().map_or(Ok(active_requests), Err)
     }
 
+    /// Runs a call to openraft, or cancels it when the replica stops. Otherwise openraft would log an error.
+    pub(crate) async fn unless_stopped<T>(&self, call: impl Future<Output = T>) -> Result<T, NodeError> {
+        // The stop waits for this guard. If there is none, the stop has begun.
+        let _request = self.active_requests.try_read();
+        tokio::select! {
+            biased;
+            () = self.wait_until_stopped() => Err(self.fatal(&Fatal::Stopped)),
+            result = call => Ok(result),
+        }
+    }
+
     /// Returns when the replica has stopped.
     pub(crate) async fn wait_until_stopped(&self) {
         // The sender belongs to `self`, so there is no error.

@@ -131,13 +131,10 @@ impl RaftReplica {
     }
 
     pub(crate) async fn read_index(&self) -> Result<u64, ReadError> {
-        if self.stop_reason().is_some() {
-            return Err(ReadError::Stopped);
-        }
         let pending = PendingRead::start(&self.parts.pending_reads);
-        let read = self.parts.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
+        let read = self.unless_stopped(self.parts.raft.get_read_log_id(ReadPolicy::ReadIndex)).await;
         drop(pending);
-        match read {
+        match read.map_err(|_| ReadError::Stopped)? {
             Ok((read, _)) => Ok(read.log_id().index),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(ReadError::NotLeader { leader: to.leader_id })

@@ -38,7 +38,7 @@ impl RaftReplica {
         let _one_at_a_time = self.writing_snapshot.lock().await;
         let captured =
             self.parts.raft.with_state_machine(|applier| Box::pin(std::future::ready(applier.capture_state())));
-        let captured = captured.await.map_err(|error| self.fatal(&error))?;
+        let captured = self.unless_stopped(captured).await?.map_err(|error| self.fatal(&error))?;
         let Some(at) = captured.meta.last_log_id else {
             return Ok(());
         };
@@ -53,7 +53,7 @@ impl RaftReplica {
         )
         .await;
         written.map_err(NodeError::io(format!("writing a snapshot of group {}", self.parts.group)))?;
-        self.parts.raft.trigger().snapshot().await.map_err(|error| self.fatal(&error))?;
+        self.unless_stopped(self.parts.raft.trigger().snapshot()).await?.map_err(|error| self.fatal(&error))?;
         let mut metrics = self.parts.raft.metrics();
         let picked_up = metrics.wait_until(|metrics| metrics.snapshot >= Some(at) || metrics.running_state.is_err());
         if timeout(REGISTER_TIMEOUT, picked_up).await.is_err() {
@@ -61,7 +61,9 @@ impl RaftReplica {
         }
         // openraft limits only the number of kept entries. This limits their bytes.
         if let Some(upto) = self.parts.log.last_index_to_purge(at.index, self.parts.config.kept_log_bytes) {
-            self.parts.raft.trigger().purge_log(upto).await.map_err(|error| self.fatal(&error))?;
+            self.unless_stopped(self.parts.raft.trigger().purge_log(upto))
+                .await?
+                .map_err(|error| self.fatal(&error))?;
         }
         Ok(())
     }
@@ -74,7 +76,7 @@ impl RaftReplica {
             Box::pin(std::future::ready((applier.capture_state(), without_secrets)))
         });
         let (CapturedState { meta, write, .. }, without_secrets) =
-            captured.await.map_err(|error| self.fatal(&error))?;
+            self.unless_stopped(captured).await?.map_err(|error| self.fatal(&error))?;
         let at = meta.last_log_id.as_ref().map(position).unwrap_or_default();
         // The latest snapshot contains the secrets too.
         let latest = if without_secrets.is_some() { None } else { self.parts.latest_snapshot.get() };
