@@ -2,6 +2,7 @@
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::*;
 use milepost::protocol::ErrorCode;
 use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
@@ -180,5 +181,36 @@ async fn the_report_mode_denies_nothing() {
     assert_eq!(topic_count(&mut client).await, 1);
     assert_eq!(topic.produce_records(&mut client, 1).await.error_code, 0);
     assert_eq!(topic.fetch_partition(&mut client, 12, 0, 1 << 20).await.error_code, 0);
+    broker.shut_down().await;
+}
+
+async fn set_group_config(client: &mut TestClient, name: &'static str, value: &'static str) -> i16 {
+    const GROUP: i8 = 32;
+    let config = AlterableConfig::default().with_name(str_bytes(name)).with_value(Some(str_bytes(value)));
+    let resource = AlterConfigsResource::default().with_resource_type(GROUP).with_resource_name(str_bytes("g"));
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource.with_configs(vec![config])]);
+    let response: IncrementalAlterConfigsResponse = client.request(ApiKey::IncrementalAlterConfigs, 1, &request).await;
+    response.responses[0].error_code
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_letters_are_directed_only_with_read_on_the_group_and_write_on_the_topic() {
+    const TARGET: &str = "errors.deadletterqueue.topic.name";
+    let dir = tempfile::tempdir().unwrap();
+    let (broker, mut client) = start_broker_in(dir.path(), FLAGS).await;
+    create_acls(&mut client, vec![acl("User:other", "dlq.other")]).await;
+    assert_eq!(set_group_config(&mut client, TARGET, "dlq.other").await, DENIED);
+    assert_eq!(set_group_config(&mut client, TARGET, "dlq.own").await, 0);
+
+    let of_group = acl("User:ANONYMOUS", "g").with_resource_type(ResourceType::Group.code());
+    create_acls(&mut client, vec![of_group.with_operation(Operation::AlterConfigs.code())]).await;
+    for (name, value) in [(TARGET, "dlq.second"), ("errors.deadletterqueue.copy.record.enable", "true")] {
+        assert_eq!(set_group_config(&mut client, name, value).await, ErrorCode::GroupAuthorizationFailed.code());
+    }
+    assert_eq!(
+        set_group_config(&mut client, "share.auto.offset.reset", "earliest").await,
+        0,
+        "the stored target stays"
+    );
     broker.shut_down().await;
 }

@@ -15,7 +15,7 @@ use crate::metadata::{
     RESTORE_WINDOW_CONFIG, RootEntry, RootRejection, RootState, TIMESTAMP_TYPE_CONFIG,
 };
 use crate::protocol::StrBytes;
-use crate::security::Operation;
+use crate::security::{Operation, Permissions};
 use crate::shard::Writer;
 use crate::types::{BrokerId, TopicId};
 
@@ -158,6 +158,7 @@ async fn alter(
         let after = apply_changes(&resource, base, changes)?;
         let after = validate(admin, &view, &resource, after)?;
         reject_copied_configs(&view, &resource, &before, &after)?;
+        authorize_dead_letters(&context.permissions, &resource, &before, &after)?;
         if validate_only || after == before {
             return Ok(());
         }
@@ -183,6 +184,21 @@ fn alter_loggers(changes: &[(String, ConfigChange)], validate_only: bool) -> Res
         _ => Err(AdminError::InvalidRequest("A log level is no list.".into())),
     });
     loggers::alter(&levels.collect::<Result<Vec<_>, _>>()?, validate_only).map_err(AdminError::InvalidConfig)
+}
+
+/// The broker writes dead letters in its own name. So whoever directs them must be allowed to read them from the group, and to write
+/// them to the topic.
+fn authorize_dead_letters(
+    permissions: &Permissions,
+    resource: &ConfigResourceId,
+    before: &Configs,
+    after: &Configs,
+) -> Result<(), AdminError> {
+    let ConfigResourceId::Group(group) = resource else { return Ok(()) };
+    let [before, after] = [before, after].map(dead_letters::DeadLetterConfig::in_configs);
+    let Some(changed) = after.filter(|after| Some(after) != before.as_ref()) else { return Ok(()) };
+    config_resource::authorize(permissions, Operation::Read, config_resource::GROUP, group)?;
+    config_resource::authorize(permissions, Operation::Write, config_resource::TOPIC, changed.topic)
 }
 
 fn reject_copied_configs(

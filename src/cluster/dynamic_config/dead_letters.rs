@@ -8,6 +8,7 @@ pub const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
 pub const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
 const COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
 
+#[derive(PartialEq, Eq)]
 pub struct DeadLetterConfig<'a> {
     pub topic: &'a str,
     pub copies_records: bool,
@@ -24,7 +25,10 @@ pub fn are_enabled(group: &str, view: &RootState) -> bool {
 
 impl<'a> DeadLetterConfig<'a> {
     pub fn of(group: &str, view: &'a RootState) -> Option<DeadLetterConfig<'a>> {
-        let configs = view.configs(&ConfigResourceId::Group(group.to_owned()))?;
+        DeadLetterConfig::in_configs(view.configs(&ConfigResourceId::Group(group.to_owned()))?)
+    }
+
+    pub fn in_configs(configs: &'a Configs) -> Option<DeadLetterConfig<'a>> {
         let topic = configs.get(TOPIC_NAME).map(|name| name.trim()).filter(|name| !name.is_empty())?;
         Some(DeadLetterConfig { topic, copies_records: is_on(configs, COPY_RECORD) })
     }
