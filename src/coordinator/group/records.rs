@@ -15,7 +15,7 @@ use crate::rpc::RpcResponse;
 use crate::runtime::{now_ms, spawn_blocking};
 use crate::shard::AddedEntry;
 use crate::shard::group::{GroupLog, GroupRecord, StoredClassicGroup, StoredGroups};
-use crate::types::{Offset, Slot, Timestamp, TopicId};
+use crate::types::{FormatLevel, Offset, Slot, Timestamp, TopicId};
 
 const OFFSET_KEY_VERSION: i16 = 1;
 const GROUP_KEY_VERSION: i16 = 2;
@@ -45,6 +45,10 @@ impl GroupCoordinators {
         let renamed = Vec::from_iter(slots.iter().filter_map(|slot| Some((*slot, new_names(&groups, *slot, &view)?))));
         if !renamed.is_empty() {
             self.propose(shard.id, &AddedEntry::NameTopics { slots: renamed }).await.then_some(())?;
+            groups = replica.read(|state| state.groups().clone());
+        }
+        if view.format_level() >= FormatLevel::FOURTH && groups.has_unlimited_tombstones() {
+            self.propose(shard.id, &AddedEntry::LimitTombstones {}).await.then_some(())?;
             groups = replica.read(|state| state.groups().clone());
         }
         let clock_ms = self.clock_ms(shard.id).await?;

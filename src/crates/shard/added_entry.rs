@@ -42,6 +42,8 @@ pub enum AddedEntry {
     },
     /// The dead letter topic has these ranges of offsets.
     RemoveDeadLetters { slot: Slot, group: String, written: Vec<(Offset, Offset)> },
+    /// For all partitions of `__consumer_offsets`: limits the bytes of the tombstones from now on, and removes the expired ones.
+    LimitTombstones {},
 }
 
 impl AddedEntry {
@@ -52,6 +54,7 @@ impl AddedEntry {
             AddedEntry::NameTopics { .. } => "name_topics",
             AddedEntry::AddDeadLetters { .. } => "add_dead_letters",
             AddedEntry::RemoveDeadLetters { .. } => "remove_dead_letters",
+            AddedEntry::LimitTombstones {} => "limit_tombstones",
         }
     }
 
@@ -74,6 +77,7 @@ impl AddedEntry {
             AddedEntry::RemoveDeadLetters { slot, group, written } => {
                 pack(&mut out, entry_kind::REMOVE_DEAD_LETTERS, &(slot, group, written));
             }
+            AddedEntry::LimitTombstones {} => entry_kind::put(&mut out, entry_kind::LIMIT_TOMBSTONES),
         }
         out.freeze()
     }
@@ -101,6 +105,7 @@ impl AddedEntry {
                 let (slot, group, written) = unpack(fields)?;
                 Some(AddedEntry::RemoveDeadLetters { slot, group, written })
             }
+            entry_kind::LIMIT_TOMBSTONES => fields.is_empty().then_some(AddedEntry::LimitTombstones {}),
             _ => None,
         }
     }
@@ -135,6 +140,7 @@ impl AddedEntry {
             AddedEntry::RemoveDeadLetters { slot, group, written } => {
                 state.share_partitions.dead_letters.remove(&(slot, group), &written);
             }
+            AddedEntry::LimitTombstones {} => state.groups.limit_tombstones(),
         }
         effect
     }
@@ -175,6 +181,16 @@ mod tests {
         for malformed in [&bytes[..2], &[&bytes[..], &[0]].concat()] {
             assert!(ShardState::default().apply(1, malformed).is_err());
         }
+    }
+
+    #[test]
+    fn the_limit_of_tombstones_keeps_its_bytes_and_needs_the_fourth_level() {
+        let bytes = AddedEntry::LimitTombstones {}.encode();
+        golden::check("shard/limit_tombstones", &bytes);
+        let mut state = ShardState::default();
+        state.apply(1, &bytes).unwrap();
+        assert_eq!(ShardState::from_snapshot(&state.to_snapshot()).unwrap().format_level(), FormatLevel::FOURTH);
+        assert!(state.apply(1, &[&bytes[..], &[0]].concat()).is_err());
     }
 
     #[test]

@@ -42,6 +42,7 @@ pub const CHANGE_STREAMS_GROUP: u8 = 58;
 pub const NAME_TOPICS: u8 = 59;
 pub const ADD_DEAD_LETTERS: u8 = 60;
 pub const REMOVE_DEAD_LETTERS: u8 = 61;
+pub(crate) const LIMIT_TOMBSTONES: u8 = 62;
 #[cfg(feature = "test-format-level")]
 pub const TEST: u8 = 255;
 
@@ -90,6 +91,7 @@ pub fn min_level(kind: u8, version: u8) -> Option<FormatLevel> {
         (ADVANCE_ERASURE | RAISE_EPOCH_BASE | APPEND_COPIES | SET_WRITER | COPY_OFFSETS, 1)
         | (APPEND, APPEND_TO_OTHER_STREAM) => Some(FormatLevel::SECOND),
         (LIMIT_APPEND_TIMES..=REMOVE_DEAD_LETTERS, 1) => Some(FormatLevel::THIRD),
+        (LIMIT_TOMBSTONES, 1) => Some(FormatLevel::FOURTH),
         #[cfg(feature = "test-format-level")]
         (TEST, 1) => Some(FormatLevel::TEST),
         _ => None,

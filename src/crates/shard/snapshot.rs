@@ -13,6 +13,7 @@ const VERSIONS: FormatVersions = FormatVersions(&[
     (6, FormatLevel::FIRST),
     (7, FormatLevel::SECOND),
     (8, FormatLevel::THIRD),
+    (9, FormatLevel::FOURTH),
     #[cfg(feature = "test-format-level")]
     (255, FormatLevel::TEST),
 ]);

@@ -19,7 +19,7 @@ use crate::metadata::{Cluster, Topic};
 use crate::replica::{LocalShard, LocalShards};
 use crate::rpc::RpcResponse;
 use crate::runtime::spawn_blocking;
-use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
+use crate::shard::{AddedEntry, BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
 use crate::simulated;
 use crate::storage::ObjectStore;
 use crate::types::{FormatLevel, Offset, ShardId, Timestamp, TopicId};
@@ -128,6 +128,9 @@ pub(crate) async fn apply_retention_with(
                     if cluster.format_level() >= FormatLevel::THIRD {
                         limit_append_times(&shard, &sequencers, now).await;
                     }
+                    if cluster.format_level() >= FormatLevel::FOURTH {
+                        expire_tombstones(&shard, &sequencers).await;
+                    }
                 }
                 let Some(lookups) = &mut lookups else { continue };
                 for (shard, expired) in lookups.find_expired(&shards, &policies, now).await {
@@ -140,6 +143,14 @@ pub(crate) async fn apply_retention_with(
             Ok(None) => {}
             Err(e) => debug!(error = %e, "no time from the object store; retention waits for the next check"),
         }
+    }
+}
+
+/// Those of `__consumer_offsets`. A failed entry is repeated by the next check.
+async fn expire_tombstones(shard: &LocalShard, sequencers: &Sequencers) {
+    let is_leader = shard.group.leadership().borrow().is_ready;
+    if is_leader && shard.replica().read(|state| state.groups().has_unlimited_tombstones()) {
+        let _ = sequencers.propose(shard.id, AddedEntry::LimitTombstones {}.encode()).await;
     }
 }
 

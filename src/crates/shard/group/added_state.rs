@@ -93,6 +93,20 @@ impl StoredGroups {
         added.records.get_or_insert_with(|| RecordOffsets::of(by_id)).set_names(names, by_id, self.clock_ms);
     }
 
+    /// Whether [`AddedEntry::LimitTombstones`](crate::AddedEntry::LimitTombstones) would have an effect.
+    pub fn has_unlimited_tombstones(&self) -> bool {
+        let mut all = self.slots.values().filter_map(|groups| groups.added.records.as_ref());
+        all.any(|records| records.has_unlimited_tombstones(self.clock_ms))
+    }
+
+    pub(crate) fn limit_tombstones(&mut self) {
+        for groups in self.slots.values_mut() {
+            if groups.added.records.as_ref().is_some_and(|records| records.has_unlimited_tombstones(self.clock_ms)) {
+                Arc::make_mut(groups).added.records.iter_mut().for_each(|of| of.limit_tombstones(self.clock_ms));
+            }
+        }
+    }
+
     pub(super) fn remove_records(&mut self, topic: TopicId) {
         for groups in self.slots.values_mut() {
             if groups.added.records.as_ref().is_some_and(|records| records.has_topic(topic)) {

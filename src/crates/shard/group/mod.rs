@@ -22,6 +22,7 @@ mod share;
 mod state;
 #[doc(hidden)]
 pub mod streams;
+mod tombstones;
 
 #[cfg(test)]
 mod expiration_test;

@@ -3,15 +3,15 @@
 //! The state of the groups is that topic after log cleaning. So only the record offset of each committed offset and classic
 //! group is stored, with the latest tombstones. That begins when a client first reads the partition.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milepost_types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
+use crate::group::tombstones::{Tombstone, Tombstones};
 use crate::group::{CommittedOffset, StoredClassicGroup, StoredGroup};
 
-const TOMBSTONES_MAX: usize = if cfg!(test) { 4 } else { 20_000 };
 /// More than a partition can get. The time of a restore, multiplied by this, is above all earlier offsets.
 const RECORDS_PER_MS_MAX: i64 = 1000;
 
@@ -25,7 +25,10 @@ pub(super) struct RecordOffsets {
     /// The topics with committed offsets. Only those with a name have records: the others are new or deleted.
     topics: BTreeMap<TopicId, Option<String>>,
     groups: BTreeMap<String, GroupRecords>,
-    tombstones: VecDeque<Tombstone>,
+    tombstones: Tombstones,
+    /// Set by the first [`AddedEntry::LimitTombstones`](crate::AddedEntry::LimitTombstones).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tombstone_bytes: Option<usize>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,14 +37,6 @@ struct GroupRecords {
     latest: Offset,
     /// `None` is the record with the members.
     offsets: BTreeMap<Option<Partition>, Offset>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Tombstone {
-    offset: Offset,
-    clock_ms: u64,
-    group: String,
-    partition: Option<(String, i32)>,
 }
 
 /// A tombstone has neither `committed` nor `members`.
@@ -104,18 +99,27 @@ impl RecordOffsets {
 
     fn remove_where(&mut self, id: &str, clock_ms: u64, is_removed: impl Fn(&Option<Partition>) -> bool) {
         let Some(group) = self.groups.get_mut(id) else { return };
+        let mut added = Vec::new();
         // As in Kafka, the tombstone of the group follows those of its offsets.
         for key in Vec::from_iter(group.offsets.keys().rev().copied().filter(is_removed)) {
             group.offsets.remove(&key);
             let partition = key.and_then(|of| Some((self.topics.get(&of.topic)?.clone()?, of.index)));
-            self.tombstones.push_back(Tombstone { offset: self.next, clock_ms, group: id.to_owned(), partition });
+            added.push(Tombstone { offset: self.next, clock_ms, group: None, partition });
             self.next += 1;
             self.end = self.next;
         }
         if group.offsets.is_empty() {
             self.groups.remove(id);
         }
-        self.tombstones.drain(..self.tombstones.len().saturating_sub(TOMBSTONES_MAX));
+        self.tombstones.extend(id, added.into_iter(), &mut self.tombstone_bytes);
+    }
+
+    pub fn has_unlimited_tombstones(&self, clock_ms: u64) -> bool {
+        self.tombstone_bytes.is_none() || self.tombstones.has_expired(clock_ms)
+    }
+
+    pub fn limit_tombstones(&mut self, clock_ms: u64) {
+        self.tombstones.limit(clock_ms, &mut self.tombstone_bytes);
     }
 
     fn remove_topics(&mut self, clock_ms: u64, is_removed: impl Fn(&TopicId) -> bool) {
@@ -172,11 +176,10 @@ impl<'a> GroupLog<'a> {
             let offsets = group.offsets.iter().filter(move |(_, offset)| **offset >= first);
             offsets.filter_map(move |(key, offset)| self.record(id, *key, *offset))
         });
-        let tombstones = self.offsets.tombstones.iter().rev().take_while(move |of| of.offset >= first);
-        live.chain(tombstones.map(|of| GroupRecord {
+        live.chain(self.offsets.tombstones.iter_from(first).map(|(group, of)| GroupRecord {
             offset: of.offset,
             clock_ms: of.clock_ms,
-            group: &of.group,
+            group,
             partition: of.partition.as_ref().map(|(topic, index)| (topic.as_str(), *index)),
             committed: None,
             members: None,
