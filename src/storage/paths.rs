@@ -94,6 +94,11 @@ impl KeyPrefix {
         KeyPrefix(format!("{key}/"))
     }
 
+    /// Divides a prefix of objects with records.
+    pub(super) fn by_hash(&self) -> impl Iterator<Item = KeyPrefix> {
+        (0..=0xff).map(|hash| KeyPrefix(format!("{}{hash:02x}/", self.0)))
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -20,6 +20,7 @@ from confluent_kafka import Producer
 from dead_letters import dead_letters, share_reads_hang
 from kafka_wire import frame, string
 from overload import falling_link, reconnect_storm, saturated_link
+from undo_agreement import undo_agrees
 from waiting import wait_until
 
 YEAR = 365 * 86400
@@ -216,5 +217,5 @@ for name in "store", "store_controller", "key", "store_slow_controller", "isolat
 CASES["long_flap"] = replace(CASES["flap"], seconds=600)
 for steps in *attempts.SCENARIOS, *outages.SCENARIOS, *undo.SCENARIOS, dead_letters, share_reads_hang, saturated_link, reconnect_storm:
     CASES[steps.__name__] = Case(steps, None, store="relay", has_load=False)
-for steps in *overloaded_loops.SCENARIOS, falling_link:
+for steps in *overloaded_loops.SCENARIOS, falling_link, undo_agrees:
     CASES[steps.__name__] = Case(steps, None, store="relay", has_load=False)

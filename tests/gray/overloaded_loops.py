@@ -208,7 +208,7 @@ def hanging_segment(cluster):
     assert has_hung.wait(30)
     began = time.monotonic()
     cluster.must("topics create awaited")
-    assert time.monotonic() - began < 15
+    assert time.monotonic() - began < 9
     hangs.set()
 
 

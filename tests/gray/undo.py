@@ -197,6 +197,11 @@ def undo_groups(cluster):
     assert "30 unread records" in warnings and "dlq.jobs is left out" in warnings, warnings
     assert committed(cluster, "billing") == expected | {("jobs", 0): 100}
 
+    restore_topic = printed_command(run(cluster, "topics delete jobs --purge"))
+    run(cluster, printed_command(run(cluster, restore_topic.replace("jobs-before", "jobs"))))
+    run(cluster, restore)
+    assert committed(cluster, "billing") == expected | {("jobs", 0): 100}
+
 
 def undo_after_restore(cluster):
     """To a time before the restore of the cluster, and to one after it, whose log has the gap."""

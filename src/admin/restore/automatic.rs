@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 
 use crate::archive::ArchiveObject;
 use crate::config::Config;
-use crate::metadata::{DirectoryIdentity, Incarnation, RootState};
+use crate::metadata::{DirectoryIdentity, Incarnation, RootState, VoterSet};
 use crate::restore::{Restore, RestoreError, RestoreOptions, run};
 use crate::storage::ObjectStore;
 use crate::types::{NodeId, with_causes};
@@ -102,14 +102,8 @@ fn has_lost_majority(
     is_lost: impl Fn(NodeId) -> bool,
 ) -> bool {
     let shards = root.shards().filter(|shard| shard.partition_count > 0 && !shard.voters.is_empty());
-    let of_shards = shards.flat_map(|shard| {
-        let current = shard.voters.iter().copied().collect();
-        shard.possible_voters.iter().cloned().chain([current]).map(|voters| (voters, shard.voters.len()))
-    });
-    let mut all = of_shards.chain([(root_voters.clone(), root_voters.len())]);
-    all.any(|(voters, count)| {
-        voters.contains(&own) && voters.into_iter().filter(|node| !is_lost(*node)).count() * 2 <= count
-    })
+    let mut all = shards.flat_map(|shard| shard.voter_sets()).chain([VoterSet::new(root_voters.iter().copied())]);
+    all.any(|voters| voters.nodes.contains(&own) && !voters.has_majority(|node| !is_lost(node)))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::config::LossKind;
 use crate::metadata::{ArchivePhase, Incarnation, SegmentId};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::rebuild::{Plan, Rebuilt};
+use crate::restore::time::PointInTime;
 use crate::restore::{Restore, RestoreError, format_time, refuse};
 use crate::runtime::now_ms;
 use crate::storage::StorageError;
@@ -23,7 +24,7 @@ impl Restore<'_> {
         let (newest, mut losses) = self.newest_manifest(segments).await?;
         let candidates = restore_points(segments, &newest);
         let earlier = match self.options.to {
-            Some(time) => Some(self.point_at(time).await?),
+            Some(time) => Some(self.resolve_time(time).await?),
             None => None,
         };
         let is_copy = !self.config.store.is_same_as(&newest.store) || self.options.offset_gap.is_some();
@@ -62,8 +63,9 @@ impl Restore<'_> {
                 None => return refuse(format!("no restore point can be read: {}", losses.join("; "))),
             },
         };
-        if let Some((source, segments, id)) = &earlier {
+        if let Some(PointInTime { source, segments, id, warning }) = &earlier {
             rebuilt = source.rebuild(*id, Plan { segments, writer, newer: Some(&rebuilt), ..dry }).await?;
+            rebuilt.report.warnings.extend(warning.clone());
         }
         rebuilt.report.losses.splice(..0, losses);
         rebuilt.report.oldest_time_ms = newest.horizon.time;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use crate::config::LossKind;
 use crate::dynamic_config::topic_class::may_use_journal;
-use crate::journal::unstored_segments;
 use crate::metadata::RootState;
 use crate::restore::gaps::EmptyRanges;
 use crate::restore::objects::Listing;
@@ -22,17 +21,6 @@ pub(super) struct JournalLosses {
 
 pub(super) fn is_lost(state: &ShardState, listing: &Listing, pointer: &BatchPointer) -> bool {
     state.may_be_in_journal(pointer.object) && !listing.contains_key(&pointer.object)
-}
-
-/// Whether a segment among the records of this open transaction was never stored. Then nobody has seen its commit.
-pub(super) fn lacks_segment(state: &ShardState, listing: &Listing, (producer_id, txn_no): (i64, u64)) -> bool {
-    state
-        .partitions()
-        .filter(|of| {
-            of.producer(producer_id).and_then(|of| of.open_transaction).is_some_and(|open| open.number == txn_no)
-        })
-        .flat_map(|partition| unstored_segments(state, partition, producer_id))
-        .any(|segment| !listing.contains_key(&segment))
 }
 
 impl JournalLosses {

@@ -25,6 +25,7 @@ mod rebuild;
 mod rehearsal;
 mod report;
 mod tail;
+mod time;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use crate::metadata::RootState;
 use crate::restore::Restore;
 use crate::restore::journal::is_lost;
 use crate::shard::{BatchPointer, ShardState};
-use crate::storage::store_requests::{retried, visit_listed};
+use crate::storage::store_requests::{Scan, retried, visit_listed};
 use crate::storage::{ObjectName, StorageError, buckets_of_key};
 use crate::types::{ByteRange, ObjectId};
 
@@ -39,7 +39,7 @@ impl Restore<'_> {
         let mut listing = Listing::new();
         let [regional, zonal, _snapshots] = self.paths.uncompacted_prefixes();
         for prefix in [regional, zonal, self.paths.compacted_prefix()] {
-            visit_listed(&*self.bucket.store, &prefix, |listed| {
+            visit_listed(&*self.bucket.store, &prefix, Scan::ByHash, |listed| {
                 let Some(ObjectName::Batches(id)) = self.paths.object_name(&listed.key) else { return };
                 let object =
                     listing.entry(id).or_insert(StoredObject { len: 0, time: listed.last_modified, copies: 0 });

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use super::point::RestorePoint;
+use super::rebuild::partitions_by_shard;
+use super::time::{Commits, PointInTime, lag_warning};
 use super::{Restore, RestoreError, RestoreOptions, format_time, refuse};
 use crate::archive::{Archive, ArchiveBucket};
 use crate::metadata::{ArchivePhase, Incarnation, PointId, RootState};
@@ -24,6 +26,9 @@ pub(crate) enum Wanted {
 pub(crate) struct PastCluster<'a> {
     pub id: PointId,
     pub root: RootState,
+    /// Set if the point lacks changes from before the wanted time.
+    pub warning: Option<String>,
+    commits: BTreeSet<(i64, u64)>,
     source: Restore<'a>,
     point: RestorePoint,
 }
@@ -32,12 +37,12 @@ impl<'a> PastCluster<'a> {
     pub async fn load(archive: &'a Archive, wanted: Wanted) -> Result<PastCluster<'a>, RestoreError> {
         let store = ResponsiveBuckets::new(archive.bucket.store.clone(), archive.config.zone.as_deref()).store;
         let newest = Restore::open(store.clone(), &archive.config, &OPTIONS, &drop).await?;
-        let (source, segments, segment) = match wanted {
-            Wanted::Time(time) => newest.point_at(time).await?,
+        let PointInTime { source, segments, id: segment, warning } = match wanted {
+            Wanted::Time(time) => newest.resolve_time(time).await?,
             Wanted::Point(id) => {
                 let bucket = ArchiveBucket::new(store, &newest.paths, Incarnation(id.incarnation));
                 let segments = bucket.segments().await?;
-                (Restore { bucket, ..newest }, segments, id.segment)
+                PointInTime { source: Restore { bucket, ..newest }, segments, id: id.segment, warning: None }
             }
         };
         let mut point = source.load_point(segment, &segments).await?;
@@ -45,14 +50,28 @@ impl<'a> PastCluster<'a> {
             return refuse(format!("the log archive was incomplete at {}", format_time(segment.time)));
         }
         let root = source.load_root(&mut point).await?.state;
-        Ok(PastCluster { id: PointId { incarnation: source.bucket.incarnation.0, segment }, root, source, point })
+        let mut commits = Commits::new(&point.manifest, &root);
+        for shard in std::mem::take(&mut commits.unchecked) {
+            let mut state = source.load_shard(&mut point.clone(), shard).await?;
+            state.set_partitions(&partitions_by_shard(&root).remove(&shard).unwrap_or_default());
+            commits.check(&source, &state, None).await?;
+        }
+        let id = PointId { incarnation: source.bucket.incarnation.0, segment };
+        Ok(PastCluster { id, root, warning, commits: commits.transactions, source, point })
+    }
+
+    /// Call if the log archive is behind now. Then no later segment shows what the point lacks.
+    pub fn warn_of_current_lag(&mut self, time: Timestamp) {
+        if time - self.id.segment.time > self.source.usual_lag().as_millis() as i64 {
+            self.warning = Some(lag_warning(self.id.segment, time));
+        }
     }
 
     /// Its open transactions are ended as by a restore of the cluster, with the same result on every broker. Each shard can be
     /// taken once.
     pub async fn take_shard(&mut self, shard: ShardId) -> Result<ShardState, RestoreError> {
         let mut state = self.source.load_shard(&mut self.point, shard).await?;
-        let commits = self.point.manifest.commits.iter().map(|commit| (commit.producer_id, commit.txn_no)).collect();
+        let commits = self.commits.clone();
         let time = self.id.segment.time;
         let broker_epoch = self.source.next.incarnation.first_epoch();
         let mut root = self.root.clone();

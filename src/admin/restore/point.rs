@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, stream};
 
 use crate::archive::{ArchivedEntry, ArchivedRoot, Manifest};
-use crate::metadata::{RootEntry, SegmentId};
+use crate::metadata::{AnyRootEntry, SegmentId};
 use crate::restore::{Restore, RestoreError, format_time, refuse};
 use crate::runtime::spawn_blocking;
 use crate::shard::ShardState;
@@ -124,7 +124,7 @@ impl Restore<'_> {
     pub(super) async fn load_root(&self, point: &mut RestorePoint) -> Result<ArchivedRoot, StorageError> {
         let mut root = self.bucket.root(&point.manifest, &self.keys).await?;
         for entry in point.take_entries(ROOT_SHARD)? {
-            root.state.apply(RootEntry::decode(&entry.payload).map_err(unsupported)?);
+            AnyRootEntry::decode(&entry.payload).map_err(unsupported)?.apply(&mut root.state);
         }
         Ok(root)
     }

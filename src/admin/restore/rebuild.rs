@@ -6,15 +6,15 @@ use milepost_raft::RaftNode;
 
 use crate::archive::{ArchiveObject, ArchiveWriter, ArchivedRoot, Manifest, Segment, ShardLog};
 use crate::config::LossKind;
-use crate::dynamic_config::topic_class::may_use_journal;
 use crate::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::dropped::{TopicLengths, describe_dropped};
 use crate::restore::gaps::EmptyRanges;
-use crate::restore::journal::{JournalLosses, lacks_segment, summarize};
+use crate::restore::journal::{JournalLosses, summarize};
 use crate::restore::objects::{Listing, References};
 use crate::restore::point::RestorePoint;
 use crate::restore::tail::{Tail, TailReader};
+use crate::restore::time::Commits;
 use crate::restore::{PartitionGap, Restore, RestoreReport};
 use crate::runtime::now_ms;
 use crate::shard::{RestoredPartition, ShardRestore, ShardState, Writer, invariants};
@@ -66,7 +66,7 @@ struct Rebuilder<'a> {
     point: RestorePoint,
     tails: TailReader<'a>,
     epoch_base: LeaderEpoch,
-    commits: BTreeSet<(i64, u64)>,
+    commits: Commits,
     open_transactions: BTreeSet<(i64, u64)>,
     references: References,
     result: Rebuilt,
@@ -121,7 +121,7 @@ impl Restore<'_> {
             plan,
             tails: TailReader::new(self, plan.listing, self.options.to.filter(|_| plan.newer.is_some())),
             epoch_base: root.begin_incarnation(self.next.incarnation, terms),
-            commits: manifest.commits.iter().map(|commit| (commit.producer_id, commit.txn_no)).collect(),
+            commits: Commits::new(manifest, &root),
             point,
             open_transactions: BTreeSet::new(),
             references: References::default(),
@@ -206,19 +206,15 @@ impl Rebuilder<'_> {
         &mut self,
         shards: &BTreeMap<ShardId, BTreeMap<Partition, RestoredPartition>>,
     ) -> Result<(), StorageError> {
-        let root = &self.result.root;
-        if self.commits.is_empty()
-            || !root.may_have_left_journal() && !root.topics().any(|topic| may_use_journal(root, topic))
-        {
+        if self.commits.unchecked.is_empty() {
             return Ok(());
         }
         let (point, report) = (self.point.clone(), self.result.report.clone());
-        for (shard, partitions) in shards {
-            if point.manifest.commits.iter().any(|commit| commit.shards.contains(shard)) {
-                let mut state = self.load_state(*shard).await?;
-                state.set_partitions(partitions);
-                self.commits.retain(|commit| !lacks_segment(&state, self.plan.listing, *commit));
-            }
+        for shard in std::mem::take(&mut self.commits.unchecked) {
+            let Some(partitions) = shards.get(&shard) else { continue };
+            let mut state = self.load_state(shard).await?;
+            state.set_partitions(partitions);
+            self.commits.check(self.restore, &state, Some(self.plan.listing)).await?;
         }
         (self.point, self.result.report) = (point, report);
         Ok(())
@@ -263,7 +259,7 @@ impl Rebuilder<'_> {
             time: now_ms(),
             epoch_base: self.epoch_base,
             broker_epoch: restore.next.incarnation.first_epoch(),
-            commits: &self.commits,
+            commits: &self.commits.transactions,
             is_exact,
             uncertain,
             lost,
@@ -342,7 +338,7 @@ impl Rebuilder<'_> {
         (report.acls, report.users) = (root.acls().len(), root.scram_credentials().users().count());
         (report.objects_referenced, report.objects_missing) =
             (self.references.all.len(), self.references.missing.len());
-        report.transactions_committed = self.open_transactions.intersection(&self.commits).count();
+        report.transactions_committed = self.open_transactions.intersection(&self.commits.transactions).count();
         report.transactions_aborted = self.open_transactions.len() - report.transactions_committed;
         summarize(report, self.restore.options.execute);
         for object in &self.references.missing {
@@ -354,7 +350,7 @@ impl Rebuilder<'_> {
     }
 }
 
-fn partitions_by_shard(root: &RootState) -> BTreeMap<ShardId, BTreeMap<Partition, RestoredPartition>> {
+pub(super) fn partitions_by_shard(root: &RootState) -> BTreeMap<ShardId, BTreeMap<Partition, RestoredPartition>> {
     let mut shards: BTreeMap<ShardId, BTreeMap<_, _>> = BTreeMap::new();
     for topic in root.topics() {
         let log_append_time = root.uses_append_time(topic);

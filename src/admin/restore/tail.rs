@@ -17,8 +17,6 @@ use crate::upload::producer_sequence;
 
 /// Enough for the footer of 2,000 partitions.
 const FOOTER_READ_BYTES: usize = 64 << 10;
-/// From the time of an object to its commit, unless something fails.
-const COMMIT_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Tail {
@@ -68,7 +66,7 @@ impl<'a> TailReader<'a> {
                 objects.push((time, attempts.to_vec()));
             }
         }
-        let usual_lag = restore.config.archive_interval + COMMIT_TIME;
+        let usual_lag = restore.usual_lag();
         let until = until.map(|time| UNIX_EPOCH + Duration::from_millis(time.max(0) as u64));
         objects.retain(|(time, _)| until.is_none_or(|until| *time + usual_lag < until));
         objects.sort();

@@ -13,8 +13,8 @@ use crate::archive::{
     Archive, ArchiveWriter, ArchivedEntry, Manifest, Owner, Segment, commit_list, confirm_leadership,
 };
 use crate::metadata::{
-    ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, IMPAIRED, RootEntry, RootState, RoundId,
-    SegmentId,
+    AnyRootEntry, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, IMPAIRED, RootEntry,
+    RootState, RoundId, SegmentId,
 };
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
@@ -249,16 +249,18 @@ impl Archiver {
         changes.needs_checkpoint =
             end < index || self.archive.needs_checkpoint(log) || self.manifest.key_id != self.archive.keys.id();
         for entry in entries {
-            match RootEntry::decode(&entry.1) {
-                Ok(RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS | IMPAIRED, .. }) => {}
+            match AnyRootEntry::decode(&entry.1).as_ref().map(AnyRootEntry::released) {
+                Ok(Some(
+                    RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS | IMPAIRED, .. },
+                )) => {}
                 // Entries that may have secrets are never archived.
-                Ok(
+                Ok(Some(
                     RootEntry::AlterConfigs {
                         resource: ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers,
                         ..
                     }
                     | RootEntry::AlterScramCredentials { .. },
-                )
+                ))
                 | Err(_) => changes.needs_checkpoint = true,
                 Ok(_) => changes.entries.push(entry.into()),
             }

@@ -26,7 +26,7 @@ use crate::archive::{Owner, Segment, encode};
 use crate::metadata::{Checkpoint, Incarnation, SegmentId};
 use crate::simulated::limit;
 use crate::storage::marker::{self, ClusterMarker};
-use crate::storage::store_requests::{retried, visit_listed};
+use crate::storage::store_requests::{Scan, retried, visit_listed};
 use crate::storage::{
     KeyPrefix, ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c,
     contested, crc32c, delete_with_retries, put_idempotent, put_patiently,
@@ -238,26 +238,51 @@ impl ArchiveBucket {
     }
 
     pub async fn list(&self) -> Result<BTreeSet<ArchiveObject>, StorageError> {
-        self.list_below(self.paths.archive_prefix(), &self.paths.archive_prefix()).await
+        self.list_below(self.paths.archive_prefix(), &self.paths.archive_prefix(), Scan::All).await
     }
 
     /// The objects whose names begin with this directory.
     pub async fn list_in(&self, directory: &str) -> Result<BTreeSet<ArchiveObject>, StorageError> {
-        self.list_below(self.paths.archive_prefix(), &KeyPrefix::below(&self.paths.archive_key(directory))).await
+        self.list_below(self.paths.archive_prefix(), &KeyPrefix::below(&self.paths.archive_key(directory)), Scan::All)
+            .await
     }
 
     pub async fn segments(&self) -> Result<BTreeSet<SegmentId>, StorageError> {
         Ok(self.list_in("log").await?.iter().filter_map(ArchiveObject::segment_id).collect())
     }
 
-    pub async fn has_ended_after(&self, id: SegmentId) -> Result<bool, StorageError> {
-        let ended = KeyPrefix::below(&self.paths.ended_key());
-        Ok(self.list_below(ended.clone(), &ended).await?.last() > Some(&ArchiveObject::Segment(id)))
+    /// Includes all segments whose numbers are up to `count` above that of `head`, if no earlier term has written them. Reads about
+    /// one page for each term with many segments.
+    pub async fn segments_after(&self, head: SegmentId, count: u64) -> Result<BTreeSet<SegmentId>, StorageError> {
+        let base = self.paths.archive_prefix();
+        let skip = |last: &ObjectKey| {
+            let last = ArchiveObject::parse(last.as_str().strip_prefix(base.as_str())?)?.segment_id()?;
+            if last.term == head.term && last < head {
+                Some(self.key(ArchiveObject::Segment(head)))
+            } else {
+                // The colon follows the digits.
+                let end_of_term = || self.paths.archive_key(format!("log/{}-:", last.term));
+                (last.term < head.term || last.number > head.number + count).then(end_of_term)
+            }
+        };
+        let prefix = KeyPrefix::below(&self.paths.archive_key("log"));
+        let listed = self.list_below(base.clone(), &prefix, Scan::Skipping(&skip)).await?;
+        Ok(listed.iter().filter_map(ArchiveObject::segment_id).collect())
     }
 
-    async fn list_below(&self, base: KeyPrefix, prefix: &KeyPrefix) -> Result<BTreeSet<ArchiveObject>, StorageError> {
+    pub async fn has_ended_after(&self, id: SegmentId) -> Result<bool, StorageError> {
+        let ended = KeyPrefix::below(&self.paths.ended_key());
+        Ok(self.list_below(ended.clone(), &ended, Scan::All).await?.last() > Some(&ArchiveObject::Segment(id)))
+    }
+
+    async fn list_below(
+        &self,
+        base: KeyPrefix,
+        prefix: &KeyPrefix,
+        scan: Scan<'_>,
+    ) -> Result<BTreeSet<ArchiveObject>, StorageError> {
         let mut objects = BTreeSet::new();
-        visit_listed(&*self.store, prefix, |listed| {
+        visit_listed(&*self.store, prefix, scan, |listed| {
             objects.extend(listed.key.as_str().strip_prefix(base.as_str()).and_then(ArchiveObject::parse));
         })
         .await?;

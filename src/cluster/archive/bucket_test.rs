@@ -48,3 +48,19 @@ fn decoding_a_frame_allocates_in_proportion_to_its_size() {
     });
     fuzz.finish("frames of the archive");
 }
+
+#[tokio::test]
+async fn the_successors_of_a_segment_are_found_without_listing_its_history() {
+    let paths = ObjectPaths::new("c", 1).unwrap();
+    let bucket = ArchiveBucket::new(Arc::new(crate::storage::InMemoryStore::new()), &paths, Incarnation::FIRST);
+    // Term 10 is listed before term 9.
+    let id = |number: u64| SegmentId { term: 8 + number / 4000, time: 1_700_000_000_000 + number as i64, number };
+    for number in 0..12_000 {
+        bucket.store.put_if_absent(&bucket.key(ArchiveObject::Segment(id(number))), Bytes::new().into()).await.unwrap();
+    }
+    for head in [500, 7_998, 7_999, 11_997] {
+        let listed = bucket.segments_after(id(head), 2).await.unwrap();
+        assert!(listed.contains(&id(head + 1)) && listed.contains(&id(head + 2)), "{head}");
+        assert!(listed.len() <= 4 * PAGE_KEYS_MAX, "{} keys for {head}", listed.len());
+    }
+}

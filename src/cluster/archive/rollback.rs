@@ -73,7 +73,7 @@ impl Archive {
         let mut end = ArchiveEnd { head, ..ArchiveEnd::default() };
         // The controller of the head has passed this check, so most starts need no listing.
         if head.term != self.cluster.root().applied().borrow().term {
-            let listed = bucket.segments().await?;
+            let listed = bucket.segments_after(head, 2).await?;
             let after = |id: SegmentId| listed.range(id..).filter(move |next| next.number == id.number + 1).copied();
             // Each controller renews the claim. A successor of another term may be from a refused start of release 0.2.0.
             for id in Vec::from_iter(after(head).filter(|id| id.term == head.term)) {

@@ -30,6 +30,8 @@ pub(crate) struct PastTopic {
     pub time_ms: Timestamp,
     /// In the order of their indexes.
     pub partitions: Vec<PastPartition>,
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -61,6 +63,8 @@ pub(crate) struct PastGroup {
     pub offsets: Vec<PastOffset>,
     /// The topics that were deleted since. Another topic may have their name.
     pub deleted_topics: Vec<String>,
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -64,7 +64,7 @@ impl Mirrors {
                 );
                 self.expect_archive()?;
                 ensure!(!is_internal(&topic), "{topic} stores no records: see `milepost groups restore`");
-                let load = Box::pin(find_topic(self.archive.clone(), topic.clone(), time));
+                let load = Box::pin(find_topic(self.archive.clone(), self.cluster.clone(), topic.clone(), time));
                 let Some(plan) = self.undo_plans.topics.poll((topic.clone(), time), load).await? else {
                     return Ok(Value::Null);
                 };

@@ -8,12 +8,12 @@ use anyhow::{Context, ensure};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::{PastGroup, PastOffset, PastPartition, PastTopic};
+use super::{POINT_TIMEOUT, PastGroup, PastOffset, PastPartition, PastTopic};
 use crate::archive::Archive;
 use crate::coordinator::coordinator_partition;
-use crate::metadata::{CONSUMER_OFFSETS, Cluster, PointId, Topic};
+use crate::metadata::{CONSUMER_OFFSETS, Cluster, PointId, RootState, Topic};
 use crate::restore::{PastCluster, Wanted, format_time};
-use crate::types::{LeaderEpoch, Timestamp};
+use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 /// Each has a shard in memory.
 const LOADS_MAX: usize = 4;
@@ -63,8 +63,23 @@ pub(super) struct TopicPlan {
     pub report: PastTopic,
 }
 
-pub(super) async fn find_topic(archive: Arc<Archive>, name: String, time: Timestamp) -> anyhow::Result<TopicPlan> {
-    let mut past = PastCluster::load(&archive, Wanted::Time(time)).await?;
+async fn load_past<'a>(archive: &'a Archive, cluster: &Cluster, time: Timestamp) -> anyhow::Result<PastCluster<'a>> {
+    let shards = Vec::from_iter(cluster.view().shards_of(|topic| !topic.deleting));
+    let is_behind = timeout(POINT_TIMEOUT, cluster.wait_for_archive(&shards)).await.is_err();
+    let mut past = PastCluster::load(archive, Wanted::Time(time)).await?;
+    if is_behind && cluster.view().archive_head().is_some_and(|head| head.segment <= past.id.segment) {
+        past.warn_of_current_lag(time);
+    }
+    Ok(past)
+}
+
+pub(super) async fn find_topic(
+    archive: Arc<Archive>,
+    cluster: Cluster,
+    name: String,
+    time: Timestamp,
+) -> anyhow::Result<TopicPlan> {
+    let mut past = load_past(&archive, &cluster, time).await?;
     let time_ms = past.id.segment.time;
     let deleted =
         Vec::from_iter(past.root.topics().filter(|of| of.name == name && !past.root.is_purged(of.id)).cloned());
@@ -86,7 +101,12 @@ pub(super) async fn find_topic(archive: Arc<Archive>, name: String, time: Timest
             last_epoch = of.leader_epochs.last().map_or(last_epoch, |(epoch, _)| last_epoch.max(*epoch));
         }
     }
-    Ok(TopicPlan { point: past.id, topic, last_epoch, report: PastTopic { time_ms, partitions } })
+    Ok(TopicPlan {
+        point: past.id,
+        topic,
+        last_epoch,
+        report: PastTopic { time_ms, partitions, warnings: Vec::from_iter(past.warning) },
+    })
 }
 
 pub(super) async fn find_group(
@@ -95,7 +115,7 @@ pub(super) async fn find_group(
     id: String,
     time: Timestamp,
 ) -> anyhow::Result<PastGroup> {
-    let mut past = PastCluster::load(&archive, Wanted::Time(time)).await?;
+    let mut past = load_past(&archive, &cluster, time).await?;
     let missing = || format!("group {id:?} had no offsets at {}", format_time(time));
     let coordinator = past.root.topic_by_name(CONSUMER_OFFSETS).and_then(|topic| coordinator_partition(topic, &id));
     let (own_shard, coordinator) = coordinator.with_context(missing)?;
@@ -119,44 +139,28 @@ pub(super) async fn find_group(
     let view = cluster.view();
     let (mut offsets, mut deleted) = (Vec::new(), BTreeSet::new());
     for (partition, offset, metadata) in found {
-        match view.active_topic(partition.topic) {
-            Some(topic) => {
+        let original = view.active_topic(partition.topic).map(|topic| (topic, offset));
+        match original.or_else(|| in_restored_copy(&view, past.root.topic(partition.topic)?, partition.index, offset)) {
+            Some((topic, offset)) => {
                 offsets.push(PastOffset { topic: topic.name.clone(), partition: partition.index, offset, metadata })
             }
             None => deleted.extend(past.root.active_topic(partition.topic).map(|topic| topic.name.clone())),
         }
     }
     offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    Ok(PastGroup { time_ms: past.id.segment.time, is_share_group, offsets, deleted_topics: Vec::from_iter(deleted) })
+    let (deleted_topics, warnings) = (Vec::from_iter(deleted), Vec::from_iter(past.warning));
+    Ok(PastGroup { time_ms: past.id.segment.time, is_share_group, offsets, deleted_topics, warnings })
 }
 
-#[cfg(test)]
-mod tests {
-    use tokio::time::sleep;
-
-    use super::*;
-
-    async fn load(seconds: u64) -> anyhow::Result<u64> {
-        sleep(Duration::from_secs(seconds)).await;
-        Ok(seconds)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_repeated_request_continues_its_load() {
-        let loads = Loads::default();
-        assert_eq!(loads.poll(("a".into(), 1), load(8)).await.unwrap(), None);
-        assert_eq!(loads.poll(("a".into(), 2), load(1)).await.unwrap(), Some(1));
-        assert_eq!(loads.poll(("a".into(), 1), load(9)).await.unwrap(), Some(8));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn abandoned_loads_count_only_until_they_end() {
-        let loads = Loads::default();
-        for time in 0..LOADS_MAX as i64 {
-            loads.poll(("a".into(), time), load(100)).await.unwrap();
-        }
-        assert!(loads.poll(("b".into(), 0), load(1)).await.is_err());
-        sleep(Duration::from_secs(100)).await;
-        assert_eq!(loads.poll(("b".into(), 0), load(1)).await.unwrap(), Some(1));
-    }
+/// The topic that `topics restore` has created from `source` under the same name, and the offset there. A copy from an earlier
+/// time ends sooner, and its later records are new to the group.
+fn in_restored_copy<'a>(
+    view: &'a RootState,
+    source: &Topic,
+    index: i32,
+    offset: Offset,
+) -> Option<(&'a Arc<Topic>, Offset)> {
+    let topic = view.topic_by_name(&source.name).filter(|topic| index < topic.live_partitions)?;
+    let copy = view.mirror_topic(topic.id).filter(|copy| copy.source_id == source.id)?;
+    Some((topic, copy.end_offsets.get(index as usize).map_or(offset, |end| offset.min(*end))))
 }

@@ -19,6 +19,7 @@ pub(crate) async fn restore_group(GroupRestore::Restore { group: id, undo }: Gro
     let broker = AnyBroker::connect(&undo.args).await?;
     let past: PastGroup = load(&broker, request).await.with_context(|| format!("cannot restore group {id:?}"))?;
     eprintln!("restore point: {}", format_time(past.time_ms));
+    past.warnings.iter().for_each(warn);
     for topic in &past.deleted_topics {
         warn(format!("topic {topic} is left out, because it was deleted since"));
     }

@@ -27,6 +27,7 @@ pub(crate) async fn restore_topic(TopicRestore::Restore { topic, new_name, undo 
     let broker = AnyBroker::connect(&args).await?;
     let request = UndoRequest::Topic { topic: topic.clone(), time, new_name: new_name.clone(), execute };
     let past: PastTopic = load(&broker, request).await.with_context(|| format!("cannot restore topic {topic:?}"))?;
+    past.warnings.iter().for_each(warn);
     if past.partitions.iter().all(|of| of.log_start_offset == of.high_watermark) {
         warn(format!("{topic} had no records at that time: choose one before the mistake"));
     }
@@ -44,7 +45,7 @@ pub(crate) async fn restore_topic(TopicRestore::Restore { topic, new_name, undo 
     } else {
         format!("nothing was changed: --execute copies these records to the new topic {new_name}")
     };
-    let report = json!({ "topic": topic, "new_topic": new_name, "time_ms": past.time_ms, "executed": execute, "partitions": past.partitions });
+    let report = json!({ "topic": topic, "new_topic": new_name, "time_ms": past.time_ms, "executed": execute, "partitions": past.partitions, "warnings": past.warnings });
     print_report(&report, args.json, |_| {
         let rows = Vec::from_iter(past.partitions.iter().enumerate().map(|(index, of)| {
             vec![index.to_string(), of.log_start_offset.to_string(), of.high_watermark.to_string(), bytes(of.bytes)]
