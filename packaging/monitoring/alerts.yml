@@ -25,11 +25,32 @@ groups:
           summary: Shard {{ $labels.shard }} has no leader with a majority of its voters.
           runbook: docs/runbooks.md#milepostshardwithoutleader
 
+      - alert: MilepostShardLost
+        expr: |
+          max by (namespace, job, shard) (milepost_shard_lost) == 1
+          unless on (namespace, job, shard) milepost_shard_voters_caught_up
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: Shard {{ $labels.shard }} cannot recover without a restore.
+          runbook: docs/runbooks.md#milepostshardlost
+
+      - alert: MilepostCoordinatorsFragile
+        expr: max by (namespace, job) (milepost_fragile_internal_topics) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: One failed broker can stop the groups or transactions of {{ $labels.job }}.
+          runbook: docs/runbooks.md#milepostcoordinatorsfragile
+
+      # The second condition knows cut links, hanging disks and moves. Brokers up to 0.2.1 have only the first.
       # Shards with one or two voters never tolerate a failure. They raise no alert while all voters are caught up.
       - alert: MilepostShardAtMinimumMajority
         expr: |
           min by (namespace, job, shard) (
             (milepost_shard_voters_caught_up < milepost_shard_voters) == floor(milepost_shard_voters / 2) + 1
+            or milepost_shard_spare_voters == 0 and milepost_shard_voters >= 3
+              and milepost_shard_voters_caught_up > milepost_shard_voters / 2
           )
         for: 5m
         labels: {severity: page}

@@ -126,6 +126,38 @@ tests:
               summary: Shard 1 loses its majority with the next failure.
               runbook: docs/runbooks.md#milepostshardatminimummajority
 
+  - name: a cut link, a lost shard and a single replica of the offsets raise alerts
+    interval: 1m
+    input_series:
+      - {series: 'milepost_shard_voters{job="m",instance="a",shard="1"}', values: 3x20}
+      - {series: 'milepost_shard_voters_caught_up{job="m",instance="a",shard="1"}', values: 3x20}
+      - {series: 'milepost_shard_spare_voters{job="m",instance="a",shard="1"}', values: 0x20}
+      - {series: 'milepost_shard_lost{job="m",instance="b",shard="1"}', values: 1x20}
+      - {series: 'milepost_shard_lost{job="m",instance="b",shard="2"}', values: 1x20}
+      - {series: 'milepost_fragile_internal_topics{job="m",instance="a"}', values: 2x20}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: MilepostShardAtMinimumMajority
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, shard: "1"}
+            exp_annotations:
+              summary: Shard 1 loses its majority with the next failure.
+              runbook: docs/runbooks.md#milepostshardatminimummajority
+      - eval_time: 2m
+        alertname: MilepostShardLost
+        exp_alerts:
+          - exp_labels: {severity: page, job: m, shard: "2"}
+            exp_annotations:
+              summary: Shard 2 cannot recover without a restore.
+              runbook: docs/runbooks.md#milepostshardlost
+      - eval_time: 16m
+        alertname: MilepostCoordinatorsFragile
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: One failed broker can stop the groups or transactions of m.
+              runbook: docs/runbooks.md#milepostcoordinatorsfragile
+
   - name: a single failed upload does not page
     interval: 1m
     input_series:

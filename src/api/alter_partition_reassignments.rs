@@ -2,50 +2,62 @@
 //! shard: it must contain all partitions of the shard, with the same new replicas. Moving a single partition would mean
 //! transferring its pointers to another shard without a gap in its offsets and in the order of its producers. No
 //! records are copied. New replicas receive the pointers and read the records from the object store.
+//!
+//! A request with all partitions of a topic and another number of replicas changes the topic's replication factor. The
+//! controller chooses the new voters, because tools such as Terraform name random brokers for each partition. Only a shard
+//! with manually assigned replicas moves to the named brokers, if the request has all its partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use tokio::time::Instant;
 
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::common::replica_assignment::{brokers_of, node_of};
-use crate::api::common::topics;
+use crate::api::common::topics::{self, map_concurrently};
 use crate::api::{AdminError, ApiResult, RequestContext};
+use crate::controller::resizing_moves;
 use crate::fetch::locate_partition;
-use crate::metadata::{RootEntry, RootRejection, RootState};
+use crate::metadata::{AddedRootEntry, RootEntry, RootRejection, RootState, SAFE_REPLICAS, Shard, Topic, is_internal};
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
-use crate::types::{BrokerId, NodeId, ShardId};
+use crate::types::{BrokerId, NodeId, ShardId, TopicId};
 
 /// (partition index, new replicas) by topic name. `None` cancels a reassignment.
 type RequestedReplicas = BTreeMap<StrBytes, Vec<(i32, Option<Vec<BrokerId>>)>>;
 
-/// The partition's shard, and the nodes of its new replicas.
-type ResolvedReplicas = (ShardId, Option<Vec<NodeId>>);
-
-/// The change that a partition's request requires.
+/// A partition in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum ReassignmentAction {
-    /// The partition already has the requested replicas.
-    Unchanged,
-    Move {
-        shard: ShardId,
-        from: Vec<NodeId>,
-        to: Vec<NodeId>,
-    },
-    Cancel {
-        shard: ShardId,
-    },
+struct Resolved<'a> {
+    topic: &'a Topic,
+    shard: &'a Shard,
+    /// The nodes of its new replicas.
+    to: Option<Vec<NodeId>>,
 }
 
-/// AlterPartitionReassignments (API 45, KIP-455). Moves whole shards, as described above.
+/// The change of a shard that a partition's request requires.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum ReassignmentAction {
+    Unchanged,
+    Move { shard: ShardId, from: Vec<NodeId>, to: Vec<NodeId> },
+    Cancel { shard: ShardId },
+}
+
+/// All changes that a partition's request requires.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Step {
+    action: ReassignmentAction,
+    /// The topic and its new replication factor.
+    factor: Option<(TopicId, u16)>,
+}
+
+/// AlterPartitionReassignments (API 45, KIP-455). Moves whole shards and changes replication factors, as described above.
 ///
 /// # Errors
 /// The body does not follow the protocol.
@@ -61,34 +73,14 @@ pub async fn alter_partition_reassignments(context: &RequestContext, version: i1
         }));
     }
     let authorized = authorize_cluster_operation(&context.permissions, Operation::Alter);
-    let actions = match &authorized {
-        Ok(()) => plan(&admin.cluster.view(), &requested),
+    let steps = match &authorized {
+        Ok(()) => plan(&admin.cluster.view(), request.allow_replication_factor_change, &requested),
         Err(e) => requested.values().flatten().map(|_| Err(e.clone())).collect(),
     };
-    let mut entries: BTreeMap<ShardId, RootEntry> = BTreeMap::new();
-    for action in actions.iter().flatten() {
-        match action.clone() {
-            ReassignmentAction::Unchanged => {}
-            ReassignmentAction::Move { shard, from, to } => {
-                entries.insert(shard, RootEntry::MoveShard { shard, from, to, by_operator: true });
-            }
-            ReassignmentAction::Cancel { shard } => {
-                entries.insert(shard, RootEntry::CancelMove { shard });
-            }
-        }
-    }
-    let results =
-        entries.into_iter().map(async |(shard, entry)| (shard, context.log_and_propose(entry, deadline).await));
-    let results: BTreeMap<ShardId, _> = join_all(results).await.into_iter().collect();
-    let mut actions = actions.iter();
+    let mut results = execute(context, steps, deadline).await.into_iter();
     let responses = requested.into_iter().map(|(name, partitions)| {
-        let partitions = partitions.into_iter().zip(&mut actions).map(|((index, _), action)| {
-            let (code, message) = match action {
-                Ok(ReassignmentAction::Move { shard, .. } | ReassignmentAction::Cancel { shard }) => {
-                    code_and_message(&results[shard])
-                }
-                other => code_and_message(other),
-            };
+        let partitions = partitions.into_iter().zip(&mut results).map(|((index, _), result)| {
+            let (code, message) = code_and_message(&result);
             let response = ReassignablePartitionResponse::default().with_partition_index(index);
             response.with_error_code(code).with_error_message(message)
         });
@@ -98,14 +90,67 @@ pub async fn alter_partition_reassignments(context: &RequestContext, version: i1
     let response = AlterPartitionReassignmentsResponse::default()
         .with_error_code(code)
         .with_error_message(message)
+        .with_allow_replication_factor_change(request.allow_replication_factor_change)
         .with_responses(responses.collect());
-    // Version 1 added this field. The replication factor of a shard never changes.
-    encode(version, &if version >= 1 { response.with_allow_replication_factor_change(false) } else { response })
+    encode(version, &response)
 }
 
-/// The action for each partition, in the order of `requested`.
-fn plan(view: &RootState, requested: &RequestedReplicas) -> Vec<Result<ReassignmentAction, AdminError>> {
-    let mut resolved: Vec<Result<ResolvedReplicas, AdminError>> = Vec::new();
+/// Moves shards, and then sets the factors of the topics whose moves have started. Returns a result for each step.
+async fn execute(
+    context: &RequestContext,
+    steps: Vec<Result<Step, AdminError>>,
+    deadline: Instant,
+) -> Vec<Result<(), AdminError>> {
+    let entry = |step: &Step| match step.action.clone() {
+        ReassignmentAction::Unchanged => None,
+        ReassignmentAction::Move { shard, from, to } => {
+            Some((shard, RootEntry::MoveShard { shard, from, to, by_operator: true }))
+        }
+        ReassignmentAction::Cancel { shard } => Some((shard, RootEntry::CancelMove { shard })),
+    };
+    let entries = BTreeMap::from_iter(steps.iter().flatten().filter_map(entry));
+    let moved =
+        map_concurrently(entries, async |(shard, entry)| (shard, context.log_and_propose(entry, deadline).await));
+    let moved = BTreeMap::from_iter(moved.await);
+    let move_result = |step: &Step| entry(step).map_or(Ok(()), |(shard, _)| moved[&shard].clone().map(drop));
+    let mut factors = BTreeMap::new();
+    for (step, factor) in steps.iter().flatten().filter_map(|step| Some((step, step.factor?))) {
+        let result = factors.entry(factor).or_insert(Ok(()));
+        *result = result.clone().and(move_result(step));
+    }
+    let factors = map_concurrently(factors, async |(factor, moved)| match moved {
+        Ok(()) => (factor, set_factor(context, factor, deadline).await),
+        Err(error) => (factor, Err(error)),
+    });
+    let factors = BTreeMap::from_iter(factors.await);
+    if factors.values().any(Result::is_ok) {
+        // Tools expect the moves in their next ListPartitionReassignments. After an error, the controller starts them.
+        let admin = &context.services.admin;
+        let view = admin.cluster.view();
+        let changed = factors.keys().filter_map(|(topic, _)| view.topic(*topic));
+        let shards = BTreeSet::from_iter(changed.flat_map(|topic| topic.live_placement()));
+        let moves = resizing_moves(&view).into_iter().filter(|(shard, _)| shards.contains(shard));
+        map_concurrently(Vec::from_iter(moves), |(_, entry)| admin.propose(entry, deadline)).await;
+    }
+    let result = |step: Step| step.factor.map_or_else(|| move_result(&step), |factor| factors[&factor].clone());
+    steps.into_iter().map(|step| result(step?)).collect()
+}
+
+async fn set_factor(
+    context: &RequestContext,
+    (topic, factor): (TopicId, u16),
+    deadline: Instant,
+) -> Result<(), AdminError> {
+    let admin = &context.services.admin;
+    if let Some(topic) = admin.cluster.view().topic(topic) {
+        context.audit.log_details("SetReplicationFactor", format!("Topic:{}", topic.name), factor.to_string());
+    }
+    admin.propose(AddedRootEntry::SetReplicationFactor { topic, factor }, deadline).await.map(drop)
+}
+
+/// The step for each partition, in the order of `requested`.
+fn plan(view: &RootState, may_change_factor: bool, requested: &RequestedReplicas) -> Vec<Result<Step, AdminError>> {
+    let mut resolved: Vec<Result<Resolved, AdminError>> = Vec::new();
     for (name, partitions) in requested {
         let topic = view.topic_by_name(name);
         let mut seen = BTreeSet::new();
@@ -115,16 +160,67 @@ fn plan(view: &RootState, requested: &RequestedReplicas) -> Vec<Result<Reassignm
             }
             let topic = topic.ok_or(RootRejection::UnknownTopic)?;
             let shard = locate_partition(topic, *index).map_err(|_| RootRejection::UnknownTopic)?.shard;
-            Ok((shard, replicas.as_ref().map(|replicas| resolve(view, replicas)).transpose()?))
+            let shard = view.shard(shard).ok_or(RootRejection::NoShard)?;
+            Ok(Resolved { topic, shard, to: replicas.as_ref().map(|replicas| resolve(view, replicas)).transpose()? })
         }));
     }
-    let in_shard = count(view.topics().filter(|topic| !view.is_retained(topic.id)).flat_map(|topic| &topic.placement));
-    let moved_together = count(resolved.iter().flatten());
-    let action_of = |partition: &Result<ResolvedReplicas, AdminError>| {
+    let with_count = count(resolved.iter().flatten().map(|of| (of.topic.id, of.to.as_ref().map(Vec::len))));
+    let with_factors = resolved.iter().map(|partition| {
         let partition = partition.as_ref().map_err(AdminError::clone)?;
-        action(view, partition, moved_together[partition], in_shard[&partition.0])
+        let Resolved { topic, to, .. } = partition;
+        let Some(new) = to.as_ref().map(Vec::len).filter(|new| *new != usize::from(topic.replication_factor)) else {
+            return Ok((partition, None));
+        };
+        check_factor(view, topic, new, may_change_factor, with_count[&(topic.id, Some(new))])?;
+        Ok((partition, Some((topic.id, new as u16))))
+    });
+    let with_factors: Vec<Result<_, AdminError>> = with_factors.collect();
+    let in_shard = count(view.topics().filter(|topic| !view.is_retained(topic.id)).flat_map(|topic| &topic.placement));
+    let moved_together = count(with_factors.iter().flatten().map(|(of, _)| (of.shard.id, &of.to)));
+    let steps = with_factors.into_iter().map(|partition| {
+        let (partition, factor) = partition?;
+        let id = partition.shard.id;
+        let (together, all) = (moved_together[&(id, &partition.to)], in_shard[&id]);
+        let factor = factor.or_else(|| factor_before_move(partition));
+        let follows_names =
+            partition.to.is_none() || factor.is_none() || partition.shard.manually_placed && together >= all;
+        let action =
+            if follows_names { action(view, partition, together, all)? } else { ReassignmentAction::Unchanged };
+        Ok(Step { action, factor })
+    });
+    steps.collect()
+}
+
+/// A cancellation also ends the change of the factor.
+fn factor_before_move(Resolved { topic, shard, to }: &Resolved) -> Option<(TopicId, u16)> {
+    let before = shard.moving_from.len();
+    let is_changing = shard.voters.len() != before && shard.voters.len() == usize::from(topic.replication_factor);
+    (to.is_none() && is_changing).then_some((topic.id, before as u16))
+}
+
+/// `partitions` is the number of the topic's partitions for which the request has `new` replicas.
+fn check_factor(
+    view: &RootState,
+    topic: &Topic,
+    new: usize,
+    may_change: bool,
+    partitions: usize,
+) -> Result<(), AdminError> {
+    let reason = if !may_change {
+        "The request does not allow another replication factor.".to_owned()
+    } else if !view.can_resize_shards() {
+        "Another replication factor needs format level 4: run `milepost finalize-upgrade`.".to_owned()
+    } else if is_internal(&topic.name) && new < view.planned_factor(1).into() {
+        format!("The groups and transactions of all topics depend on this one, so it keeps {SAFE_REPLICAS} or more.")
+    } else if partitions < topic.placement.len() {
+        let all = topic.placement.len();
+        format!("The request must contain all {all} partitions of the topic, each with the same number of replicas.")
+    } else {
+        return Ok(());
     };
-    resolved.iter().map(action_of).collect()
+    let current = topic.replication_factor;
+    let message = format!("The request has {new} replicas, but the partition has {current}. {reason}");
+    Err(AdminError::InvalidReplicationFactor(message))
 }
 
 /// How often each element occurs.
@@ -138,24 +234,18 @@ fn count<T: Eq + Hash>(elements: impl Iterator<Item = T>) -> HashMap<T, usize> {
 /// shard and the same new replicas, `in_shard` that of all partitions in the shard.
 fn action(
     view: &RootState,
-    (id, to): &ResolvedReplicas,
+    Resolved { topic, shard, to }: &Resolved,
     moved_together: usize,
     in_shard: usize,
 ) -> Result<ReassignmentAction, AdminError> {
-    let shard = view.shard(*id).ok_or(RootRejection::NoShard)?;
+    let listed = view.listed_replicas(topic, shard);
+    let is_listed = |to: &[NodeId]| listed.iter().map(|broker| &broker.node).eq(to);
     match to {
-        Some(to) if *to == shard.voters => return Ok(ReassignmentAction::Unchanged),
-        Some(to) if to.len() != shard.voters.len() => {
-            let requested = to.len();
-            let current = shard.voters.len();
-            return Err(AdminError::InvalidReplicationFactor(format!(
-                "The request has {requested} replicas, but the partition has {current}, and the replication factor \
-                 cannot be changed."
-            )));
-        }
+        Some(to) if *to == shard.voters || is_listed(to) => return Ok(ReassignmentAction::Unchanged),
         None if !shard.is_moving() => return Err(RootRejection::NoMoveInProgress.into()),
         _ => {}
     }
+    let id = shard.id;
     if moved_together < in_shard {
         let replicas: Vec<BrokerId> = brokers_of(view, &shard.voters);
         let others = in_shard - 1;
@@ -164,10 +254,14 @@ fn action(
              They can only be moved together, so the request must contain all of them with the same replicas."
         )));
     }
-    Ok(match to {
-        Some(to) => ReassignmentAction::Move { shard: *id, from: shard.voters.clone(), to: to.clone() },
-        None => ReassignmentAction::Cancel { shard: *id },
-    })
+    let Some(mut to) = to.clone() else { return Ok(ReassignmentAction::Cancel { shard: id }) };
+    if !shard.manually_placed {
+        // The controller may place topics with more replicas here, so the shard keeps its number of voters.
+        let mut staying = Vec::from_iter(shard.voters.iter().rev().filter(|node| !to.contains(node)).copied());
+        staying.truncate(shard.voters.len().saturating_sub(to.len()));
+        to.extend(staying);
+    }
+    Ok(ReassignmentAction::Move { shard: id, from: shard.voters.clone(), to })
 }
 
 /// The nodes of the requested replicas.
@@ -180,100 +274,5 @@ fn resolve(view: &RootState, replicas: &[BrokerId]) -> Result<Vec<NodeId>, Admin
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::api::common::sample::{cluster_with_a_spare_broker, nodes, topic};
-    use crate::protocol::ErrorCode;
-
-    fn requested(all: &[(&str, i32, Option<&[BrokerId]>)]) -> RequestedReplicas {
-        let mut requested = RequestedReplicas::new();
-        for (name, index, to) in all {
-            let partitions = requested.entry(StrBytes::from_string((*name).to_owned())).or_default();
-            partitions.push((*index, to.map(<[_]>::to_vec)));
-        }
-        requested
-    }
-
-    fn codes(steps: &[Result<ReassignmentAction, AdminError>]) -> Vec<Option<ErrorCode>> {
-        steps.iter().map(|step| step.as_ref().err().map(AdminError::code)).collect()
-    }
-
-    const NEW_REPLICAS: Option<&[BrokerId]> = Some(&[BrokerId(3), BrokerId(1), BrokerId(2)]);
-
-    const ALL_PARTITIONS: [(&str, i32, Option<&[BrokerId]>); 3] =
-        [("t", 0, NEW_REPLICAS), ("t", 1, NEW_REPLICAS), ("u", 0, NEW_REPLICAS)];
-
-    #[test]
-    fn a_shard_moves_when_the_request_contains_all_its_partitions() {
-        let view = cluster_with_a_spare_broker();
-        let expected = ReassignmentAction::Move { shard: ShardId(1), from: nodes([1, 2, 3]), to: nodes([4, 2, 3]) };
-        assert!(plan(&view, &requested(&ALL_PARTITIONS)).into_iter().all(|step| step.unwrap() == expected));
-        let invalid = Some(ErrorCode::InvalidReplicaAssignment);
-        assert_eq!(codes(&plan(&view, &requested(&ALL_PARTITIONS[..2]))), [invalid, invalid]);
-        let other: Option<&[BrokerId]> = Some(&[BrokerId(3), BrokerId(2), BrokerId(1)]);
-        let apart = plan(&view, &requested(&[ALL_PARTITIONS[0], ALL_PARTITIONS[1], ("u", 0, other)]));
-        assert_eq!(codes(&apart), [invalid; 3], "the replicas differ");
-        let message = apart[0].as_ref().unwrap_err().to_string();
-        assert!(message.contains("in shard 1 with replicas [0, 1, 2], which carries 2 other"), "{message}");
-    }
-
-    #[test]
-    fn many_partitions_are_planned() {
-        let mut view = cluster_with_a_spare_broker();
-        topic(&mut view, "large", 3, 20_000, 20_000);
-        let large = (0..20_000).map(|index| ("large", index, NEW_REPLICAS));
-        let all: Vec<_> = large.chain(ALL_PARTITIONS).collect();
-        assert!(plan(&view, &requested(&all)).iter().all(Result::is_ok));
-    }
-
-    #[test]
-    fn unchanged_replicas_succeed_and_invalid_requests_have_kafkas_error_code() {
-        let view = cluster_with_a_spare_broker();
-        let same: Option<&[BrokerId]> = Some(&[BrokerId(0), BrokerId(1), BrokerId(2)]);
-        assert_eq!(plan(&view, &requested(&[("t", 1, same)]))[0].as_ref().unwrap(), &ReassignmentAction::Unchanged);
-        for (reassignment, code) in [
-            (("v", 0, same), ErrorCode::UnknownTopicOrPartition),
-            (("t", 2, same), ErrorCode::UnknownTopicOrPartition),
-            (("t", 0, Some(&[][..])), ErrorCode::InvalidReplicaAssignment),
-            (("t", 0, Some(&[BrokerId(1), BrokerId(1), BrokerId(2)][..])), ErrorCode::InvalidReplicaAssignment),
-            (("t", 0, Some(&[BrokerId(0), BrokerId(1), BrokerId(9)][..])), ErrorCode::InvalidReplicaAssignment),
-            (("t", 0, Some(&[BrokerId(0), BrokerId(1)][..])), ErrorCode::InvalidReplicationFactor),
-            (("t", 0, None), ErrorCode::NoReassignmentInProgress),
-        ] {
-            assert_eq!(codes(&plan(&view, &requested(&[reassignment]))), [Some(code)], "{reassignment:?}");
-        }
-        assert_eq!(
-            codes(&plan(&view, &requested(&[ALL_PARTITIONS[0], ALL_PARTITIONS[0]])))[1],
-            Some(ErrorCode::InvalidRequest)
-        );
-    }
-
-    #[test]
-    fn a_move_is_cancelled_for_all_partitions_of_the_shard() {
-        let mut view = cluster_with_a_spare_broker();
-        view.apply(RootEntry::MoveShard {
-            shard: ShardId(1),
-            from: nodes([1, 2, 3]),
-            to: nodes([4, 2, 3]),
-            by_operator: true,
-        });
-        let cancel = requested(&[("t", 0, None), ("t", 1, None), ("u", 0, None)]);
-        assert!(
-            plan(&view, &cancel)
-                .into_iter()
-                .all(|step| step.unwrap() == ReassignmentAction::Cancel { shard: ShardId(1) })
-        );
-        assert_eq!(codes(&plan(&view, &requested(&[("t", 0, None)]))), [Some(ErrorCode::InvalidReplicaAssignment)]);
-        view.apply(RootEntry::CancelMove { shard: ShardId(1) });
-        assert_eq!(codes(&plan(&view, &cancel)), [Some(ErrorCode::NoReassignmentInProgress); 3]);
-    }
-
-    /// A copy of the name for each partition would take 3 GB.
-    #[test]
-    fn many_partitions_of_a_topic_with_a_long_name_are_unknown() {
-        let name = StrBytes::from_string("x".repeat(32_767));
-        let requested = RequestedReplicas::from([(name, (0..100_000).map(|index| (index, None)).collect())]);
-        let codes = codes(&plan(&cluster_with_a_spare_broker(), &requested));
-        assert_eq!(codes, vec![Some(ErrorCode::UnknownTopicOrPartition); 100_000]);
-    }
-}
+#[path = "alter_partition_reassignments_test.rs"]
+mod tests;

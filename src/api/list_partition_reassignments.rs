@@ -11,7 +11,7 @@ use crate::api::common::error::code_and_message;
 use crate::api::common::replica_assignment::brokers_of;
 use crate::api::common::topics::partitions_by_topic;
 use crate::api::{ApiResult, RequestContext};
-use crate::metadata::{RootState, Shard};
+use crate::metadata::{RootState, Shard, Topic};
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
 use crate::types::{NodeId, ShardId};
@@ -58,13 +58,23 @@ fn ongoing(view: &RootState, requested: Option<&BTreeMap<String, BTreeSet<i32>>>
         };
         let placed = (0..topic.live_partitions).zip(&topic.placement);
         let placed = placed.filter(|(index, _)| requested.is_none_or(|requested| requested.contains(index)));
-        let partitions = placed.filter_map(|(index, shard)| Some(ongoing_partition(view, index, moving.get(shard)?)));
+        let partitions = placed.filter_map(|(index, shard)| {
+            let shard = moving.get(shard).filter(|shard| !is_resized_for_others(shard, topic))?;
+            Some(ongoing_partition(view, index, shard))
+        });
         let partitions: Vec<_> = partitions.collect();
         let name = StrBytes::from_string(topic.name.clone()).into();
         (!partitions.is_empty())
             .then(|| OngoingTopicReassignment::default().with_name(name).with_partitions(partitions))
     });
     topics.collect()
+}
+
+/// The number of voters changes, but not the number of replicas that clients see of this topic.
+fn is_resized_for_others(shard: &Shard, topic: &Topic) -> bool {
+    let grows =
+        shard.voters.starts_with(&shard.moving_from) && shard.moving_from.len() >= topic.replication_factor.into();
+    grows || shard.is_shrinking() && !shard.manually_placed
 }
 
 fn ongoing_partition(view: &RootState, index: i32, shard: &Shard) -> OngoingPartitionReassignment {

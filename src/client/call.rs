@@ -30,6 +30,7 @@ macro_rules! calls {
 
 calls! {
     AlterClientQuotasRequest 0..=1,
+    AlterPartitionReassignmentsRequest 0..=0,
     AlterShareGroupOffsetsRequest 0..=0,
     AlterUserScramCredentialsRequest 0..=0,
     CreateAclsRequest 1..=3,
@@ -52,6 +53,7 @@ calls! {
     InitProducerIdRequest 1..=4,
     ListGroupsRequest 4..=5,
     ListOffsetsRequest 3..=6,
+    ListPartitionReassignmentsRequest 0..=0,
     ListTransactionsRequest 0..=1,
     MetadataRequest 10..=12,
     OffsetCommitRequest 4..=8,

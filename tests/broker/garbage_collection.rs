@@ -60,13 +60,23 @@ async fn put_orphans(store: &dyn ObjectStore, broker: &BrokerServer, writer: i32
     }
 }
 
-async fn start_all(cluster: &TestCluster, store: &Arc<InMemoryStore>, flags: &[&str]) -> Vec<BrokerServer> {
+async fn start_some(
+    cluster: &TestCluster,
+    store: &Arc<InMemoryStore>,
+    flags: &[&str],
+    count: usize,
+) -> Vec<BrokerServer> {
     let mut brokers = Vec::new();
-    for n in 0..3 {
+    for n in 0..count {
         let mut all = cluster.flags(n, &format!("z{n}"), &[0]);
         all.extend(flags.iter().map(|flag| flag.to_string()));
         brokers.push(BrokerServer::start_with_store(store.clone(), config(&cluster.data_dir(n), &all)).await.unwrap());
     }
+    brokers
+}
+
+async fn start_all(cluster: &TestCluster, store: &Arc<InMemoryStore>, flags: &[&str]) -> Vec<BrokerServer> {
+    let brokers = start_some(cluster, store, flags, 3).await;
     wait_until("three voters", async || brokers[0].cluster().root().voters().len() == 3).await;
     wait_for_replicas(&brokers).await;
     brokers
@@ -92,15 +102,16 @@ async fn no_cycle_fails_while_a_tenth_of_all_requests_fails() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_shard_without_partitions_does_not_stop_garbage_collection() {
-    let (cluster, store) = (TestCluster::new(3), Arc::default());
-    let mut brokers = start_all(&cluster, &store, FAST).await;
+    // With a third broker, every shard would get three voters.
+    let (cluster, store) = (TestCluster::new(2), Arc::default());
+    let mut brokers = start_some(&cluster, &store, FAST, 2).await;
     let mut client = TestClient::connect(&brokers[0]).await;
     TestTopic::create(&mut client, 1, &[]).await;
-    let node = brokers[2].cluster().node_id();
+    let node = brokers[1].cluster().node_id();
     wait_for_metadata(&brokers[0], |view| view.shards().any(|shard| shard.voters == [node])).await;
     client.delete_topic(TOPIC).await;
     wait_for_metadata(&brokers[0], |view| view.topics().next().is_none()).await;
-    brokers.remove(2).shut_down().await;
+    brokers.remove(1).shut_down().await;
     put_orphans(&*store, &brokers[0], 0, 1).await;
     wait_until("garbage collection", async || keys(&*store, "/wal/").await.is_empty()).await;
     shut_down_all(brokers).await;

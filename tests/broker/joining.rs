@@ -154,6 +154,29 @@ async fn a_start_that_fails_after_joining_can_be_repeated() {
     start_broker_in(dir.path(), &[]).await.0.shut_down().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_from_the_latest_run_is_rejected_and_the_current_directory_starts() {
+    let cluster = TestCluster::new(3);
+    // Broker 0 creates the cluster, and stays the controller.
+    let mut brokers = Vec::new();
+    for broker in 0..3 {
+        brokers.push(cluster.start(broker, &[0, 1, 2]).await);
+    }
+    wait_for_root_voters(&brokers[0], 3).await;
+    let copy = cluster.data_dir(7);
+    let copied = std::process::Command::new("cp").arg("-r").args([&cluster.data_dir(2), &copy]).status().unwrap();
+    assert!(copied.success());
+    brokers[2].cluster().next_producer_id().await.unwrap();
+    brokers.pop().expect("three").shut_down().await;
+    let started = timeout(TEST_TIMEOUT, cluster.start_in(&copy, 2, &[0, 1, 2])).await.expect("it never returns");
+    assert!(matches!(
+        started,
+        Err(StartError::Registration(RegistrationError::Rejected(RootRejection::OutdatedDirectory)))
+    ));
+    brokers.push(timeout(TEST_TIMEOUT, cluster.start(2, &[0, 1, 2])).await.expect("the current directory starts"));
+    shut_down_all(brokers).await;
+}
+
 /// The leader of the root shard stops if a voter has lost entries that it had acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_of_a_data_directory_is_rejected_before_it_votes() {

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{
     TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, shut_down_all, str_bytes, wait_for_metadata,
-    wait_for_replicas,
+    wait_for_replicas, wait_until,
 };
 
 /// A running cluster with a topic of one partition.
@@ -190,6 +190,35 @@ async fn the_shard_of_manually_assigned_replicas_is_deleted_with_its_last_topic(
     wait_until_removed(&brokers[0]).await;
     brokers.push(cluster.start(1, &[0]).await);
     wait_until_removed(&brokers[1]).await;
+    shut_down_all(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_does_not_shrink_to_a_stopped_broker() {
+    let cluster = TestCluster::new(3);
+    let mut brokers = cluster.start_all(&[0]).await;
+    wait_until("three voters", async || brokers[0].cluster().root().voters().len() == 3).await;
+    let mut client = TestClient::connect(&brokers[0]).await;
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(vec![2.into(), 0.into(), 1.into()]);
+    let topic = CreatableTopic::default().with_name(str_bytes(TOPIC).into()).with_assignments(vec![assignment]);
+    let topic = topic.with_num_partitions(-1).with_replication_factor(-1);
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
+    let response: CreateTopicsResponse = client.request(ApiKey::CreateTopics, 7, &request).await;
+    let topic = TestTopic::with_id(response.topics[0].topic_id);
+    brokers.pop().unwrap().shut_down().await;
+    // The leader of the shard counts a voter as running for three seconds.
+    sleep(Duration::from_secs(4)).await;
+
+    assert_eq!(alter(&mut client, Some(&[2])).await, 0);
+    sleep(Duration::from_secs(2)).await;
+    let mut records = 0;
+    write_and_read(&topic, &brokers, &mut records).await;
+    assert_eq!((listed(&mut client).await, alter(&mut client, None).await), (1, 0));
+    wait_for_metadata(&brokers[0], |view| voters(view).len() == 3 && is_move_complete(view)).await;
+
+    crate::undelete::topics(&brokers[0], &["alter", TOPIC, "--replication-factor", "1"]).await.unwrap();
+    assert_eq!(voters(&brokers[0].cluster().view()), [0]);
+    write_and_read(&topic, &brokers, &mut records).await;
     shut_down_all(brokers).await;
 }
 

@@ -130,6 +130,8 @@ pub struct SimulatedCluster {
     pub draining: Cell<Option<i32>>,
     /// The broker that never starts again, and should be unregistered.
     pub removed: Cell<Option<i32>>,
+    /// These brokers never return, and clients do not choose them at random.
+    pub killed: RefCell<Vec<i32>>,
     /// The longest pause between two batches of a producer. The load decides how much CPU time a run takes.
     pub batch_pause_ms_max: u64,
     /// Whether producers create new records.
@@ -170,6 +172,7 @@ impl SimulatedCluster {
             places,
             draining: Cell::new(None),
             removed: Cell::new(None),
+            killed: RefCell::default(),
             batch_pause_ms_max: if rand::random_bool(0.2) { 200 } else { 1_000 },
             is_producing: Cell::new(true),
             has_slow_readers: Cell::new(false),
@@ -201,7 +204,10 @@ impl SimulatedCluster {
     }
 
     pub fn random_broker(&self) -> i32 {
-        self.broker_ids().choose(&mut rand::rng()).expect("there are brokers")
+        self.broker_ids()
+            .filter(|id| !self.killed.borrow().contains(id))
+            .choose(&mut rand::rng())
+            .expect("there are brokers")
     }
 
     /// The metadata of the running broker that has applied the most.

@@ -3,7 +3,7 @@
 //!
 //!     cargo run --features simulation --example simulation -- SEED [--seconds N] [--trace FILE] [--mutant KIND]
 //!     cargo run --features simulation --example simulation -- SEED --growth [--trace FILE]
-//!     cargo run --features simulation --example simulation -- SEED --restore|--lasting|--overload [--trace FILE] [--mutant KIND]
+//!     cargo run --features simulation --example simulation -- SEED --restore|--lasting|--stops|--overload [--trace FILE] [--mutant KIND]
 //!
 //! The same seed produces the same trace, byte for byte. `tests/simulation/run.sh` runs many seeds. `--mutant` adds a
 //! bug that the simulation must detect ([`Mutant`]), and leaves out the faults that are not needed for that.
@@ -24,6 +24,8 @@
 //! With `--restore` the cluster loses its disks and is restored from its bucket ([`restore`]).
 //!
 //! With `--lasting` a minority of the brokers has faults that never end, and all work must continue ([`lasting`]).
+//!
+//! With `--stops` a broker is drained during such faults, and killed if the drain allows that ([`lasting`]).
 //!
 //! With `--overload` links, store or disks have a limited capacity, and a burst exceeds it ([`overload`]).
 //!
@@ -109,6 +111,7 @@ struct SimulationArgs {
     is_growth: bool,
     is_restore: bool,
     is_lasting: bool,
+    is_stops: bool,
     is_overload: bool,
 }
 
@@ -123,6 +126,7 @@ fn parse_args() -> Option<SimulationArgs> {
         is_growth: false,
         is_restore: false,
         is_lasting: false,
+        is_stops: false,
         is_overload: false,
     };
     let mut args = std::env::args().skip(1);
@@ -134,6 +138,7 @@ fn parse_args() -> Option<SimulationArgs> {
             "--growth" => parsed.is_growth = true,
             "--restore" => parsed.is_restore = true,
             "--lasting" => parsed.is_lasting = true,
+            "--stops" => parsed.is_stops = true,
             "--overload" => parsed.is_overload = true,
             "--trace" => parsed.trace = args.next()?.into(),
             seed => parsed.seed = seed.parse().ok()?,
@@ -145,7 +150,7 @@ fn parse_args() -> Option<SimulationArgs> {
 fn main() -> ExitCode {
     let Some(args) = parse_args() else {
         eprintln!(
-            "usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore | --lasting | --overload]"
+            "usage: simulation [SEED] [--seconds N] [--trace FILE] [--mutant KIND] [--growth | --restore | --lasting | --stops | --overload]"
         );
         eprintln!("       except with --growth: [--class journal|auto]");
         eprintln!(
@@ -154,7 +159,9 @@ fn main() -> ExitCode {
         eprintln!(
             "      with --class: writer_sync, backup_sync or closing; with both: commit_segments; with --lasting: impaired"
         );
-        eprintln!("      for the fence: attempts or service_epoch; with --overload: window or saturation");
+        eprintln!(
+            "      for the fence: attempts or service_epoch; with --overload: window or saturation; with --stops: cut_links"
+        );
         return ExitCode::from(2);
     };
     entropy::seed(args.seed);
@@ -171,8 +178,8 @@ fn main() -> ExitCode {
     let started = Instant::now();
     let exit_code = if args.is_growth {
         growth::run(args.seed, args.mutant)
-    } else if args.is_lasting {
-        lasting::run(args.seed, args.mutant, args.class, started)
+    } else if args.is_lasting || args.is_stops {
+        lasting::run(args.seed, args.mutant, args.class, args.is_stops, started)
     } else if args.is_overload {
         overload::run(args.seed, args.mutant, args.class, started)
     } else if args.is_restore {

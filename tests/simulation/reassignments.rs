@@ -44,7 +44,7 @@ async fn pause(ms_max: u64) {
 
 /// Moves the shard of a topic by moving all its partitions; `None` cancels the move. Ignores errors: [`MoveCounter`]
 /// counts the moves that take place.
-async fn reassign(cluster: &SimulatedCluster, topic: &'static str, replicas: Option<&[i32]>) {
+pub async fn reassign(cluster: &SimulatedCluster, topic: &'static str, replicas: Option<&[i32]>) {
     let broker = cluster.random_broker();
     let Ok(connection) = SimulatedConnection::open(broker, "administrator").await else { return };
     let ids: Option<Vec<BrokerId>> = replicas.map(|all| all.iter().map(|id| BrokerId(*id)).collect());

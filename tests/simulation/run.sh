@@ -6,6 +6,7 @@
 #   tests/simulation/run.sh --growth [SEED]      instead, one cluster that grows from 3 to 12 brokers and shrinks back
 #   tests/simulation/run.sh --restore [SEEDS] [FIRST]    instead, clusters that lose their disks and are restored
 #   tests/simulation/run.sh --lasting [SEEDS] [FIRST]    instead, clusters that must work while some brokers keep a fault
+#   tests/simulation/run.sh --stops [SEEDS] [FIRST]      instead, such clusters lose the broker that a drain allows to stop
 #   tests/simulation/run.sh --overload [SEEDS] [FIRST]   instead, bursts that exceed the capacity of links, store or disks
 #
 # CLASS=journal or CLASS=auto sets the default storage class, except for --growth. The ordinary runs and those of --restore then
@@ -26,6 +27,10 @@ if [ -n "${CLASS:-}" ]; then
 fi
 if [ "${1:-}" = --lasting ]; then
     mode=$1 mutants=impaired known_seeds=/dev/null
+    shift
+fi
+if [ "${1:-}" = --stops ]; then
+    mode=$1 mutants=cut_links known_seeds=/dev/null
     shift
 fi
 if [ "${1:-}" = --overload ]; then
@@ -93,6 +98,7 @@ declare -A expected=(
     [closing]='J[23]: '
     [commit_segments]='R6: '
     [impaired]='L[1-4]: '
+    [cut_links]='L[1-3]: '
     [attempts]='A1[89]: '
     [service_epoch]='A1[89]: '
     [window]='O[1-3]: '

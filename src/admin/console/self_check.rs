@@ -3,6 +3,7 @@
 //! A new check is one more item of [`SelfChecker::findings`]. `milepost health` and the overview then show it. With
 //! [`Finding::restore_risk`], so do the screen Recovery and the alert MilepostRestoreAtRisk.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,16 +17,18 @@ use crate::console::{Readiness, ReadinessState};
 use crate::dynamic_config::topic_class::may_use_journal;
 use crate::impairment::{ImpairmentMonitor, Resource};
 use crate::journal::Segments;
-use crate::metadata::{Cluster, RootState, Topic, is_internal};
+use crate::metadata::{CONSUMER_OFFSETS, Cluster, RootState, SAFE_REPLICAS, Shard, TRANSACTION_STATE, Topic};
 use crate::produce::EarlyAcks;
+use crate::replica::LocalShards;
 use crate::runtime::now_ms;
 use crate::security::AuthorizerMode;
 use crate::storage::{BucketSetting, FencedStore, buckets};
-use crate::types::FormatLevel;
+use crate::types::{FormatLevel, ShardId};
 
 /// In a title, this stands for the brokers that have the finding.
 pub(super) const BROKERS: &str = "{brokers}";
 const TOPICS_MAX: usize = 100;
+const GROUP_ID_BYTES_SHOWN: usize = 255;
 /// The backup of a journal segment begins its upload after 3 s.
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(5);
 /// Several renewals of the lease have failed.
@@ -40,6 +43,8 @@ pub(crate) struct SelfCheck {
     pub store: StoreScope,
     pub unstored: Unstored,
     pub enforces_acls: bool,
+    /// Some groups of each shard that may have lost its majority for good, according to the replica on this broker.
+    pub stranded_groups: Vec<(ShardId, String)>,
 }
 
 /// The ages of the oldest acknowledged records that the bucket may lack.
@@ -87,6 +92,7 @@ impl Finding {
 pub(crate) struct SelfChecker {
     pub config: Config,
     pub cluster: Cluster,
+    pub shards: Arc<LocalShards>,
     pub readiness: Readiness,
     pub archive: Arc<Archive>,
     pub store: Arc<FencedStore>,
@@ -106,7 +112,20 @@ impl SelfChecker {
             store,
             unstored: Unstored { journal, early: self.early.oldest_age() },
             enforces_acls: self.config.authorizer.mode == AuthorizerMode::Acl,
+            stranded_groups: self.stranded_groups(),
         }
+    }
+
+    fn stranded_groups(&self) -> Vec<(ShardId, String)> {
+        let (view, mut found) = (self.cluster.view(), Vec::new());
+        for shard in self.shards.all().into_iter().filter(|shard| view.is_shard_lost(shard.id)) {
+            let (_, state) = shard.replica().applied();
+            let ids = state.partitions().flat_map(|of| state.groups().in_slot(of.slot)).map(|(id, _)| id);
+            found.extend(
+                ids.filter(|id| id.len() <= GROUP_ID_BYTES_SHOWN).take(TOPICS_MAX).map(|id| (shard.id, id.clone())),
+            );
+        }
+        found
     }
 
     fn findings(&self, store: StoreScope) -> Vec<Finding> {
@@ -118,6 +137,7 @@ impl SelfChecker {
             self.not_ready(),
             self.store_in_one_zone(&view),
             fragile_coordinators(&view),
+            unbalanced_voters(&view),
             (store == StoreScope::Broker).then(|| self.store_on_broker(&view)),
         ];
         if self.config.auto_restore {
@@ -193,14 +213,41 @@ fn saturation(resource: Resource) -> Finding {
     Finding::new(severity, format!("{subject} on {BROKERS}."), advice)
 }
 
-/// Only a notice, because a cluster that has grown from one broker cannot end it.
+/// The internal topics that do not tolerate a failure, although the cluster has enough brokers.
+pub(super) fn fragile_internal_topics(view: &RootState) -> Vec<&Arc<Topic>> {
+    let topics = [CONSUMER_OFFSETS, TRANSACTION_STATE].into_iter().filter_map(|name| view.topic_by_name(name));
+    topics.filter(|topic| has_few_voters(view, topic)).collect()
+}
+
+/// With fewer than three brokers, no topic can do better.
+fn has_few_voters(view: &RootState, topic: &Topic) -> bool {
+    view.brokers().count() >= SAFE_REPLICAS.into() && view.fewest_voters(topic) < SAFE_REPLICAS.into()
+}
+
 fn fragile_coordinators(view: &RootState) -> Option<Finding> {
-    let topics: Vec<_> =
-        view.topics().filter(|topic| is_internal(&topic.name) && topic.replication_factor < 3).collect();
     let title = "One failed broker can stop the groups or transactions of all topics.";
-    let advice = "They were first used with fewer than three brokers, and cannot get more replicas. Create a new cluster \
-                  with default_replication_factor 3, and mirror to it what you need.";
-    Finding::new(Info, title, advice).about(&topics).filter(|_| view.brokers().count() >= 3)
+    let advice = if view.can_resize_shards() {
+        "They were first used with fewer than three brokers. They get more replicas when three brokers run and do not drain."
+    } else {
+        "They were first used with fewer than three brokers. Run `milepost finalize-upgrade`, and they get more replicas."
+    };
+    Finding::new(Warning, title, advice).about(&fragile_internal_topics(view))
+}
+
+/// The other topics of such a shard have not chosen this risk, so it is more than the notice for zones.
+fn unbalanced_voters(view: &RootState) -> Option<Finding> {
+    let zones = BTreeSet::from_iter(view.brokers().map(|broker| &broker.zone));
+    let has_grown = |shard: &Shard| {
+        !shard.manually_placed && shard.voters.len() > SAFE_REPLICAS.max(shard.replication_factor).into()
+    };
+    let shards =
+        view.shards().filter(|shard| zones.len() >= 3 && has_grown(shard) && !view.tolerates_zone_loss(&shard.voters));
+    let shards = Vec::from_iter(shards.map(|shard| shard.id));
+    let topics = view.live_topics().filter(|topic| !shards.is_empty() && topic.replication_factor > SAFE_REPLICAS);
+    let topics = Vec::from_iter(topics.filter(|topic| topic.placement.iter().any(|shard| shards.contains(shard))));
+    let title = "A raised replication factor makes other topics and groups depend on one zone.";
+    let advice = "They share their voters, and half of these are in that zone. Run `milepost topics alter --replication-factor 3`.";
+    Finding::new(Warning, title, advice).about(&topics)
 }
 
 fn no_archive(view: &RootState) -> Option<Finding> {
@@ -221,14 +268,13 @@ fn journal_topics(view: &RootState) -> Option<Finding> {
     Finding::new(Warning, title, advice).restore_risk("auto_restore_journal").about(&topics)
 }
 
-/// With fewer than three brokers, no topic can do better.
 fn few_replicas(view: &RootState) -> Option<Finding> {
-    let topics: Vec<_> = view.topics().filter(|topic| topic.replication_factor < 3).collect();
+    let topics: Vec<_> = view.topics().filter(|topic| has_few_voters(view, topic)).collect();
     let counted = count(topics.len(), "topic");
     let title =
         format!("One lost disk can start a restore of the whole cluster: {counted} with fewer than three replicas.");
-    let advice = "Drain each broker before it loses its disk, or copy the records to new topics. A deleted topic counts \
+    let advice = "Drain each broker before it loses its disk, or run `milepost topics alter --replication-factor 3`. A deleted topic counts \
                   until it is purged.";
     let finding = Finding::new(Warning, title, advice).restore_risk("auto_restore_replicas");
-    finding.about(&topics).filter(|_| view.brokers().count() >= 3)
+    finding.about(&topics)
 }

@@ -1,11 +1,14 @@
 //! What a broker still does, for `milepost brokers drain`.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::console::{BrokerHistory, Unstored};
 use crate::controller::{can_drain_further, placement};
-use crate::metadata::{ANY_ZONE, BrokerRegistration};
+use crate::metadata::{ANY_ZONE, BrokerRegistration, Impairment};
 use crate::status::ClusterSnapshot;
+use crate::status::tolerance::Tolerance;
 use crate::status::zone_loss::{ZoneDependency, zone_dependencies};
 use crate::types::{BrokerId, NodeId, ROOT_SHARD};
 
@@ -29,6 +32,9 @@ pub(crate) struct DrainStatus {
     /// `None` if it is down or silent, and with releases up to 0.2.0.
     #[serde(default)]
     pub unstored: Option<Unstored>,
+    /// The faults without which the broker could be stopped.
+    #[serde(default)]
+    pub faults: Vec<String>,
 }
 
 /// The remaining load of a broker.
@@ -51,14 +57,19 @@ pub(super) async fn drain_status(snapshot: &ClusterSnapshot, broker: BrokerId) -
     let responds = snapshot.statuses.contains_key(&broker);
     let history = if responds { BrokerHistory::read(&snapshot.client, registration).await } else { None };
     let dependencies = |voters: Vec<NodeId>| zone_dependencies(root, &voters, |other| is_staying(snapshot, other));
+    let is_stopped = |id| id == broker || root.is_draining(id);
+    let mut needing = Vec::from_iter(snapshot.tolerances().await.into_values());
+    needing.retain(|shard| shard.responds(broker) && !shard.survives(is_stopped));
+    let links = BTreeSet::from_iter(needing.iter().flat_map(Tolerance::cut_links));
     Some(DrainStatus {
+        faults: links.into_iter().map(|[a, b]| format!("calls between brokers {a} and {b} fail")).collect(),
         is_alive: registration.alive,
         is_draining: root.is_draining(broker),
         host: registration.host.clone(),
         port: registration.port,
-        has_successor: root.brokers().any(|other| other.id != broker && is_staying(snapshot, other)),
+        has_successor: root.brokers().any(|other| other.id != broker && can_take_over(snapshot, other, registration)),
         open_replicas: snapshot.statuses.get(&broker).map_or(0, |status| status.shards.len()),
-        remaining: remaining(snapshot, broker),
+        remaining: remaining(snapshot, broker, needing.len()),
         zone_dependencies: snapshot.root_voters().map(dependencies),
         is_silent: registration.alive && history.is_none(),
         unstored: history.and_then(|history| Some(history.check?.unstored)),
@@ -69,7 +80,13 @@ fn is_staying(snapshot: &ClusterSnapshot, broker: &BrokerRegistration) -> bool {
     snapshot.root.is_available(broker) && snapshot.statuses.contains_key(&broker.id)
 }
 
-fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<Remaining> {
+/// A broker that cannot reach the store or its disk serves no clients. A cut link counts in the shards instead.
+fn can_take_over(snapshot: &ClusterSnapshot, other: &BrokerRegistration, from: &BrokerRegistration) -> bool {
+    let is_impaired = |id| snapshot.root.impairment(id).is_some_and(|found| found.cause != Impairment::LINK);
+    is_staying(snapshot, other) && (!is_impaired(other.id) || is_impaired(from.id))
+}
+
+fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId, needed_by: usize) -> Option<Remaining> {
     let root = &snapshot.root;
     let registration = root.broker(broker)?;
     let node = registration.node;
@@ -83,8 +100,6 @@ fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<Remaining> 
         ranges.any(|range| range.broker == broker)
     });
     let is_alive = |node| root.broker_by_node(node).is_some_and(|b| is_staying(snapshot, b) && b.id != broker);
-    let needs_it = |voters: &[NodeId]| voters.iter().filter(|voter| is_alive(**voter)).count() * 2 <= voters.len();
-    let needed_by = replicated().filter(|shard| needs_it(&shard.voters)).count();
     // The metadata does not contain the voters of the root shard.
     let (root_leader, quorum) = snapshot.leader(ROOT_SHARD)?;
     let root_voters = snapshot.root_voters().unwrap_or_default();
@@ -100,6 +115,6 @@ fn remaining(snapshot: &ClusterSnapshot, broker: BrokerId) -> Option<Remaining> 
             + usize::from(root_leader == broker),
         serves: serves.count(),
         is_final: root.is_draining(broker) && !can_drain_further(root, node) && !(is_root_voter && root_is_changing),
-        needed_by: needed_by + usize::from(is_root_voter && needs_it(&root_voters)),
+        needed_by,
     })
 }

@@ -1,10 +1,12 @@
 //! The report on brokers, zones and shards.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::BrokerRegistration;
 use crate::status::ClusterSnapshot;
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, NodeId, ROOT_SHARD, ShardId};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, ROOT_SHARD, ShardId};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ClusterReport {
@@ -75,12 +77,12 @@ pub struct ReplicaReport {
 /// Brokers, zones and shards. Sends no request.
 pub fn cluster_report(snapshot: &ClusterSnapshot) -> ClusterReport {
     // The metadata does not contain the members of the root shard.
-    let root = shard_report(snapshot, ROOT_SHARD, &[]);
+    let root = shard_report(snapshot, ROOT_SHARD);
     let shards = snapshot.root.shards().map(|record| ShardReport {
         preferred: snapshot.root.broker_by_node(record.preferred_leader).map(|broker| broker.id),
         partitions: snapshot.root.partitions_in_shard(record.id),
         moving: record.is_moving(),
-        ..shard_report(snapshot, record.id, &record.members().collect::<Vec<_>>())
+        ..shard_report(snapshot, record.id)
     });
     let shards: Vec<ShardReport> = [root].into_iter().chain(shards).collect();
     let brokers: Vec<BrokerReport> =
@@ -125,8 +127,8 @@ fn broker_report(snapshot: &ClusterSnapshot, broker: &BrokerRegistration, shards
     }
 }
 
-/// The replicas are those in the leader's status, or the `members` in the metadata if there is no leader.
-fn shard_report(snapshot: &ClusterSnapshot, id: ShardId, members: &[NodeId]) -> ShardReport {
+/// The replicas are those in the leader's status, or the members in the metadata if there is no leader.
+fn shard_report(snapshot: &ClusterSnapshot, id: ShardId) -> ShardReport {
     let broker = |node| snapshot.root.broker_by_node(node).map(|broker| broker.id);
     let quorum = snapshot.leader(id);
     let replicas: Vec<ReplicaReport> = match quorum {
@@ -140,14 +142,24 @@ fn shard_report(snapshot: &ClusterSnapshot, id: ShardId, members: &[NodeId]) -> 
             replicas.collect()
         }
         None => {
-            let replica =
-                |node: &NodeId| ReplicaReport { broker: broker(*node), voter: true, lag: None, silent_ms: None };
-            members.iter().map(replica).collect()
+            let replicas = snapshot.root.shard(id).into_iter().flat_map(|shard| {
+                // The voters of a pending change count only when a leader has begun it.
+                let possible = BTreeSet::from_iter(shard.possible_voters.iter().flatten().copied());
+                let former = possible.iter().copied().filter(|node| !shard.members().any(|member| member == *node));
+                let nodes = Vec::from_iter(shard.members().chain(former));
+                nodes.into_iter().map(move |node| (node, possible.is_empty() || possible.contains(&node)))
+            });
+            replicas
+                .map(|(node, voter)| ReplicaReport { broker: broker(node), voter, lag: None, silent_ms: None })
+                .collect()
         }
     };
     ShardReport {
         shard: id,
-        replication_factor: replicas.iter().filter(|replica| replica.voter).count(),
+        replication_factor: match snapshot.root.shard(id).filter(|_| quorum.is_none()) {
+            Some(shard) => shard.voters.len(),
+            None => replicas.iter().filter(|replica| replica.voter).count(),
+        },
         partitions: 0,
         leader: quorum.map(|(broker, _)| broker),
         preferred: None,
@@ -171,6 +183,7 @@ mod tests {
     use super::*;
     use crate::metadata::{Quorum, QuorumMember, sample};
     use crate::status::{BrokerStatus, ShardStatus, StatusClient};
+    use crate::types::NodeId;
 
     #[test]
     fn the_leader_with_the_latest_term_determines_leader_and_lag() {

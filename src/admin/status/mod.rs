@@ -26,6 +26,7 @@ mod record_time;
 mod settings;
 mod shard_groups;
 mod snapshot;
+pub(crate) mod tolerance;
 mod topic;
 mod topic_list;
 mod visible;

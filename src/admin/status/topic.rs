@@ -64,16 +64,12 @@ pub async fn topic_report(snapshot: &ClusterSnapshot, topic: &Topic) -> TopicRep
     let statuses: BTreeMap<(ShardId, i32), PartitionStatus> = join_all(requests).await.into_iter().flatten().collect();
     let partitions = (0..).zip(&topic.placement).map(|(partition, shard)| {
         let status = statuses.get(&(*shard, partition));
-        let voters = snapshot.root.shard(*shard).map(|shard| shard.voters.clone()).unwrap_or_default();
+        let listed = snapshot.root.shard(*shard).into_iter().flat_map(|of| snapshot.root.listed_replicas(topic, of));
         PartitionReport {
             partition,
             shard: *shard,
             leader: snapshot.leader(*shard).map(|(broker, _)| broker),
-            replicas: voters
-                .iter()
-                .filter_map(|node| snapshot.root.broker_by_node(*node))
-                .map(|broker| broker.id)
-                .collect(),
+            replicas: listed.map(|broker| broker.id).collect(),
             status: status.cloned(),
         }
     });

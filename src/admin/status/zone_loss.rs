@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::{BrokerRegistration, RootState};
+use crate::metadata::{BrokerRegistration, RootState, VoterSet};
 use crate::status::ClusterSnapshot;
 use crate::types::{NodeId, ROOT_SHARD, ShardId};
 
@@ -78,16 +78,15 @@ pub(crate) fn zone_dependencies(
         }
     };
     let mut found = BTreeMap::<(&str, Cause), Vec<ShardId>>::new();
-    let mut check = |shard: ShardId, voter_sets: &[Vec<NodeId>], cause: Cause| {
-        let count = voter_sets[0].len();
+    let mut check = |shard: ShardId, voter_sets: &[VoterSet], cause: Cause| {
         for zone in zones.keys().copied() {
-            let lacks_majority = |voters: &Vec<NodeId>| {
-                let brokers = voters.iter().filter_map(|node| view.broker_by_node(*node));
+            let lacks_majority = |voters: &VoterSet| {
+                let brokers = voters.nodes.iter().filter_map(|node| view.broker_by_node(*node));
                 let up: Vec<NodeId> = brokers.filter(|broker| is_up(broker)).map(|broker| broker.node).collect();
                 let inside = view.nodes_in_zone(&up, zone);
-                inside > 0 && (up.len() - inside) * 2 <= count
+                inside > 0 && up.len() - inside < voters.majority()
             };
-            if voter_sets.iter().any(|voters| view.nodes_in_zone(voters, zone) * 2 >= count) {
+            if voter_sets.iter().any(|voters| view.nodes_in_zone(&voters.nodes, zone) * 2 >= voters.count) {
                 found.entry((zone, cause)).or_default().push(shard);
             } else if voter_sets.iter().any(lacks_majority) {
                 found.entry((zone, Cause::BrokersDown)).or_default().push(shard);
@@ -95,14 +94,12 @@ pub(crate) fn zone_dependencies(
         }
     };
     // While the voters change, the root shard has more than three.
-    check(ROOT_SHARD, &[root_voters.to_vec()], cause_for(3, false));
+    check(ROOT_SHARD, &[VoterSet::new(root_voters.iter().copied())], cause_for(3, false));
     for shard in view.shards() {
         let cause = cause_for(shard.voters.len(), shard.manually_placed);
         // An empty shard counts only if a new topic in it is expected to tolerate the failure.
         if shard.partition_count > 0 || cause == Cause::Placement {
-            let mut voter_sets = vec![shard.voters.clone()];
-            voter_sets.extend(shard.possible_voters.iter().map(|voters| voters.iter().copied().collect::<Vec<_>>()));
-            check(shard.id, &voter_sets, cause);
+            check(shard.id, &Vec::from_iter(shard.voter_sets()), cause);
         }
     }
     found.into_iter().map(|((zone, cause), shards)| ZoneDependency { zone: zone.to_owned(), cause, shards }).collect()

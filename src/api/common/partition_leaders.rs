@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::metadata::{BrokerRegistration, RootState, SLICES, Shard, slice_of};
+use crate::metadata::{BrokerRegistration, RootState, SLICES, Shard, Topic, slice_of};
 use crate::types::{BrokerId, NodeId, Partition, ShardId};
 
 /// The replicas of a shard, as a client in this zone sees them.
@@ -15,11 +15,25 @@ pub struct AdvertisedReplicas {
     pub offline: Vec<BrokerId>,
     /// The serving broker of each slice. `None` if the shard has no live replica, so that tools report it as offline.
     leaders: [Option<BrokerId>; SLICES],
+    /// See [`add_read_replicas`].
+    read_replicas: Vec<BrokerId>,
 }
 
 impl AdvertisedReplicas {
     pub fn leader_of(&self, partition: &Partition) -> Option<BrokerId> {
         self.leaders[slice_of(partition)]
+    }
+
+    /// The replicas of the topic's partitions in this shard, followed by the read replicas.
+    pub(crate) fn of_topic(&self, view: &RootState, topic: &Topic, shard: ShardId) -> Vec<BrokerId> {
+        let listed = view.shard(shard).into_iter().flat_map(|shard| view.listed_replicas(topic, shard));
+        let mut replicas = Vec::from_iter(listed.map(|broker| broker.id));
+        for broker in &self.read_replicas {
+            if !replicas.contains(broker) {
+                replicas.push(*broker);
+            }
+        }
+        replicas
     }
 }
 
@@ -45,20 +59,28 @@ pub fn advertised_replicas(
         let is_online =
             current_leader.is_some() || shard.members().any(|node| view.broker_by_node(node).is_some_and(|b| b.alive));
         let leaders = std::array::from_fn(|slice| serving(shard, slice).or(current_leader).filter(|_| is_online));
-        Some((id, AdvertisedReplicas { replicas: ids(voters), live: ids(live), offline: ids(offline), leaders }))
+        Some((
+            id,
+            AdvertisedReplicas {
+                replicas: ids(voters),
+                live: ids(live),
+                offline: ids(offline),
+                leaders,
+                read_replicas: Vec::new(),
+            },
+        ))
     };
     shards.filter_map(advertise).collect()
 }
 
 /// Adds the brokers that Fetch may name as preferred read replicas to a client in this zone (`fetch/redirect.rs`).
 pub(crate) fn add_read_replicas(shards: &mut HashMap<ShardId, AdvertisedReplicas>, view: &RootState, zone: &str) {
-    for (id, shard) in shards {
-        for range in view.shard(*id).and_then(|shard| shard.serving.get(zone)).into_iter().flatten() {
-            if !shard.replicas.contains(&range.broker) && view.broker(range.broker).is_some_and(|broker| broker.alive) {
-                shard.replicas.push(range.broker);
-                shard.live.push(range.broker);
-            }
-        }
+    for (id, advertised) in shards {
+        let Some(shard) = view.shard(*id) else { continue };
+        let serving = shard.serving.get(zone).into_iter().flatten().filter_map(|range| view.broker(range.broker));
+        let voters = shard.voters.iter().filter_map(|node| view.broker_by_node(*node));
+        let candidates = serving.chain(voters.filter(|broker| broker.zone == zone));
+        advertised.read_replicas = candidates.filter(|broker| broker.alive).map(|broker| broker.id).collect();
     }
 }
 
@@ -138,7 +160,11 @@ mod tests {
         assign(&mut view, "b", &[1, 2]);
         let mut shards = advertised_replicas(&view, None, [(ShardId(1), None)].into_iter());
         add_read_replicas(&mut shards, &view, "b");
-        assert_eq!(shards[&ShardId(1)].replicas, [0, 1, 2].map(BrokerId));
+        let id = sample::topic(&mut view, "t", 1, 1, 1);
+        let topic = Topic::clone(view.topic(id).unwrap());
+        assert_eq!(shards[&ShardId(1)].of_topic(&view, &topic, ShardId(1)), [0, 1, 2].map(BrokerId));
+        let single = Topic { replication_factor: 1, ..topic };
+        assert_eq!(shards[&ShardId(1)].of_topic(&view, &single, ShardId(1)), [0, 1, 2].map(BrokerId));
     }
 
     #[test]

@@ -64,11 +64,13 @@ impl<E: Fn(ShardId, &Topic) -> Option<LeaderEpoch>> TopicDescriber<'_, E> {
         };
         let Some(replicas) = replicas else { return response };
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0.into()).collect();
+        let listed = replicas.of_topic(self.view, topic, shard);
+        let (offline, live): (Vec<_>, Vec<_>) = listed.iter().partition(|broker| replicas.offline.contains(broker));
         response
             .with_leader_epoch((self.leader_epoch)(shard, topic).map_or(-1, |epoch| epoch.0))
-            .with_replica_nodes(ids(&replicas.replicas))
-            .with_isr_nodes(ids(&replicas.live))
-            .with_offline_replicas(ids(&replicas.offline))
+            .with_replica_nodes(ids(&listed))
+            .with_isr_nodes(ids(&live))
+            .with_offline_replicas(ids(&offline))
     }
 }
 

@@ -14,7 +14,9 @@ use crate::api::common::{internal_topics, replica_assignment, topic_names};
 use crate::api::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, PARTITIONS_MAX, REQUEST_TIMEOUT_MAX};
 use crate::controller::create_missing_shards;
 use crate::dynamic_config::{self, STORAGE_CLASS, topic_class};
-use crate::metadata::{ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
+use crate::metadata::{
+    AnyRootEntry, ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic,
+};
 use crate::server::yield_after_long_poll;
 use crate::shard::group::streams::InternalTopic;
 use crate::types::TopicId;
@@ -207,11 +209,11 @@ impl AdminService {
     /// Proposes a change to the root shard, and waits until it is applied on this broker.
     pub(in crate::api) async fn propose(
         &self,
-        entry: RootEntry,
+        entry: impl Into<AnyRootEntry>,
         deadline: Instant,
     ) -> Result<RootResponse, AdminError> {
         let timeout = deadline.saturating_duration_since(Instant::now());
-        Ok(self.cluster.propose(entry, timeout).await?)
+        Ok(self.cluster.propose_any(entry.into(), timeout).await?)
     }
 
     /// Creates the topic and waits until all partitions are live.
@@ -241,7 +243,7 @@ impl AdminService {
             loop {
                 create_missing_shards(&self.cluster, replication_factor).await;
                 let view = self.cluster.view();
-                if view.automatic_shards(replication_factor).next().is_some() {
+                if view.automatic_shards(view.planned_factor(replication_factor)).next().is_some() {
                     return Ok(());
                 } else if view.brokers().filter(|broker| broker.alive && !view.is_draining(broker.id)).count()
                     < usize::from(replication_factor)

@@ -18,12 +18,14 @@ pub enum TopicsCommand {
     Undelete { name: String, new_name: Option<String>, id: Option<Uuid>, args: ChangeArgs },
 }
 
-/// The arguments for patterns, which [`TopicsCommand`] lacks.
+/// The arguments that [`TopicsCommand`] lacks.
 #[derive(Default)]
 pub(crate) struct PatternArgs {
     /// The topics of `list`.
     pub listed: Option<String>,
     pub execute: bool,
+    /// Of `alter`.
+    pub replication_factor: Option<u16>,
 }
 
 impl PatternArgs {
@@ -34,8 +36,17 @@ impl PatternArgs {
         PatternArgs {
             listed: matches.try_get_one::<String>("topics").ok().flatten().cloned(),
             execute: matches!(matches.try_get_one::<bool>("execute"), Ok(Some(true))),
+            replication_factor: matches.try_get_one::<u16>(NEW_FACTOR).ok().flatten().copied(),
         }
     }
+}
+
+const NEW_FACTOR: &str = "new_replication_factor";
+
+fn factor_flag() -> Arg {
+    let flag = Arg::new(NEW_FACTOR).long("replication-factor").short('r').value_name("REPLICATION_FACTOR");
+    let help = "The new number of replicas. The command waits until they have caught up";
+    flag.group("change").value_parser(clap::value_parser!(u16).range(1..)).help(help)
 }
 
 fn execute_flag() -> Arg {
@@ -66,8 +77,8 @@ enum Parsed {
     },
     /// Create a topic
     Create(CreateTopicArgs),
-    /// Add partitions to a topic, or change its configs
-    #[command(arg = execute_flag())]
+    /// Add partitions to a topic, or change its configs or its replication factor
+    #[command(arg = execute_flag(), arg = factor_flag())]
     Alter(AlterTopicArgs),
     /// Delete a topic, with its records and the offsets that groups have committed for it
     #[command(arg = execute_flag())]

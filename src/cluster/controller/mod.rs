@@ -25,6 +25,7 @@ mod serving_planner;
 mod shard_load;
 mod tasks;
 mod voter_balancer;
+mod voter_count;
 #[cfg(test)]
 mod zones_test;
 
@@ -36,3 +37,4 @@ pub(crate) use restored_shards::place_restored_shards;
 pub use shard_load::{PUT_SHARE_VALID, ServedBytes, assigned_put_share, measure_shard_loads};
 pub use tasks::{create_missing_shards, run_controller};
 pub(crate) use voter_balancer::can_drain_further;
+pub(crate) use voter_count::resizing_moves;

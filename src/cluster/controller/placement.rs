@@ -46,6 +46,7 @@ pub(crate) fn root_voters(
 /// Shards to create so that every available broker is the preferred leader of one shard with this replication factor. Empty
 /// if there are too few brokers.
 pub(super) fn missing_shards(view: &RootState, replication_factor: u16) -> Vec<RootEntry> {
+    let replication_factor = view.planned_factor(replication_factor);
     let alive: Vec<&BrokerRegistration> = view.brokers().map(|b| b.as_ref()).filter(|b| view.is_available(b)).collect();
     if alive.len() < usize::from(replication_factor) || replication_factor == 0 {
         return Vec::new();
@@ -74,7 +75,10 @@ pub(crate) fn shard_changes(view: &RootState) -> Vec<RootEntry> {
     if !replaced.is_empty() {
         return replaced;
     }
-    let factors: BTreeSet<u16> = view.shards().filter(|s| !s.manually_placed).map(|s| s.replication_factor).collect();
+    let mut factors: BTreeSet<u16> =
+        view.shards().filter(|s| !s.manually_placed).map(|s| s.replication_factor).collect();
+    // These shards are going to grow.
+    factors.retain(|factor| view.planned_factor(*factor) == *factor);
     factors.into_iter().flat_map(|factor| missing_shards(view, factor)).collect()
 }
 

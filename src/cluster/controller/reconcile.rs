@@ -11,7 +11,8 @@ use tracing::{debug, info, warn};
 
 use crate::controller::election;
 use crate::controller::leadership_timer::LeadershipTimer;
-use crate::metadata::{Cluster, RootEntry, RootState, Shard};
+use crate::controller::tasks::SILENCE_MAX;
+use crate::metadata::{Cluster, RootEntry, RootState, Shard, VoterSet};
 use crate::replica::{LocalShard, LocalShards, ShardReplica, catch_up_replica};
 use crate::types::ShardId;
 
@@ -225,6 +226,12 @@ async fn update_voters(cluster: &Cluster, shard: &LocalShard) {
         }
     }
     if !desired.iter().all(|node| current.contains(node) || shard.group.is_caught_up(*node)) {
+        return;
+    }
+    // Without a majority of the new voters, the group would commit nothing after the start of the change.
+    let acknowledged = shard.group.acknowledged_within(SILENCE_MAX);
+    let is_ready = |node| acknowledged.get(&node) == Some(&true) && shard.group.is_caught_up(node);
+    if !VoterSet::new(desired.iter().copied()).has_majority(is_ready) {
         return;
     }
     // A leader that is not among the new voters transfers leadership to one of them, which then changes the voters.

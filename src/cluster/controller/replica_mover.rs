@@ -10,6 +10,7 @@ use tracing::{debug, info, warn};
 use crate::controller::election::has_leader;
 use crate::controller::tasks::ControllerTerm;
 use crate::controller::voter_balancer::{move_to_cancel, next_move};
+use crate::controller::voter_count::raise_internal_factor;
 use crate::metadata::{Cluster, RootEntry, RootState};
 use crate::replica::LocalShards;
 use crate::simulated;
@@ -41,6 +42,10 @@ pub(super) async fn move_replicas(cluster: Cluster, shards: Arc<LocalShards>) {
 async fn move_one(controller: &ControllerTerm, timers: &mut Timers) {
     let ControllerTerm { cluster, shards, .. } = controller;
     let view = cluster.view();
+    if let Some(entry) = raise_internal_factor(&view) {
+        info!(?entry, "raising the replication factor of an internal topic");
+        controller.propose(entry).await;
+    }
     let is_settled = timers.is_settled(&view, Instant::now());
     let mut stalled = timers.stalled_shards(&view, Instant::now());
     if let Some(shard) = move_to_cancel(&view, &stalled) {

@@ -17,7 +17,8 @@ use crate::controller::placement;
 use crate::controller::replica_mover::move_replicas;
 use crate::controller::serving_planner::serving_changes;
 use crate::metadata::{
-    BrokerRegistration, CONSUMER_OFFSETS, Cluster, ConfigResourceId, DRAIN_CONFIG, RootEntry, RootState, Topic,
+    AnyRootEntry, BrokerRegistration, CONSUMER_OFFSETS, Cluster, ConfigResourceId, DRAIN_CONFIG, RootEntry, RootState,
+    Topic,
 };
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
@@ -26,7 +27,7 @@ use crate::shard::{CreatePartitions, ShardEntry};
 use crate::types::{BrokerId, FormatLevel, ShardId, TopicId, varint};
 
 /// A broker without a heartbeat for this long is removed from Metadata responses.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(250);
 /// A broker that returns within this time serves the same partitions as before. Until then, the others of its zone replace
 /// it.
@@ -141,8 +142,9 @@ pub(super) struct ControllerTerm {
 impl ControllerTerm {
     /// Proposes an entry in this term only, because the decision may be outdated in a later one.
     /// Returns whether the entry was committed.
-    pub async fn propose(&self, entry: RootEntry) -> bool {
-        let response = Cluster::propose_in_term(self.cluster.root(), self.term, &entry);
+    pub async fn propose(&self, entry: impl Into<AnyRootEntry>) -> bool {
+        let entry = entry.into();
+        let response = Cluster::propose_any_in_term(self.cluster.root(), self.term, &entry);
         let result = timeout(STEP_TIMEOUT, response).await;
         let is_committed = matches!(result, Ok(RpcResponse::Done(_)));
         if !is_committed {

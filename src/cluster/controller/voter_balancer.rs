@@ -1,5 +1,5 @@
-//! Moves the replicas of shards, in this order: away from draining brokers, to zones with fewer voters of the shard, and so
-//! that all brokers replicate and lead similar numbers of partitions. Pure functions of the metadata. One shard moves at a
+//! Moves the replicas of shards, in this order: to change their number, away from draining brokers, to zones with fewer voters of
+//! the shard, and so that all brokers replicate and lead similar numbers of partitions. Pure functions of the metadata. One shard moves at a
 //! time, and no records are copied.
 
 use std::cmp::Reverse;
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milepost_raft::NodeId;
 
+use crate::controller::resizing_moves;
 use crate::metadata::{BrokerRegistration, RootEntry, RootState, Shard};
 use crate::simulated::has_mutant;
 use crate::types::ShardId;
@@ -23,6 +24,9 @@ pub(super) fn next_move(view: &RootState, is_settled: bool, stalled: &BTreeSet<S
     let running = view.shards().filter(|shard| shard.is_moving() && shard.members().all(|node| is_alive(view, node)));
     if running.count() >= RUNNING_MOVES_MAX || shards().any(|shard| shard.has_pending_voter_change()) {
         return None;
+    }
+    if let Some((_, resizing)) = resizing_moves(view).into_iter().find(|(shard, _)| !stalled.contains(shard)) {
+        return Some(resizing);
     }
     let balancer = Balancer::new(view);
     let drain = shards().find_map(|shard| balancer.drain(shard));
@@ -42,7 +46,8 @@ pub(super) fn move_to_cancel(view: &RootState, stalled: &BTreeSet<ShardId>) -> O
     let is_own =
         |s: &Shard| !s.moved_by_operator || s.moving_from.iter().all(|n| s.voters.contains(n) || is_draining(n));
     let mut shards = stalled.iter().filter_map(|id| view.shard(*id)).filter(|s| s.is_moving() && is_own(s));
-    let has_dead_target = |s: &Shard| s.voters.iter().any(|n| !s.moving_from.contains(n) && !is_alive(view, *n));
+    let has_dead_target =
+        |s: &Shard| s.voters.iter().any(|n| (s.is_shrinking() || !s.moving_from.contains(n)) && !is_alive(view, *n));
     // The group may have the new voters already. It then needs the old ones to go back.
     let can_go_back = |s: &Shard| s.moving_from.iter().all(|n| s.voters.contains(n) || is_alive(view, *n));
     shards.find(|shard| has_dead_target(shard) && can_go_back(shard)).map(|shard| shard.id)
@@ -52,7 +57,8 @@ pub(super) fn move_to_cancel(view: &RootState, stalled: &BTreeSet<ShardId>) -> O
 pub(crate) fn can_drain_further(view: &RootState, node: NodeId) -> bool {
     let balancer = Balancer::new(view);
     let mut shards = view.shards().filter(|shard| shard.members().any(|member| member == node));
-    shards.any(|shard| shard.has_pending_voter_change() || balancer.drain(shard).is_some())
+    let resizing = BTreeMap::from_iter(resizing_moves(view));
+    shards.any(|s| s.has_pending_voter_change() || resizing.contains_key(&s.id) || balancer.drain(s).is_some())
 }
 
 fn is_alive(view: &RootState, node: NodeId) -> bool {

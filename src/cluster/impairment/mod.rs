@@ -23,7 +23,7 @@ mod vitals;
 mod witness;
 
 pub(crate) use monitor::{ImpairmentMonitor, RUNTIME_DELAYS, Resource};
-pub(crate) use vitals::VITALS_REQUEST;
-pub(crate) use witness::{WITNESS_REQUEST, witnesses_of_outage};
+pub(crate) use vitals::{VITALS_REQUEST, Vitals};
 #[cfg(test)]
-pub(crate) use {vitals::Vitals, witness::Witness};
+pub(crate) use witness::Witness;
+pub(crate) use witness::{WITNESS_REQUEST, witnesses_of_outage};

@@ -127,6 +127,14 @@ impl ImpairmentMonitor {
         resources.into_iter().filter_map(|(resource, is_saturated)| is_saturated.then_some(resource)).collect()
     }
 
+    /// The latest vitals of this broker, and of the others that have responded.
+    pub fn known_vitals(&self) -> BTreeMap<BrokerId, Vitals> {
+        let own = (self.cluster.broker_id(), self.vitals());
+        let state = self.state();
+        let peers = state.contacts.iter().filter(|(_, (_, contact))| contact.has_responded());
+        peers.map(|(id, (_, contact))| (*id, contact.vitals().cloned().unwrap_or_default())).chain([own]).collect()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder panics")
     }

@@ -61,6 +61,10 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Vitals {
+    pub fn can_sync(&self) -> bool {
+        self.sync_ms < FAILED_MS
+    }
+
     pub fn has_slow_store(&self) -> bool {
         self.is_store_erratic || self.store.into_iter().flatten().any(|ms| ms >= SLOW_MS)
     }

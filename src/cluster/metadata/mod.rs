@@ -14,6 +14,7 @@
 //! data directory ──join──▶ node id ──register──▶ broker epoch ──caught up──▶ ready, listed for clients
 //! ```
 
+mod added_entry;
 mod addresses;
 mod archive_wait;
 mod cluster;
@@ -34,6 +35,7 @@ mod service_epoch;
 mod state;
 mod state_machine;
 
+pub(crate) use added_entry::{AddedRootEntry, AnyRootEntry};
 pub(crate) use cluster::Standing;
 pub use cluster::{Cluster, MetadataError};
 pub use entry::{
@@ -65,6 +67,7 @@ pub(crate) use state::recovery::{
     ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, Checkpoint, RESTORE_WINDOW_CONFIG, RoundId, STRICT_CONFIG, Secrets,
     SegmentId,
 };
+pub(crate) use state::replication::{SAFE_REPLICAS, VoterSet};
 pub use state::{
     ANY_ZONE, BrokerRegistration, DRAIN_CONFIG, REBALANCE_CONFIG, RootState, SERVING_BROKERS_CONFIG, SLICES, Shard,
     SliceRange, TIMESTAMP_TYPE_CONFIG, Topic, slice_of, to_ranges,

@@ -18,11 +18,12 @@ use crate::metadata::identity::DirectoryIdentity;
 use crate::metadata::initial_credentials::read_initial_credentials;
 use crate::metadata::join::{ATTEMPTS_PER_WARNING, JoinRequest, JoinResponse, ReportWait};
 use crate::metadata::{
-    Cluster, InitialCredentialsError, RegistrationRequest, RootEntry, RootRejection, RootResponse, RootStateMachine,
+    Cluster, InitialCredentialsError, Quorum, RegistrationRequest, RootEntry, RootRejection, RootResponse,
+    RootStateMachine,
 };
 use crate::rpc::{self, RpcResponse};
 use crate::security::ClusterSecret;
-use crate::types::{BrokerEpoch, BrokerId};
+use crate::types::{BrokerEpoch, BrokerId, ROOT_SHARD};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -156,6 +157,29 @@ impl Cluster {
             }
         }
         Ok(registration)
+    }
+
+    /// Refuses a disk snapshot from the broker's latest run. It has the same number of starts as the current disk, so its
+    /// registration would succeed and lock that disk out. Accepts the directory if no leader responds.
+    pub(crate) async fn check_log_is_current(node: &RaftNode, seeds: &[String]) -> Result<(), RegistrationError> {
+        let (client, own_address) = (node.client(), node.advertised_address());
+        let mut responses: FuturesUnordered<_> = (seeds.iter().filter(|seed| **seed != own_address))
+            .map(|seed| call_root_leader(&client, seed, rpc::DESCRIBE_QUORUM, Bytes::new(), CHECK_TIMEOUT))
+            .collect();
+        while let Some(response) = responses.next().await {
+            let Ok(RpcResponse::Done(body)) = response else { continue };
+            let Ok(quorum) = rmp_serde::from_slice::<Quorum>(&body) else { continue };
+            let own = quorum.members.iter().find(|member| member.node == node.identity().node_id);
+            // Another leader may have replaced the entries that are not committed.
+            let confirmed = own.and_then(|own| own.match_index).map_or(0, |index| index.min(quorum.commit_index));
+            let is_outdated = node.lacks_entry(ROOT_SHARD, confirmed).await;
+            return if is_outdated {
+                Err(RegistrationError::Rejected(RootRejection::OutdatedDirectory))
+            } else {
+                Ok(())
+            };
+        }
+        Ok(())
     }
 
     /// Handles [`rpc::JOIN`]: issues a node id, registers the broker and adds the node to the root shard as a learner.

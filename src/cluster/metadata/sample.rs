@@ -32,15 +32,15 @@ pub fn topic_id(byte: u8) -> TopicId {
 pub fn upgraded_brokers(zones: &[&str]) -> RootState {
     let mut view = RootState::default();
     for (broker, zone) in (0..).zip(zones) {
-        register(
-            &mut view,
-            broker,
-            zone,
-            &format!("dir{broker}"),
-            FormatRange { min: FormatLevel::FIRST, max: FormatLevel::LATEST },
-        );
+        join_upgraded(&mut view, broker, zone);
     }
     view
+}
+
+/// As [`join_with_directory`], with a new directory and a release that supports the latest format level.
+pub fn join_upgraded(view: &mut RootState, broker: i32, zone: &str) -> NodeId {
+    let directory = format!("dir{broker}.{}", view.next_broker_epoch());
+    register(view, broker, zone, &directory, FormatRange { min: FormatLevel::FIRST, max: FormatLevel::LATEST })
 }
 
 /// Registers a broker, marks it as ready and returns its node id.

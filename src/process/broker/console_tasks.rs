@@ -25,6 +25,7 @@ pub(super) fn start_console(
     history.checker = Some(Arc::new(SelfChecker {
         config: context.config.clone(),
         cluster: context.cluster.clone(),
+        shards: context.shards.clone(),
         readiness: context.readiness.clone(),
         archive: context.recovery.archive.clone(),
         store: context.recovery.store.clone(),

@@ -157,6 +157,9 @@ fn raft_config(
 
 async fn register(raft: &RaftNode, root: Arc<RootStateMachine>, start: BrokerStart<'_>) -> Result<Cluster, StartError> {
     let BrokerStart { identity, registration, seeds, .. } = start;
+    if identity.start_count > 1 {
+        Cluster::check_log_is_current(raft, seeds).await?;
+    }
     let registration = Cluster::register_through_seeds(identity, &raft.client(), registration, seeds).await?;
     let start = BrokerStart { registration, ..start };
     let root = raft.open_group(ROOT_SHARD, root).await?;

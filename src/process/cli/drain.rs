@@ -20,6 +20,8 @@ use crate::types::BrokerId;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The command gives up after this many consecutive errors. While leaders change, some requests fail.
 const ERRORS_MAX: u32 = 15;
+/// During an election, a shard seems to need all its brokers.
+const REFUSALS_MAX: u32 = 2;
 /// The command gives up if nothing has left the broker for this long.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -42,7 +44,8 @@ struct DrainReport {
 /// without it. Other draining brokers count as stopped.
 pub async fn drain(broker: BrokerId, cluster: ClusterArgs, cancel: bool, json: bool) -> anyhow::Result<()> {
     let status = read_status(&cluster, broker).await?.filter(|status| status.is_alive);
-    let status = status.with_context(|| format!("broker {broker} is not running"))?;
+    let status =
+        status.with_context(|| format!("broker {broker} is not running, or the controller cannot reach it"))?;
     let address = HostPort { host: status.host, port: status.port };
     if cluster.internal.is_empty() {
         if !cancel && !status.has_successor {
@@ -75,6 +78,7 @@ async fn wait_until_drained(cluster: &ClusterArgs, broker: BrokerId, json: bool)
     let mut moved_at = None;
     let mut changed_at = Instant::now();
     let mut errors = 0;
+    let mut refusals = 0;
     loop {
         let requested_at = Instant::now();
         let status = read_status(cluster, broker).await.and_then(|status| {
@@ -89,13 +93,16 @@ async fn wait_until_drained(cluster: &ClusterArgs, broker: BrokerId, json: bool)
         errors = 0;
         let (remaining, status) = status?;
         let Remaining { replicas, leads, serves, is_final, needed_by } = remaining;
-        if is_final && needed_by > 0 {
+        let is_needed = is_final && needed_by > 0;
+        refusals = if is_needed { refusals + 1 } else { 0 };
+        if refusals > REFUSALS_MAX {
+            let faults = String::from_iter(status.faults.iter().map(|fault| format!(", and {fault}")));
             bail!(
-                "do not stop broker {broker}: {needed_by} shards would lose their majority. Draining brokers count as \
-                 stopped; `milepost brokers drain {broker} --cancel` ends this drain"
+                "do not stop broker {broker}: {needed_by} shards would lose their majority{faults}. Draining brokers count \
+                 as stopped; `milepost brokers drain {broker} --cancel` ends this drain"
             );
         }
-        let progress = if is_final && leads == 0 && serves == 0 {
+        let progress = if is_final && !is_needed && leads == 0 && serves == 0 {
             // Until their next Metadata request, clients send new records, which the broker stores when it stops.
             let waited = requested_at.saturating_duration_since(*moved_at.get_or_insert_with(Instant::now));
             let Some(reason) = unstored_records(&status, waited) else {

@@ -25,6 +25,7 @@ pub(crate) mod quotas;
 pub(crate) mod read;
 pub(crate) mod remove_broker;
 pub mod repair;
+mod replication_factor;
 mod report_client;
 mod reset_offsets;
 pub(crate) mod restore;

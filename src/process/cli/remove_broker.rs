@@ -17,9 +17,7 @@ pub(crate) async fn run(BrokerRemoval::Remove { broker, args }: BrokerRemoval) -
     check_error(response.error_code, response.error_message.as_deref())
         .with_context(|| format!("cannot remove broker {broker}"))?;
     if cluster.count_without(broker) < 3 {
-        warn(
-            "fewer than three brokers run: until you add one, new topics may be refused, or get fewer replicas for good",
-        );
+        warn("fewer than three brokers run: until you add one, new topics may be refused, or tolerate no failure");
     }
     print_report(&json!({ "broker": broker, "removed": true }), args.json, |_| format!("broker {broker} removed\n"))
 }

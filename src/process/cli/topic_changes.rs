@@ -20,6 +20,7 @@ use crate::api::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::broker_configs::translated;
 use crate::cli::kafka_client::{DELETE, NO_RESULT, REQUEST_TIMEOUT_MS, SET, TOPIC_RESOURCE, check_error, string};
+use crate::cli::replication_factor;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{print_report, warn};
 use crate::cli::topic_names::{TopicNames, existing};
@@ -134,7 +135,7 @@ async fn create_one(
     Ok(TopicChange { partitions, replication_factor, ..TopicChange::new(name, true, &text) })
 }
 
-pub(super) async fn alter(mut alter: AlterTopicArgs, execute: bool) -> anyhow::Result<()> {
+pub(super) async fn alter(mut alter: AlterTopicArgs, factor: Option<u16>, execute: bool) -> anyhow::Result<()> {
     alter.configs = translated(ConfigsOf::Topic, &alter.configs)?;
     alter.deleted_configs = ConfigsOf::Topic.deletions(&alter.deleted_configs, warn);
     let names = TopicNames::parse(&alter.name)?;
@@ -142,7 +143,7 @@ pub(super) async fn alter(mut alter: AlterTopicArgs, execute: bool) -> anyhow::R
     let selected = names.resolve(&broker).await?;
     // All requests are validated first, so that an invalid command changes nothing.
     for name in &selected {
-        alter_one(&broker, name, &alter, true).await?;
+        alter_one(&broker, name, &alter, factor, true).await?;
     }
     if names.is_pattern() && !execute {
         return preview(&selected, "changes", &alter.args);
@@ -150,8 +151,9 @@ pub(super) async fn alter(mut alter: AlterTopicArgs, execute: bool) -> anyhow::R
     names.refuse_empty_prefix()?;
     let keys =
         Vec::from_iter(alter.configs.iter().map(|(key, _)| key).chain(&alter.deleted_configs).map(String::as_str));
-    let change =
-        |name| with_way_back(&broker, Configured::Topic(name), keys.clone(), alter_one(&broker, name, &alter, false));
+    let change = |name| {
+        with_way_back(&broker, Configured::Topic(name), keys.clone(), alter_one(&broker, name, &alter, factor, false))
+    };
     change_each(&names, &selected, &alter.args, change).await
 }
 
@@ -159,8 +161,14 @@ async fn alter_one(
     broker: &AnyBroker,
     name: &str,
     alter: &AlterTopicArgs,
+    factor: Option<u16>,
     validate_only: bool,
 ) -> anyhow::Result<TopicChange> {
+    // First, because the brokers cannot validate this change without making it.
+    if let Some(factor) = factor {
+        let changed = replication_factor::change(broker, name, factor.into(), validate_only).await;
+        changed.with_context(|| format!("cannot change the replication factor of topic {name:?}"))?;
+    }
     if !alter.configs.is_empty() || !alter.deleted_configs.is_empty() {
         let request = alter_configs_request(name, alter).with_validate_only(validate_only);
         let mut response = broker.send(&request).await?;
@@ -179,7 +187,8 @@ async fn alter_one(
         check_error(result.error_code, result.error_message.as_deref())
             .with_context(|| format!("cannot add partitions to topic {name:?}"))?;
     }
-    Ok(TopicChange { partitions: alter.partitions, ..TopicChange::new(name, true, "changed") })
+    let replication_factor = factor.map(|factor| factor as i16);
+    Ok(TopicChange { partitions: alter.partitions, replication_factor, ..TopicChange::new(name, true, "changed") })
 }
 
 fn alter_configs_request(name: &str, alter: &AlterTopicArgs) -> IncrementalAlterConfigsRequest {

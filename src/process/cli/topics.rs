@@ -22,7 +22,7 @@ pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
 }
 
 pub(crate) async fn run_with(
-    PatternArgs { listed, execute }: PatternArgs,
+    PatternArgs { listed, execute, replication_factor }: PatternArgs,
     command: TopicsCommand,
 ) -> anyhow::Result<()> {
     match command {
@@ -30,7 +30,7 @@ pub(crate) async fn run_with(
         TopicsCommand::List { all, args } => list(listed.as_deref(), all, &args).await,
         TopicsCommand::Describe { name, args } => describe(&name, args.cluster, args.json).await,
         TopicsCommand::Create(args) => topic_changes::create(args).await,
-        TopicsCommand::Alter(args) => topic_changes::alter(args, execute).await,
+        TopicsCommand::Alter(args) => topic_changes::alter(args, replication_factor, execute).await,
         TopicsCommand::Undelete { name, new_name, id, args } => {
             topic_changes::undelete(&name, id, new_name.as_deref(), &args).await
         }

@@ -8,7 +8,7 @@ use super::{run, run_in, wait_for_health, write_private};
 use crate::support::{TestCluster, config, coordinator_of, shut_down_all, wait_for_metadata, wait_until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_from_before_the_third_broker_and_a_broker_without_acls_are_named() {
+async fn groups_from_before_the_third_broker_get_replicas_and_a_broker_without_acls_is_named() {
     let cluster = TestCluster::new(3);
     let mut brokers = vec![cluster.start(0, &[0]).await];
     coordinator_of(&brokers, 0, "smoke", |_| true).await;
@@ -17,22 +17,21 @@ async fn groups_from_before_the_third_broker_and_a_broker_without_acls_are_named
         flags.extend(["--authorizer=acl", "--super-users=User:ANONYMOUS"].map(str::to_owned));
         brokers.push(BrokerServer::start(config(&cluster.data_dir(n), &flags)).await.unwrap());
     }
-    wait_for_health(&brokers[0], "One failed broker can stop the groups").await;
+    wait_for_metadata(&brokers[0], |view| view.shards().all(|shard| shard.replication_factor == 3)).await;
     wait_for_health(&brokers[0], "warning: ACLs are not enforced by broker 0.").await;
     shut_down_all(brokers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn empty_shards_with_one_replica_cause_no_alarm() {
+async fn a_topic_with_one_replica_leaves_no_shard_that_depends_on_one_broker() {
     let cluster = TestCluster::in_memory(3);
     let mut brokers = cluster.start_all(&[0]).await;
     for line in ["create kept", "create single --partitions 6 --replication-factor 1", "delete single --purge"] {
         assert!(run(&brokers[0], &format!("topics {line}")).await.0, "{line}");
     }
     wait_for_health(&brokers[0], "tolerates the failure of one broker").await;
-    let view = brokers[0].cluster().view();
-    let node = view.shards().find(|shard| shard.voters.len() == 1).unwrap().voters[0];
-    brokers.remove(view.broker_by_node(node).unwrap().id.0 as usize).shut_down().await;
+    assert!(brokers[0].cluster().view().shards().all(|shard| shard.voters.len() == 3));
+    brokers.remove(2).shut_down().await;
     wait_until("a complete list", async || run(&brokers[0], "topics list").await.0).await;
     shut_down_all(brokers).await;
 }
@@ -44,7 +43,7 @@ async fn the_removal_of_the_third_broker_warns_of_new_topics() {
     wait_for_health(&brokers[0], "tolerates the failure of one broker").await;
     brokers.pop().unwrap().shut_down().await;
     wait_for_metadata(&brokers[0], |view| view.brokers().any(|broker| !broker.alive)).await;
-    wait_until("the warning", async || run(&brokers[0], "brokers remove 2").await.1.contains("fewer replicas")).await;
+    wait_until("the warning", async || run(&brokers[0], "brokers remove 2").await.1.contains("fewer than three")).await;
     shut_down_all(brokers).await;
 }
 

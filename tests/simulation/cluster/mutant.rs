@@ -39,6 +39,8 @@ pub enum Mutant {
     Window,
     /// A saturated broker counts as failing.
     Saturation,
+    /// A drain ignores the links between the remaining voters.
+    CutLinks,
 }
 
 impl Mutant {
@@ -46,6 +48,7 @@ impl Mutant {
     pub fn enable(name: &str) -> Option<Mutant> {
         milepost::simulated::enable_mutant(name);
         match name {
+            "cut_links" => Some(Mutant::CutLinks),
             "store" => Some(Mutant::Store),
             "producer" => Some(Mutant::Producer),
             "gc" => Some(Mutant::Gc),

@@ -11,6 +11,7 @@
 //! replicas, deletions and journals hold as in the other runs.
 
 mod faults;
+mod stops;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -50,10 +51,11 @@ struct Run {
     unfinished: RefCell<BTreeSet<String>>,
 }
 
-pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Instant) -> ExitCode {
+pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, is_stops: bool, started: Instant) -> ExitCode {
     let mut sim = new_sim(seed, TICK);
     milepost::simulated::shrink_limits(seed);
-    let places = if rand::random_bool(0.2) { layout::random() } else { layout::in_order(&[1, 2, 3], Duration::ZERO) };
+    let is_large = rand::random_bool(if is_stops && mutant.is_none() { 0.6 } else { 0.2 });
+    let places = if is_large { layout::random() } else { layout::in_order(&[1, 2, 3], Duration::ZERO) };
     let setup = Setup { topics: &["first", "second"], ..Setup::for_faults(places.len() as i32, class) };
     let cluster = SimulatedCluster::new(setup, places, seed, mutant);
     cluster.broker_ids().for_each(|broker| cluster.add_broker(&mut sim, broker));
@@ -68,6 +70,10 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Ins
         .advance_until(|cluster| run.commits.get() > 0 && survives_any_zone(cluster), "a transaction is committed");
     simulation.advance(CLIENT_PAUSE.mul_f64(rand::random()), false);
 
+    if is_stops {
+        run.stop_what_is_allowed(&mut simulation);
+        return simulation.print_report(started, seed);
+    }
     let faults = choose_faults(&cluster);
     tracing::warn!(?faults, "fault started");
     run.check_progress(&mut simulation, &faults);
@@ -99,36 +105,41 @@ fn gc_cycles() -> u64 {
     trace::counts(None).into_iter().find(|(event, _)| *event == trace::GC_CYCLES).map_or(0, |(_, count)| count)
 }
 
+fn advance(simulation: &mut Simulation, faults: &[(i32, LastingFault)], time: Duration, is_done: &dyn Fn() -> bool) {
+    let end = simulation.now + time;
+    while simulation.now < end && !simulation.has_failed() && !is_done() {
+        simulation.step(false);
+        faults.iter().for_each(|(victim, fault)| fault.deliver(&simulation.sim, *victim));
+    }
+}
+
 impl Run {
     fn check_progress(&self, simulation: &mut Simulation, faults: &[(i32, LastingFault)]) {
         let cluster = &self.cluster;
         faults.iter().for_each(|(victim, fault)| fault.begin(&simulation.sim, cluster, *victim));
-        let mut advance = |time: Duration, is_done: &dyn Fn() -> bool| {
-            let end = simulation.now + time;
-            while simulation.now < end && !simulation.has_failed() && !is_done() {
-                simulation.step(false);
-                faults.iter().for_each(|(victim, fault)| fault.deliver(&simulation.sim, *victim));
-            }
-        };
         let earlier_objects = cluster.store.record_objects();
-        advance(RECOVERY_TIME, &|| false);
-
-        self.has_recovered.set(true);
-        self.producers.take();
+        advance(simulation, faults, RECOVERY_TIME, &|| false);
         let objects = &cluster.store.record_objects() - &earlier_objects;
         let cycles = gc_cycles();
-        advance(CHECKED_TIME, &|| false);
-        cluster.is_producing.set(false);
-        let has_ended = || cluster.scanning_zones.get() == 0;
-        advance(2 * OPERATION_TIME, &has_ended);
-        self.expect(has_ended(), format!("{:?} did not end", self.unfinished.borrow()));
-        let delivery = self.producers.borrow().delivery_time_max;
-        self.expect(!delivery.is_zero() && delivery <= OPERATION_TIME, format!("L1: a delivery took {delivery:?}"));
+        self.check_clients(simulation, faults);
 
         let is_cut_off = faults.iter().any(|(_, fault)| !matches!(fault.kind(), "store" | "clock"));
         let collects = || gc_cycles() > cycles && (is_cut_off || !objects.is_subset(&cluster.store.record_objects()));
-        advance(RECOVERY_TIME, &collects);
+        advance(simulation, faults, RECOVERY_TIME, &collects);
         self.expect(collects(), format!("L4: no garbage was collected in {} cycles", gc_cycles() - cycles));
+    }
+
+    /// L1 to L3.
+    fn check_clients(&self, simulation: &mut Simulation, faults: &[(i32, LastingFault)]) {
+        self.has_recovered.set(true);
+        self.producers.take();
+        advance(simulation, faults, CHECKED_TIME, &|| false);
+        self.cluster.is_producing.set(false);
+        let has_ended = || self.cluster.scanning_zones.get() == 0;
+        advance(simulation, faults, 2 * OPERATION_TIME, &has_ended);
+        self.expect(has_ended(), format!("{:?} did not end", self.unfinished.borrow()));
+        let delivery = self.producers.borrow().delivery_time_max;
+        self.expect(!delivery.is_zero() && delivery <= OPERATION_TIME, format!("L1: a delivery took {delivery:?}"));
     }
 
     fn expect(&self, holds: bool, violation: String) {

@@ -30,11 +30,12 @@ use crate::mirror::{Mirrors, MirrorsReport};
 use crate::rpc;
 use crate::runtime::now_ms;
 use crate::security::Authorizer;
+use crate::status::tolerance::Tolerance;
 use crate::status::{
     self, ClusterReport, ClusterSnapshot, GroupList, GroupReport, ReplicaReport, SettingsReport, StatusError,
     TopicList, TopicReport,
 };
-use crate::types::{BrokerId, ROOT_SHARD, TopicId};
+use crate::types::{BrokerId, ROOT_SHARD, ShardId, TopicId};
 
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -64,6 +65,7 @@ pub struct Collector {
 pub struct ClusterState {
     pub snapshot: ClusterSnapshot,
     pub report: ClusterReport,
+    pub(crate) tolerances: BTreeMap<ShardId, Tolerance>,
 }
 
 /// Of the brokers that have responded.
@@ -132,7 +134,7 @@ impl Collector {
                 root.replicas = brokers.map(|broker| replica(broker.map(|broker| broker.id))).collect();
                 root.replication_factor = root.replicas.len();
             }
-            ClusterState { snapshot, report }
+            ClusterState { tolerances: snapshot.tolerances().await, snapshot, report }
         };
         self.state.get((), collect).await.ok_or_else(Failure::collecting)
     }

@@ -13,6 +13,7 @@ mod response;
 mod restore_risks;
 mod shards;
 mod stored_records;
+mod tolerance;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -125,6 +126,7 @@ fn registry(
         registry.register_collector(Box::new(mirrors::MirrorMetrics(mirrors)));
     }
     if let Some(checker) = checker {
+        registry.register_collector(Box::new(tolerance::Tolerances(checker.clone())));
         registry.register_collector(Box::new(restore_risks::RestoreRisks(checker)));
     }
     registry.register_collector(Box::new(sources));

@@ -82,7 +82,7 @@ impl Screen for Brokers {
             tokio::join!(collector.histories(&state, params.history()), collector.settings(&state));
         let settings = settings.iter().flat_map(|report| &report.settings).filter(|setting| setting.differs);
         let different_settings = settings.map(DifferentSetting::new).collect();
-        let mut shards = ShardHealth::of_all(&state.report);
+        let mut shards = ShardHealth::of_all(&state.report, &state.tolerances);
         let brokers = state.report.brokers.iter().map(|broker| {
             let history = histories.0.get(&broker.broker).filter(|_| broker.responds);
             let needed_by = shards.iter().filter(|shard| shard.needs(broker.broker));
@@ -102,7 +102,7 @@ impl Screen for Brokers {
         let (page, paging) = params.page_of(&shards);
         let shards = page.iter().map(|shard| ShardRow {
             report: shard.report.clone(),
-            healthy_voters: shard.healthy.clone(),
+            healthy_voters: shard.healthy(),
             spare_voters: shard.spare_voters(),
             has_majority: shard.has_majority(),
         });
@@ -225,7 +225,7 @@ fn answer(brokers: &[BrokerRow], shards: &[ShardHealth]) -> Answer {
     let ids =
         |is: fn(&BrokerRow) -> bool| brokers.iter().filter(|b| is(b)).map(|b| b.report.broker).collect::<Vec<_>>();
     let needed = ids(|broker| !broker.needed_by.is_empty());
-    if needed.is_empty() && shards.iter().all(ShardHealth::has_majority) {
+    if needed.is_empty() && shards.iter().all(|shard| shard.has_majority()) {
         return Answer::new(
             Severity::Ok,
             "Yes, any one of them.",
@@ -235,8 +235,18 @@ fn answer(brokers: &[BrokerRow], shards: &[ShardHealth]) -> Answer {
     let fragile: Vec<&ShardHealth> = shards.iter().filter(|shard| needed.iter().any(|id| shard.needs(*id))).collect();
     let mut detail = format!("{} would have no majority.", capitalized(&shard_names(&fragile)));
     let down = ids(|broker| !broker.report.responds);
+    for [a, b] in BTreeSet::from_iter(fragile.iter().flat_map(|shard| shard.cut_links())) {
+        detail += &format!(" Calls between brokers {a} and {b} fail.");
+    }
     if !down.is_empty() {
         detail += &format!(" Start {} first.", named("broker", &down));
+    }
+    if shards.iter().any(|shard| shard.is_lost) {
+        return Answer::new(
+            Severity::Critical,
+            "No. Shards cannot recover.",
+            "The overview has the steps of a restore.",
+        );
     }
     if shards.iter().any(|shard| !shard.has_majority()) {
         return Answer::new(

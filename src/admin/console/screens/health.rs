@@ -29,10 +29,14 @@ impl Health {
     /// Leaves out the notices about clients, which need the lag of all groups, and the problems of mirrors.
     pub async fn collect(snapshot: &ClusterSnapshot, permissions: &Permissions) -> Health {
         let report = cluster_report(snapshot);
-        let shards = ShardHealth::of_all(&report);
         let zone_dependencies = snapshot.zone_dependencies();
-        let (histories, recovery) = tokio::join!(Histories::read(snapshot), Recovery::read(snapshot));
+        let (histories, recovery, tolerances) =
+            tokio::join!(Histories::read(snapshot), Recovery::read(snapshot), snapshot.tolerances());
+        let shards = ShardHealth::of_all(&report, &tolerances);
         let mut problems = Problems { found: Vec::new(), bootstrap: String::new() };
+        problems.check_lost_shards(&shards, &snapshot.root, &histories, |resource| {
+            permissions.includes(Operation::Describe, resource)
+        });
         problems.check_brokers(&report);
         problems.check_shards(&shards, None);
         problems.check_zones(zone_dependencies.as_deref().unwrap_or_default(), report.rebalancing_paused);

@@ -13,6 +13,7 @@ mod impaired;
 mod journal;
 pub(super) mod latency;
 mod limited_producers;
+mod lost_shards;
 pub(super) mod mirrors;
 mod open_transactions;
 pub(super) mod overview;

@@ -17,6 +17,7 @@ use crate::console::html::parts::{badge, command, stat, window_picker};
 use crate::console::html::units::{byte_rate, clock, count, number, round_dollars, timestamp};
 use crate::cost::SECONDS_PER_MONTH;
 use crate::metadata::is_internal;
+use crate::security::Resource;
 use crate::status::zone_loss::ZoneDependency;
 use crate::types::ROOT_SHARD;
 
@@ -62,8 +63,13 @@ impl Screen for Overview {
         );
         let _turn = collector.large_tasks.acquire().await;
         let report = &state.report;
-        let shards = ShardHealth::of_all(report);
+        let shards = ShardHealth::of_all(report, &state.tolerances);
         let mut problems = Problems { found: Vec::new(), bootstrap: collector.bootstrap(&state) };
+        problems.check_lost_shards(&shards, &state.snapshot.root, &histories, |resource| match resource {
+            Resource::Topic(name) => viewer.sees_topic(name),
+            Resource::Group(name) => viewer.sees_group(name),
+            _ => false,
+        });
         problems.check_brokers(report);
         problems.check_shards(&shards, Some(collector.cluster.broker_id()));
         let zones = state.snapshot.zone_dependencies();
@@ -175,7 +181,7 @@ fn answer_for_brokers(problems: &[Problem], shards: &[ShardHealth]) -> Answer {
     }
     let used = || shards.iter().filter(|shard| shard.report.partitions > 0 || shard.report.shard == ROOT_SHARD);
     let fragile = used().filter(|shard| shard.spare_voters() == 0).count();
-    match used().map(ShardHealth::spare_voters).min().unwrap_or(0) {
+    match used().map(|shard| shard.spare_voters()).min().unwrap_or(0) {
         0 => {
             let detail = format!(
                 "{fragile} of {} cannot lose a broker: that takes three replicas.",

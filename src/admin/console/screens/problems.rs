@@ -73,7 +73,7 @@ impl Problems {
     /// `local` is the broker whose console is open.
     pub fn check_shards(&mut self, shards: &[ShardHealth], local: Option<BrokerId>) {
         let select = |is: fn(&ShardHealth) -> bool| shards.iter().filter(|shard| is(shard)).collect::<Vec<_>>();
-        let lost = select(|shard| !shard.has_majority());
+        let lost = select(|shard| !shard.has_majority() && !shard.is_lost);
         if !lost.is_empty() {
             self.add_lost_majority(&lost, lost.len() == shards.len(), local);
         }
@@ -89,8 +89,16 @@ impl Problems {
         if !fragile.is_empty() {
             let subject = if fragile.len() == shards.len() { "the cluster".to_owned() } else { shard_names(&fragile) };
             let title = format!("The next failure stops {subject}.");
-            let advice = "Voters are missing or behind. Do not stop another broker until they have caught up.";
-            self.add(Warning, title, advice, Some("cluster")).link = Some("brokers".to_owned());
+            let links = BTreeSet::from_iter(fragile.iter().flat_map(|shard| shard.cut_links()));
+            let advice = match links.first() {
+                Some([a, b]) => {
+                    format!("Calls between brokers {a} and {b} fail. Do not stop another broker until they work.")
+                }
+                None => {
+                    "Voters are missing or behind. Do not stop another broker until they have caught up.".to_owned()
+                }
+            };
+            self.add(Warning, title, &advice, Some("cluster")).link = Some("brokers".to_owned());
         }
         let moving = select(|shard| shard.report.moving);
         if !moving.is_empty() {
@@ -103,7 +111,7 @@ impl Problems {
     fn add_lost_majority(&mut self, lost: &[&ShardHealth], is_all: bool, local: Option<BrokerId>) {
         let missing = lost.iter().flat_map(|shard| {
             let voters = shard.report.replicas.iter().filter(|replica| replica.voter).filter_map(|r| r.broker);
-            voters.filter(|voter| !shard.responding.contains(voter))
+            voters.filter(|voter| !shard.responds(*voter))
         });
         let missing = Vec::from_iter(missing.collect::<BTreeSet<_>>());
         let subject = if is_all { "the cluster".to_owned() } else { shard_names(lost) };
@@ -229,8 +237,10 @@ pub(super) fn groups_behind<'a>(groups: &'a [VisibleGroup<'_>]) -> Vec<&'a Group
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::{Quorum, QuorumMember, sample};
+    use crate::status::tolerance::Tolerance;
     use crate::status::{ReplicaReport, ShardReport};
-    use crate::types::ShardId;
+    use crate::types::{NodeId, ShardId};
 
     fn shard(leader: Option<BrokerId>) -> ShardReport {
         let replica = |id| ReplicaReport { broker: Some(BrokerId(id)), voter: true, lag: None, silent_ms: None };
@@ -247,23 +257,33 @@ mod tests {
         }
     }
 
-    fn titles(report: &ShardReport, responding: i32, healthy: i32) -> Vec<String> {
-        let brokers = |count| (1..=count).map(BrokerId).collect();
+    fn check(report: &ShardReport, responding: i32, caught_up: u64, local: Option<BrokerId>) -> Vec<Problem> {
+        let mut view = sample::brokers(&["a", "a", "b", "c"]);
+        sample::create_shard(&mut view, [2, 3, 4]);
+        let member = |n| QuorumMember {
+            node: NodeId(n + 1),
+            voter: true,
+            match_index: (n <= caught_up).then_some(0),
+            silent_ms: Some(0),
+        };
+        let quorum = Quorum { term: 1, leader: NodeId(2), commit_index: 0, members: (1..=3).map(member).collect() };
+        let responses = (1..=responding).map(|id| (BrokerId(id), Default::default())).collect();
+        let tolerance = Tolerance::new(&view, ShardId(1), report.leader.and(Some(&quorum)), &responses);
         let mut problems = Problems { found: Vec::new(), bootstrap: String::new() };
-        let health = ShardHealth { report, responding: brokers(responding), healthy: brokers(healthy) };
-        problems.check_shards(&[health], Some(BrokerId(1)));
-        problems.found.into_iter().map(|problem| problem.title).collect()
+        problems.check_shards(&[ShardHealth { report, tolerance: &tolerance }], local);
+        problems.found
+    }
+
+    fn titles(report: &ShardReport, responding: i32, caught_up: u64) -> Vec<String> {
+        check(report, responding, caught_up, Some(BrokerId(1))).into_iter().map(|problem| problem.title).collect()
     }
 
     #[test]
     fn the_advice_without_a_quorum_names_only_what_fails() {
         let report = ShardReport { shard: ROOT_SHARD, partitions: 0, ..shard(None) };
-        let mut problems = Problems { found: Vec::new(), bootstrap: String::new() };
-        problems
-            .check_shards(&[ShardHealth { report: &report, responding: vec![BrokerId(1)], healthy: Vec::new() }], None);
         let advice = "Topics cannot be changed, and brokers cannot start. Start brokers 2 and 3 with the existing data \
                       directories. If the disks are lost for good, `milepost restore` restores the whole cluster.";
-        assert_eq!(problems.found[0].advice, advice);
+        assert_eq!(check(&report, 1, 0, None)[0].advice, advice);
     }
 
     #[test]

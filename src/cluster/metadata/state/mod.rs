@@ -22,6 +22,7 @@ pub(super) mod mirrors;
 mod moves;
 pub(super) mod recovery;
 mod registration;
+pub(super) mod replication;
 mod serving;
 mod topics;
 mod zones;
@@ -129,6 +130,7 @@ impl BrokerRegistration {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
     pub id: ShardId,
+    /// Selects the shard for new partitions. From format level 4 on, the shard may have more voters.
     pub replication_factor: u16,
     pub voters: Vec<NodeId>,
     /// The voters at creation. Only they may initialize the Raft group.
@@ -145,8 +147,8 @@ pub struct Shard {
     pub manually_placed: bool,
     /// An operator has chosen the voters, so the controller moves the shard only if one of them is removed or draining.
     pub moved_by_operator: bool,
-    /// Other voter sets that the Raft group may still have, without removed nodes. Empty once the group is known to
-    /// have `voters`.
+    /// Other voter sets that the Raft group may still have; below format level 4 without removed nodes. Empty once the
+    /// group is known to have `voters`.
     #[serde(default)]
     pub possible_voters: BTreeSet<BTreeSet<NodeId>>,
     /// Counts the changes of `voters`, so that late messages about earlier changes can be ignored.

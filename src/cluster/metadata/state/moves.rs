@@ -16,9 +16,17 @@ impl Shard {
         self.voters.iter().chain(leaving).copied()
     }
 
-    /// New voters are still being added. `false` after a cancelled move, which only removes them again.
+    /// New voters are still being added, or their number is being lowered. `false` after a cancelled move, which only removes
+    /// the new voters again.
     pub fn is_moving(&self) -> bool {
-        !self.moving_from.is_empty() && self.voters.iter().any(|node| !self.moving_from.contains(node))
+        !self.moving_from.is_empty()
+            && (self.voters.iter().any(|node| !self.moving_from.contains(node)) || self.is_shrinking())
+    }
+
+    /// After a cancelled move, `moving_from` is longer too, but has the old and the new voters together.
+    pub(crate) fn is_shrinking(&self) -> bool {
+        let before = || BTreeSet::from_iter(self.moving_from.iter().copied());
+        self.voters.len() < self.moving_from.len() && self.possible_voters.contains(&before())
     }
 
     /// The Raft group is not yet known to have exactly `voters`.
@@ -26,8 +34,8 @@ impl Shard {
         !self.moving_from.is_empty() || !self.possible_voters.is_empty()
     }
 
-    /// Sets the target voters. Until the Raft group has them, it may have any of the earlier voter sets. Removed nodes
-    /// never vote again, so they are left out, which keeps the number of sets small when new nodes are replaced again.
+    /// Sets the target voters. Until the Raft group has them, it may have any of the earlier voter sets. Nodes that
+    /// `is_removed` selects are left out of these.
     ///
     /// With `records_starts`, a pending target is already among these sets if a leader was allowed to change to it.
     fn set_target_voters(&mut self, voters: Vec<NodeId>, records_starts: bool, is_removed: impl Fn(&NodeId) -> bool) {
@@ -62,11 +70,8 @@ impl RootState {
 
     /// Every voter set that the Raft group may have now keeps a majority of existing nodes, not counting `without`.
     pub(crate) fn keeps_majority(&self, shard: &Shard, without: Option<NodeId>) -> bool {
-        let exists = |node: &&NodeId| Some(**node) != without && self.broker_by_node(**node).is_some();
-        // The number of voters of a shard never changes.
-        let is_majority = |remaining: usize| remaining * 2 > shard.voters.len();
-        let mut possible = shard.possible_voters.iter().map(|voters| voters.iter().filter(exists).count());
-        is_majority(shard.voters.iter().filter(exists).count()) && possible.all(is_majority)
+        let exists = |node: NodeId| Some(node) != without && self.broker_by_node(node).is_some();
+        shard.voter_sets().all(|voters| voters.has_majority(exists))
     }
 
     /// The shard may never respond again. False for a restored shard that has no voters yet.
@@ -75,8 +80,8 @@ impl RootState {
     }
 
     /// Drops the shards without partitions that are not needed for new ones: those that may have lost their majority for
-    /// good, those for manually assigned replicas, and all but the first of a preferred leader. Without this, topics and
-    /// brokers that come and go would leave more and more Raft groups.
+    /// good, those for manually assigned replicas, those with too few voters, and all but the first of a preferred leader.
+    /// Without this, topics and brokers that come and go would leave more and more Raft groups.
     ///
     /// Partitions are placed by the entries that create them, so none can be on its way to a dropped shard.
     pub(super) fn drop_unused_shards(&mut self) {
@@ -84,9 +89,12 @@ impl RootState {
             let mut same_factor = self.automatic_shards(shard.replication_factor);
             same_factor.any(|other| other.id < shard.id && other.preferred_leader == shard.preferred_leader)
         };
+        let is_selectable = |shard: &Shard| {
+            !shard.manually_placed && self.placed_factor(shard.replication_factor) == shard.replication_factor
+        };
         let is_needed = |shard: &Shard| {
             shard.partition_count > 0
-                || (self.keeps_majority(shard, None) && !shard.manually_placed && !has_earlier_shard(shard))
+                || (self.keeps_majority(shard, None) && is_selectable(shard) && !has_earlier_shard(shard))
                 || self.partitions_in_shard(shard.id) > 0
         };
         let unused: BTreeSet<ShardId> =
@@ -103,8 +111,11 @@ impl RootState {
     fn set_target_voters_of(&mut self, id: ShardId, voters: Vec<NodeId>) {
         let registered: BTreeSet<NodeId> = self.brokers.values().map(|broker| broker.node).collect();
         let records_starts = !self.format_level().is_first();
+        // Sets of different sizes must stay whole, because each has its own majority.
+        let keeps_nodes = self.can_resize_shards();
         if let Some(shard) = self.shards.get_mut(&id) {
-            Arc::make_mut(shard).set_target_voters(voters, records_starts, |node| !registered.contains(node));
+            let is_removed = |node: &NodeId| !keeps_nodes && !registered.contains(node);
+            Arc::make_mut(shard).set_target_voters(voters, records_starts, is_removed);
         }
     }
 
@@ -129,7 +140,7 @@ impl RootState {
     }
 
     /// Starts moving a shard to the voters `to`; the first one becomes the preferred leader. `from` are the voters that
-    /// the client has seen.
+    /// the client has seen. From format level 4 on, their numbers may differ.
     pub(super) fn move_shard(
         &mut self,
         id: ShardId,
@@ -140,6 +151,7 @@ impl RootState {
         if to.iter().any(|node| self.broker_by_node(*node).is_none()) {
             return RootResponse::Rejected(RootRejection::UnknownNode);
         }
+        let has_valid_count = to.len() == from.len() || self.can_resize_shards() && !to.is_empty();
         let Some(shard) = self.shards.get_mut(&id) else { return RootResponse::Rejected(RootRejection::NoShard) };
         if shard.voters == to {
             // A retry after a lost response.
@@ -152,7 +164,7 @@ impl RootState {
         let mut after = to.clone();
         previous.sort_unstable();
         after.sort_unstable();
-        if shard.voters != from || after.len() != previous.len() || after.windows(2).any(|pair| pair[0] == pair[1]) {
+        if shard.voters != from || !has_valid_count || after.windows(2).any(|pair| pair[0] == pair[1]) {
             return RootResponse::Rejected(RootRejection::ShardChanged);
         }
         let shard = Arc::make_mut(shard);
@@ -194,10 +206,16 @@ impl RootState {
 
     /// The Raft group has exactly the voters of this change, so former members may close their replicas.
     pub(super) fn complete_voter_change(&mut self, id: ShardId, change: u64) -> RootResponse {
-        if let Some(shard) = self.shards.get_mut(&id).filter(|shard| shard.voters_version == change) {
-            let shard = Arc::make_mut(shard);
-            shard.moving_from.clear();
-            shard.possible_voters.clear();
+        let Some(shard) = self.shards.get_mut(&id).filter(|shard| shard.voters_version == change) else {
+            return RootResponse::Done;
+        };
+        let shard = Arc::make_mut(shard);
+        shard.moving_from.clear();
+        shard.possible_voters.clear();
+        let former_factor = shard.replication_factor;
+        shard.update_replication_factor();
+        if shard.replication_factor != former_factor {
+            self.drop_unused_shards();
         }
         RootResponse::Done
     }

@@ -206,6 +206,7 @@ impl RootState {
     }
 
     pub(super) fn place_restored_shards(&mut self, placement: Vec<(ShardId, Vec<NodeId>)>) -> RootResponse {
+        let can_resize = self.can_resize_shards();
         for (id, voters) in placement {
             if voters.iter().all(|node| self.broker_by_node(*node).is_some())
                 && let Some(leader) = voters.first()
@@ -215,6 +216,9 @@ impl RootState {
                 let shard = Arc::make_mut(shard);
                 shard.preferred_leader = *leader;
                 shard.voters = voters.clone();
+                if can_resize {
+                    shard.update_replication_factor();
+                }
                 restored.voters = voters;
             }
         }

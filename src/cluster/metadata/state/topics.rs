@@ -202,7 +202,7 @@ impl RootState {
         added: usize,
         run: usize,
     ) -> Result<Vec<ShardId>, RootRejection> {
-        let mut candidates: Vec<_> = self.automatic_shards(replication_factor).collect();
+        let mut candidates: Vec<_> = self.automatic_shards(self.placed_factor(replication_factor)).collect();
         // Checking a shard takes time. Only the shard of the incomplete run and the emptiest ones can get partitions.
         candidates.sort_unstable_by_key(|s| (Some(&s.id) != existing.last(), s.partition_count, s.id));
         let is_spread = |s: &Shard| self.tolerates_zone_loss(&s.voters) && self.is_healthy(s);

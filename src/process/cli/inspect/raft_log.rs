@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cli::table::escaped;
 use crate::dynamic_config;
-use crate::metadata::{ConfigResourceId, DirectoryIdentity, RootEntry, raft_dir};
+use crate::metadata::{AnyRootEntry, ConfigResourceId, DirectoryIdentity, RootEntry, raft_dir};
 use crate::shard::group::{GroupChange, GroupEntry};
 use crate::shard::share::SharePartitionUpdate;
 use crate::shard::transaction::{TransactionChange, TransactionEntry};
@@ -292,8 +292,9 @@ fn describe_transaction_entry(entry: &TransactionEntry) -> (&'static str, Value)
 }
 
 fn describe_root_entry(payload: &[u8]) -> Value {
-    match RootEntry::decode(payload) {
-        Ok(mut entry) => {
+    match AnyRootEntry::decode(payload) {
+        Ok(AnyRootEntry::Added(entry)) => json!(format!("{entry:?}")),
+        Ok(AnyRootEntry::Released(mut entry)) => {
             hide_secrets(&mut entry);
             json!(format!("{entry:?}"))
         }
