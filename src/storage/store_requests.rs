@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use futures::stream::{self, BoxStream, try_unfold};
-use futures::{Stream, StreamExt};
+use futures::future::try_join;
+use futures::stream::{self, BoxStream, FuturesUnordered, try_unfold};
+use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use crate::storage::retry::{with_deadline, with_retries};
@@ -54,7 +55,12 @@ pub(crate) enum Scan<'a> {
     ByHash,
     /// Gets the last key of a page, and may return a later key up to which none is needed. Some stores cannot skip.
     Skipping(&'a (dyn Fn(&ObjectKey) -> Option<ObjectKey> + Sync)),
+    /// All keys. Gets the last key of a page and the end of its range, and may return a key between them. The ranges on both sides
+    /// of that key are then listed concurrently.
+    Halving(&'a Middle<'a>),
 }
+
+pub(crate) type Middle<'a> = dyn Fn(&ObjectKey, Option<&ObjectKey>) -> Option<ObjectKey> + Sync + 'a;
 
 type Pages<'a> = BoxStream<'a, Result<Vec<ListedObject>, StorageError>>;
 
@@ -73,6 +79,7 @@ pub(crate) async fn visit_listed(
             Scan::All => list_with_retries(bucket.store, prefix).boxed(),
             Scan::ByHash => list_by_hash(bucket.store, prefix).await,
             Scan::Skipping(skip) => list_skipping(bucket.store, prefix, skip),
+            Scan::Halving(middle) => list_halving(bucket.store, prefix, middle),
         };
         while let Some(page) = pages.next().await {
             match page {
@@ -103,21 +110,63 @@ fn list_skipping<'a>(
     prefix: &'a KeyPrefix,
     skip: &'a (dyn Fn(&ObjectKey) -> Option<ObjectKey> + Sync),
 ) -> Pages<'a> {
-    let list = move |start: ListStart| retried("list", move || store.list(prefix, start.clone()));
     let pages = try_unfold(Some((ListStart::Beginning, None)), move |position| async move {
         let Some((next, skipped_to)) = position else { return Ok(None) };
-        let page = match skipped_to {
-            Some(key) => match list(ListStart::After(key)).await {
-                Err(StorageError::Refused { .. }) => list(next).await?,
-                page => page?,
-            },
-            None => list(next).await?,
+        let page = match page_after(store, prefix, skipped_to).await? {
+            Some(page) => page,
+            None => retried("list", || store.list(prefix, next.clone())).await?,
         };
-        let is_ordered = page.objects.len() >= ORDERED_KEYS_MIN && page.objects.is_sorted_by_key(|of| &of.key);
-        let skipped_to = page.objects.last().filter(|_| is_ordered).and_then(|last| skip(&last.key));
+        let skipped_to = last_in_order(&page).and_then(skip);
         Ok(Some((page.objects, page.next.map(|next| (ListStart::Next(next), skipped_to)))))
     });
     pages.boxed()
+}
+
+fn list_halving<'a>(store: &'a dyn ObjectStore, prefix: &'a KeyPrefix, middle: &'a Middle<'a>) -> Pages<'a> {
+    // Returns the next page of a range, or of both its halves, each with the last key of its range.
+    let step = move |start: ListStart, middle: Option<ObjectKey>, end: Option<ObjectKey>| async move {
+        let lower = retried("list", || store.list(prefix, start.clone()));
+        Ok(match try_join(lower, page_after(store, prefix, middle.clone())).await? {
+            (lower, Some(upper)) => vec![(lower, middle), (upper, end)],
+            (page, None) => vec![(page, end)],
+        })
+    };
+    let steps = FuturesUnordered::from_iter([step(ListStart::Beginning, None, None)]);
+    let pages = try_unfold(steps, move |mut steps| async move {
+        let Some(pages) = steps.try_next().await? else { return Ok(None) };
+        let mut objects = Vec::new();
+        for (page, end) in pages {
+            let is_inside = |key: &ObjectKey| end.as_ref().is_none_or(|end| key <= end);
+            if let Some(next) = page.next.clone().filter(|_| page.objects.iter().all(|of| is_inside(&of.key))) {
+                let last = last_in_order(&page).filter(|_| steps.len() < CONCURRENT_LISTS);
+                let middle =
+                    last.and_then(|last| middle(last, end.as_ref()).filter(|key| key > last && is_inside(key)));
+                steps.push(step(ListStart::Next(next), middle, end.clone()));
+            }
+            objects.extend(page.objects.into_iter().filter(|of| is_inside(&of.key)));
+        }
+        Ok(Some((objects, steps)))
+    });
+    pages.boxed()
+}
+
+/// `None` also if the store lists in no order.
+fn last_in_order(page: &ListPage) -> Option<&ObjectKey> {
+    let is_ordered = page.objects.len() >= ORDERED_KEYS_MIN && page.objects.is_sorted_by_key(|of| &of.key);
+    page.objects.last().filter(|_| is_ordered).map(|last| &last.key)
+}
+
+/// `None` without a key, or if the store cannot begin there. GCS and Azure then return an empty page for each one before the key.
+async fn page_after(
+    store: &dyn ObjectStore,
+    prefix: &KeyPrefix,
+    key: Option<ObjectKey>,
+) -> Result<Option<ListPage>, StorageError> {
+    let Some(key) = key else { return Ok(None) };
+    match retried("list", || store.list(prefix, ListStart::After(key.clone()))).await {
+        Err(StorageError::Refused { .. }) => Ok(None),
+        page => Ok(Some(page?).filter(|page| !page.objects.is_empty() || page.next.is_none())),
+    }
 }
 
 #[cfg(test)]

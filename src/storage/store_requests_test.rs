@@ -33,3 +33,18 @@ async fn a_listing_skips_after_its_first_page() {
     let keys = listed(&store, Scan::Skipping(&|_| ObjectKey::parse("c/wal/14997").ok())).await;
     assert_eq!(keys[PAGE_KEYS_MAX..], ["c/wal/14998", "c/wal/14999"]);
 }
+
+fn middle(last: &ObjectKey, end: Option<&ObjectKey>) -> Option<ObjectKey> {
+    let number = |key: &ObjectKey| key.as_str()["c/wal/".len()..].parse::<u32>().unwrap();
+    ObjectKey::parse(&format!("c/wal/{}", number(last).midpoint(end.map_or(30_000, number)))).ok()
+}
+
+#[tokio::test]
+async fn a_halved_listing_has_each_key_once() {
+    for (count, step) in [(0, 1), (1000, 1), (1001, 1), (7000, 1), (7000, 3), (30_000, 1)] {
+        let all = Vec::from_iter((0..count).map(|n| format!("c/wal/{}", 10_000 + n * step)));
+        let mut keys = listed(&store_with(all.iter().cloned()).await, Scan::Halving(&middle)).await;
+        keys.sort();
+        assert!(keys == all, "{} of {count} keys", keys.len());
+    }
+}

@@ -24,6 +24,7 @@ use tracing::warn;
 
 use crate::archive::{Owner, Segment, encode};
 use crate::metadata::{Checkpoint, Incarnation, SegmentId};
+use crate::runtime::now_ms;
 use crate::simulated::limit;
 use crate::storage::marker::{self, ClusterMarker};
 use crate::storage::store_requests::{Scan, retried, visit_listed};
@@ -36,6 +37,8 @@ use crate::types::{NodeId, ShardId, Timestamp};
 const VERSION: u8 = 1;
 const PUT_TIMEOUT: Duration = Duration::from_secs(30);
 const PART_BYTES: usize = 16 << 20;
+/// The newest segments are listed in order, because a listing must not have a new segment without its predecessor.
+const HALVED_MS_MIN: i64 = 30 * 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ArchiveObject {
@@ -248,15 +251,21 @@ impl ArchiveBucket {
     }
 
     pub async fn segments(&self) -> Result<BTreeSet<SegmentId>, StorageError> {
-        Ok(self.list_in("log").await?.iter().filter_map(ArchiveObject::segment_id).collect())
+        let middle = |last: &ObjectKey, end: Option<&ObjectKey>| {
+            let last = self.segment_of_key(last)?;
+            let end = end.and_then(|end| self.segment_of_key(end)).filter(|end| end.term == last.term);
+            let end = end.map_or_else(now_ms, |end| end.time);
+            let middle = ArchiveObject::Segment(SegmentId { time: last.time.midpoint(end), ..last });
+            (end.saturating_sub(last.time) >= HALVED_MS_MIN).then(|| self.key(middle))
+        };
+        self.list_segments(Scan::Halving(&middle)).await
     }
 
     /// Includes all segments whose numbers are up to `count` above that of `head`, if no earlier term has written them. Reads about
     /// one page for each term with many segments.
     pub async fn segments_after(&self, head: SegmentId, count: u64) -> Result<BTreeSet<SegmentId>, StorageError> {
-        let base = self.paths.archive_prefix();
         let skip = |last: &ObjectKey| {
-            let last = ArchiveObject::parse(last.as_str().strip_prefix(base.as_str())?)?.segment_id()?;
+            let last = self.segment_of_key(last)?;
             if last.term == head.term && last < head {
                 Some(self.key(ArchiveObject::Segment(head)))
             } else {
@@ -265,9 +274,17 @@ impl ArchiveBucket {
                 (last.term < head.term || last.number > head.number + count).then(end_of_term)
             }
         };
+        self.list_segments(Scan::Skipping(&skip)).await
+    }
+
+    async fn list_segments(&self, scan: Scan<'_>) -> Result<BTreeSet<SegmentId>, StorageError> {
         let prefix = KeyPrefix::below(&self.paths.archive_key("log"));
-        let listed = self.list_below(base.clone(), &prefix, Scan::Skipping(&skip)).await?;
+        let listed = self.list_below(self.paths.archive_prefix(), &prefix, scan).await?;
         Ok(listed.iter().filter_map(ArchiveObject::segment_id).collect())
+    }
+
+    fn segment_of_key(&self, key: &ObjectKey) -> Option<SegmentId> {
+        ArchiveObject::parse(key.as_str().strip_prefix(self.paths.archive_prefix().as_str())?)?.segment_id()
     }
 
     pub async fn has_ended_after(&self, id: SegmentId) -> Result<bool, StorageError> {

@@ -2,6 +2,8 @@ use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use milepost_test_support::golden;
 
 use super::*;
+use crate::storage::InMemoryStore;
+use crate::storage::fault::{FaultyStore, Latency, StoreOperation};
 
 fn key() -> ObjectKey {
     ObjectKey::parse("c-1/archive/log/1-2-3").unwrap()
@@ -52,7 +54,7 @@ fn decoding_a_frame_allocates_in_proportion_to_its_size() {
 #[tokio::test]
 async fn the_successors_of_a_segment_are_found_without_listing_its_history() {
     let paths = ObjectPaths::new("c", 1).unwrap();
-    let bucket = ArchiveBucket::new(Arc::new(crate::storage::InMemoryStore::new()), &paths, Incarnation::FIRST);
+    let bucket = ArchiveBucket::new(Arc::new(InMemoryStore::new()), &paths, Incarnation::FIRST);
     // Term 10 is listed before term 9.
     let id = |number: u64| SegmentId { term: 8 + number / 4000, time: 1_700_000_000_000 + number as i64, number };
     for number in 0..12_000 {
@@ -63,4 +65,22 @@ async fn the_successors_of_a_segment_are_found_without_listing_its_history() {
         assert!(listed.contains(&id(head + 1)) && listed.contains(&id(head + 2)), "{head}");
         assert!(listed.len() <= 4 * PAGE_KEYS_MAX, "{} keys for {head}", listed.len());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_segments_of_a_day_are_listed_concurrently() {
+    let memory = Arc::new(InMemoryStore::new());
+    let store = Arc::new(FaultyStore::new(memory.clone(), 1));
+    let bucket = ArchiveBucket::new(store.clone(), &ObjectPaths::new("c", 1).unwrap(), Incarnation::FIRST);
+    let start = now_ms() - 86_400_000;
+    let id = |number: u64| SegmentId { term: 8 + number / 30_500, time: start + 1000 * number as i64, number };
+    let all = BTreeSet::from_iter((0..86_400).map(id));
+    for id in &all {
+        memory.put_if_absent(&bucket.key(ArchiveObject::Segment(*id)), Bytes::new().into()).await.unwrap();
+    }
+    let (page_time, began) = (Duration::from_millis(100), Instant::now());
+    store.set_latency(StoreOperation::List, Latency { p50: page_time, p99: page_time });
+    assert!(bucket.segments().await.unwrap() == all);
+    let (time, pages) = (began.elapsed(), store.call_count(StoreOperation::List));
+    assert!(time <= 30 * page_time && pages <= 2 * 87, "{pages} pages in {time:?}");
 }
