@@ -156,7 +156,8 @@ fn last_in_order(page: &ListPage) -> Option<&ObjectKey> {
     page.objects.last().filter(|_| is_ordered).map(|last| &last.key)
 }
 
-/// `None` without a key, or if the store cannot begin there. GCS and Azure then return an empty page for each one before the key.
+/// `None` without a key, or if the store cannot begin there. A store then refuses, ignores the key, or returns an empty page for each
+/// one before the key, as GCS and Azure do.
 async fn page_after(
     store: &dyn ObjectStore,
     prefix: &KeyPrefix,
@@ -165,7 +166,7 @@ async fn page_after(
     let Some(key) = key else { return Ok(None) };
     match retried("list", || store.list(prefix, ListStart::After(key.clone()))).await {
         Err(StorageError::Refused { .. }) => Ok(None),
-        page => Ok(Some(page?).filter(|page| !page.objects.is_empty() || page.next.is_none())),
+        page => Ok(Some(page?).filter(|page| page.objects.first().map_or(page.next.is_none(), |of| of.key > key))),
     }
 }
 

@@ -1,17 +1,22 @@
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::SystemTime;
+
+use bytes::Bytes;
 
 use super::*;
-use crate::storage::{InMemoryStore, PAGE_KEYS_MAX};
+use crate::storage::{ChunkedBytes, InMemoryStore, ObjectMetadata, PAGE_KEYS_MAX};
+use crate::types::ByteRange;
 
 async fn store_with(keys: impl Iterator<Item = String>) -> InMemoryStore {
     let store = InMemoryStore::new();
     for key in keys {
-        store.put_if_absent(&ObjectKey::parse(&key).unwrap(), bytes::Bytes::new().into()).await.unwrap();
+        store.put_if_absent(&ObjectKey::parse(&key).unwrap(), Bytes::new().into()).await.unwrap();
     }
     store
 }
 
-async fn listed(store: &InMemoryStore, scan: Scan<'_>) -> Vec<String> {
+async fn listed(store: &dyn ObjectStore, scan: Scan<'_>) -> Vec<String> {
     let (prefix, mut keys) = (KeyPrefix::below(&ObjectKey::parse("c/wal").unwrap()), Vec::new());
     visit_listed(store, &prefix, scan, |listed| keys.push(listed.key.to_string())).await.unwrap();
     keys
@@ -46,5 +51,44 @@ async fn a_halved_listing_has_each_key_once() {
         let mut keys = listed(&store_with(all.iter().cloned()).await, Scan::Halving(&middle)).await;
         keys.sort();
         assert!(keys == all, "{} of {count} keys", keys.len());
+    }
+}
+
+/// Only lists, at most 12 pages. Ignores the key after which a listing should begin.
+#[derive(Debug)]
+struct FromBeginning(InMemoryStore, AtomicUsize);
+
+#[async_trait::async_trait]
+impl ObjectStore for FromBeginning {
+    async fn list(&self, prefix: &KeyPrefix, start: ListStart) -> Result<ListPage, StorageError> {
+        assert!(self.1.fetch_add(1, Relaxed) < 12, "the listing does not end");
+        self.0.list(prefix, if let ListStart::After(_) = start { ListStart::Beginning } else { start }).await
+    }
+    async fn put_if_absent(&self, _: &ObjectKey, _: ChunkedBytes) -> Result<(), StorageError> {
+        unreachable!()
+    }
+    async fn get(&self, _: &ObjectKey) -> Result<Bytes, StorageError> {
+        unreachable!()
+    }
+    async fn get_range(&self, _: &ObjectKey, _: ByteRange) -> Result<Bytes, StorageError> {
+        unreachable!()
+    }
+    async fn head(&self, _: &ObjectKey) -> Result<ObjectMetadata, StorageError> {
+        unreachable!()
+    }
+    async fn delete(&self, _: &[ObjectKey]) -> Result<(), StorageError> {
+        unreachable!()
+    }
+    async fn now(&self) -> Result<SystemTime, StorageError> {
+        unreachable!()
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_cannot_begin_at_a_key_is_listed_page_by_page() {
+    let all = Vec::from_iter((10_000..16_000).map(|n| format!("c/wal/{n}")));
+    for scan in [Scan::Halving(&middle), Scan::Skipping(&|last| middle(last, None))] {
+        let store = FromBeginning(store_with(all.iter().cloned()).await, AtomicUsize::new(0));
+        assert!(listed(&store, scan).await == all);
     }
 }
