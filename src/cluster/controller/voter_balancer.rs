@@ -42,9 +42,10 @@ pub(super) fn next_move(view: &RootState, is_settled: bool, stalled: &BTreeSet<S
 /// A stalled move of the controller to a broker that is down. After it is cancelled, another broker can be chosen.
 pub(super) fn move_to_cancel(view: &RootState, stalled: &BTreeSet<ShardId>) -> Option<ShardId> {
     let is_draining = |node: &NodeId| view.broker_by_node(*node).is_some_and(|broker| view.is_draining(broker.id));
-    // The controller moves the shards of an operator only for a drain.
-    let is_own =
-        |s: &Shard| !s.moved_by_operator || s.moving_from.iter().all(|n| s.voters.contains(n) || is_draining(n));
+    // The controller moves the shards of an operator only for a drain, or for another number of voters.
+    let is_own = |s: &Shard| {
+        !s.moved_by_operator || s.is_shrinking() || s.moving_from.iter().all(|n| s.voters.contains(n) || is_draining(n))
+    };
     let mut shards = stalled.iter().filter_map(|id| view.shard(*id)).filter(|s| s.is_moving() && is_own(s));
     let has_dead_target =
         |s: &Shard| s.voters.iter().any(|n| (s.is_shrinking() || !s.moving_from.contains(n)) && !is_alive(view, *n));

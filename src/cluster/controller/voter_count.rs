@@ -32,10 +32,12 @@ pub(crate) fn resizing_moves(view: &RootState) -> Vec<(ShardId, RootEntry)> {
         let requested = requested.get(&shard.id).copied().unwrap_or(shard.replication_factor).into();
         let safe = if shard.manually_placed { 0 } else { SAFE_REPLICAS.into() };
         let wanted = usize::max(requested, safe);
-        let to = if shard.voters.len() > wanted && !shard.manually_placed {
+        let to = if shard.voters.len() > wanted {
             shrunk(view, shard, wanted)
         } else {
-            [wanted, safe, requested].into_iter().find_map(|count| grown(view, shard, count))
+            let has_useless_voter = (requested + 1..safe).contains(&shard.voters.len());
+            let grown = [wanted, safe, requested].into_iter().find_map(|count| grown(view, shard, count));
+            grown.or_else(|| has_useless_voter.then(|| shrunk(view, shard, requested))?)
         };
         let (from, to) = (shard.voters.clone(), to.filter(|_| can_move(view, shard))?);
         Some((shard.id, RootEntry::MoveShard { shard: shard.id, from, to, by_operator: false }))

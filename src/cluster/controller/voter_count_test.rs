@@ -1,5 +1,6 @@
 use super::*;
 use crate::controller::placement::{missing_shards, shard_changes};
+use crate::controller::voter_balancer::move_to_cancel;
 use crate::metadata::{AnyRootEntry, NewTopic, sample};
 
 /// Runs the controller until nothing changes.
@@ -81,12 +82,30 @@ fn a_shard_returns_to_three_zones_when_no_topic_needs_a_fourth_voter() {
 }
 
 #[test]
-fn a_second_voter_is_added_on_request() {
+fn a_second_voter_is_added_and_removed_on_request() {
     let mut view = sample::upgraded_brokers(&["a"]);
     create(&mut view, "t", 1, 1);
     AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 2 }).apply(&mut view);
     join(&mut view, 1, "b");
     assert_eq!(replicas(&view, "t"), (2, 2));
+    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 1 }).apply(&mut view);
+    settle(&mut view);
+    assert_eq!(replicas(&view, "t"), (1, 1));
+}
+
+#[test]
+fn assigned_replicas_shrink_to_a_running_broker_if_the_named_one_is_down() {
+    let (mut view, shard) = (sample::upgraded_brokers(&["a", "b", "c"]), ShardId(1));
+    let topic = sample::assigned_topic(&mut view, "t", 1, vec![sample::nodes([3, 1, 2])]);
+    let from = view.shard(shard).unwrap().voters.clone();
+    view.apply(RootEntry::MoveShard { shard, from, to: sample::nodes([3]), by_operator: true });
+    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic, factor: 1 }).apply(&mut view);
+    sample::set_dead(&mut view, 2);
+    assert_eq!(move_to_cancel(&view, &[shard].into()), Some(shard));
+    view.apply(RootEntry::CancelMove { shard });
+    view.apply(RootEntry::CompleteVoterChange { shard, change: view.shard(shard).unwrap().voters_version });
+    settle(&mut view);
+    assert_eq!(view.shard(shard).unwrap().voters, sample::nodes([1]));
 }
 
 #[test]
