@@ -44,6 +44,8 @@ const OVERDUE_MIN: Duration = Duration::from_secs(1);
 const OVERDUE_MAX: Duration = Duration::from_secs(5);
 /// A slow store keeps its usual throughput up to this latency.
 const ASSURED_TIME_MAX: Duration = Duration::from_secs(8);
+/// Then a PUT outside of the window leaves the link to older ones. The PUTs of a sudden burst would otherwise all end too late.
+const OUTSIDE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The usual throughput is that of the times with a load.
 const PAUSE_COUNTED_MAX: Duration = Duration::from_secs(1);
 /// In a row. A timeout counts twice.
@@ -373,7 +375,8 @@ impl Turn {
         let stall_time = state.oldest_age().min(self.window.saturation.stored_at().elapsed());
         let hangs = is_overtaken || stall_time >= 2 * transfer_timeout(self.len);
         let is_usual = started.elapsed() < 2 * state.last_success.latency;
-        (state.has_backlog() || state.had_backlog() || is_usual) && !hangs && !has_mutant("window")
+        let must_yield = started.elapsed() >= OUTSIDE_TIME_MAX && !state.fits(self.ticket, self.len);
+        (state.has_backlog() || state.had_backlog() || is_usual) && !hangs && !must_yield && !has_mutant("window")
     }
 }
 

@@ -178,6 +178,24 @@ async fn the_first_puts_of_a_burst_are_not_wasted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_burst_that_is_admitted_at_once_is_stored_in_order() {
+    let mut broker = Broker::with_latency(40);
+    broker.store.bytes_per_second.store(MIB, Relaxed);
+    // The log archive stores a small object each second, so the store does not seem to hang.
+    let saturation = broker.window.saturation.clone();
+    tokio::spawn(async move {
+        loop {
+            saturation.record(100, false);
+            sleep(SECOND).await;
+        }
+    });
+    broker.offer(2 * MIB, 40 * MIB, SECOND).await;
+    sleep(19 * SECOND).await;
+    let stored = broker.store.stored.load(Relaxed);
+    assert!(stored >= 8 * MIB, "{stored}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_put_that_hangs_in_a_backlog_is_interrupted() {
     for is_overtaken in [true, false] {
         let (window, started) = (Arc::<PutWindow>::default(), Instant::now());
