@@ -45,7 +45,8 @@ const OVERDUE_MAX: Duration = Duration::from_secs(5);
 /// A slow store keeps its usual throughput up to this latency.
 const ASSURED_TIME_MAX: Duration = Duration::from_secs(8);
 /// Then a PUT outside of the window leaves the link to older ones. The PUTs of a sudden burst would otherwise all end too late.
-const OUTSIDE_TIME_MAX: Duration = Duration::from_secs(10);
+/// Half of the request timeout of most clients: a shorter time wastes PUTs that would have ended in time.
+const OUTSIDE_TIME_MAX: Duration = Duration::from_secs(15);
 /// The usual throughput is that of the times with a load.
 const PAUSE_COUNTED_MAX: Duration = Duration::from_secs(1);
 /// In a row. A timeout counts twice.

@@ -190,7 +190,7 @@ async fn a_burst_that_is_admitted_at_once_is_stored_in_order() {
         }
     });
     broker.offer(2 * MIB, 40 * MIB, SECOND).await;
-    sleep(19 * SECOND).await;
+    sleep(24 * SECOND).await;
     let stored = broker.store.stored.load(Relaxed);
     assert!(stored >= 8 * MIB, "{stored}");
 }
