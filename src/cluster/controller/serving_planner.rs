@@ -91,6 +91,8 @@ struct PlannedShard {
     slice_load: u64,
     /// A voter in the zone, which needs no subscription.
     preferred: Option<BrokerId>,
+    /// `preferred` serves all slices. Who assigns replicas expects the first one as the leader, unless a client has a zone.
+    is_pinned: bool,
     /// `None` without an available broker.
     owners: [Option<BrokerId>; SLICES],
 }
@@ -106,12 +108,10 @@ impl PlannedShard {
         let voters = std::iter::once(&shard.preferred_leader).chain(&shard.voters);
         let mut voters = voters.filter_map(|node| view.broker_by_node(*node)).map(|broker| broker.id);
         let owner = |slice| shard.serving_broker(zone, slice).filter(|id| live.contains(id) || returning.contains(id));
-        PlannedShard {
-            id: shard.id,
-            slice_load: load_of(view, shard, zone),
-            preferred: voters.find(|broker| live.contains(broker)),
-            owners: std::array::from_fn(owner),
-        }
+        let preferred = voters.find(|broker| live.contains(broker));
+        let is_pinned = shard.manually_placed && zone == ANY_ZONE && preferred.is_some();
+        let owners = if is_pinned { [preferred; SLICES] } else { std::array::from_fn(owner) };
+        PlannedShard { id: shard.id, slice_load: load_of(view, shard, zone), preferred, is_pinned, owners }
     }
 
     /// Number of slices of this broker.
@@ -218,7 +218,8 @@ impl Plan {
     /// move as a whole.
     fn best_move(&self, from: BrokerId, to: BrokerId, load_max: u64) -> Option<(usize, u64)> {
         let (most, least) = (self.loads[&from], self.loads[&to]);
-        let parts = self.shards.iter().enumerate().map(|(index, shard)| (index, shard.slices_of(Some(from))));
+        let movable = self.shards.iter().enumerate().filter(|(_, shard)| !shard.is_pinned);
+        let parts = movable.map(|(index, shard)| (index, shard.slices_of(Some(from))));
         let parts: Vec<(usize, u64)> = parts.filter(|(_, slices)| *slices > 0).collect();
         let load_of = |(index, slices): &(usize, u64)| self.shards[*index].slice_load * slices;
         // The source or the target gets the mean. A single slice may be larger than that, but has to be an improvement.
@@ -293,6 +294,21 @@ mod tests {
             moved += load * (0..SLICES).filter(is_moved).count() as u64;
         }
         moved as f64 / total as f64
+    }
+
+    #[test]
+    fn the_first_live_one_of_assigned_replicas_serves_clients_without_a_zone() {
+        let mut view = sample::cluster(&ZONES);
+        let topic = sample::assigned_topic(&mut view, "t", 1, vec![sample::nodes([3, 2]); 100]);
+        let shard = view.topic(topic).unwrap().placement[0];
+        let serving = |view: &mut RootState, zone: &str| {
+            apply_changes(view);
+            let brokers = view.shard(shard).unwrap().serving[zone].iter();
+            Vec::from_iter(brokers.map(|range| range.broker.0))
+        };
+        assert_eq!((serving(&mut view, ANY_ZONE), serving(&mut view, "a")), (vec![2], vec![0]));
+        sample::set_dead(&mut view, 2);
+        assert_eq!(serving(&mut view, ANY_ZONE), [1]);
     }
 
     proptest! {

@@ -88,8 +88,8 @@ async fn run_rounds(cluster: Cluster, shards: Arc<LocalShards>) {
 struct ServingInput {
     /// Brokers with their zones, and whether they are alive, draining, or may return soon.
     brokers: Vec<(BrokerId, String, [bool; 3])>,
-    /// Shards with their load by zone.
-    shards: Vec<(ShardId, BTreeMap<String, u64>)>,
+    /// Shards with their preferred leader and their load by zone.
+    shards: Vec<(ShardId, NodeId, BTreeMap<String, u64>)>,
     /// Of the shards at the last change.
     partition_counts: Vec<u64>,
     serving_brokers_min: Option<usize>,
@@ -110,7 +110,8 @@ impl ServingInput {
             (b.id, b.zone.clone(), [b.alive, view.is_draining(b.id), self.may_return(b.id)])
         };
         let brokers: Vec<_> = view.brokers().map(describe).collect();
-        let shards: Vec<_> = view.shards().map(|shard| (shard.id, shard.load.clone())).collect();
+        let shards: Vec<_> =
+            view.shards().map(|shard| (shard.id, shard.preferred_leader, shard.load.clone())).collect();
         let partition_counts: Vec<u64> = view.shards().map(|shard| shard.partition_count).collect();
         let serving_brokers_min = view.serving_brokers_min();
         let new_partitions: u64 =

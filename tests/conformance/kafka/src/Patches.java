@@ -99,6 +99,7 @@ public final class Patches {
         // Loops over versions would include unstable ones, which a Kafka broker only serves in tests.
         edit(COMMON + "protocol.ApiKeys")
             .replace("latestVersion", "return messageType.highestSupportedVersion(false);");
+        edit("org.apache.kafka.clients.admin.KafkaAdminClient").before("createTopics", "$1 = harness.Assignments.adapt($1);");
         // The only assertions that are removed. They read Kafka's private topic and its counters.
         edit("org.apache.kafka.clients.consumer.ShareConsumerTest")
             .disable("verifyShareGroupStateTopicRecordsProduced", "verifyYammerMetricCount");
