@@ -241,6 +241,14 @@ groups:
           summary: Clients of {{ $labels.job }} use brokers in other zones, or have no zone.
           runbook: docs/runbooks.md#milepostclientscrosszones
 
+      - alert: MilepostProducersLimited
+        expr: sum by (namespace, job) (milepost_window_limited_producers) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Producers of {{ $labels.job }} cannot send faster with their settings.
+          runbook: docs/runbooks.md#milepostproducerslimited
+
       - alert: MilepostVersionsDiffer
         expr: count by (namespace, job) (count by (namespace, job, version, commit) (milepost_build_info)) > 1
         for: 1d

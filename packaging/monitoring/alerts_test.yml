@@ -305,6 +305,20 @@ tests:
               runbook: docs/runbooks.md#milepostclientscrosszones
       - {eval_time: 45m, alertname: MilepostClientsCrossZones, exp_alerts: []}
 
+  - name: a producer that its window limits for some minutes raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'milepost_window_limited_producers{job="m",instance="a",cause="full_batches"}', values: 1x9 0 1x20}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: MilepostProducersLimited, exp_alerts: []}
+      - eval_time: 27m
+        alertname: MilepostProducersLimited
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m}
+            exp_annotations:
+              summary: Producers of m cannot send faster with their settings.
+              runbook: docs/runbooks.md#milepostproducerslimited
+
   - name: a risk of all brokers is one alert, and a change of the archive key may take an hour
     interval: 1m
     input_series:

@@ -62,7 +62,7 @@ async function checkJournalsAndProducers() {
   await page.getByText("Producer “gateway,zone=az2” at 127.0.0.1 is limited by its window.").waitFor();
   await page.getByText(/milepost\.latency=relaxed would save about \$\d/).waitFor();
   await open("latency");
-  await row("Producers that their window limits", /gateway.*class=journal.*sensors.*5 requests with one partition each/);
+  await row("Producers that their window limits", /gateway.*class=auto.*sensors.*5 requests with one partition each/);
   assert.equal((await (await api("latency")).json()).limited_producers.length, 1);
   await open("brokers");
   await row("Journals", /^1Ready(Journal|Bucket)This load adds \$\d/);

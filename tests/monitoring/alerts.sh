@@ -12,10 +12,10 @@ set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/health.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/mirror_faults.sh"
 
-# The last three need other stores, and get clusters of their own.
+# The last four need other stores or another start, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
     frozen_broker reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
-    restore_risks refused_dead_letters failing_mirror lost_bucket missing_objects taken_keys)
+    restore_risks refused_dead_letters failing_mirror small_batches lost_shard lost_bucket missing_objects taken_keys late_brokers)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -79,6 +79,43 @@ many_small_writes() {
     done
     fires MilepostRequestBudgetExhausted MilepostCostAbovePlan
     stop_processes "${pids[@]}"
+}
+
+small_batches() {
+    clients create bulk || fail "creating a topic"
+    start_clients flood bulk az1
+    fires MilepostProducersLimited
+    stop_processes "$CLIENTS_PID"
+}
+
+lost_shard() {
+    python3 -B "$CLUSTER_ROOT/tests/lib/replicas.py" "${CLUSTER_KAFKA[1]}" create single 2 || fail "creating a topic"
+    local node arguments=${CLUSTER_ARGS[2]:-}
+    node=$(python3 -c 'import json, sys; print(json.load(sys.stdin)["node_id"])' <"$CLUSTER_DIR/broker-2/node.json")
+    cluster_lose_disks 2
+    CLUSTER_ARGS[2]="$arguments --lost-node=$node"
+    restart_brokers 2
+    CLUSTER_ARGS[2]=$arguments
+    fires MilepostShardLost
+    milepost topics delete single || fail "the repair"
+}
+
+# Groups are used before two brokers join, and one of those drains.
+late_brokers() {
+    stop_monitored_cluster
+    CLUSTER_STORES='' CLUSTER_SEEDS=1 CLUSTER_DIR=$TEST_DIR/grown
+    mkdir -p "$CLUSTER_DIR/logs" && cluster_choose_ports && cluster_start_store || fail "starting the store"
+    cluster_launch_broker 1
+    CLUSTER_BROKERS=1 cluster_wait_ready || fail "starting broker 1"
+    start_load 1
+    eventually milepost groups describe readers-az1
+    cluster_launch_broker 2
+    CLUSTER_BROKERS=2 cluster_wait_ready && milepost brokers drain 2 || fail "draining broker 2"
+    cluster_launch_broker 3
+    cluster_wait_ready || fail "starting broker 3"
+    start_prometheus scaled
+    fires MilepostCoordinatorsFragile
+    milepost brokers drain 2 --cancel || fail "the repair"
 }
 
 # Two records of a batch have the same offset.
@@ -307,11 +344,16 @@ start_regional_cluster() {
     start_monitored_cluster "$TEST_DIR/regional"
 }
 
-start_other_cluster() { # zonal|directory
+stop_monitored_cluster() {
     monitor names >>"$TEST_DIR/names"
     stop_processes "$PROMETHEUS_PID" "${LOAD_PIDS[@]}"
     cluster_stop
-    CLUSTER_STORES=$1 CLUSTER_LISTENERS=() CLUSTER_ARGS=()
+    CLUSTER_LISTENERS=() CLUSTER_ARGS=()
+}
+
+start_other_cluster() { # zonal|directory
+    stop_monitored_cluster
+    CLUSTER_STORES=$1
     start_monitored_cluster "$TEST_DIR/$1"
 }
 

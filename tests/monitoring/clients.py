@@ -2,6 +2,7 @@
 
 usage: clients.py BOOTSTRAP create TOPIC [CONFIG=VALUE...]
        clients.py BOOTSTRAP produce TOPIC ZONE RECORDS_PER_SECOND [RECORD_BYTES]
+       clients.py BOOTSTRAP flood TOPIC ZONE
        clients.py BOOTSTRAP consume TOPIC ZONE
        clients.py BOOTSTRAP leave-open TOPIC
 
@@ -37,6 +38,15 @@ def produce(topic, zone, records_per_second, record_bytes="200"):
         time.sleep(max(0, started + 1 / float(records_per_second) - time.monotonic()))
 
 
+def flood(topic, zone):
+    """As fast as the default settings of Java allow."""
+    producer = Producer({**settings("flood", zone), "enable.idempotence": True, "batch.size": 16384})
+    while True:
+        while len(producer) < 1000:
+            producer.produce(topic, bytes(1000), partition=0)
+        producer.poll(0.1)
+
+
 def consume(topic, zone):
     group = {"group.id": f"readers-{zone}", "auto.offset.reset": "earliest", "auto.commit.interval.ms": 1000}
     consumer = Consumer({**settings("consumer", zone), **group, "session.timeout.ms": 10_000})
@@ -53,4 +63,4 @@ def leave_open(topic):
     producer.flush()
 
 
-{"create": create, "produce": produce, "consume": consume, "leave-open": leave_open}[sys.argv[2]](*sys.argv[3:])
+{"create": create, "produce": produce, "flood": flood, "consume": consume, "leave-open": leave_open}[sys.argv[2]](*sys.argv[3:])

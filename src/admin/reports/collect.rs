@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::ReportError;
 use crate::config::StoreScope;
 use crate::console::{Health, Histories};
-use crate::cost::MisalignedClient;
+use crate::cost::{LimitedProducer, MisalignedClient};
 use crate::metadata::{ArchivePhase, RootState};
 use crate::protocol::ErrorCode;
 use crate::reports::ReportRequest;
@@ -35,12 +35,16 @@ pub(crate) struct ClusterOverview {
     pub zone_dependencies: Option<Vec<ZoneDependency>>,
     #[serde(default)]
     pub store_scope: StoreScope,
+    #[serde(default)]
+    pub limited_producers: Vec<LimitedProducer>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct CostSample {
     pub live_brokers: Vec<BrokerId>,
     pub reports: CostReports,
+    #[serde(default)]
+    pub limited_producers: Vec<LimitedProducer>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -76,6 +80,7 @@ pub(crate) async fn collect(
 ) -> Result<Bytes, ReportError> {
     let errors = snapshot.errors.iter().filter(|_| request.is_about_cluster());
     let errors = errors.map(|(broker, error)| (*broker, with_causes(error))).collect();
+    let sees_topic = |topic: &str| permissions.includes(Operation::Describe, Resource::Topic(topic));
     match request {
         ReportRequest::Topics => {
             let mut list = status::topic_list(snapshot, false).await;
@@ -105,12 +110,18 @@ pub(crate) async fn collect(
             let misaligned_clients = status::misaligned_clients(&costs);
             let store_scope = histories.store_scope();
             let (report, zone_dependencies) = (status::cluster_report(snapshot), snapshot.zone_dependencies());
-            encode(ClusterOverview { report, misaligned_clients, zone_dependencies, store_scope }, errors).await
+            let limited_producers = histories.limited_producers(sees_topic);
+            encode(
+                ClusterOverview { report, misaligned_clients, zone_dependencies, store_scope, limited_producers },
+                errors,
+            )
+            .await
         }
         ReportRequest::Health => encode(Health::collect(snapshot, permissions).await, errors).await,
         ReportRequest::Cost => {
-            let reports = status::cost_reports(snapshot).await;
-            encode(CostSample { live_brokers: snapshot.live_brokers(), reports }, errors).await
+            let (reports, histories) = tokio::join!(status::cost_reports(snapshot), Histories::read(snapshot));
+            let limited_producers = histories.limited_producers(sees_topic);
+            encode(CostSample { live_brokers: snapshot.live_brokers(), reports, limited_producers }, errors).await
         }
         ReportRequest::Settings => encode(status::settings_report(snapshot).await, errors).await,
         ReportRequest::Drain { broker } => encode(drain_status(snapshot, *broker).await, errors).await,

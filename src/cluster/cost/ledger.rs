@@ -244,7 +244,7 @@ impl CostLedger {
         state.charge_peers(&sources.cluster, &view, zones.local, &entries, &mut charges);
         for client in sources.clients.take() {
             let traffic = client.take();
-            state.list_if_limited(&client, &traffic, &names);
+            state.list_if_limited(&client, &traffic, &names, &self.prices);
             state.charge_client(&client, &traffic, &zones, &self.prices, &mut charges);
         }
         state.misaligned.advance(seconds);
@@ -325,12 +325,12 @@ impl LedgerState {
         charges.of(NO_TOPIC).cross_zone_bytes += (crossed_bytes - pointer_bytes - record_bytes).max(0.0);
     }
 
-    fn list_if_limited(&mut self, client: &ClientMeter, traffic: &ClientTraffic, names: TopicNames) {
+    fn list_if_limited(&mut self, client: &ClientMeter, traffic: &ClientTraffic, names: TopicNames, prices: &Prices) {
         if let Some((topic, _)) = traffic.topics.iter().max_by_key(|(_, records)| records.received)
-            && let Some(window) = client.window.take_limit()
+            && let Some(verdict) = client.window.take_verdict()
             && let Some(topic) = names(*topic)
         {
-            self.limited.add(client, topic, window);
+            self.limited.add(client, topic, verdict, prices);
         }
     }
 

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::Prices;
+use crate::cost::SECONDS_PER_MONTH;
 use crate::cost::clients::{LISTED_SECONDS, printable};
-use crate::server::{ClientMeter, WindowLimit};
+use crate::server::{ClientMeter, Verdict, WindowLimit};
 
 /// Further producers are listed when others have expired.
 const LISTED_MAX: usize = 100;
@@ -20,6 +22,20 @@ pub(crate) struct LimitedProducer {
     /// The topic with most of its recent bytes.
     pub topic: String,
     pub window: WindowLimit,
+    /// Its topics have the class `auto` or `journal` already.
+    #[serde(default)]
+    pub allows_journal: bool,
+    /// Set if the storage class `auto` prevents the limit: the price of the bytes that it sends to the journal's backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub journal_dollars_per_month: Option<f64>,
+}
+
+impl LimitedProducer {
+    /// The arguments of the `milepost` command that ends the limit. `None` if the class is right already.
+    pub fn command(&self) -> Option<String> {
+        let command = format!("topics alter {} --config milepost.storage.class=auto", self.topic);
+        (!self.allows_journal && self.journal_dollars_per_month.is_none()).then_some(command)
+    }
 }
 
 /// Each producer with the seconds since it was last limited.
@@ -27,11 +43,17 @@ pub(crate) struct LimitedProducer {
 pub(super) struct LimitedProducers(BTreeMap<(IpAddr, String), (LimitedProducer, f64)>);
 
 impl LimitedProducers {
-    pub fn add(&mut self, client: &ClientMeter, topic: &str, window: WindowLimit) {
+    pub fn add(&mut self, client: &ClientMeter, topic: &str, verdict: Verdict, prices: &Prices) {
         let key = (client.address, printable(client.client_id()));
         if self.0.len() < LISTED_MAX || self.0.contains_key(&key) {
             let (address, client_id) = key.clone();
-            self.0.insert(key, (LimitedProducer { client_id, address, topic: topic.to_owned(), window }, 0.0));
+            let Verdict { window, journal_bytes_per_second } = verdict;
+            let journal_dollars_per_month =
+                journal_bytes_per_second.map(|rate| rate * SECONDS_PER_MONTH / 1e9 * prices.cross_zone_gb);
+            let (topic, allows_journal) = (topic.to_owned(), client.window.allows_journal());
+            let producer =
+                LimitedProducer { client_id, address, topic, window, allows_journal, journal_dollars_per_month };
+            self.0.insert(key, (producer, 0.0));
         }
     }
 
@@ -58,7 +80,8 @@ mod tests {
             let client = ClientMeter::new([10, 0, 0, 1].into(), "MAIN".into());
             client.set_client_id(&format!("app\n{number}"));
             let cause = WindowCause::FullBatches;
-            listed.add(&client, "t", WindowLimit { cause, requests: 5, batch_bytes: 16_000, latency_seconds: 0.1 });
+            let window = WindowLimit { cause, requests: 5, batch_bytes: 16_000, latency_seconds: 0.1 };
+            listed.add(&client, "t", Verdict { window, journal_bytes_per_second: None }, &Prices::default());
         };
         let mut listed = LimitedProducers::default();
         (0..3 * LISTED_MAX).for_each(|number| add(&mut listed, number));

@@ -96,7 +96,8 @@ impl CostMetrics {
         let help = "Producers that their window of requests has limited in the last minute";
         let mut metric = encoder.encode_descriptor("window_limited_producers", help, None, MetricType::Gauge)?;
         for cause in WindowCause::ALL {
-            let count = state.limited.iter().filter(|producer| producer.window.cause == cause).count();
+            let limited = state.limited.iter().filter(|producer| producer.journal_dollars_per_month.is_none());
+            let count = limited.filter(|producer| producer.window.cause == cause).count();
             ConstGauge::new(count as i64).encode(metric.encode_family(&[("cause", cause.name())])?)?;
         }
         let help = "Clients in another or an unknown zone that have produced or consumed in the last minute";

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::cli::cost::format_misaligned;
+use crate::cli::limited_producers::format_limited;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{bytes, print_report, table};
 use crate::config::{ClusterArgs, ReportArgs, StoreScope};
@@ -25,7 +26,8 @@ pub async fn cluster(cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
         if output.report.shards.iter().any(|shard| shard.partitions > 0 && shard.leader.is_none()) {
             zones += "But some shards have no leader now: see `milepost health`.\n";
         }
-        format!("{}\n{zones}{}", format_tables(&output.report), format_misaligned(&output.misaligned_clients))
+        let clients = format_misaligned(&output.misaligned_clients) + &format_limited(&output.limited_producers);
+        format!("{}\n{zones}{clients}", format_tables(&output.report))
     })
 }
 

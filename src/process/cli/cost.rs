@@ -7,11 +7,12 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde::Serialize;
 
+use crate::cli::limited_producers::format_limited;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{bytes, print_report, table};
 use crate::config::{Cloud, CostArgs, PlannedArgs, Prices};
 use crate::cost::model::{self, ClusterCosts, ClusterSpec};
-use crate::cost::{Dollars, MisalignedClient, SECONDS_PER_MONTH, TopicUsage, UNKNOWN_ZONE};
+use crate::cost::{Dollars, LimitedProducer, MisalignedClient, SECONDS_PER_MONTH, TopicUsage, UNKNOWN_ZONE};
 use crate::reports::{CostSample, ReportRequest};
 use crate::status::{ClusterCost, cost_of_brokers};
 use crate::types::StorageClass;
@@ -51,9 +52,17 @@ async fn run_in(cloud: Cloud, has_batch_size: bool, args: CostArgs) -> anyhow::R
     let sample = || read_report::<CostSample>(&args.cluster, ReportRequest::Cost);
     let earlier = if args.seconds > 0 { sample().await? } else { CostSample::default() };
     tokio::time::sleep(Duration::from_secs(args.seconds.into())).await;
-    let CostSample { live_brokers, reports } = sample().await?;
+    let CostSample { live_brokers, reports, limited_producers } = sample().await?;
     ensure!(!reports.is_empty(), "no broker has reported its cost");
-    print_report(&cost_of_brokers(&live_brokers, &earlier.reports, &reports), args.json, format_measured)
+    let measured = MeasuredCost { cost: cost_of_brokers(&live_brokers, &earlier.reports, &reports), limited_producers };
+    print_report(&measured, args.json, |of| format_measured(&of.cost) + &format_limited(&of.limited_producers))
+}
+
+#[derive(Serialize)]
+struct MeasuredCost {
+    #[serde(flatten)]
+    cost: ClusterCost,
+    limited_producers: Vec<LimitedProducer>,
 }
 
 fn dollars(amount: f64) -> String {

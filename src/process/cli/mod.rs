@@ -19,6 +19,7 @@ pub mod health;
 pub mod inspect;
 pub(crate) mod json_record;
 pub(crate) mod kafka_client;
+mod limited_producers;
 pub(crate) mod mirror;
 mod partitions;
 pub(crate) mod quotas;

@@ -1,6 +1,6 @@
 //! The storage class `auto`: the journal while it is cheaper than the bucket. Pure; the caller passes the time.
 //!
-//! A producer that its window limits is fast on the journal and slow on the bucket, so the other path always looks cheaper.
+//! A producer that waits for each record is fast on the journal and slow on the bucket, so the other path always looks cheaper.
 //! It shows as a quick return to the journal, which then stays: per byte it is the cheaper path for this producer.
 
 use std::time::Duration;
@@ -106,6 +106,13 @@ impl AutoClass {
         true
     }
 
+    /// Call when load leaves `auto` for the class `journal`. A return to the journal then says nothing about the remaining load.
+    pub fn excuse_return(&mut self) {
+        if self.uses_bucket {
+            self.since_change = self.since_change.max(QUICK_INTERVALS);
+        }
+    }
+
     fn stays(&self) -> bool {
         self.quick_returns > 0
             && self.since_change < STAY_INTERVALS << (self.quick_returns - 1).min(5)
@@ -165,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_its_window_limits_stays_on_the_journal_ever_longer() {
+    fn a_producer_that_waits_for_each_record_stays_on_the_journal_ever_longer() {
         assert_eq!(changes(2000, |_, on_bucket| if on_bucket { 0.8 } else { 8.0 }), [3, 6, 368, 371, 1093, 1096]);
         assert_eq!(
             changes(100, |n, on_bucket| if n > 20 {
@@ -177,6 +184,17 @@ mod tests {
             }),
             [3, 6, 23]
         );
+    }
+
+    #[test]
+    fn a_load_that_has_left_auto_does_not_keep_the_next_one_on_the_journal() {
+        let mut auto = AutoClass::default();
+        for (mb, uses_bucket) in [(5.0, true), (0.0, false), (5.0, true)] {
+            auto.excuse_return();
+            let dollars = model().dollars(Loads { auto: load(mb), ..Loads::default() }, 1.0);
+            (0..INTERVALS).for_each(|_| _ = auto.update(dollars, 1));
+            assert_eq!(auto.uses_bucket, uses_bucket);
+        }
     }
 
     #[test]

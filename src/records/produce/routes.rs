@@ -3,6 +3,7 @@
 //! These paths do not wait for each other. So a topic takes another one only when its earlier batches have their results.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -20,12 +21,18 @@ use crate::journal::Journal;
 use crate::metadata::Cluster;
 use crate::produce::auto_class::{self, AutoClass, CostModel, Loads};
 use crate::produce::{ProduceService, TopicPaths};
+use crate::server::ProducerWindow;
+use crate::simulated::limit;
 use crate::types::{PrunedMap, ShardId, StorageClass, TopicId};
 use crate::upload::ChunkCall;
 use crate::zone::known_zones;
 
 /// Batches are refused if earlier ones on another route take longer.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// After a producer has needed the journal, an `auto` topic stays there for this multiple of the time since the need began,
+/// and at most for [`NEED_REMEMBERED_MS`]. So a short burst does not move the other producers of the topic for long.
+const NEED_FACTOR: u32 = 4;
+const NEED_REMEMBERED_MS: usize = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Route {
@@ -78,6 +85,8 @@ impl Period {
 
 struct State {
     topics: PrunedMap<RouteKey, Period>,
+    /// When these `auto` topics count as `journal`.
+    needed: PrunedMap<TopicId, Range<Instant>>,
     auto: AutoClass,
     model: CostModel,
     /// Since `counted_from`.
@@ -127,6 +136,7 @@ impl Routes {
         let (topics, auto, loads, journal_totals, has_auto_topics, fallbacks) = Default::default();
         let state = State {
             topics,
+            needed: PrunedMap::default(),
             auto,
             model,
             loads,
@@ -136,6 +146,29 @@ impl Routes {
             fallbacks,
         };
         Routes { cluster, journal, chunks, state: Mutex::new(state) }
+    }
+
+    /// Gives an `auto` topic the class `journal` while the bucket would limit one of its producers.
+    fn promote(&self, topics: &mut BTreeMap<RouteKey, TopicLoad>, window: &ProducerWindow) {
+        let (mut state, now) = (self.state(), Instant::now());
+        state.needed.prune_if_grown(|_, times| now < times.end);
+        window.set_allows_journal(
+            topics.values().all(|load| matches!(load.class, TopicClass::Auto | TopicClass::Journal)),
+        );
+        for ((topic, _), load) in topics.iter_mut().filter(|(_, load)| load.class == TopicClass::Auto) {
+            state.has_auto_topics = true;
+            if window.needs_journal() && self.journal.obstacle().is_none() {
+                let remembered = Duration::from_millis(limit("auto_need_ms", NEED_REMEMBERED_MS, 100..=2_000) as u64);
+                let since = state.needed.get(topic).filter(|times| now < times.end).map_or(now, |times| times.start);
+                let stay = (NEED_FACTOR * (now - since)).max(Duration::from_secs(1)).min(remembered);
+                state.needed.insert(*topic, since..now + stay);
+                state.auto.excuse_return();
+                window.add_journal_bytes(load.bytes);
+            }
+            if state.needed.get(topic).is_some_and(|times| now < times.end) {
+                load.class = TopicClass::Journal;
+            }
+        }
     }
 
     /// Leaves out the topics whose change of route takes too long.
@@ -211,14 +244,18 @@ impl State {
             total.bytes += of_class.clone().map(|load| load.bytes as f64).sum::<f64>();
             total.requests += f64::from(of_class.any(|load| !load.is_relaxed));
         }
-        self.has_auto_topics |= self.loads.auto.requests > 0.0;
     }
 }
 
 impl ProduceService {
-    /// See [`Routes::enter`].
-    pub(super) async fn choose_routes(&self, topics: &BTreeMap<RouteKey, TopicLoad>) -> ChosenRoutes {
+    /// See [`Routes::promote`] and [`Routes::enter`].
+    pub(super) async fn choose_routes(
+        &self,
+        topics: &mut BTreeMap<RouteKey, TopicLoad>,
+        window: &ProducerWindow,
+    ) -> ChosenRoutes {
         if let Some(routes) = &self.paths().routes {
+            routes.promote(topics, window);
             return routes.enter(topics).await;
         }
         let (_, guard) = watch::channel(());

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::batch::ValidBatch;
 use crate::commit::{Attempt, CommitError, CommitResultReceiver, CommitResultSender, InFlightGuard};
+use crate::dynamic_config::TopicClass;
 use crate::ingest::IngestCall;
 use crate::metadata::slice_of;
 use crate::metrics::{ProduceStage, RequestTrace};
@@ -19,7 +20,7 @@ use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
 use crate::protocol::ErrorCode;
 use crate::storage::UploadKind;
 use crate::types::{MemoryPermit, Partition, ShardId, StorageClass};
-use crate::upload::{PendingBatch, producer_sequence};
+use crate::upload::{ChunkCall, PendingBatch, producer_sequence};
 
 type Checked = Result<AcceptedPartition, ProduceFailure>;
 
@@ -41,6 +42,8 @@ pub(super) struct IngestSubmission {
     in_flight: InFlightGuard,
     memory: MemoryPermit,
     routes: ChosenRoutes,
+    /// See [`ChunkCall::may_wait`].
+    may_wait: bool,
     tickets: BTreeMap<ShardId, Arc<Ticket>>,
     calls: BTreeMap<Route, IngestCall>,
     /// With their numbers of records.
@@ -64,7 +67,9 @@ impl ProduceService {
             let load = topics.entry((partition.topic, shard)).or_insert(TopicLoad { class, is_relaxed, bytes: 0 });
             load.bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
         }
-        let routes = self.choose_routes(&topics).await;
+        let routes = self.choose_routes(&mut topics, &client.meter.window).await;
+        let needs_speed = topics.values().any(|load| load.class == TopicClass::Journal);
+        let may_wait = !needs_speed && client.meter.window.has_pipelined();
         let memory = self.admit(&mut partitions, &routes, memory, limit).await;
         let (mut early, mut tickets) = (BTreeMap::<ShardId, Vec<_>>::new(), BTreeMap::new());
         for checked in partitions {
@@ -76,7 +81,15 @@ impl ProduceService {
         for (shard, partitions) in early {
             tickets.extend(Box::pin(self.admit_early(client, shard, partitions)).await.map(|ticket| (shard, ticket)));
         }
-        IngestSubmission { in_flight, memory, routes, tickets, calls: BTreeMap::new(), early_batches: Vec::new() }
+        IngestSubmission {
+            in_flight,
+            memory,
+            routes,
+            may_wait,
+            tickets,
+            calls: BTreeMap::new(),
+            early_batches: Vec::new(),
+        }
     }
 
     /// Waits until the window of each bucket has room for the batches. The connection is not read during the wait
@@ -161,7 +174,8 @@ impl ProduceService {
             match route {
                 Route::Journal => {
                     let routes = self.paths().routes.as_ref().expect("they have chosen the journal");
-                    _ = routes.chunks.send((call.batches, call.trace)).await;
+                    let call = ChunkCall { batches: call.batches, trace: call.trace, may_wait: submission.may_wait };
+                    _ = routes.chunks.send(call).await;
                 }
                 Route::Bucket(class) => _ = self.ingest.submit(class, call).await,
             }

@@ -1,10 +1,11 @@
-//! Writes batches to the journal. Whatever arrives during one append becomes the next chunk.
+//! Writes batches to the journal. Whatever arrives during one append, or during [`CHUNK_INTERVAL`] if all can wait, becomes the next chunk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::commit::ObjectInFlight;
 use crate::journal::{Journal, OpenSegment};
@@ -14,8 +15,18 @@ use crate::types::{ObjectId, StorageClass};
 use crate::upload::uploader::StoredObject;
 use crate::upload::{OBJECTS_IN_FLIGHT_MAX, PendingBatch, Uploader};
 
+/// A chunk costs five syncs and ten frames between brokers, whatever its length.
+const CHUNK_INTERVAL: Duration = Duration::from_millis(25);
+/// A chunk of this length does not wait for more.
+const CHUNK_BYTES_ENOUGH: usize = 1 << 20;
+
 /// The batches of one request.
-pub(crate) type ChunkCall = (Vec<PendingBatch>, Option<Arc<RequestTrace>>);
+pub(crate) struct ChunkCall {
+    pub batches: Vec<PendingBatch>,
+    pub trace: Option<Arc<RequestTrace>>,
+    /// The batches are on the journal for its price, and their producer keeps sending while it waits.
+    pub may_wait: bool,
+}
 
 pub(crate) struct ChunkWriter {
     uploader: Uploader,
@@ -34,14 +45,22 @@ impl ChunkWriter {
 
     /// Runs until the queue is closed and every chunk has been submitted.
     pub async fn run(mut self, mut calls: mpsc::Receiver<ChunkCall>) {
+        let mut due = Instant::now();
         while let Some(first) = calls.recv().await {
             let (mut next, mut pending, mut traces, mut bytes) = (Some(first), Vec::new(), Vec::new(), 0);
-            while let Some((batches, trace)) = next {
-                bytes += batches.iter().map(|of| of.batch.bytes().len()).sum::<usize>();
-                pending.extend(batches);
-                traces.extend(trace);
-                next = if bytes < self.object_bytes { calls.try_recv().ok() } else { None };
+            let mut may_wait = true;
+            while let Some(call) = next {
+                bytes += call.batches.iter().map(|of| of.batch.bytes().len()).sum::<usize>();
+                pending.extend(call.batches);
+                traces.extend(call.trace);
+                may_wait &= call.may_wait && bytes < CHUNK_BYTES_ENOUGH && Instant::now() < due;
+                next = match may_wait {
+                    _ if bytes >= self.object_bytes => None,
+                    true => timeout_at(due, calls.recv()).await.ok().flatten(),
+                    false => calls.try_recv().ok(),
+                };
             }
+            due = Instant::now() + CHUNK_INTERVAL;
             self.write(pending, &traces).await;
         }
     }

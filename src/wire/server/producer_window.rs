@@ -1,7 +1,11 @@
 //! Detects a producer whose window, the requests that it may have in flight, limits its rate.
 //!
 //! Clients do not send their settings. So the window is the largest number of requests that a connection had in progress,
-//! and batches are full if nearly every request has one of the largest size. docs/clients.md has the windows of clients.
+//! and batches are full if nearly every request has one of the largest size, for the same partition. docs/clients.md has the
+//! windows of clients.
+//!
+//! A limited producer shows how much its window holds. From then on, its rate tells whether the bucket would limit it. The storage class
+//! `auto` needs that, because the window is rarely full on the journal.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -16,6 +20,17 @@ use crate::protocol::produce::ProduceRequest;
 /// A period ends when it has reached both.
 const PERIOD_MIN: Duration = Duration::from_secs(5);
 const PERIOD_REQUESTS_MIN: u64 = 20;
+/// Default settings are recognized after a few round trips, before the application notices the limit.
+const BRIEF_PERIOD_MIN: Duration = Duration::from_millis(250);
+const BRIEF_PERIOD_REQUESTS_MIN: u64 = 3;
+/// The usual latency of a request that waits for the bucket. A verdict from outside of this range is scaled to it.
+const BUCKET_SECONDS: (f64, f64) = (0.1, 0.2);
+/// Slower responses are a sign of overload, which the journal would only spread.
+const HEALTHY_LATENCY_MAX: Duration = Duration::from_secs(1);
+/// A producer needs the journal at this part of its ceiling.
+const CEILING_SHARE: f64 = 0.8;
+/// A ceiling changes with the number of busy partitions, so it is measured again.
+const CEILING_AGE_MAX: Duration = Duration::from_secs(3600);
 /// The default of most clients, and the maximum for idempotent ones.
 const USUAL_WINDOW: usize = 5;
 /// With faster responses, the window would limit the producer with any broker.
@@ -61,10 +76,40 @@ pub(crate) struct WindowLimit {
     pub latency_seconds: f64,
 }
 
+impl WindowLimit {
+    /// The client's setting that ends the limit. `None` if batches cannot grow with the default `max.message.bytes`.
+    pub fn client_setting(&self) -> Option<&'static str> {
+        match (self.cause, self.batch_bytes) {
+            (WindowCause::FullBatches, ..100_000) => Some("batch.size=262144"),
+            (WindowCause::FullBatches, ..500_000) => Some("batch.size=1000000"),
+            (WindowCause::FullBatches, _) => None,
+            (WindowCause::OnePartitionPerRequest, _) => Some("enable.idempotence=false"),
+        }
+    }
+}
+
+/// The result of a period.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Verdict {
+    pub window: WindowLimit,
+    /// Set if the window would limit the producer, but the storage class `auto` prevents that.
+    pub journal_bytes_per_second: Option<f64>,
+}
+
+/// The most that a connection can send to the bucket.
+#[derive(Debug, Clone, Copy)]
+struct Ceiling {
+    window: WindowLimit,
+    requests_per_second: f64,
+    bytes_per_second: f64,
+    measured_at: Instant,
+}
+
 /// A Produce request, and its largest batch.
 #[derive(Debug, Clone, Copy)]
 struct RequestShape {
     partitions: usize,
+    bytes: usize,
     /// Differs between partitions, except for rare collisions.
     partition_hash: u32,
     batch_bytes: usize,
@@ -73,18 +118,26 @@ struct RequestShape {
 }
 
 impl RequestShape {
-    fn of(request: &ProduceRequest) -> Option<RequestShape> {
-        let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-        let largest = partitions.max_by_key(|partition| partition.records.len())?;
-        let header = BatchHeader::peek(&largest.records).ok()?;
-        let topic: &[u8] = match &request.topics.first()?.topic {
-            TopicRef::Name(name) => name.as_bytes(),
-            TopicRef::Id(id) => id.as_bytes(),
-        };
-        let hash = |hash: u32, byte: &u8| hash.wrapping_mul(31).wrapping_add(u32::from(*byte));
+    /// Keeps the partition of the previous request if its batch is nearly the largest.
+    fn of(request: &ProduceRequest, previous_hash: u32) -> Option<RequestShape> {
+        let batches = request.topics.iter().flat_map(|topic| {
+            let name: &[u8] = match &topic.topic {
+                TopicRef::Name(name) => name.as_bytes(),
+                TopicRef::Id(id) => id.as_bytes(),
+            };
+            let name_hash = name.iter().fold(0u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(*byte)));
+            topic
+                .partitions
+                .iter()
+                .map(move |partition| (name_hash.rotate_left(16) ^ partition.index as u32, &partition.records))
+        });
+        let (largest_hash, largest) = batches.clone().max_by_key(|(_, records)| records.len())?;
+        let header = BatchHeader::peek(largest).ok()?;
+        let mut full = batches.clone().filter(|(_, of)| of.len() as f64 >= FULL_BATCH_SHARE * largest.len() as f64);
         Some(RequestShape {
-            partitions: request.topics.iter().map(|topic| topic.partitions.len()).sum(),
-            partition_hash: topic.iter().fold(largest.index as u32, hash),
+            partitions: batches.clone().count(),
+            bytes: batches.map(|(_, records)| records.len()).sum(),
+            partition_hash: if full.any(|(hash, _)| hash == previous_hash) { previous_hash } else { largest_hash },
             batch_bytes: header.total_len,
             records: header.count,
             is_idempotent: header.producer.id >= 0,
@@ -102,6 +155,9 @@ struct Period {
     /// The sum of the durations of all requests.
     request_seconds: f64,
     requests: u64,
+    bytes: u64,
+    /// The bytes that only the window has kept on the journal.
+    journal_bytes: u64,
     in_flight_max: usize,
     partitions_max: usize,
     partition_changes: u64,
@@ -112,6 +168,51 @@ struct Period {
 }
 
 impl Period {
+    fn add(&mut self, request: &RequestShape, in_flight: usize, has_other_partition: bool) {
+        self.requests += 1;
+        self.bytes += request.bytes as u64;
+        self.in_flight_max = self.in_flight_max.max(in_flight);
+        self.partitions_max = self.partitions_max.max(request.partitions);
+        self.partition_changes += u64::from(has_other_partition);
+        self.batch_bytes_sum += request.batch_bytes as u64;
+        self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
+        self.records_max = self.records_max.max(request.records);
+        self.is_idempotent = request.is_idempotent;
+    }
+
+    fn advance(&mut self, seconds: f64, in_flight: usize) {
+        self.seconds += seconds;
+        self.busy_seconds += if in_flight > 0 { seconds } else { 0.0 };
+        self.full_seconds += if in_flight == USUAL_WINDOW { seconds } else { 0.0 };
+        self.request_seconds += seconds * in_flight as f64;
+    }
+
+    /// Returns the period if it has reached both, and begins the next one.
+    fn take_after(&mut self, time: Duration, requests: u64) -> Option<Period> {
+        (self.seconds >= time.as_secs_f64() && self.requests >= requests).then(|| std::mem::take(self))
+    }
+
+    fn ceiling(&self, now: Instant) -> Option<Ceiling> {
+        let window = self.limit().filter(|window| window.latency_seconds <= HEALTHY_LATENCY_MAX.as_secs_f64())?;
+        let seconds =
+            self.seconds * window.latency_seconds.clamp(BUCKET_SECONDS.0, BUCKET_SECONDS.1) / window.latency_seconds;
+        let requests_per_second = self.requests as f64 / seconds;
+        Some(Ceiling { window, requests_per_second, bytes_per_second: self.bytes as f64 / seconds, measured_at: now })
+    }
+
+    /// Then its batches only happened to have equal sizes.
+    fn has_outgrown(&self, Ceiling { window, .. }: &Ceiling) -> bool {
+        let bytes_max = (window.batch_bytes as f64 / FULL_BATCH_SHARE) as usize;
+        window.cause == WindowCause::FullBatches
+            && self.batch_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
+    }
+
+    fn is_near(&self, ceiling: &Ceiling) -> bool {
+        let seconds = CEILING_SHARE * self.seconds;
+        self.requests as f64 >= seconds * ceiling.requests_per_second
+            && self.bytes as f64 >= seconds * ceiling.bytes_per_second
+    }
+
     fn limit(&self) -> Option<WindowLimit> {
         let latency_seconds = self.request_seconds / self.requests as f64;
         let cause = self.cause().filter(|_| latency_seconds >= LATENCY_MIN.as_secs_f64())?;
@@ -122,7 +223,8 @@ impl Period {
     fn cause(&self) -> Option<WindowCause> {
         let waiting_seconds = match self.in_flight_max {
             USUAL_WINDOW if self.has_waiting_partitions() => return Some(WindowCause::OnePartitionPerRequest),
-            USUAL_WINDOW => self.full_seconds,
+            // Java fills one batch after the other if records have no key. It keeps up while their partition changes.
+            USUAL_WINDOW if self.partition_changes <= self.requests / 4 => self.full_seconds,
             // kafka-python has one batch in flight for each partition. Other producers with few requests also have
             // batches of equal size if their load is steady, or if the application waits for each record.
             ..USUAL_WINDOW if self.is_idempotent && self.has_default_batches() => self.busy_seconds,
@@ -159,27 +261,51 @@ struct WindowState {
     changed_at: Option<Instant>,
     partition_hash: u32,
     period: Period,
+    brief_period: Period,
     /// Of the last complete period.
-    limit: Option<WindowLimit>,
+    verdict: Option<Verdict>,
+    ceiling: Option<Ceiling>,
+    /// The last brief period was near the ceiling.
+    needs_journal: bool,
+    /// A request has begun while another was in progress.
+    has_pipelined: bool,
+    allows_journal: bool,
 }
 
 impl WindowState {
     fn begin(&mut self, request: RequestShape, now: Instant) {
         self.advance(now);
-        if self.period.seconds >= PERIOD_MIN.as_secs_f64() && self.period.requests >= PERIOD_REQUESTS_MIN {
-            self.limit = std::mem::take(&mut self.period).limit();
+        if let Some(period) = self.period.take_after(PERIOD_MIN, PERIOD_REQUESTS_MIN) {
+            self.judge(&period, now);
+        }
+        if let Some(period) = self.brief_period.take_after(BRIEF_PERIOD_MIN, BRIEF_PERIOD_REQUESTS_MIN) {
+            self.judge_briefly(&period, now);
         }
         self.in_flight += 1;
+        self.has_pipelined |= self.in_flight > 1;
         let previous_partition = std::mem::replace(&mut self.partition_hash, request.partition_hash);
-        let period = &mut self.period;
-        period.requests += 1;
-        period.in_flight_max = period.in_flight_max.max(self.in_flight);
-        period.partitions_max = period.partitions_max.max(request.partitions);
-        period.partition_changes += u64::from(previous_partition != request.partition_hash);
-        period.batch_bytes_sum += request.batch_bytes as u64;
-        period.batch_bytes_max = period.batch_bytes_max.max(request.batch_bytes);
-        period.records_max = period.records_max.max(request.records);
-        period.is_idempotent = request.is_idempotent;
+        for period in [&mut self.period, &mut self.brief_period] {
+            period.add(&request, self.in_flight, previous_partition != request.partition_hash);
+        }
+    }
+
+    fn judge(&mut self, period: &Period, now: Instant) {
+        let limited = period.limit().map(|window| Verdict { window, journal_bytes_per_second: None });
+        let spared = self.ceiling.filter(|_| period.journal_bytes > 0).map(|Ceiling { window, .. }| Verdict {
+            window,
+            journal_bytes_per_second: Some(period.journal_bytes as f64 / period.seconds),
+        });
+        self.verdict = limited.or(spared);
+        self.ceiling = period.ceiling(now).or(self.ceiling);
+    }
+
+    fn judge_briefly(&mut self, period: &Period, now: Instant) {
+        // Batches that can grow may have equal sizes for a moment.
+        let is_small = period.batch_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES;
+        let measured = period.ceiling(now).filter(|of| is_small || of.window.cause != WindowCause::FullBatches);
+        let holds = |ceiling: &Ceiling| now < ceiling.measured_at + CEILING_AGE_MAX && !period.has_outgrown(ceiling);
+        self.ceiling = measured.or(self.ceiling.filter(holds));
+        self.needs_journal = measured.is_some() || self.ceiling.is_some_and(|ceiling| period.is_near(&ceiling));
     }
 
     fn end(&mut self, now: Instant) {
@@ -189,11 +315,8 @@ impl WindowState {
 
     fn advance(&mut self, now: Instant) {
         let seconds = (now - self.changed_at.replace(now).unwrap_or(now)).as_secs_f64();
-        let period = &mut self.period;
-        period.seconds += seconds;
-        period.busy_seconds += if self.in_flight > 0 { seconds } else { 0.0 };
-        period.full_seconds += if self.in_flight == USUAL_WINDOW { seconds } else { 0.0 };
-        period.request_seconds += seconds * self.in_flight as f64;
+        self.period.advance(seconds, self.in_flight);
+        self.brief_period.advance(seconds, self.in_flight);
     }
 }
 
@@ -207,14 +330,39 @@ pub(crate) struct WindowGuard(ProducerWindow);
 impl ProducerWindow {
     /// `None` for a request without a batch or without a response.
     pub fn enter(&self, request: &ProduceRequest) -> Option<WindowGuard> {
-        let shape = RequestShape::of(request).filter(|_| request.acks != 0)?;
-        self.state().begin(shape, Instant::now());
+        let mut state = self.state();
+        let shape = RequestShape::of(request, state.partition_hash).filter(|_| request.acks != 0)?;
+        state.begin(shape, Instant::now());
         Some(WindowGuard(self.clone()))
     }
 
     /// Returns the result of each period once.
-    pub fn take_limit(&self) -> Option<WindowLimit> {
-        self.state().limit.take()
+    pub fn take_verdict(&self) -> Option<Verdict> {
+        self.state().verdict.take()
+    }
+
+    /// Whether the window would limit the current rate on the bucket.
+    pub fn needs_journal(&self) -> bool {
+        self.state().needs_journal
+    }
+
+    /// Whether all topics of the last request have the class `auto` or `journal`.
+    pub fn allows_journal(&self) -> bool {
+        self.state().allows_journal
+    }
+
+    pub fn set_allows_journal(&self, allows: bool) {
+        self.state().allows_journal = allows;
+    }
+
+    /// Counts bytes that took the journal because of [`ProducerWindow::needs_journal`].
+    pub fn add_journal_bytes(&self, bytes: usize) {
+        self.state().period.journal_bytes += bytes as u64;
+    }
+
+    /// False for a producer that has always waited for each response, whose rate falls with any delay.
+    pub fn has_pipelined(&self) -> bool {
+        self.state().has_pipelined
     }
 
     fn state(&self) -> MutexGuard<'_, WindowState> {
@@ -229,71 +377,5 @@ impl Drop for WindowGuard {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::WindowCause::{FullBatches, OnePartitionPerRequest};
-    use super::*;
-
-    /// Idempotent requests with these numbers of records of 1 KB in their largest batch.
-    fn requests(partitions: usize, records: &[i32]) -> Vec<RequestShape> {
-        let shape = |&records: &i32| {
-            let batch_bytes = 61 + 1020 * records as usize;
-            RequestShape { partitions, partition_hash: 0, batch_bytes, records, is_idempotent: true }
-        };
-        records.iter().map(shape).collect()
-    }
-
-    fn in_different_partitions(requests: Vec<RequestShape>) -> Vec<RequestShape> {
-        (0..).zip(requests).map(|(partition_hash, request)| RequestShape { partition_hash, ..request }).collect()
-    }
-
-    fn without_idempotence(requests: Vec<RequestShape>) -> Vec<RequestShape> {
-        requests.into_iter().map(|request| RequestShape { is_idempotent: false, ..request }).collect()
-    }
-
-    /// The producer sends all requests, waits for their responses, pauses, and repeats that.
-    fn cause(round: &[RequestShape], latency_ms: u64, pause_ms: u64) -> Option<WindowCause> {
-        let (mut state, mut now) = (WindowState::default(), Instant::now());
-        for _ in 0..2000 {
-            round.iter().for_each(|request| state.begin(*request, now));
-            now += Duration::from_millis(latency_ms);
-            round.iter().for_each(|_| state.end(now));
-            now += Duration::from_millis(pause_ms);
-        }
-        state.limit.map(|limit| limit.cause)
-    }
-
-    #[test]
-    fn a_window_of_full_batches_is_a_limit_unless_responses_are_fast_or_the_producer_pauses() {
-        for round in [requests(1, &[16; 5]), requests(4, &[16; 5]), requests(1, &[64; 5]), requests(1, &[16])] {
-            assert_eq!([cause(&round, 100, 2), cause(&round, 1000, 2)], [Some(FullBatches); 2], "{round:?}");
-            assert_eq!([cause(&round, 5, 0), cause(&round, 100, 100)], [None; 2], "{round:?}");
-        }
-    }
-
-    #[test]
-    fn five_requests_for_one_partition_each_are_a_limit_also_between_commits() {
-        let round = in_different_partitions(requests(1, &[1, 3, 2, 1, 4]));
-        assert_eq!([cause(&round, 100, 2), cause(&round, 100, 150)], [Some(OnePartitionPerRequest); 2]);
-        assert_eq!(cause(&round, 100, 1000), None);
-    }
-
-    #[test]
-    fn producers_that_keep_up_or_wait_for_each_record_are_not_limited() {
-        let large_record = RequestShape { records: 1, ..requests(1, &[16])[0] };
-        for (case, round) in [
-            ("many partitions", requests(33, &[16, 16, 9, 2, 2])),
-            ("large batch.size", requests(1, &[980, 300, 75, 75, 75])),
-            ("no window", requests(1, &[16; 20])),
-            ("batches that grow with the load", requests(1, &[500])),
-            ("the same at a low rate", without_idempotence(requests(1, &[16]))),
-            ("light load", in_different_partitions([requests(3, &[2]), requests(1, &[1; 4])].concat())),
-            ("light load in one partition", requests(1, &[1; 5])),
-            ("light load without a window", without_idempotence(in_different_partitions(requests(1, &[1; 5])))),
-            ("one record at a time", requests(1, &[1])),
-            ("one large record at a time", vec![large_record]),
-            ("small transactions", requests(1, &[10])),
-        ] {
-            assert_eq!(cause(&round, 100, 2), None, "{case}");
-        }
-    }
-}
+#[path = "producer_window_test.rs"]
+mod tests;

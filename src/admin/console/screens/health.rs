@@ -26,7 +26,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Leaves out the notices about clients, which need the lag of all groups, and the problems of mirrors.
+    /// Leaves out the notices about consumers, which need the lag of all groups, and the problems of mirrors.
     pub async fn collect(snapshot: &ClusterSnapshot, permissions: &Permissions) -> Health {
         let report = cluster_report(snapshot);
         let zone_dependencies = snapshot.zone_dependencies();
@@ -40,10 +40,10 @@ impl Health {
         problems.check_brokers(&report);
         problems.check_shards(&shards, None);
         problems.check_zones(zone_dependencies.as_deref().unwrap_or_default(), report.rebalancing_paused);
-        problems.check_reports(snapshot, &histories, |topic| {
-            permissions.includes(Operation::Describe, Resource::Topic(topic))
-        });
+        let sees_topic = |topic: &str| permissions.includes(Operation::Describe, Resource::Topic(topic));
+        problems.check_reports(snapshot, &histories, sees_topic);
         problems.check_recovery(&recovery);
+        problems.check_producers(&histories, sees_topic);
         let mut problems = problems.found;
         problems.sort_by_key(|problem| Reverse(problem.severity));
         let store_scope = histories.store_scope();

@@ -11,41 +11,65 @@ use super::{ROWS_PER_PAGE, capitalized};
 use crate::console::access::Viewer;
 use crate::console::collector::Histories;
 use crate::console::html::parts::{table, topic_link};
-use crate::console::html::units::{bytes, count, duration, quoted, shortened};
+use crate::console::html::units::{bytes, count, duration, quoted, round_dollars, shortened};
 use crate::cost::LimitedProducer;
 use crate::server::{WindowCause, WindowLimit};
 
-/// Batches cannot grow much beyond this size with the default `max.message.bytes`.
-const LARGE_BATCH_BYTES: u64 = 500_000;
+/// `milepost cluster` has all producers.
+const NOTICES_MAX: usize = 5;
 
 #[derive(Serialize)]
 pub(super) struct ProducerAdvice {
     #[serde(flatten)]
     producer: LimitedProducer,
-    fix: &'static str,
+    fix: String,
 }
 
-/// A producer that several brokers report is returned once.
-fn producers<'a>(histories: &'a Histories, viewer: &Viewer) -> impl ExactSizeIterator<Item = &'a LimitedProducer> {
-    let all = histories.0.values().flat_map(|history| &history.limited_producers);
-    let all = all.filter(|producer| viewer.sees_topic(&producer.topic));
-    BTreeMap::from_iter(all.map(|producer| ((&producer.client_id, producer.address), producer))).into_values()
+impl Histories {
+    /// A producer that several brokers report is returned once. Those that are still limited come first.
+    pub(crate) fn limited_producers(&self, sees_topic: impl Fn(&str) -> bool) -> Vec<LimitedProducer> {
+        let mut producers = BTreeMap::<_, LimitedProducer>::new();
+        let all = self.0.values().flat_map(|history| &history.limited_producers);
+        for producer in all.filter(|producer| sees_topic(&producer.topic)) {
+            let dollars = producer.journal_dollars_per_month;
+            let add = |known: &mut LimitedProducer| {
+                known.journal_dollars_per_month = known.journal_dollars_per_month.zip(dollars).map(|(a, b)| a + b);
+            };
+            producers
+                .entry((&producer.client_id, producer.address))
+                .and_modify(add)
+                .or_insert_with(|| producer.clone());
+        }
+        let mut producers = Vec::from_iter(producers.into_values());
+        producers.sort_by_key(|producer| producer.journal_dollars_per_month.is_some());
+        producers
+    }
 }
 
 pub(super) fn advice(histories: &Histories, viewer: &Viewer) -> Vec<ProducerAdvice> {
-    let listed = producers(histories, viewer).take(ROWS_PER_PAGE);
-    listed.map(|producer| ProducerAdvice { producer: producer.clone(), fix: fix(&producer.window) }).collect()
+    let listed = histories.limited_producers(|topic| viewer.sees_topic(topic)).into_iter().take(ROWS_PER_PAGE);
+    listed.map(|producer| ProducerAdvice { fix: fix(&producer), producer }).collect()
 }
 
-fn fix(window: &WindowLimit) -> &'static str {
-    match window.cause {
-        WindowCause::FullBatches if window.batch_bytes < LARGE_BATCH_BYTES => {
-            "raise its batch.size, up to 1000000, or set the topic config milepost.storage.class=journal"
+fn fix(producer: &LimitedProducer) -> String {
+    let in_client = match (producer.window.client_setting(), producer.window.cause) {
+        (None, _) => "use more producers".to_owned(),
+        (Some(setting), WindowCause::FullBatches) => format!("set {setting} in the client"),
+        (Some(setting), WindowCause::OnePartitionPerRequest) => {
+            format!(
+                "write to fewer partitions with each producer, or set {setting} if retries may duplicate and reorder records"
+            )
         }
-        WindowCause::FullBatches => "use more producers, or set the topic config milepost.storage.class=journal",
-        WindowCause::OnePartitionPerRequest => {
-            "set the topic config milepost.storage.class=journal, or write to fewer partitions with each producer"
-        }
+    };
+    match producer.journal_dollars_per_month {
+        None if producer.allows_journal => format!("find out why the journal is slow or unavailable. Or {in_client}"),
+        None => format!(
+            "set the topic config milepost.storage.class=auto if the brokers have persistent disks. Or {in_client}"
+        ),
+        Some(dollars) => format!(
+            "the class auto keeps its topics on the journal, for at least {} a month. To end that, {in_client}",
+            round_dollars(dollars)
+        ),
     }
 }
 
@@ -74,19 +98,23 @@ pub(super) fn render(advice: &[ProducerAdvice]) -> Markup {
 }
 
 impl Problems {
-    pub fn check_producers(&mut self, histories: &Histories, viewer: &Viewer) {
-        let mut producers = producers(histories, viewer);
-        let Some(LimitedProducer { client_id, address, topic, window }) = producers.next() else { return };
-        let title = format!("Producer {} at {address} is limited by its window.", quoted(client_id));
-        let mut advice = format!(
-            "It writes to {}, and waits after {}. {}.",
-            quoted(topic),
-            describe(window),
-            capitalized(fix(window))
-        );
-        if producers.len() > 0 {
-            advice += &format!(" Windows also limit {}.", count(producers.len(), "other producer"));
+    pub fn check_producers(&mut self, histories: &Histories, sees_topic: impl Fn(&str) -> bool) {
+        let mut producers = histories.limited_producers(sees_topic);
+        producers.retain(|producer| producer.journal_dollars_per_month.is_none());
+        for producer in producers.iter().take(NOTICES_MAX) {
+            let LimitedProducer { client_id, address, topic, window, .. } = producer;
+            let title = format!("Producer {} at {address} is limited by its window.", quoted(client_id));
+            let advice = format!(
+                "It writes to {}, and waits after {}. {}.",
+                quoted(topic),
+                describe(window),
+                capitalized(&fix(producer))
+            );
+            self.add(Info, title, &advice, producer.command().as_deref()).link = Some("latency".to_owned());
         }
-        self.add(Info, title, &advice, None).link = Some("latency".to_owned());
+        if producers.len() > NOTICES_MAX {
+            let title = format!("Windows also limit {}.", count(producers.len() - NOTICES_MAX, "other producer"));
+            self.add(Info, title, "This command lists all.", Some("cluster")).link = Some("latency".to_owned());
+        }
     }
 }

@@ -81,7 +81,7 @@ impl Screen for Overview {
         if let Some(mirrors) = &mirrors {
             problems.check_mirrors(&viewer.mirrors(mirrors), Some("mirrors"));
         }
-        problems.check_producers(&histories, viewer);
+        problems.check_producers(&histories, |topic| viewer.sees_topic(topic));
         problems.check_cost(&histories);
         let groups = groups.as_deref().map(|list| viewer.groups(list)).unwrap_or_default();
         let behind = groups_behind(&groups);

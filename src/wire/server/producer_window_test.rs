@@ -1,0 +1,131 @@
+use super::WindowCause::{FullBatches, OnePartitionPerRequest};
+use super::*;
+
+/// Idempotent requests with these numbers of records of 1 KB in their largest batch.
+fn requests(partitions: usize, records: &[i32]) -> Vec<RequestShape> {
+    let shape = |&records: &i32| {
+        let batch_bytes = 61 + 1020 * records as usize;
+        RequestShape { partitions, bytes: batch_bytes, partition_hash: 0, batch_bytes, records, is_idempotent: true }
+    };
+    records.iter().map(shape).collect()
+}
+
+fn in_different_partitions(requests: Vec<RequestShape>) -> Vec<RequestShape> {
+    (0..).zip(requests).map(|(partition_hash, request)| RequestShape { partition_hash, ..request }).collect()
+}
+
+fn without_idempotence(requests: Vec<RequestShape>) -> Vec<RequestShape> {
+    requests.into_iter().map(|request| RequestShape { is_idempotent: false, ..request }).collect()
+}
+
+struct Connection {
+    state: WindowState,
+    now: Instant,
+}
+
+impl Connection {
+    fn new() -> Connection {
+        Connection { state: WindowState::default(), now: Instant::now() }
+    }
+
+    /// The producer sends all requests, waits for their responses, pauses, and repeats that. Returns whether it needs the journal.
+    fn run(&mut self, round: &[RequestShape], latency_ms: u64, pause_ms: u64, rounds: usize) -> bool {
+        for _ in 0..rounds {
+            round.iter().for_each(|request| self.state.begin(*request, self.now));
+            self.now += Duration::from_millis(latency_ms);
+            round.iter().for_each(|_| self.state.end(self.now));
+            self.now += Duration::from_millis(pause_ms);
+        }
+        self.state.needs_journal
+    }
+}
+
+fn cause(round: &[RequestShape], latency_ms: u64, pause_ms: u64) -> Option<WindowCause> {
+    let mut connection = Connection::new();
+    connection.run(round, latency_ms, pause_ms, 2000);
+    connection.state.verdict.map(|verdict| verdict.window.cause)
+}
+
+#[test]
+fn a_default_producer_needs_the_journal_after_four_round_trips_and_while_its_rate_holds() {
+    for round in [requests(1, &[16; 5]), requests(1, &[16]), in_different_partitions(requests(1, &[1, 3, 2, 1, 4]))] {
+        let mut connection = Connection::new();
+        assert!(!connection.run(&round, 3, 10, 100), "the ceiling is unknown");
+        assert!(connection.run(&round, 100, 0, 7));
+        assert!(connection.run(&round, 3, 10, 10_000));
+        assert!(!connection.run(&round, 3, 200, 10));
+        assert!(connection.run(&round, 3, 10, 50), "the ceiling is known");
+        connection.now += CEILING_AGE_MAX;
+        assert!(!connection.run(&round, 3, 10, 50));
+        assert!(Connection::new().run(&round, 100, 0, 4));
+    }
+}
+
+#[test]
+fn larger_batches_need_the_journal_only_after_some_seconds() {
+    let (mut connection, round) = (Connection::new(), requests(1, &[64; 5]));
+    assert_eq!([connection.run(&round, 100, 0, 45), connection.run(&round, 100, 0, 15)], [false, true]);
+}
+
+#[test]
+fn batches_that_grow_disprove_a_limit() {
+    let mut connection = Connection::new();
+    assert!(connection.run(&requests(1, &[16]), 100, 0, 7));
+    assert!(!connection.run(&requests(1, &[24]), 5, 95, 7));
+}
+
+#[test]
+fn neither_a_slow_moment_nor_overload_binds_a_producer_to_the_journal() {
+    let (mut connection, round) = (Connection::new(), requests(1, &[16; 5]));
+    assert!(!connection.run(&round, 4000, 0, 10));
+    assert!(connection.run(&round, 900, 0, 3));
+    assert!(!connection.run(&round, 3, 400, 10));
+}
+
+#[test]
+fn a_producer_that_the_journal_spares_is_reported_with_its_bytes() {
+    let (mut connection, round) = (Connection::new(), requests(1, &[16; 5]));
+    connection.run(&round, 100, 0, 4);
+    connection.state.period.journal_bytes = 5_000_000;
+    connection.run(&round, 3, 7, 500);
+    let Verdict { window, journal_bytes_per_second } = connection.state.verdict.unwrap();
+    assert_eq!(window.client_setting(), Some("batch.size=262144"));
+    assert_eq!(journal_bytes_per_second.map(|rate| (rate / 1e5).round()), Some(10.0));
+}
+
+#[test]
+fn a_window_of_full_batches_is_a_limit_unless_responses_are_fast_or_the_producer_pauses() {
+    for round in [requests(1, &[16; 5]), requests(4, &[16; 5]), requests(1, &[64; 5]), requests(1, &[16])] {
+        assert_eq!([cause(&round, 100, 2), cause(&round, 1000, 2)], [Some(FullBatches); 2], "{round:?}");
+        assert_eq!([cause(&round, 5, 0), cause(&round, 100, 100)], [None; 2], "{round:?}");
+    }
+}
+
+#[test]
+fn five_requests_for_one_partition_each_are_a_limit_also_between_commits() {
+    let round = in_different_partitions(requests(1, &[1, 3, 2, 1, 4]));
+    assert_eq!([cause(&round, 100, 2), cause(&round, 100, 150)], [Some(OnePartitionPerRequest); 2]);
+    assert_eq!(cause(&round, 100, 1000), None);
+}
+
+#[test]
+fn producers_that_keep_up_or_wait_for_each_record_are_not_limited() {
+    let large_record = RequestShape { records: 1, ..requests(1, &[16])[0] };
+    for (case, round) in [
+        ("many partitions", requests(33, &[16, 16, 9, 2, 2])),
+        ("records without keys", in_different_partitions(requests(2, &[16; 5]))),
+        ("large batch.size", requests(1, &[980, 300, 75, 75, 75])),
+        ("no window", requests(1, &[16; 20])),
+        ("batches that grow with the load", requests(1, &[500])),
+        ("the same at a low rate", without_idempotence(requests(1, &[16]))),
+        ("light load", in_different_partitions([requests(3, &[2]), requests(1, &[1; 4])].concat())),
+        ("light load in one partition", requests(1, &[1; 5])),
+        ("light load without a window", without_idempotence(in_different_partitions(requests(1, &[1; 5])))),
+        ("one record at a time", requests(1, &[1])),
+        ("one large record at a time", vec![large_record]),
+        ("small transactions", requests(1, &[10])),
+    ] {
+        assert_eq!(cause(&round, 100, 2), None, "{case}");
+        assert!(!Connection::new().run(&round, 100, 2, 100), "{case}");
+    }
+}
