@@ -48,7 +48,6 @@ async fn a_session_returns_only_what_is_new() {
     broker.shut_down().await;
 }
 
-/// After two polls without news, the broker watches the partitions instead of reading them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_session_notices_every_change() {
     let (broker, mut client, _dir) = start_broker().await;

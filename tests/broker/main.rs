@@ -27,6 +27,7 @@ mod delegation_tokens;
 mod delete_records;
 mod erasure;
 mod fetch_sessions;
+mod fetch_watch;
 mod garbage_collection;
 mod impaired;
 mod inactive_configs;

@@ -29,7 +29,7 @@ pub async fn read_gauge(address: SocketAddr, name: &str) -> f64 {
     value.expect("exported").parse().unwrap()
 }
 
-async fn start_broker_with_metrics(dir: &Path) -> (BrokerServer, TestClient, SocketAddr, ReservedPort) {
+pub async fn start_broker_with_metrics(dir: &Path) -> (BrokerServer, TestClient, SocketAddr, ReservedPort) {
     let port = ReservedPort::new();
     let address = SocketAddr::from(([127, 0, 0, 1], port.number));
     let (broker, client) = start_broker_in(dir, &[&format!("--metrics-listen={address}")]).await;

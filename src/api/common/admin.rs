@@ -80,7 +80,7 @@ impl AdminConfig {
 pub struct AdminService {
     pub(in crate::api) cluster: Cluster,
     pub(in crate::api) shards: Arc<LocalShards>,
-    pub(in crate::api) replicas: Arc<ReplicaReader>,
+    pub(crate) replicas: Arc<ReplicaReader>,
     pub(in crate::api) config: Arc<AdminConfig>,
     pub(in crate::api) quotas: Arc<Quotas>,
     pub(in crate::api) telemetry: Arc<TelemetryCounters>,

@@ -21,7 +21,7 @@ const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 const OFFSET_CHECK_TIME: Duration = Duration::from_millis(250);
 
 /// A reader must not delay apply for long.
-const QUERIES_PER_LOCK: usize = 100;
+pub(super) const QUERIES_PER_LOCK: usize = 100;
 
 /// Runs linearizable queries: they see everything committed before the call.
 pub(super) async fn query(

@@ -28,6 +28,7 @@ mod remote_replicas;
 mod shard_replica;
 mod state_pages;
 mod subscription;
+mod waiters;
 mod wire;
 #[cfg(test)]
 mod wire_test;
@@ -46,3 +47,4 @@ pub use reader::{ReplicaReader, WatchedShard, handle_replica_query};
 pub use shard_replica::{ChangeWaiter, IncomingEntry, ReaderLocation, ShardReplica};
 pub use state_pages::{IncompleteState, ReplicaStateBytes, StateCopies, read_replica_state};
 pub use subscription::handle_follow_request;
+pub(crate) use waiters::ChangedPartitions;

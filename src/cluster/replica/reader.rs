@@ -1,3 +1,4 @@
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::replica::query::{self, PartitionQuery, QueryError, QueryResponses};
 use crate::replica::remote_replicas::{Floors, RemoteReplicas};
 use crate::replica::subscription::{Subscription, Subscriptions};
 use crate::replica::wire::{self, ReadMode};
-use crate::replica::{ChangeWaiter, LocalShard, LocalShards, ReaderLocation, local};
+use crate::replica::{ChangeWaiter, ChangedPartitions, LocalShard, LocalShards, ReaderLocation, ShardReplica, local};
 use crate::rpc::{self, RpcResponse};
 use crate::types::{Partition, ShardId};
 
@@ -41,6 +42,8 @@ pub struct ReplicaReader {
     remote: Arc<RemoteReplicas>,
     subscriptions: Subscriptions,
     waiting: Semaphore,
+    /// Counts the queries of [`ReplicaReader::wait_for_data`].
+    pub(crate) lookups: AtomicU64,
 }
 
 /// A shard with partitions that a reader watches.
@@ -48,6 +51,16 @@ pub struct ReplicaReader {
 pub struct WatchedShard {
     shard: ShardId,
     source: Source,
+}
+
+impl WatchedShard {
+    pub(crate) fn has_source_of(&self, other: &WatchedShard) -> bool {
+        match (&self.source, &other.source) {
+            (Source::Replica(a), Source::Replica(b)) => a.ptr_eq(b),
+            (Source::Subscription(a), Source::Subscription(b)) => a.ptr_eq(b),
+            _ => false,
+        }
+    }
 }
 
 /// Weak, so that idle readers keep no replica in memory that has moved away.
@@ -67,6 +80,7 @@ impl ReplicaReader {
             subscriptions: Subscriptions::new(remote.clone()),
             remote,
             waiting: Semaphore::new(WAITING_MAX),
+            lookups: AtomicU64::new(0),
         }
     }
 
@@ -96,6 +110,7 @@ impl ReplicaReader {
         bytes_min: usize,
         deadline: Instant,
     ) -> QueryResponses {
+        self.lookups.fetch_add(queries.len() as u64, Relaxed);
         if let Some(open) = self.local_replica(shard) {
             return self.wait_for_local_data(&*open, queries, bytes_min, deadline).await;
         }
@@ -126,15 +141,26 @@ impl ReplicaReader {
     /// Wakes `waiter` when one of these partitions changes. `None` if this broker has no state with all of them that can serve
     /// reads.
     pub fn watch(&self, shard: ShardId, partitions: &[Partition], waiter: &ChangeWaiter) -> Option<WatchedShard> {
+        self.register(shard, |replica| local::wake_on_change(replica, partitions, waiter, ReaderLocation::Local))
+    }
+
+    /// Like [`ReplicaReader::watch`], for a reader that must know which partitions have changed.
+    pub(crate) fn report_changes(
+        &self,
+        shard: ShardId,
+        partitions: &[Partition],
+        changed: &ChangedPartitions,
+    ) -> Option<WatchedShard> {
+        let mut chunks = partitions.chunks(local::QUERIES_PER_LOCK);
+        self.register(shard, |replica| chunks.all(|partitions| replica.report_changes(partitions, changed)))
+    }
+
+    fn register(&self, shard: ShardId, add_all: impl FnOnce(&ShardReplica) -> bool) -> Option<WatchedShard> {
         let (source, has_all, applied) = match self.local_replica(shard) {
-            Some(open) => {
-                let has_all = local::wake_on_change(open.replica(), partitions, waiter, ReaderLocation::Local);
-                (Source::Replica(Arc::downgrade(&open)), has_all, open.applied())
-            }
+            Some(open) => (Source::Replica(Arc::downgrade(&open)), add_all(open.replica()), open.applied()),
             None => {
                 let copy = self.current_subscription(shard)?;
-                let has_all = local::wake_on_change(copy.replica(), partitions, waiter, ReaderLocation::Local);
-                (Source::Subscription(Arc::downgrade(&copy)), has_all, copy.applied())
+                (Source::Subscription(Arc::downgrade(&copy)), add_all(copy.replica()), copy.applied())
             }
         };
         // So the next read does not use older state from another source.

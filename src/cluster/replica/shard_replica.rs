@@ -1,6 +1,6 @@
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
-use std::sync::{Arc, Mutex, RwLock, Weak};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,8 +8,9 @@ use milepost_raft::{LogPosition, StateMachine, StateMachineError, WriteSnapshot}
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
+use crate::replica::waiters::{ChangedPartitions, Waiter, Waiters};
 use crate::shard::{EntryOutcome, ShardEntry, ShardState, Slot};
-use crate::types::{ByteRange, ObjectId, TopicId};
+use crate::types::{ByteRange, ObjectId, Partition, TopicId};
 
 /// A reader that waits for a change in one of several partitions.
 pub type ChangeWaiter = Arc<Notify>;
@@ -20,9 +21,6 @@ pub enum ReaderLocation {
     Local,
     Remote,
 }
-
-/// Waiting readers by partition.
-type Waiters = Arc<Mutex<HashMap<Slot, Vec<Weak<Notify>>>>>;
 
 /// An entry that was added to the log while readers wait. Another task decodes it, so that Raft does not wait for that.
 pub struct IncomingEntry {
@@ -36,11 +34,7 @@ impl IncomingEntry {
     pub fn awaited_range(&self) -> Option<(ObjectId, ByteRange)> {
         // An entry that can't be decoded is reported when it is applied.
         let Ok(ShardEntry::Append { append, .. }) = ShardEntry::decode(&self.payload) else { return None };
-        let waiters = self.waiters.lock().expect("no holder panics");
-        let has_waiter = |slot| waiters.get(slot).is_some_and(|all| all.iter().any(|w| w.strong_count() > 0));
-        let mut parts = append.parts.iter().filter(|part| has_waiter(&part.slot));
-        let first = parts.next()?;
-        let last = parts.next_back().unwrap_or(first);
+        let (first, last) = self.waiters.outermost(&append.parts, |part| part.slot)?;
         let len: u64 = last.batches.iter().map(|batch| u64::from(batch.len)).sum();
         Some((append.object.stored(), (first.start..last.start.saturating_add(len)).into()))
     }
@@ -168,36 +162,17 @@ impl ShardReplica {
             ReaderLocation::Local => &self.waiters,
             ReaderLocation::Remote => &self.remote_waiters,
         };
-        let mut waiters = waiters.lock().expect("no holder panics");
-        let waiter = Arc::downgrade(waiter);
-        for slot in slots {
-            let list = waiters.entry(*slot).or_default();
-            list.retain(|w| w.strong_count() > 0);
-            if !list.iter().any(|w| w.ptr_eq(&waiter)) {
-                list.push(waiter.clone());
-            }
-        }
+        waiters.add(slots.iter().map(|slot| (*slot, Waiter::from(waiter))));
     }
 
-    fn has_waiters(&self) -> bool {
-        !self.waiters.lock().expect("no holder panics").is_empty()
-    }
-
-    fn wake_all(&self) {
-        for waiters in [&self.waiters, &self.remote_waiters] {
-            let all = std::mem::take(&mut *waiters.lock().expect("no holder panics"));
-            all.into_values().flatten().filter_map(|waiter| waiter.upgrade()).for_each(|waiter| waiter.notify_one());
-        }
-    }
-
-    fn wake(&self, changed: &[Slot]) {
-        for waiters in [&self.waiters, &self.remote_waiters] {
-            let mut waiters = waiters.lock().expect("no holder panics");
-            for slot in changed {
-                let list = waiters.remove(slot).into_iter().flatten();
-                list.filter_map(|waiter| waiter.upgrade()).for_each(|waiter| waiter.notify_one());
-            }
-        }
+    /// Like [`ShardReplica::wake_on_change`]. Returns false if this replica does not have all partitions.
+    pub(super) fn report_changes(&self, partitions: &[Partition], changed: &ChangedPartitions) -> bool {
+        // With the lock of the state, so that no partition is removed between the lookup of its slot and the registration.
+        self.read(|state| {
+            let slots =
+                partitions.iter().map(|partition| Some((state.slot_of(partition)?, changed.waiter_for(*partition))));
+            slots.collect::<Option<Vec<_>>>().map(|waiters| self.waiters.add(waiters.into_iter())).is_some()
+        })
     }
 }
 
@@ -219,13 +194,14 @@ impl StateMachine for ShardReplica {
             }
         }
         drop((applied, recent));
-        self.wake(&effect.changed_slots);
+        self.waiters.wake(&effect.changed_slots);
+        self.remote_waiters.wake(&effect.changed_slots);
         Ok(effect.outcome)
     }
 
     fn appended(&self, payload: &Bytes) {
         if let Some(incoming) = &self.incoming
-            && self.has_waiters()
+            && !self.waiters.is_empty()
         {
             // If the queue is full, the object is fetched when the readers need it.
             let _ = incoming.try_send(IncomingEntry { waiters: self.waiters.clone(), payload: payload.clone() });
@@ -246,7 +222,8 @@ impl StateMachine for ShardReplica {
             std::mem::replace(&mut *applied, restored)
         };
         // Also readers of partitions that no longer exist.
-        self.wake_all();
+        self.waiters.wake_all();
+        self.remote_waiters.wake_all();
         // Freeing a large state takes time, so readers do not wait for it.
         drop(previous);
         Ok(())

@@ -52,8 +52,8 @@ impl DirectReads {
         lookups: &mut [LookupResult],
     ) -> Vec<Location> {
         let (mut locations, mut bytes) = (Vec::new(), 0);
-        for position in params.order() {
-            let Ok(fetched) = &mut lookups[position] else { continue };
+        for (position, found) in lookups.iter_mut().enumerate() {
+            let Ok(fetched) = found else { continue };
             let (index, offset) = (params.partitions()[position].index, params.partitions()[position].offset);
             // An extent that release 0.1.0 has cleaned may lack these transactions in its index.
             let aborted_from = fetched.aborted.first().map_or(Offset::MAX, |aborted| aborted.first_offset);

@@ -70,7 +70,7 @@ impl FetchService {
         locations: &mut [LocationResult],
     ) -> BTreeMap<usize, FetchPartition> {
         let topic = self.offsets_topic();
-        let queries = params.order().filter_map(|position| {
+        let queries = (0..locations.len()).filter_map(|position| {
             let location = locations[position].ok().filter(|of| Some(of.partition.topic) == topic)?;
             locations[position] = Err(ErrorCode::NotLeaderOrFollower);
             let requested = &params.partitions()[position];

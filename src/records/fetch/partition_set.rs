@@ -15,6 +15,8 @@ pub(super) struct RequestedPartition {
     pub bytes_max: usize,
     /// From the last response of the fetch session.
     pub known: Watermarks,
+    /// See `session_watch.rs`. A request with this partition resets it.
+    pub is_idle: bool,
 }
 
 /// The watermarks of a partition that a client knows; -1 for none.
@@ -79,6 +81,10 @@ impl PartitionSet {
         other.partitions.iter().for_each(|partition| self.put(&other.topics[partition.topic], *partition));
     }
 
+    pub fn position(&self, topic: &TopicRef, index: i32) -> Option<usize> {
+        self.positions.get(&(*self.topic_indexes.get(topic)?, index)).copied()
+    }
+
     pub fn remove(&mut self, topic: &TopicRef, index: i32) {
         let Some(topic) = self.topic_indexes.get(topic) else { return };
         let Some(position) = self.positions.remove(&(*topic, index)) else { return };
@@ -116,6 +122,7 @@ mod tests {
             client_epoch: LeaderEpoch(-1),
             bytes_max: 1,
             known: Watermarks::UNKNOWN,
+            is_idle: false,
         }
     }
 

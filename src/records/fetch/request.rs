@@ -22,6 +22,9 @@ pub(super) struct FetchParams {
     /// The request has [`REPORT_MISSING_TAG`].
     pub reports_missing: bool,
     pub fetch: SessionFetch,
+    /// The partitions that this request reads, in that order, and their positions in the session.
+    visited: Vec<RequestedPartition>,
+    pub positions: Vec<usize>,
     pub bytes_min: usize,
     pub bytes_max: usize,
     pub wait_ms: u64,
@@ -39,6 +42,8 @@ impl FetchParams {
             is_direct: false,
             reports_missing: request.unknown_tagged_fields.contains_key(&REPORT_MISSING_TAG),
             fetch,
+            visited: Vec::new(),
+            positions: Vec::new(),
             bytes_min: request.min_bytes.max(0) as usize,
             bytes_max: (request.max_bytes.max(0) as usize).min(RESPONSE_BYTES_MAX),
             wait_ms: request.max_wait_ms.max(0) as u64,
@@ -49,14 +54,17 @@ impl FetchParams {
         }
     }
 
+    /// The visited partitions.
     pub fn partitions(&self) -> &[RequestedPartition] {
-        &self.fetch.partitions.partitions
+        &self.visited
     }
 
-    /// The positions of the partitions, in the order in which they are read.
-    pub fn order(&self) -> impl Iterator<Item = usize> + use<> {
-        let (first, count) = (self.fetch.first, self.partitions().len());
-        (first..count).chain(0..first)
+    /// Adds partitions by their positions in the session.
+    pub fn visit(&mut self, positions: Vec<usize>) {
+        self.positions.extend(positions);
+        self.positions.sort_by_key(|position| (*position < self.fetch.first, *position));
+        self.positions.dedup();
+        self.visited = self.positions.iter().map(|position| self.fetch.partitions.partitions[*position]).collect();
     }
 }
 
@@ -83,6 +91,7 @@ pub(super) fn session_request(version: i16, request: &FetchRequest) -> SessionRe
             client_epoch: LeaderEpoch(p.current_leader_epoch),
             bytes_max: p.partition_max_bytes.max(0) as usize,
             known: Watermarks::UNKNOWN,
+            is_idle: false,
         });
         partitions.put_all(&topic, added);
     }

@@ -1,6 +1,6 @@
 //! The parts of a Fetch response other than its records.
 
-use crate::fetch::partition_set::{PartitionSet, RequestedPartition};
+use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::request::FetchParams;
 use crate::protocol::ErrorCode;
 use crate::protocol::fetch::{AbortedTransaction, FetchPartition, FetchResponse, FetchTopic};
@@ -29,11 +29,12 @@ pub(super) fn aborted_transactions(producers: &[AbortedProducer]) -> Vec<Aborted
     producers.iter().map(transaction).collect()
 }
 
-pub(super) fn by_topic(requested: &PartitionSet, partitions: Vec<(usize, FetchPartition)>) -> Vec<FetchTopic> {
+pub(super) fn by_topic(params: &FetchParams, partitions: Vec<(usize, FetchPartition)>) -> Vec<FetchTopic> {
+    let requested = &params.fetch.partitions;
     let mut indexes = vec![None; requested.topics.len()];
     let mut topics: Vec<FetchTopic> = Vec::new();
     for (position, partition) in partitions {
-        let topic = requested.partitions[position].topic;
+        let topic = params.partitions()[position].topic;
         let index = *indexes[topic].get_or_insert_with(|| {
             topics.push(FetchTopic { topic: requested.topics[topic].clone(), partitions: Vec::new() });
             topics.len() - 1

@@ -50,9 +50,7 @@ pub(super) struct SessionFetch {
     /// Position of the partition to read first.
     pub first: usize,
     kind: SessionKind,
-    /// Whether the last response had no news, and the request changes nothing.
-    pub is_quiet: bool,
-    /// See [`SessionWatch`]. Only for quiet sessions.
+    /// Taken from the session, so that the watch ends if the request is dropped.
     pub watch: Option<SessionWatch>,
 }
 
@@ -74,6 +72,7 @@ enum SessionKind {
 pub(super) struct SessionChanges {
     /// By position.
     known: Vec<(usize, Watermarks)>,
+    idle: Vec<(usize, bool)>,
     /// Position of the last partition with records.
     last_read: Option<usize>,
     /// Position of the first partition that has records but returns none, except the one with which the request began.
@@ -88,7 +87,6 @@ struct Session {
     partitions: Arc<PartitionSet>,
     first: usize,
     last_used: Instant,
-    is_quiet: bool,
     watch: Option<SessionWatch>,
 }
 
@@ -107,7 +105,26 @@ struct Sessions {
 impl SessionFetch {
     /// A complete request without a session.
     fn complete(partitions: PartitionSet, kind: SessionKind) -> SessionFetch {
-        SessionFetch { partitions: Arc::new(partitions), first: 0, kind, is_quiet: false, watch: None }
+        SessionFetch { partitions: Arc::new(partitions), first: 0, kind, watch: None }
+    }
+
+    pub fn has_session(&self) -> bool {
+        self.kind != SessionKind::None
+    }
+
+    /// Notes in `changes` whether the next request may skip this partition.
+    pub fn note_idle(
+        &self,
+        position: usize,
+        is_watched: bool,
+        response: &FetchPartition,
+        changes: &mut SessionChanges,
+    ) {
+        let requested = &self.partitions.partitions[position];
+        let is_idle = is_watched && response.error == ErrorCode::None && response.high_watermark == requested.offset;
+        if is_idle != requested.is_idle {
+            changes.idle.push((position, is_idle));
+        }
     }
 
     /// 0 if there was no session before this request.
@@ -181,8 +198,11 @@ impl FetchSessions {
             let all = Arc::make_mut(&mut session.partitions);
             all.merge(&partitions);
             forgotten.iter().for_each(|(topic, index)| all.remove(topic, *index));
-            session.is_quiet = false;
-            session.watch = None;
+            // Otherwise a client could have ever more partitions watched.
+            session.watch.take_if(|watch| {
+                watch.forgotten += forgotten.len();
+                watch.forgotten > all.partitions.len()
+            });
         }
         session.epoch = next_epoch(epoch);
         session.last_used = Instant::now();
@@ -197,7 +217,6 @@ impl FetchSessions {
             partitions: session.partitions.clone(),
             first: session.first % count,
             kind,
-            is_quiet: session.is_quiet,
             watch: session.watch.take(),
         };
         if *cost > PARTITIONS_MAX && session.cost() > cost_before {
@@ -212,7 +231,7 @@ impl FetchSessions {
     /// # Errors
     /// INVALID_FETCH_SESSION_EPOCH if the client has sent another request in the meantime.
     pub fn end(&self, fetch: SessionFetch, changes: SessionChanges) -> Result<i32, ErrorCode> {
-        let SessionFetch { mut partitions, kind, is_quiet, watch, .. } = fetch;
+        let SessionFetch { mut partitions, kind, watch, .. } = fetch;
         match kind {
             SessionKind::None => Ok(NO_SESSION),
             SessionKind::New { uses_topic_ids } => {
@@ -220,7 +239,7 @@ impl FetchSessions {
                 let first = changes.next_first().unwrap_or(0);
                 let epoch = next_epoch(INITIAL_EPOCH);
                 let last_used = Instant::now();
-                let session = Session { epoch, uses_topic_ids, partitions, first, last_used, is_quiet, watch };
+                let session = Session { epoch, uses_topic_ids, partitions, first, last_used, watch };
                 Ok(self.lock().open(session))
             }
             SessionKind::Open { id, next_epoch } => {
@@ -234,7 +253,6 @@ impl FetchSessions {
                 }
                 changes.apply(&mut session.partitions);
                 session.first = changes.next_first().unwrap_or(session.first);
-                session.is_quiet = is_quiet;
                 session.watch = watch;
                 Ok(id)
             }
@@ -250,12 +268,15 @@ impl SessionChanges {
     }
 
     fn apply(&self, partitions: &mut Arc<PartitionSet>) {
-        if self.known.is_empty() {
+        if self.known.is_empty() && self.idle.is_empty() {
             return;
         }
         let partitions = Arc::make_mut(partitions);
         for (position, known) in &self.known {
             partitions.partitions[*position].known = *known;
+        }
+        for (position, is_idle) in &self.idle {
+            partitions.partitions[*position].is_idle = *is_idle;
         }
     }
 }

@@ -14,8 +14,15 @@ fn partitions(indexes: &[i32]) -> PartitionSet {
     for index in indexes {
         let known = Watermarks::UNKNOWN;
         let client_epoch = LeaderEpoch(-1);
-        let partition =
-            RequestedPartition { topic: 0, index: *index, offset: Offset(0), client_epoch, bytes_max: 1, known };
+        let partition = RequestedPartition {
+            topic: 0,
+            index: *index,
+            offset: Offset(0),
+            client_epoch,
+            bytes_max: 1,
+            known,
+            is_idle: false,
+        };
         set.put(&topic(TOPIC), partition);
     }
     set

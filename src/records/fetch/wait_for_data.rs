@@ -1,6 +1,6 @@
 use std::collections::HashMap;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
@@ -9,7 +9,8 @@ use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::request::FetchParams;
 use crate::protocol::ErrorCode;
 use crate::replica::{
-    FetchedPointers, PartitionQuery, QueryKind, QueryResponse, QueryResponses, ReplicaReader, total_bytes,
+    ChangedPartitions, FetchedPointers, PartitionQuery, QueryKind, QueryResponse, QueryResponses, ReplicaReader,
+    total_bytes,
 };
 use crate::types::{Partition, ShardId};
 
@@ -28,17 +29,19 @@ struct ShardQueries {
     responses: QueryResponses,
 }
 
-/// Looks up every partition. Waits until there are `bytes_min` bytes, an error, or the deadline has passed.
+/// Looks up every visited partition. Waits until there are `bytes_min` bytes, an error, or the deadline has passed. Returns `None`
+/// if `watched` has a change before that.
 pub(super) async fn wait_for_data(
     replicas: &ReplicaReader,
     params: &FetchParams,
     locations: &[LocationResult],
+    watched: Option<&ChangedPartitions>,
     deadline: Instant,
-) -> Vec<LookupResult> {
+) -> Option<Vec<LookupResult>> {
     let mut shards = by_shard(params, locations);
     let has_unknown_partition = locations.iter().any(Result::is_err);
     // First query several shards without waiting, so that one that always has data does not starve the others.
-    let is_single = shards.len() == 1 && !has_unknown_partition;
+    let is_single = shards.len() == 1 && !has_unknown_partition && watched.is_none();
     let first_deadline = if is_single { deadline } else { Instant::now() };
     let first = shards
         .iter()
@@ -47,13 +50,15 @@ pub(super) async fn wait_for_data(
         shard.responses = responses;
     }
     while !has_unknown_partition && !is_enough(&shards, params.bytes_min) && Instant::now() < deadline {
-        let Some((index, responses)) = wait_for_first_shard(replicas, &shards, params.bytes_min, deadline).await else {
-            sleep_until(deadline).await;
-            break;
+        let first = tokio::select! {
+            biased;
+            Some(()) = OptionFuture::from(watched.map(ChangedPartitions::wait)) => return None,
+            first = wait_for_first_shard(replicas, &shards, params.bytes_min, deadline) => first,
         };
+        let Some((index, responses)) = first else { break };
         shards[index].responses = responses;
     }
-    lookup_results(shards, locations)
+    Some(lookup_results(shards, locations))
 }
 
 /// Returns the responses of the first shard with new data, and its index. With several shards, one more byte in any of
@@ -64,6 +69,9 @@ async fn wait_for_first_shard(
     bytes_min: usize,
     deadline: Instant,
 ) -> Option<(usize, QueryResponses)> {
+    if shards.is_empty() {
+        sleep_until(deadline).await;
+    }
     let waiting = shards.iter().enumerate().map(async |(index, shard)| {
         let one_more = total_bytes(&shard.responses).saturating_add(1);
         let bytes_min = if shards.len() == 1 { bytes_min } else { one_more };
@@ -75,8 +83,7 @@ async fn wait_for_first_shard(
 fn by_shard(params: &FetchParams, locations: &[LocationResult]) -> Vec<ShardQueries> {
     let mut shards: Vec<ShardQueries> = Vec::new();
     let mut indexes: HashMap<ShardId, usize> = HashMap::new();
-    for position in params.order() {
-        let requested = &params.partitions()[position];
+    for (position, requested) in params.partitions().iter().enumerate() {
         let Ok(PartitionLocation { partition, shard }) = locations[position] else { continue };
         let index = *indexes.entry(shard).or_insert_with(|| {
             shards.push(ShardQueries { shard, positions: Vec::new(), queries: Vec::new(), responses: Vec::new() });

@@ -263,6 +263,8 @@ impl MetricSources {
         ];
         let help = "Parts of objects read from memory, disk, another broker of the zone, or the object store";
         encode_counter_family(encoder, "cache_reads", help, &reads)?;
+        let help = "Partitions whose state was looked up for readers, with or without new records";
+        encode_counter(encoder, "partition_lookups", help, self.admin.replicas.lookups.load(Relaxed))?;
         let counters = [
             ("cache_prefetches", "Fetches started for waiting readers before the commit", &cache.prefetches),
             ("store_objects_fetched", "Objects fetched from the object store", &cache.objects_fetched),
