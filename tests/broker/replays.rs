@@ -13,7 +13,7 @@ use milepost::shard::PartitionState;
 use tempfile::TempDir;
 
 use crate::lifecycle::levels;
-use crate::support::{T0, TestClient, TestTopic, batches, config, wait_until};
+use crate::support::{T0, TestClient, TestTopic, batches, config, start_broker_in, wait_until};
 
 const RECORD_BYTES: usize = 100_000;
 
@@ -100,5 +100,51 @@ async fn small_partitions_are_cleaned_with_one_get_and_one_put() {
     let objects: HashSet<_> = backlog.partitions().iter().map(|of| of.pointers.first().unwrap().object).collect();
     assert_eq!((backlog.loaded().0, objects.len()), (1, 1));
     assert_eq!(backlog.fetch(&[5], 0).await, 2);
+    backlog.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_by_time_loads_one_block() {
+    let mut backlog = Backlog::write(1, 120, "delete").await;
+    assert_eq!(backlog.topic.offset_for_timestamp(&mut backlog.client, T0).await, (0, T0));
+    assert!(backlog.loaded().1 <= 4, "{:?}", backlog.loaded());
+    backlog.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seek_loads_its_records_beside_the_index() {
+    let mut backlog = Backlog::write(1, 120, "delete").await;
+    assert_eq!(backlog.fetch(&[0], 112).await, 8);
+    let (gets, records) = backlog.loaded();
+    assert!(gets == 2 && records < 13, "{gets} GETs, {records} records");
+    backlog.broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_topic_is_loaded_without_the_busy_ones_in_its_objects() {
+    // More objects than one response may load with this cache.
+    const OBJECTS: usize = 200;
+    let (dir, flags) =
+        (tempfile::tempdir().unwrap(), ["--puts-per-second=1000", "--hedge-percent=0", "--cache-bytes=8MiB"]);
+    let (broker, mut client) = start_broker_in(dir.path(), &flags).await;
+    let topic = TestTopic::create(&mut client, 2, &[("retention.ms", "-1")]).await;
+    let record = |bytes: usize| batch(&[NewRecord::new(b"key", &vec![7; bytes], T0)], &BatchOptions::default());
+    let mut request = topic.produce_request(9, -1, &[record(100)]);
+    let data = &mut request.topic_data[0].partition_data;
+    data.push(data[0].clone().with_index(1).with_records(Some(record(20_000))));
+    for _ in 0..OBJECTS {
+        let _: ProduceResponse = client.request(ApiKey::Produce, 9, &request).await;
+    }
+    broker.shut_down().await;
+    let (broker, client) = start_broker_in(dir.path(), &flags).await;
+    let (mut backlog, mut read) = (Backlog { broker, client, topic, _dir: dir }, 0);
+    // The last records are near enough to the end for whole objects.
+    wait_until("the records", async || {
+        read += backlog.fetch(&[0], read as i64).await;
+        read >= OBJECTS - 50
+    })
+    .await;
+    let (gets, records) = backlog.loaded();
+    assert!(gets as usize <= OBJECTS && records == 0, "{gets} GETs, {records} large records");
     backlog.broker.shut_down().await;
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use foyer::{Hint, HybridCacheProperties, Location};
 use milepost_raft::NodeId;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::cache::checked::CachedBytes;
 use crate::cache::other_zones::OtherZones;
@@ -14,16 +14,19 @@ use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
 use crate::journal::Journal;
 use crate::simulated::limit;
-use crate::storage::{Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
+use crate::storage::{Hedger, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
 use crate::types::{ByteRange, ObjectKind};
 
 /// The permits of a budget for a whole part. A shorter fetch that catches up takes fewer, at least one.
 const PERMITS_PER_PART: usize = 8;
-/// A light load leaves thousands of short objects, whose GETs hardly need memory. They have their own budget.
-const SHORT_OBJECT_BYTES: u64 = 64 << 10;
-const SHORT_GETS_MAX: usize = 128;
+/// A light load leaves thousands of short objects and ranges, whose GETs hardly need memory. They have their own budget.
+pub(super) const SHORT_GET_BYTES: u64 = 64 << 10;
+const SHORT_GETS_MAX: usize = 256;
 /// After this many short objects in a row, the next ones are expected to be short.
 const SHORT_OBJECTS_MIN: u64 = 4;
+/// Each failed GET adds this pause for consumers that are behind, up to the maximum. A store that throttles then has room for the others.
+const PAUSE_PER_FAILURE: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A remote store ends an attempt itself when its bytes stop arriving. A cache outside of a broker keeps the limit of its config.
 const REMOTE_GET_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -57,6 +60,10 @@ pub(super) struct FetchSource {
     /// The length of a write-ahead object is unknown until it is fetched.
     pub usual_object_bytes: AtomicU64,
     pub metrics: CacheMetrics,
+    /// For readers at the end, for consumers that are behind, and the others.
+    pub store_reads: [AtomicU64; 3],
+    /// See [`PAUSE_PER_FAILURE`].
+    paused_until: std::sync::Mutex<Instant>,
     queue: Mutex<()>,
     tail: Semaphore,
     catch_up: Semaphore,
@@ -93,6 +100,8 @@ impl FetchSource {
             added_bytes: AtomicU64::new(0),
             usual_object_bytes: AtomicU64::new(config.object_whole_bytes_max),
             metrics,
+            store_reads: Default::default(),
+            paused_until: Instant::now().into(),
             queue: Mutex::default(),
             tail: budget(config.gets_max),
             catch_up: budget(config.catch_up_gets_max),
@@ -118,6 +127,8 @@ impl FetchSource {
 pub(super) struct Fetcher {
     pub source: Arc<FetchSource>,
     pub purpose: FetchPurpose,
+    /// Not background work, which also catches up.
+    pub serves_consumers: bool,
 }
 
 impl Fetcher {
@@ -128,6 +139,11 @@ impl Fetcher {
     /// `bytes` is `None` for a whole write-ahead object.
     pub async fn acquire(&self, bytes: Option<u64>) -> SemaphorePermit<'_> {
         let FetchSource { part_bytes, queue, usual_object_bytes, .. } = &*self.source;
+        if self.purpose == FetchPurpose::CatchUp
+            && bytes.is_some_and(|bytes| bytes <= SHORT_GET_BYTES.min(part_bytes / 8))
+        {
+            return self.source.short_gets.acquire().await.expect("never closed");
+        }
         // The estimate is read at the head of the queue, when earlier fetches have improved it.
         let _head = if self.purpose == FetchPurpose::CatchUp { Some(queue.lock().await) } else { None };
         let bytes = if self.is_catching_up() { bytes.unwrap_or(usual_object_bytes.load(Relaxed)) } else { *part_bytes };
@@ -165,7 +181,7 @@ impl Fetcher {
         };
         let may_be_short = is_whole
             && self.purpose == FetchPurpose::CatchUp
-            && range.len > SHORT_OBJECT_BYTES
+            && range.len > SHORT_GET_BYTES
             && self.source.zone_peers.owner(&key.name).is_none();
         let mut shorts = self.source.short_in_a_row.subscribe();
         let granted = tokio::select! {
@@ -190,9 +206,7 @@ impl Fetcher {
             added_bytes.fetch_add(len, Relaxed);
         } else if is_whole && len > 0 {
             usual_object_bytes.store(len.max(usual_object_bytes.load(Relaxed) / 4 * 3), Relaxed);
-            self.source
-                .short_in_a_row
-                .send_modify(|count| *count = if len < SHORT_OBJECT_BYTES { *count + 1 } else { 0 });
+            self.source.short_in_a_row.send_modify(|count| *count = if len < SHORT_GET_BYTES { *count + 1 } else { 0 });
         }
         let hint = if self.is_catching_up() { Hint::Low } else { Hint::Normal };
         Ok((bytes.into(), HybridCacheProperties::default().with_location(location).with_hint(hint)))
@@ -205,8 +219,8 @@ impl Fetcher {
         if *self.source.short_in_a_row.borrow() < SHORT_OBJECTS_MIN {
             return Ok(None);
         }
-        let bytes = self.read_from_store(name, ByteRange::new(0, SHORT_OBJECT_BYTES)).await?;
-        if bytes.len() as u64 == SHORT_OBJECT_BYTES {
+        let bytes = self.read_from_store(name, ByteRange::new(0, SHORT_GET_BYTES)).await?;
+        if bytes.len() as u64 == SHORT_GET_BYTES {
             self.source.short_in_a_row.send_replace(0);
             return Ok(None);
         }
@@ -264,14 +278,26 @@ impl Fetcher {
         None
     }
 
+    async fn get_once(&self, key: &ObjectKey, range: ByteRange) -> Result<Bytes, StorageError> {
+        let paused_until = || self.source.paused_until.lock().expect("no holder panics");
+        let pause = self.serves_consumers.then(|| *paused_until()).filter(|end| *end > Instant::now());
+        if let Some(end) = pause {
+            sleep_until(end).await;
+        }
+        self.source.metrics.gets.inc();
+        let result = self.source.store.get_range(key, range).await;
+        if result.as_ref().is_err_and(StorageError::is_transient) {
+            let (mut end, now) = (paused_until(), Instant::now());
+            *end = (now.max(*end) + PAUSE_PER_FAILURE).min(now + PAUSE_MAX);
+        }
+        result
+    }
+
     async fn read_from_store(&self, name: ObjectName, range: ByteRange) -> Result<Bytes, StorageError> {
         let FetchSource { store, paths, store_hedger, catch_up_hedger, metrics, .. } = &*self.source;
         let hedger = if self.is_catching_up() { catch_up_hedger } else { store_hedger };
         let key = paths.key(name);
-        let get = || {
-            metrics.gets.inc();
-            store.get_range(&key, range)
-        };
+        let get = || self.get_once(&key, range);
         // The wait for the budget must not shorten a GET, and all GETs of the budget may share a saturated link. Otherwise
         // they would be interrupted late, and nothing would be read.
         let is_brokers_link = store.is_remote() && store.put_windows().is_some();
@@ -279,6 +305,8 @@ impl Fetcher {
         let first = retry::with_retries("get", GET_ATTEMPTS_MAX, deadline, get);
         let bytes = hedger.run(first, || retry::with_deadline("get", deadline, get())).await?;
         metrics.store_reads.inc();
+        let reader = if self.is_catching_up() { 2 - usize::from(self.serves_consumers) } else { 0 };
+        self.source.store_reads[reader].fetch_add(1, Relaxed);
         metrics.get_bytes.inc_by(bytes.len() as u64);
         metrics.objects_fetched.inc_by((range.start == 0).into());
         Ok(bytes)

@@ -10,7 +10,8 @@
 //! The first reader of an object that fits the head fetches the whole object in one GET, without a HEAD request,
 //! because the rest is usually read soon. In each zone one broker owns the object: the one that wrote it, or one that
 //! all brokers of the zone compute. The others read the blocks that they need from the owner, and whole parts from the
-//! store if the owner is slow or unavailable. Fetch and log cleaning read compacted objects by pages instead (`pages.rs`).
+//! store if the owner is slow or unavailable. Fetch and log cleaning read compacted objects by pages instead (`pages.rs`),
+//! and a consumer that is behind may read only short ranges of write-ahead objects (`preload.rs`).
 //!
 //! - **In**: the name of an object and a byte range, or an object that was just written.
 //! - **Out**: slices of the cached buffers.
@@ -19,7 +20,7 @@
 //!   have separate budgets, so they do not delay readers at the end of a partition.
 //! - **Never**: writes to the store, caches errors, patches or parses record batches.
 //! - **Limits**: `capacity_bytes` of entries in memory. In addition those in transfer (at most `gets_max` heads, and
-//!   the bytes of another `catch_up_gets_max`; half of both again for other brokers; 8 MiB of short objects), and the bytes that readers still hold;
+//!   the bytes of another `catch_up_gets_max`; half of both again for other brokers; 16 MiB of short GETs), and the bytes that readers still hold;
 //!   [`SERVED_PARTS_MAX`] parts being read for other brokers; [`RANGE_PARTS_MAX`] parts in one range; the capacity of
 //!   the disk tier.
 //!
@@ -47,18 +48,20 @@ mod checked;
 mod damaged_objects;
 mod error;
 mod fetcher;
+mod loads;
 mod metrics;
 mod other_zones;
 mod pages;
 mod part_cache;
 mod part_key;
 mod part_layout;
+mod preload;
 mod segments;
 mod serve;
 mod zone_peers;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -70,14 +73,14 @@ pub(crate) use checked::StoredCopies;
 pub(crate) use damaged_objects::DamagedObjects;
 pub use error::{CacheError, CacheOpenError};
 pub use metrics::CacheMetrics;
-pub(crate) use pages::join_ranges;
+pub(crate) use pages::{CONSUMER_GET_BYTES, join_ranges};
 pub use part_cache::DiskCacheConfig;
 pub use part_layout::DEFAULT_LAYOUT;
 pub use zone_peers::{ClusterZonePeers, PartReadRequest, ZonePeers};
 
 use crate::cache::checked::{CachedBytes, CheckedRanges};
 use crate::cache::fetcher::{FetchPurpose, FetchSource, Fetcher};
-use crate::cache::pages::PageLoads;
+use crate::cache::loads::Loads;
 use crate::cache::part_cache::PartCache;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
@@ -166,7 +169,7 @@ pub struct Cache {
     blocks: PartLayout,
     fetcher: Fetcher,
     uses_pages: bool,
-    page_loads: PageLoads,
+    loads: Arc<Mutex<Loads>>,
     serve_permits: Arc<Semaphore>,
     damaged: Arc<DamagedObjects>,
     failure_log: Arc<LogLimit>,
@@ -193,10 +196,10 @@ impl Cache {
         let parts = PartCache::open(config.capacity_bytes, &layout, paths.cluster_prefix(), disk).await?;
         let damaged = Arc::new(DamagedObjects::new(paths.clone()));
         let source = Arc::new(FetchSource::new(store, paths, zone_peers, &config));
-        let fetcher = Fetcher { source, purpose: FetchPurpose::Tail };
+        let fetcher = Fetcher { source, purpose: FetchPurpose::Tail, serves_consumers: false };
         let serve_permits = Arc::new(Semaphore::new(SERVED_PARTS_MAX));
-        let (uses_pages, page_loads, failure_log) = Default::default();
-        Ok(Cache { parts, layout, blocks, fetcher, uses_pages, page_loads, damaged, serve_permits, failure_log })
+        let (uses_pages, loads, failure_log) = Default::default();
+        Ok(Cache { parts, layout, blocks, fetcher, uses_pages, loads, damaged, serve_permits, failure_log })
     }
 
     /// Returns a handle on the same cache with a separate budget for fetches, so that reading old data does not delay
@@ -211,6 +214,12 @@ impl Cache {
 
     pub fn metrics(&self) -> &CacheMetrics {
         &self.fetcher.source.metrics
+    }
+
+    /// Reads from the store without their retries and hedged requests, by their reader.
+    pub(crate) fn store_reads(&self) -> [(&'static str, u64); 3] {
+        let [live, behind, background] = self.fetcher.source.store_reads.each_ref().map(|count| count.load(Relaxed));
+        [("live", live), ("behind", behind), ("background", background)]
     }
 
     pub(crate) fn damaged(&self) -> &Arc<DamagedObjects> {
@@ -233,7 +242,7 @@ impl Cache {
     }
 
     /// About the largest of the last objects that readers have caught up through.
-    pub(crate) fn usual_object_bytes(&self) -> u64 {
+    fn usual_object_bytes(&self) -> u64 {
         self.fetcher.source.usual_object_bytes.load(Relaxed)
     }
 
@@ -303,7 +312,10 @@ impl Cache {
         }
         match self.journal_for(name) {
             Some((journal, id)) => Box::pin(self.slices_of_segment(journal, id, range)).await,
-            None => self.slices_of_parts(name, range).await,
+            None => match self.slices_of_preloaded(name, range).await {
+                Some(slices) => slices,
+                None => self.slices_of_parts(name, range).await,
+            },
         }
     }
 

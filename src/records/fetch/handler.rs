@@ -58,9 +58,9 @@ impl FetchService {
         served_bytes: Arc<ServedBytes>,
         object_access: Arc<ObjectAccess>,
     ) -> Self {
-        let catch_up_cache = cache.for_catch_up().by_pages();
+        let catch_up_cache = cache.for_consumers_behind();
         let read_ahead = Arc::new(ReadAhead::new(catch_up_cache.clone(), replicas.clone()));
-        let timestamp_searcher = TimestampSearcher::new(cache.clone());
+        let timestamp_searcher = TimestampSearcher::new(Arc::new(catch_up_cache.clone()));
         let sessions = FetchSessions::default();
         FetchService {
             cluster,

@@ -14,9 +14,9 @@ use crate::fetch::direct::skip_to;
 use crate::fetch::locate::PartitionLocation;
 use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::read::{FetchedRecords, LoadError, ReadLimits, read_records};
-use crate::fetch::read_ahead::ServedRead;
+use crate::fetch::read_ahead::PlannedRead;
 use crate::fetch::redirect::preferred_replica;
-use crate::fetch::replay::{Replay, begins_with_extent, keep_whole_extents, known_ranges};
+use crate::fetch::replay::{Replay, begins_with_extent, keep_few_objects, keep_whole_extents};
 use crate::fetch::request::FetchParams;
 use crate::fetch::response::{aborted_transactions, without_records};
 use crate::fetch::wait_for_data::{LocationResult, LookupResult, build_query};
@@ -71,13 +71,16 @@ impl FetchService {
     }
 
     fn limit_replays(&self, params: &mut FetchParams, lookups: &mut [LookupResult]) {
+        // The rest of the budget is for read-ahead.
+        let behind = lookups.iter_mut().flatten().filter(|fetched| fetched.is_catching_up());
+        keep_few_objects(behind.collect(), self.cache.preload_objects_max() / 4);
         let replays = params.partitions().iter().zip(lookups).filter_map(|(requested, lookup)| {
             let fetched = lookup.as_mut().ok().filter(|fetched| begins_with_extent(fetched))?;
             Some(Replay { fetched, offset: requested.offset, bytes_max: requested.bytes_max })
         });
         let replays: Vec<Replay<'_>> = replays.collect();
         if !replays.is_empty() {
-            params.bytes_max = params.bytes_max.min(REPLAY_BYTES_MIN.max(self.cache.preload_bytes_max() as usize));
+            params.bytes_max = params.bytes_max.min(REPLAY_BYTES_MIN.max(self.cache.preload_bytes_max() as usize / 2));
             keep_whole_extents(replays, params.bytes_max);
         }
     }
@@ -96,7 +99,7 @@ impl FetchService {
         let (mut has_records, mut has_only_extents) = (false, true);
         let mut deferrals = Deferrals::new(&client.deferred_reads);
         let mut partitions = Vec::with_capacity(lookups.len());
-        let (mut reads, mut ranges) = (FuturesUnordered::new(), Vec::new());
+        let mut planned = Vec::new();
         for (position, lookup) in lookups.into_iter().enumerate() {
             let requested = &params.partitions()[position];
             let (location, fetched) = match (&locations[position], lookup) {
@@ -129,20 +132,26 @@ impl FetchService {
             remaining_bytes -= stored_bytes(&fetched).min(bytes_max);
             has_records = true;
             has_only_extents &= begins_with_extent(&fetched);
-            ranges.extend(known_ranges(&fetched, requested.offset, bytes_max));
-            reads.push(
-                self.read_partition(params, requested, location, fetched, limits).map(move |read| (position, read)),
-            );
+            planned.push((position, location, fetched, limits));
         }
-        self.catch_up_cache.preload(ranges.into_iter());
-        let (mut bytes, mut served, deadline) = (0, Vec::new(), Instant::now() + LOAD_WAIT_MAX);
+        let reads = planned.iter().map(|(position, location, fetched, limits)| {
+            let offset = params.partitions()[*position].offset;
+            PlannedRead { location: **location, offset, bytes_max: limits.bytes_max, fetched }
+        });
+        self.read_ahead.begin(reads.collect(), !params.is_direct);
+        let reads = planned.into_iter().map(|(position, location, fetched, limits)| {
+            let requested = &params.partitions()[position];
+            self.read_partition(params, requested, location, fetched, limits).map(move |read| (position, read))
+        });
+        let mut reads: FuturesUnordered<_> = reads.collect();
+        let (mut bytes, deadline) = (0, Instant::now() + LOAD_WAIT_MAX);
         let waits_for_all = has_only_extents || deferrals.is_overdue;
-        while let Some((position, (partition, read))) = match (bytes >= params.bytes_min.max(1), waits_for_all) {
+        while let Some((position, (partition, is_behind))) = match (bytes >= params.bytes_min.max(1), waits_for_all) {
             (false, _) => self.catch_up_cache.unless_store_is_silent(reads.next()).await.flatten(),
             (true, true) => timeout_at(deadline, reads.next()).await.ok().flatten(),
             (true, false) => reads.next().now_or_never().flatten(),
         } {
-            if read.is_some() && bytes % YIELD_BYTES + partition.records.len() >= YIELD_BYTES {
+            if is_behind && bytes % YIELD_BYTES + partition.records.len() >= YIELD_BYTES {
                 tokio::task::yield_now().await;
             }
             if !partition.records.is_empty() {
@@ -150,20 +159,16 @@ impl FetchService {
             }
             bytes += partition.records.len();
             partitions[position] = partition;
-            served.extend(read);
         }
         params.is_due.store(true, Relaxed);
-        for (position, (partition, read)) in Pin::new(&mut reads).iter_pin_mut().filter_map(FutureExt::now_or_never) {
+        for (position, (partition, _)) in Pin::new(&mut reads).iter_pin_mut().filter_map(FutureExt::now_or_never) {
             partitions[position] = partition;
-            served.extend(read);
         }
         deferrals.finish(|position| !partitions[position].records.is_empty());
-        if !params.is_direct {
-            self.read_ahead.continue_after(served);
-        }
         partitions
     }
 
+    /// Also returns whether the reader is behind.
     async fn read_partition(
         &self,
         params: &FetchParams,
@@ -171,20 +176,21 @@ impl FetchService {
         location: &PartitionLocation,
         mut fetched: FetchedPointers,
         limits: ReadLimits,
-    ) -> (FetchPartition, Option<ServedRead>) {
+    ) -> (FetchPartition, bool) {
         let records = self.read_from_pointers(params, requested, location, &mut fetched, limits).await;
         let partition = without_records(params, requested, &fetched);
         match records {
             Ok(FetchedRecords { batches, aborted, next_offset, .. }) => {
-                let (location, offset, bytes) = (*location, requested.offset, batches.len() as u64);
-                self.object_access.add_read(location.partition.topic, &fetched.pointers, bytes);
+                self.object_access.add_read(location.partition.topic, &fetched.pointers, batches.len() as u64);
                 let aborted_transactions = params.read_committed.then(|| aborted_transactions(&aborted));
-                let is_last = next_offset >= Some(fetched.high_watermark);
-                let next_offset = next_offset.filter(|_| fetched.is_catching_up());
-                let read = next_offset.map(|next_offset| ServedRead { location, offset, next_offset, bytes, is_last });
-                (FetchPartition { records: batches, aborted_transactions, ..partition }, read)
+                let is_behind = fetched.is_catching_up();
+                if let Some(next) = next_offset.filter(|_| is_behind) {
+                    let next = Some(next).filter(|next| *next < fetched.high_watermark);
+                    self.read_ahead.streams().advance(location.partition, requested.offset, next);
+                }
+                (FetchPartition { records: batches, aborted_transactions, ..partition }, is_behind)
             }
-            Err(error) => (FetchPartition { error: error.into(), ..partition }, None),
+            Err(error) => (FetchPartition { error: error.into(), ..partition }, false),
         }
     }
 

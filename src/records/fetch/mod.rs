@@ -39,6 +39,7 @@ mod request;
 mod response;
 mod session;
 mod session_watch;
+mod streams;
 pub mod timestamp_search;
 mod verify;
 mod wait_for_data;

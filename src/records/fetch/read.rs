@@ -157,7 +157,8 @@ pub(crate) async fn read_records(
         let ExtentIndex { blocks, aborted } = locate_blocks(cache, pointers, offset, limits.bytes_max).await?;
         let last_offset = blocks.last().map_or(offset, |block| block.pointer().last_offset);
         let mut has_room = true;
-        cache.preload(blocks.iter().map(|block| (block.pointer().object, block.pointer().byte_range())));
+        let of_extents = blocks.iter().map(Block::pointer).filter(|block| block.level > 0);
+        cache.preload(of_extents.map(|block| (block.object, block.byte_range())));
         let load = |block: Block| async move {
             let loaded =
                 if is_catching_up { load_unshared(cache, &block).await } else { load_batches(cache, &block).await };

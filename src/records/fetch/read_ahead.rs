@@ -1,65 +1,40 @@
-//! Loads the next bytes of readers that catch up, while they process a response.
+//! Decides which ranges to load for a reader that is behind: those of its response, and then those of its next requests.
 //!
-//! A **stream** is a series of reads of a partition, each beginning where the last one ended. From its second read on, its window has
-//! the bytes of a second, up to its share of the cache. A single read after a seek loads nothing more.
+//! A **stream** is a series of reads of a partition, each beginning where the last one ended. Its **window** has the bytes that it
+//! reads in a second. All streams share [`Cache::preload_bytes_max`].
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use futures::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::cache::Cache;
-use crate::fetch::blocks::load_blocks;
+use crate::cache::{CONSUMER_GET_BYTES, Cache};
+use crate::fetch::blocks::{BLOCK_BYTES, load_blocks};
 use crate::fetch::locate::PartitionLocation;
-use crate::replica::{PartitionQuery, QueryKind, QueryResponse, ReplicaReader};
+use crate::fetch::replay::begins_with_extent;
+use crate::fetch::streams::{Stream, Streams};
+use crate::replica::{FetchedPointers, PartitionQuery, QueryKind, QueryResponse, ReplicaReader, bytes_from_offset};
 use crate::shard::BatchPointer;
 use crate::simulated::limit;
-use crate::types::{ByteRange, LeaderEpoch, ObjectId, Offset, Partition};
+use crate::types::{ByteRange, LeaderEpoch, ObjectId, Offset};
 
-/// Further readers get no read-ahead.
-const STREAMS_MAX: usize = 16_384;
-/// Limit of concurrent read-ahead tasks. Further responses start none.
+/// Limit of concurrent read-ahead tasks. Further requests start none.
 const TASKS_MAX: usize = 64;
-/// A stream ends after one to two such times without a read.
-const IDLE_MAX: Duration = Duration::from_secs(2);
-/// A window has the bytes of at most this many reads.
-const READS_MAX: u64 = 64;
-/// Large extents are loaded in pieces of an eighth of the window, within these limits.
-const PIECE_BYTES: (u64, u64) = (1 << 20, 8 << 20);
-/// While its first window is read, a reader waits for the GETs. So these are short, and run side by side.
-const FIRST_PIECE_BYTES_MAX: u64 = 2 << 20;
-/// The least that a write-ahead object counts for in a window.
-const OBJECT_BYTES_MIN: u64 = 64 << 10;
+/// The first window of a read with this many pointers, which waits for short GETs. Other reads have none: on a slow link it would delay
+/// the first response, and be wasted after a seek or a compaction.
+const FIRST_READS: u64 = 8;
+const MANY_POINTERS: usize = 32;
 /// In the window of one stream.
-const PIECES_MAX: usize = 256;
+const PIECES_MAX: usize = 4096;
 
-/// Records that a response has for a reader that catches up.
-pub(super) struct ServedRead {
+/// A partition that a response will have records of.
+pub(super) struct PlannedRead<'a> {
     pub location: PartitionLocation,
     pub offset: Offset,
-    pub next_offset: Offset,
-    pub bytes: u64,
-    /// The reader has caught up.
-    pub is_last: bool,
-}
-
-#[derive(Clone)]
-struct Stream {
-    last_read: Instant,
-    window: u64,
-    reads: u64,
-    /// The estimated offset up to which bytes were requested. If these are evicted, they are not read ahead again.
-    requested: Arc<AtomicI64>,
-}
-
-struct Streams {
-    /// By the offset of the next read.
-    open: HashMap<(Partition, Offset), Stream>,
-    pruned: Instant,
+    pub bytes_max: usize,
+    pub fetched: &'a FetchedPointers,
 }
 
 pub(super) struct ReadAhead {
@@ -69,110 +44,100 @@ pub(super) struct ReadAhead {
     tasks: Arc<Semaphore>,
 }
 
+/// What to load of a partition.
+struct Window {
+    location: PartitionLocation,
+    offset: Offset,
+    /// Including those of the current read.
+    bytes: u64,
+    requested: Arc<AtomicI64>,
+}
+
 /// A write-ahead pointer, a short extent, or a part of a large one.
 struct Piece {
     range: ByteRange,
-    is_extent: bool,
     /// The number of pieces before it in its stream.
     depth: usize,
     end_offset: i64,
     requested: Arc<AtomicI64>,
 }
 
-impl Streams {
-    /// Returns the stream that the read continues. All streams share `bytes_max`.
-    fn advance(&mut self, read: &ServedRead, bytes_max: u64) -> Option<Stream> {
-        if self.pruned.elapsed() > IDLE_MAX {
-            self.open.retain(|_, stream| stream.last_read.elapsed() < IDLE_MAX);
-            self.pruned = Instant::now();
-        }
-        let continued = self.open.remove(&(read.location.partition, read.offset)).map(|last| {
-            let reads_per_second = (1.0 / last.last_read.elapsed().as_secs_f64()) as u64;
-            let window = read.bytes * reads_per_second.clamp(2, READS_MAX);
-            // One short or late read does not end the read-ahead.
-            let window = window.max(last.window / 2).min(bytes_max / (self.open.len() as u64 + 1));
-            Stream { last_read: Instant::now(), window, reads: last.reads + 1, ..last }
-        });
-        if read.is_last {
-            return None;
-        }
-        if self.open.len() < limit("read_streams", STREAMS_MAX, 2..=8) {
-            let new = || Stream { last_read: Instant::now(), window: 0, reads: 1, requested: Arc::default() };
-            self.open.insert((read.location.partition, read.next_offset), continued.clone().unwrap_or_else(new));
-        }
-        continued
-    }
-}
-
 impl ReadAhead {
     pub fn new(cache: Cache, replicas: Arc<ReplicaReader>) -> ReadAhead {
-        let streams = Mutex::new(Streams { open: HashMap::new(), pruned: Instant::now() });
-        ReadAhead { cache, replicas, streams, tasks: Arc::new(Semaphore::new(limit("read_aheads", TASKS_MAX, 1..=2))) }
+        let tasks = Arc::new(Semaphore::new(limit("read_aheads", TASKS_MAX, 1..=2)));
+        ReadAhead { cache, replicas, streams: Mutex::default(), tasks }
     }
 
-    /// Takes the reads of one response. Errors of the read-ahead are ignored; the reader will get them.
-    pub fn continue_after(self: &Arc<Self>, reads: Vec<ServedRead>) {
-        let advance = |read: ServedRead| {
-            let stream = self.streams.lock().expect("no holder panics").advance(&read, self.cache.preload_bytes_max());
-            Some((read, stream?))
+    pub fn streams(&self) -> MutexGuard<'_, Streams> {
+        self.streams.lock().expect("no holder panics")
+    }
+
+    /// Starts the loads for one response, and those that follow it if `continues`. Ignores errors; the reader will get them.
+    pub fn begin(self: &Arc<Self>, reads: Vec<PlannedRead<'_>>, continues: bool) {
+        let (behind, live): (Vec<_>, Vec<_>) = reads.into_iter().partition(|read| read.fetched.is_catching_up());
+        if behind.is_empty() {
+            return;
+        }
+        // These are loaded whole anyway.
+        let live: HashSet<ObjectId> = live.iter().flat_map(|read| &read.fetched.pointers).map(|of| of.object).collect();
+        let (mut ranges, mut streams) = (Vec::new(), Vec::new());
+        for read in &behind {
+            let is_seek = !self.streams().knows(read.location.partition, read.offset);
+            ranges.extend(needed_ranges(read, is_seek).filter(|(_, object, _)| !live.contains(object)));
+            let bytes = read.fetched.bytes.min(read.bytes_max) as u64;
+            if continues && (read.fetched.has_more || read.fetched.bytes > read.bytes_max) {
+                let first_reads = if read.fetched.pointers.len() >= MANY_POINTERS { FIRST_READS } else { 0 };
+                let stream = self.streams().open(read.location.partition, read.offset, bytes, first_reads);
+                streams.extend(stream.map(|stream| (read, bytes, stream)));
+            }
+        }
+        ranges.sort_by_key(|(depth, ..)| *depth);
+        self.cache.preload(ranges.into_iter().map(|(_, object, range)| (object, range)));
+        let share = self.cache.preload_bytes_max() / self.streams().count().max(1) as u64;
+        let window = |(read, bytes, Stream { window, requested, .. }): (&PlannedRead<'_>, u64, Stream)| {
+            let (location, offset) = (read.location, read.offset);
+            (window > 0).then(|| Window { location, offset, bytes: bytes + window.min(share), requested })
         };
-        let continued: Vec<_> = reads.into_iter().filter_map(advance).collect();
-        if !continued.is_empty()
-            && !self.cache.is_saturated()
+        let windows: Vec<Window> = streams.into_iter().filter_map(window).collect();
+        if !windows.is_empty()
             && let Ok(permit) = self.tasks.clone().try_acquire_owned()
         {
-            let this = self.clone();
-            tokio::spawn(async move { (this.load(continued).await, permit) });
+            let (this, memory) = (self.clone(), share * windows.len() as u64);
+            tokio::spawn(async move { (this.load(windows, memory).await, permit) });
         }
     }
 
-    async fn load(&self, mut streams: Vec<(ServedRead, Stream)>) {
-        streams.sort_by_key(|(read, _)| read.location.shard);
-        // Those with the same key can share a GET, so all or none of them are loaded.
+    /// A window counts the bytes that its reader wants, and `memory` those that are loaded for that.
+    async fn load(&self, mut windows: Vec<Window>, mut memory: u64) {
+        let mut wanted: u64 = windows.iter().map(|window| window.bytes).sum();
+        for (object, mut pieces) in self.groups(&mut windows).await {
+            let ranges = |pieces: &[Piece]| Vec::from_iter(pieces.iter().map(|piece| piece.range));
+            let rest = memory.checked_sub(self.cache.preload_bytes(object, &ranges(&pieces)));
+            let Some(rest) = rest.filter(|_| wanted > 0 && !self.cache.is_saturated()) else { break };
+            (memory, wanted) = (rest, wanted.saturating_sub(pieces.iter().map(|piece| piece.range.len).sum()));
+            pieces.retain(|piece| piece.end_offset > piece.requested.load(Relaxed));
+            self.cache.preload(pieces.iter().map(|piece| (object, piece.range)));
+            pieces.iter().for_each(|piece| _ = piece.requested.fetch_max(piece.end_offset, Relaxed));
+        }
+    }
+
+    /// The pieces that can share a GET, in the order in which they will be needed.
+    async fn groups(&self, windows: &mut [Window]) -> Vec<(ObjectId, Vec<Piece>)> {
+        windows.sort_by_key(|window| window.location.shard);
         let mut groups: BTreeMap<(ObjectId, u64), Vec<Piece>> = BTreeMap::new();
-        for of_shard in streams.chunk_by(|(a, _), (b, _)| a.location.shard == b.location.shard) {
-            let queries: Vec<PartitionQuery> = of_shard.iter().map(|(read, stream)| query(read, stream)).collect();
-            let responses =
-                self.replicas.wait_for_data(of_shard[0].0.location.shard, &queries, 0, Instant::now()).await;
-            for ((read, stream), response) in of_shard.iter().zip(responses) {
+        for of_shard in windows.chunk_by(|a, b| a.location.shard == b.location.shard) {
+            let queries: Vec<PartitionQuery> = of_shard.iter().map(query).collect();
+            let responses = self.replicas.wait_for_data(of_shard[0].location.shard, &queries, 0, Instant::now()).await;
+            for (window, response) in of_shard.iter().zip(responses) {
                 let Ok(QueryResponse::Fetched(fetched)) = response else { continue };
-                let Some(skipped) = self.bytes_before(fetched.pointers.first(), read.next_offset).await else {
-                    continue;
-                };
-                pieces(&fetched.pointers, skipped, stream)
+                let Some(skipped) = self.bytes_before(fetched.pointers.first(), window.offset).await else { continue };
+                pieces(&fetched.pointers, skipped, window)
                     .for_each(|(key, piece)| groups.entry(key).or_default().push(piece));
             }
         }
-        let mut groups = Vec::from_iter(groups);
+        let mut groups = Vec::from_iter(groups.into_iter().map(|((object, _), pieces)| (object, pieces)));
         groups.sort_by_cached_key(|(_, pieces)| pieces.iter().map(|piece| piece.depth).min());
-        let mut bytes_left: u64 = streams.iter().map(|(_, stream)| stream.window).sum();
-        let (mut extents, mut objects, mut requested) = (Vec::new(), Vec::new(), Vec::new());
-        let is_starting = streams.iter().all(|(_, stream)| stream.reads <= READS_MAX);
-        for ((object, _), mut pieces) in groups {
-            let bytes: u64 = pieces.iter().map(|piece| piece.range.len).sum();
-            // A write-ahead object is loaded whole, and may be larger than the last ones.
-            let bytes = if pieces[0].is_extent {
-                bytes
-            } else {
-                bytes.max(self.cache.usual_object_bytes()).max(OBJECT_BYTES_MIN)
-            };
-            let Some(rest) = bytes_left.checked_sub(bytes) else { break };
-            bytes_left = rest;
-            pieces.retain(|piece| piece.end_offset > piece.requested.load(Relaxed));
-            extents.extend(pieces.iter().filter(|piece| piece.is_extent).map(|piece| (object, piece.range)));
-            objects.extend(pieces.first().filter(|piece| !piece.is_extent).map(|piece| (object, piece.range)));
-            if is_starting {
-                self.cache.preload(extents.drain(..));
-            }
-            requested.extend(pieces);
-        }
-        for piece in requested {
-            piece.requested.fetch_max(piece.end_offset, Relaxed);
-        }
-        self.cache.preload(extents.into_iter());
-        let load =
-            |(object, range): (ObjectId, ByteRange)| async move { drop(self.cache.get_range(object, range).await) };
-        join_all(objects.into_iter().map(load).collect::<Vec<_>>()).await;
+        groups
     }
 
     /// The bytes of the pointer before the block with this offset.
@@ -182,28 +147,54 @@ impl ReadAhead {
     }
 }
 
-fn query(read: &ServedRead, stream: &Stream) -> PartitionQuery {
+/// The ranges of a read as far as they are known without an index, each with the position of its pointer. After a seek into an
+/// extent, its index is loaded together with the estimated place of the records.
+fn needed_ranges(read: &PlannedRead<'_>, is_seek: bool) -> impl Iterator<Item = (usize, ObjectId, ByteRange)> {
+    const BLOCK: u64 = BLOCK_BYTES as u64;
+    // A read ends with a whole block, and does not count its first one.
+    let mut left =
+        read.bytes_max as u64 + if begins_with_extent(read.fetched) && read.bytes_max > 0 { 3 * BLOCK } else { 0 };
+    let mut ranges = Vec::new();
+    for (depth, pointer) in read.fetched.pointers.iter().enumerate().filter(|(_, of)| of.control.is_none()) {
+        let mut add = |from, len| ranges.push((depth, pointer.object, ByteRange::new(pointer.start + from, len)));
+        let is_known = pointer.level == 0 || pointer.base_offset >= read.offset || pointer.len <= left;
+        if left == 0 || !is_known && !is_seek {
+            break;
+        }
+        let rest = (bytes_from_offset(pointer, read.offset) as u64).saturating_add(BLOCK).min(pointer.len);
+        let from = if is_known { 0 } else { pointer.len - rest };
+        let len = if pointer.level == 0 { pointer.len } else { (pointer.len - from).min(left) };
+        if from > 0 {
+            add(0, 1);
+        }
+        add(from, len);
+        left = left.saturating_sub(len);
+    }
+    ranges.into_iter()
+}
+
+fn query(window: &Window) -> PartitionQuery {
     // More than the window, so that the last objects have the extents of all partitions.
-    let kind = QueryKind::Fetch { offset: read.next_offset, bytes_max: 2 * stream.window as usize };
-    PartitionQuery { partition: read.location.partition, client_epoch: LeaderEpoch(-1), read_committed: false, kind }
+    let kind = QueryKind::Fetch { offset: window.offset, bytes_max: 2 * window.bytes as usize };
+    PartitionQuery { partition: window.location.partition, client_epoch: LeaderEpoch(-1), read_committed: false, kind }
 }
 
 /// The pieces after the first `skipped` bytes, each with its group.
-fn pieces(pointers: &[BatchPointer], skipped: u64, stream: &Stream) -> impl Iterator<Item = ((ObjectId, u64), Piece)> {
-    let bytes_max = if stream.reads <= READS_MAX { FIRST_PIECE_BYTES_MAX } else { PIECE_BYTES.1 };
-    let piece_bytes = (stream.window / 8).next_power_of_two().clamp(PIECE_BYTES.0, bytes_max);
+fn pieces(pointers: &[BatchPointer], skipped: u64, window: &Window) -> impl Iterator<Item = ((ObjectId, u64), Piece)> {
     let stored = pointers.iter().enumerate().filter(|(_, pointer)| pointer.control.is_none());
     let parts = stored.flat_map(move |(position, pointer)| {
-        let from = if position == 0 { skipped } else { 0 };
-        let numbers = from / piece_bytes..pointer.len.div_ceil(piece_bytes);
-        numbers
-            .map(move |number| (pointer, from.max(number * piece_bytes)..pointer.len.min((number + 1) * piece_bytes)))
+        let from = pointer.start + if position == 0 { skipped } else { 0 };
+        let end = pointer.byte_range().end();
+        // At multiples of the step, so that pieces consist of whole pages.
+        let step = if pointer.len > CONSUMER_GET_BYTES && pointer.level > 0 { CONSUMER_GET_BYTES } else { end.max(1) };
+        (from / step..end.div_ceil(step))
+            .map(move |number| (pointer, from.max(number * step)..end.min((number + 1) * step)))
     });
     parts.take(limit("read_ahead_pieces", PIECES_MAX, 1..=4)).enumerate().map(move |(depth, (pointer, part))| {
         let offsets = (pointer.last_offset - pointer.base_offset + 1) as f64;
-        let end_offset = pointer.base_offset.0 + (offsets * (part.end as f64 / pointer.len as f64)) as i64;
-        let range = ByteRange::new(pointer.start + part.start, part.end - part.start);
-        let group = (pointer.object, if pointer.len > piece_bytes { range.end() } else { 0 });
-        (group, Piece { range, is_extent: pointer.level > 0, depth, end_offset, requested: stream.requested.clone() })
+        let end_offset =
+            pointer.base_offset.0 + (offsets * ((part.end - pointer.start) as f64 / pointer.len as f64)) as i64;
+        let group = (pointer.object, if pointer.len > CONSUMER_GET_BYTES { part.end } else { 0 });
+        (group, Piece { range: part.into(), depth, end_offset, requested: window.requested.clone() })
     })
 }

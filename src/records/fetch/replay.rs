@@ -1,10 +1,10 @@
-//! Shapes the response for a reader of extents, so that few GETs load it and nothing is left over. Pure.
+//! Shapes the response for a reader that is behind, so that few GETs load it and nothing is left over. Pure.
 
 use std::collections::HashSet;
 
 use crate::fetch::blocks::BLOCK_BYTES;
 use crate::replica::{FetchedPointers, bytes_from_offset};
-use crate::types::{ByteRange, ObjectId, Offset};
+use crate::types::{ObjectId, Offset};
 
 /// A requested partition whose first pointer is an extent.
 pub(super) struct Replay<'a> {
@@ -37,18 +37,14 @@ pub(super) fn keep_whole_extents(replays: Vec<Replay<'_>>, bytes_max: usize) {
     }
 }
 
-/// The bytes that a read from `offset` will need, as far as they are known without an index.
-pub(super) fn known_ranges(
-    fetched: &FetchedPointers,
-    offset: Offset,
-    bytes_max: usize,
-) -> impl Iterator<Item = (ObjectId, ByteRange)> {
-    // A read ends with a whole block, and does not count its first one.
-    let mut left = if bytes_max == 0 { 0 } else { (bytes_max + 3 * BLOCK_BYTES) as u64 };
-    fetched.pointers.iter().map_while(move |pointer| {
-        let is_known = pointer.level > 0 && (pointer.base_offset >= offset || pointer.len <= left);
-        let len = pointer.len.min(left);
-        left -= len;
-        is_known.then_some((pointer.object, ByteRange::new(pointer.start, len)))
-    })
+/// Keeps as many pointers of each partition as fit into about `objects_max` objects, and always the first one.
+pub(super) fn keep_few_objects(mut partitions: Vec<&mut FetchedPointers>, objects_max: usize) {
+    let (mut objects, mut depth) = (HashSet::new(), 0);
+    while !partitions.is_empty() && objects.len() < objects_max.max(1) {
+        objects
+            .extend(partitions.iter().filter_map(|fetched| fetched.pointers.get(depth)).map(|pointer| pointer.object));
+        depth += 1;
+        partitions.retain(|fetched| fetched.pointers.len() > depth);
+    }
+    partitions.into_iter().for_each(|fetched| fetched.truncate(depth));
 }

@@ -263,6 +263,9 @@ impl MetricSources {
         ];
         let help = "Parts of objects read from memory, disk, another broker of the zone, or the object store";
         encode_counter_family(encoder, "cache_reads", help, &reads)?;
+        let help = "Successful reads from the object store without their retries and hedged requests, by their reader";
+        let reads = self.cache.store_reads().map(|(reader, count)| ([("reader", reader)], count));
+        encode_counter_family(encoder, "store_reads", help, &reads)?;
         let help = "Partitions whose state was looked up for readers, with or without new records";
         encode_counter(encoder, "partition_lookups", help, self.admin.replicas.lookups.load(Relaxed))?;
         let counters = [
