@@ -161,7 +161,15 @@ impl System for Milepost {
     }
 
     fn store_requests(&self, network: &ZoneNetwork) -> Result<Vec<StoreRequests>> {
-        self.store.as_ref().map_or_else(|| Ok(Vec::new()), |store| store.requests(network))
+        let Some(store) = &self.store else { return Ok(Vec::new()) };
+        let mut requests = store.requests(network)?;
+        for broker in 0..self.count() {
+            let text = self.metrics(network, broker)?;
+            let reads = text.lines().filter_map(|line| Sample::parse(line, "milepost_store_reads_total"));
+            let of_consumers = reads.filter(|sample| sample.label("reader") != Some("background"));
+            requests[self.zone_of(broker)].consumer_gets += of_consumers.map(|sample| sample.value as u64).sum::<u64>();
+        }
+        Ok(requests)
     }
 
     fn cancelled_requests(&self, network: &ZoneNetwork) -> Result<u64> {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::load::VALUE_BYTES;
 use crate::measure::Window;
+use crate::store::StoreRequests;
 use crate::system::BytesByKind;
 
 /// A system keeps up with the load if it acknowledges at least this share of the offered bytes.
@@ -44,6 +45,8 @@ pub struct ReportRow {
     pub store_batches: Option<u64>,
     /// GETs per object of the zone with the most GETs, including hedged requests.
     pub gets_per_object_per_zone: Option<f64>,
+    /// The same without hedged requests and background work.
+    pub consumer_gets_per_object_per_zone: Option<f64>,
     /// Hedged requests among these GETs: sent in addition to a slow one.
     pub get_hedges: u64,
     pub ack_p50_ms: Option<f64>,
@@ -68,7 +71,7 @@ pub struct ReportRow {
 
 impl ReportRow {
     pub fn new(system: &str, workload: &str, idle: &Window, load: &Window, produced_bytes: u64) -> ReportRow {
-        let sum = |of: fn(&crate::store::StoreRequests) -> u64| load.requests.iter().map(of).sum::<u64>();
+        let sum = |of: fn(&StoreRequests) -> u64| load.requests.iter().map(of).sum::<u64>();
         let stats = load.total_stats();
         let seconds = load.time.as_secs_f64();
         let floor = if idle.time.is_zero() { 0.0 } else { idle.bytes_per_second() };
@@ -89,7 +92,8 @@ impl ReportRow {
             store_bytes_in: sum(|zone| zone.bytes_in),
             store_bytes_out: sum(|zone| zone.bytes_out),
             store_batches: load.batches,
-            gets_per_object_per_zone: gets_per_object(load),
+            gets_per_object_per_zone: gets_per_object(load, |zone| zone.gets),
+            consumer_gets_per_object_per_zone: gets_per_object(load, |zone| zone.consumer_gets),
             get_hedges: load.get_hedges_since_start,
             ack_p50_ms: stats.ack_us.ms(0.5),
             ack_p99_ms: stats.ack_us.ms(0.99),
@@ -138,11 +142,11 @@ impl ReportRow {
 
 /// Under a steady load each zone fetches the objects of the other zones, but not its own. Counted from the first object
 /// on, because a window also contains GETs for earlier objects.
-fn gets_per_object(load: &Window) -> Option<f64> {
+fn gets_per_object(load: &Window, gets: fn(&StoreRequests) -> u64) -> Option<f64> {
     let requests = &load.requests_since_start;
     let puts: u64 = requests.iter().map(|zone| zone.puts).sum();
     let shares = requests.iter().filter(|zone| puts > zone.puts);
-    shares.map(|zone| zone.gets as f64 / (puts - zone.puts) as f64).max_by(f64::total_cmp)
+    shares.map(|zone| gets(zone) as f64 / (puts - zone.puts) as f64).max_by(f64::total_cmp)
 }
 
 pub fn write(path: &Path, rows: &[ReportRow]) -> Result<()> {

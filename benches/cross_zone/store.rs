@@ -26,6 +26,8 @@ pub struct Store {
 pub struct StoreRequests {
     pub puts: u64,
     pub gets: u64,
+    /// Without hedged requests and background work. Only the brokers know it.
+    pub consumer_gets: u64,
     pub heads: u64,
     pub lists: u64,
     pub bytes_in: u64,
@@ -54,6 +56,7 @@ impl Store {
             StoreRequests {
                 puts: count(&caller["requests"]["put"]),
                 gets: count(&caller["requests"]["get"]),
+                consumer_gets: 0,
                 heads: count(&caller["requests"]["head"]),
                 lists: count(&caller["requests"]["list"]),
                 bytes_in: count(&caller["bytes_in"]),
@@ -69,6 +72,7 @@ impl StoreRequests {
         StoreRequests {
             puts: self.puts - before.puts,
             gets: self.gets - before.gets,
+            consumer_gets: self.consumer_gets.saturating_sub(before.consumer_gets),
             heads: self.heads - before.heads,
             lists: self.lists - before.lists,
             bytes_in: self.bytes_in - before.bytes_in,

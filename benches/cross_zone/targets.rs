@@ -13,9 +13,10 @@ struct Target {
     is_met: fn(f64) -> bool,
 }
 
-const TARGETS: [Target; 16] = [
+const TARGETS: [Target; 17] = [
     Target::milepost("", "idle floor ≤ 7 KB/s", idle_of_three, |rate| rate <= 7_000.0),
     Target::milepost("", "GETs per object and zone ≤ 1.2", |row| row.gets_per_object_per_zone, |gets| gets <= 1.2),
+    Target::milepost("", "those of consumers ≤ 1.05", |row| row.consumer_gets_per_object_per_zone, |gets| gets <= 1.05),
     Target::milepost("a: 16 partitions", "over idle ≤ 0.0031", over_idle, |ratio| ratio <= 0.0031),
     Target::milepost("a: 16 partitions, 3 MiB", "over idle ≤ 0.0007", over_idle, |ratio| ratio <= 0.0007),
     Target::milepost("b", "over idle ≤ 0.03", over_idle, |ratio| ratio <= 0.03),

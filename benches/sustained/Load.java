@@ -119,6 +119,8 @@ public class Load {
 class Steady {
     static final int ZONES = 3, PRODUCERS = Integer.getInteger("producers"), RECORD_BYTES = Load.RECORD_BYTES;
     static final int STAGES = Integer.getInteger("stages"), SHARE_CONSUMERS = Integer.getInteger("share_consumers");
+    static final int CONSUMERS = Integer.getInteger("consumers");
+    static final boolean WAITS_FOR_EACH = Boolean.getBoolean("waits_for_each");
     static final int UNREAD_MAX = Integer.getInteger("unread_max"), FAN_OUT = Integer.getInteger("fan_out");
     static final boolean IS_TRANSACTIONAL = Boolean.getBoolean("is_transactional");
     static final Duration TIMEOUT = Duration.ofMinutes(10);
@@ -156,7 +158,7 @@ class Steady {
 
     static Map<String, Object> config(int zone) {
         var config = new HashMap<>(bootstrap);
-        config.put("client.id", "load,zone=az" + (zone + 1));
+        config.put("client.id", "load,zone=az" + (zone % ZONES + 1));
         return config;
     }
 
@@ -228,10 +230,10 @@ class Steady {
     }
 
     static void startConsumers(List<String> topics, int partitions) {
-        for (int zone = 0; zone < ZONES; zone++) {
+        for (int zone = 0; zone < CONSUMERS; zone++) {
             var assigned = new ArrayList<TopicPartition>();
             for (int n = 0; n < topics.size() * partitions; n++) {
-                if ((n + zone) % ZONES < FAN_OUT) assigned.add(new TopicPartition(topics.get(n / partitions), n % partitions));
+                if ((n + zone) % CONSUMERS < FAN_OUT) assigned.add(new TopicPartition(topics.get(n / partitions), n % partitions));
             }
             if (!assigned.isEmpty()) startConsumer(zone, assigned);
         }
@@ -248,7 +250,7 @@ class Steady {
             while (true) {
                 var records = consumer.poll(TIMEOUT);
                 for (var partition : records.partitions()) {
-                    var numbers = latest.computeIfAbsent(partition, key -> new long[ZONES]);
+                    var numbers = latest.computeIfAbsent(partition, key -> new long[PRODUCERS]);
                     records.records(partition).forEach(record -> receive(ByteBuffer.wrap(record.value()), numbers));
                 }
             }
@@ -289,7 +291,7 @@ class Steady {
         for (long n = 0; ; n++) {
             while (UNREAD_MAX > 0 && sent.get() - consumed.total.get() >= UNREAD_MAX) LockSupport.parkNanos(2_000_000);
             long scheduled = schedule.awaitNext();
-            long due = IS_TRANSACTIONAL ? System.nanoTime() : scheduled;
+            long due = IS_TRANSACTIONAL || WAITS_FOR_EACH ? System.nanoTime() : scheduled;
             var key = keys == 0 ? null : ByteBuffer.allocate(4).putInt(random.nextInt(keys)).array();
             var value = ByteBuffer.wrap(noise.clone()).putLong(due).putInt(zone).putLong(sent.incrementAndGet()).array();
             var record = new ProducerRecord<>(topics.get((int) (n % topics.size())), key, value);
@@ -302,6 +304,7 @@ class Steady {
                 producer.send(record, (result, error) -> {
                     if (error == null) acknowledged.add(due); else errors.incrementAndGet();
                 });
+                if (WAITS_FOR_EACH) producer.flush();
             }
         }
     }

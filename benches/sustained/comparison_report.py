@@ -29,6 +29,12 @@ LATENCY = {
     "consumed, p50 ms": spread("consumed_p50"),
     "consumed, p99 ms": spread("consumed_p99"),
 }
+CORES = {
+    "CPU-s per GB of the brokers": spread("cpu_per_gb"),
+    "cores of the brokers": "{broker_cores:.2f}",
+    "cores of clients, store and kernel": "{other_cores:.2f}",
+    "MB/s consumed": spread("consumed_mb_per_second", 0),
+}
 SHARE = {"bytes that share consumers receive per byte of record": spread("received_per_byte", 2)}
 
 
@@ -64,6 +70,6 @@ def format_comparison(runs: list[Row]) -> str:
         "Warm-up": note("**CPU per GB was not level** at its end", [row for row in rows if row.figures.get("is_level_min") == 0]),
         "Fixed loads": tables(paced, [USAGE, SHARE]),
         "Latency": tables(compared, [LATENCY]) + note(f"Left out, at least {BUSY_PERCENT_MAX} % busy for either system", too_busy),
-        "Highest sustained rate": tables(highest, [USAGE]),
+        "At the highest rate, which the store and the clients limit too": tables(highest, [CORES]),
     }
     return "Median (lowest to highest) of the runs.\n\n" + "".join(f"## {title}\n\n{text}" for title, text in sections.items() if text)

@@ -58,7 +58,7 @@ def failures(row: Row, seconds: float) -> Iterator[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, epilog="See also `--help` after `compare`, `latency` and `direct-reads`.")
+    parser = argparse.ArgumentParser(description=__doc__, epilog="See also `--help` after `compare`, `shapes`, `latency` and `direct-reads`.")
     parser.add_argument("workloads", nargs="*", help=f"{', '.join(WORKLOADS)} (default: the first {len(COMPARED)})")
     parser.add_argument("--seconds", type=float, default=42, help="measured time of each workload (default: 42)")
     parser.add_argument("--warm-up", type=float, default=40, help="seconds of load before that (default: 40)")

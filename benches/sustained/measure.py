@@ -1,6 +1,7 @@
 """Runs one workload on a cluster. Each function yields named rows of figures."""
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -68,6 +69,8 @@ def observe(cluster: Cluster, workload: Workload, results: Callable[[], Figures]
     figures |= {"mb_per_second": produced / 1e6 / used["seconds"], "cpu_per_gb": used["cpu"] / produced * 1e9,
                 "memory_mb": max(memory), "busy_percent": busy_percent(used),
                 "consumed_mb_per_second": figures["consumed_bytes"] / 1e6 / used["seconds"]}
+    figures["broker_cores"] = used["cpu"] / used["seconds"]
+    figures["other_cores"] = figures["busy_percent"] / 100 * os.sysconf("SC_NPROCESSORS_ONLN") - figures["broker_cores"]
     if workload.share_consumers and figures["consumed_bytes"]:
         figures["received_per_byte"] = figures["share_bytes"] / figures["consumed_bytes"]
     if not cluster.store:

@@ -124,10 +124,10 @@ def start_cluster(system: str, workload: Workload, **settings: str) -> Iterator[
 
 
 class Jvm(subprocess.Popen[str]):
-    """Runs Load.java until the end of a `with` block."""
+    """Runs the clients until the end of a `with` block."""
 
-    def __init__(self, *options: str) -> None:
-        command = ["java", "-Xmx1g", "-XX:+UseSerialGC", "-Dlog4j2.level=OFF", *options, str(HERE / "Load.java")]
+    def __init__(self, *options: str, source: str = "Load.java") -> None:
+        command = ["java", "-Xmx1g", "-XX:+UseSerialGC", "-Dlog4j2.level=OFF", *options, str(HERE / source)]
         super().__init__(command, stdin=PIPE, stdout=PIPE, text=True)
 
     def call(self, command: str, bootstrap: str, topic: str, *arguments: object) -> Any:

@@ -3,6 +3,7 @@
 #
 #   run.sh [WORKLOAD…]                  sustained load and replays
 #   run.sh compare [PART…]              the comparison with warm Kafka in an emulated cloud
+#   run.sh shapes [SHAPE…]              consumers that are behind, and applications that were not tuned
 #   run.sh latency table [ROW…]         the storage classes, with clients that have default settings
 #   run.sh latency chart [MB/S…]        latency and dollars against load
 #   run.sh direct-reads [MB [READERS…]] kcat and `milepost read` on a compacted backlog
@@ -18,7 +19,7 @@ export PROFILE=${PROFILE:-release} CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} PYT
 
 name=sustained program=main.py
 case ${1:-} in
-compare | latency | direct-reads) name=$1 program=${1/-/_}.py && shift ;;
+compare | shapes | latency | direct-reads) name=$1 program=${1/-/_}.py && shift ;;
 esac
 
 if [ "$name" = latency ]; then

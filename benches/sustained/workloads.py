@@ -15,8 +15,9 @@ class Workload:
     mb_per_second: float = 15
     # How many of the three zones read each partition.
     fan_out: int = 1
-    # How many of them have a producer.
+    # These take the zones in turn.
     producers: int = 3
+    consumers: int = 3
     # With 0, the producers have the client's default settings.
     batch_bytes: int = 65536
     linger_ms: int = 20
@@ -29,6 +30,8 @@ class Workload:
     request_bytes: int = 1 << 20
     # Producers wait while this many records are unread. With 0 there is no limit.
     unread_max: int = 0
+    # A producer waits for the acknowledgement of each record.
+    waits_for_each: bool = False
     # Each record is a transaction.
     is_transactional: bool = False
     # Exactly-once stages between the producers and the consumers.
