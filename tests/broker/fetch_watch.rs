@@ -28,7 +28,7 @@ struct Consumer {
     epoch: i32,
     isolation: i8,
     offsets: BTreeMap<i32, i64>,
-    /// What the session has.
+    /// The offsets in the session.
     sent: BTreeMap<i32, i64>,
     known: BTreeMap<i32, Known>,
 }
@@ -73,7 +73,7 @@ impl Consumer {
         partitions.iter().filter(|of| !batches(of).is_empty()).map(|of| of.partition_index).collect()
     }
 
-    /// Without a session: what a consumer must know, and the partitions that have records for it.
+    /// Without a session: the errors and watermarks, and the partitions with unread records.
     async fn full_pass(&mut self) -> (BTreeMap<i32, Known>, BTreeSet<i32>) {
         let (_, partitions) = self.send(&self.request(|_| true).with_session_epoch(-1)).await;
         let end = |of: &PartitionData| if self.isolation == 1 { of.last_stable_offset } else { of.high_watermark };

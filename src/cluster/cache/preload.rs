@@ -1,6 +1,6 @@
 //! Turns the ranges that readers will need into GETs, within one budget.
 //!
-//! | object | what is loaded |
+//! | object | loaded bytes |
 //! |---|---|
 //! | compacted | the pages with the ranges |
 //! | write-ahead | only the ranges, if they are within [`SHORT_GET_BYTES`] and the first that this broker needs; otherwise all of it |
@@ -32,8 +32,8 @@ fn span(ranges: &[ByteRange]) -> ByteRange {
 }
 
 impl Cache {
-    /// More bytes could be evicted before they are read. Readers that catch up may have only half of the cache, and what they have
-    /// just read stays there for as long as what they will read.
+    /// More bytes could be evicted before they are read. Catch-up reads may have only half of the cache, and LRU keeps their
+    /// consumed bytes as long as the unread ones.
     pub(crate) fn preload_bytes_max(&self) -> u64 {
         self.parts.cache.memory().capacity() as u64 / 4
     }
@@ -49,14 +49,14 @@ impl Cache {
         loads.bytes > self.preload_bytes_max() || loads.count > self.preload_objects_max()
     }
 
-    /// What these ranges of an object count for in [`Cache::preload_bytes_max`].
+    /// The charge for these ranges of an object against [`Cache::preload_bytes_max`].
     pub(crate) fn preload_bytes(&self, object: ObjectId, ranges: &[ByteRange]) -> u64 {
         let wanted: u64 = ranges.iter().map(|range| range.len).sum();
         let is_exact = self.has_pages(object.into()) || self.is_short(object, ranges);
         wanted.max(if is_exact { 0 } else { self.usual_object_bytes() }).max(LOAD_BYTES_MIN)
     }
 
-    /// Starts to load what is missing of the ranges, in the order in which their objects first occur, as far as
+    /// Starts to load the missing bytes of the ranges, in the order in which their objects first occur, as far as
     /// [`Cache::preload_bytes_max`] allows. Needs a handle [by pages](Cache::by_pages). Returns the number of new loads.
     pub(crate) fn preload(&self, ranges: impl Iterator<Item = (ObjectId, ByteRange)>) -> usize {
         let (mut objects, mut positions) = (Vec::<(ObjectId, Vec<ByteRange>)>::new(), HashMap::new());

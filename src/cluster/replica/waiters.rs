@@ -35,7 +35,7 @@ impl ChangedPartitions {
 
 pub(super) struct Waiter {
     reader: Weak<Notify>,
-    /// A list, and what to add to it.
+    /// A list of changed partitions, and the partition to add on a change.
     note: Option<(Weak<Mutex<Vec<Partition>>>, Partition)>,
 }
 

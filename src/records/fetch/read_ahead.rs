@@ -44,7 +44,7 @@ pub(super) struct ReadAhead {
     tasks: Arc<Semaphore>,
 }
 
-/// What to load of a partition.
+/// The bytes to load of one partition.
 struct Window {
     location: PartitionLocation,
     offset: Offset,

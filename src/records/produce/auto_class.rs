@@ -106,7 +106,7 @@ impl AutoClass {
         true
     }
 
-    /// Call when load leaves `auto` for the class `journal`. A return to the journal then says nothing about the remaining load.
+    /// Call when load leaves `auto` for the class `journal`. A return to the journal is then no evidence about the remaining load.
     pub fn excuse_return(&mut self) {
         if self.uses_bucket {
             self.since_change = self.since_change.max(QUICK_INTERVALS);
