@@ -74,7 +74,7 @@ struct State {
     last_ticket: u64,
     /// The bytes of `uploads`.
     queued: u64,
-    /// Accepted from producers and not stored yet.
+    /// Accepted from producers and not stored yet, and the first request that waits.
     admitted: u64,
     stored: RecentBytes,
     /// Timeouts and very slow PUTs halve it, because the link may no longer carry the usual load.
@@ -139,9 +139,10 @@ impl PutWindow {
     /// would double the load.
     pub async fn admit(self: &Arc<Self>, len: usize) -> Admitted {
         let _first = self.admission.lock().await;
-        self.until(|state| state.admitted < state.admitted_max()).await;
-        self.state().admitted += len as u64;
-        Admitted { window: self.clone(), len: len as u64 }
+        let admitted = Admitted { window: self.clone(), len: len as u64 };
+        self.state().admitted += admitted.len;
+        self.until(|state| state.admits(admitted.len)).await;
+        admitted
     }
 
     pub fn enter(self: &Arc<Self>, len: usize) -> Turn {
@@ -232,6 +233,13 @@ impl State {
         if is_overdue { self.proved() } else { self.proved().max(self.window) }
     }
 
+    /// A request that only begins below the limit can wait too long on a slow link. But one request always runs, and so does
+    /// a second one if the first is below the limit. Otherwise a slow store could not show that it takes more.
+    fn admits(&self, len: u64) -> bool {
+        let bytes_max = self.admitted_max();
+        self.admitted <= if len < bytes_max { bytes_max.max(2 * len) } else { len }
+    }
+
     fn sent_max(&self) -> u64 {
         self.window.min(self.admitted_max())
     }
@@ -298,9 +306,19 @@ impl Turn {
         self.window.until(|state| state.fits(self.ticket, self.len)).await;
     }
 
-    /// Whether the older uploads fill the window.
-    pub fn is_outside(&self) -> bool {
-        !self.window.state().fits(self.ticket, self.len) && !has_mutant("window")
+    /// For an upload that no client waits for any more. Returns its error if the upload should leave the link to the retries.
+    /// It continues while it may only have a slow store, because its result adapts the window.
+    pub fn give_up(&self) -> Option<StorageError> {
+        let mut state = self.window.state();
+        let age = state.uploads[&self.ticket].entered.elapsed();
+        let is_running = state.fits(self.ticket, self.len);
+        if is_running && age <= ASSURED_TIME_MAX || has_mutant("window") {
+            return None;
+        }
+        if is_running {
+            state.record_failure(self.len, true);
+        }
+        Some(no_response(age))
     }
 
     /// Lets the other uploads go first. The upload keeps its age.
@@ -329,7 +347,7 @@ impl Turn {
         let is_behind = state.uploads.range(..self.ticket).next().is_some();
         let is_stuck = is_behind && state.stored.added_at() <= state.uploads[&self.ticket].entered;
         let is_full = state.uploads.len() > 1 && state.queued > state.sent_max();
-        (is_full || is_stuck) && !has_mutant("window")
+        (is_full || is_stuck || state.had_backlog()) && !has_mutant("window")
     }
 
     /// [`Turn::attempt_until`], for an upload without a deadline.

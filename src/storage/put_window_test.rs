@@ -223,12 +223,25 @@ async fn while_no_put_ends_only_the_oldest_is_hedged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_put_of_a_backlog_is_hedged_even_if_it_runs_alone() {
+    let window = Arc::<PutWindow>::default();
+    let _admitted = window.admit(INITIAL_BYTES).await;
+    let first = window.enter(100);
+    assert!(!first.is_link_busy());
+    first.attempt(2 * OVERDUE_MIN, sleep(OVERDUE_MIN).map(Ok)).await.unwrap();
+    drop(first);
+    assert!(window.enter(100).is_link_busy());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_link_that_carries_much_less_than_usual_is_not_saturated() {
     let mut broker = Broker::with_latency(40);
     broker.offer(MIB, 20 * MIB, 60 * SECOND).await;
     broker.store.bytes_per_second.store(MIB, Relaxed);
     broker.offer(MIB, 20 * MIB, 20 * SECOND).await;
     assert!(!broker.is_saturated());
+    broker.offer(MIB, 20 * MIB, 20 * SECOND).await;
+    assert!(broker.window.saturation.has_backlog() && !broker.is_saturated(), "compaction must wait all the same");
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,6 +269,34 @@ async fn several_failures_in_a_row_let_the_oldest_upload_go_first_until_nothing_
     drop(second);
     third.attempt(SECOND, std::future::ready(Ok(()))).await.unwrap();
     assert!(may_run(&window.enter(INITIAL_BYTES / 2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_uploads_that_are_given_up_close_the_window() {
+    let mut broker = Broker::with_latency(40);
+    broker.offer(MIB, 4 * MIB, 10 * SECOND).await;
+    broker.store.latency_ms.store(4_000, Relaxed);
+    broker.offer(MIB, 4 * MIB, 5 * SECOND).await;
+    while broker.uploads.join_next().await.is_some() {}
+    let turns = [MIB as usize; 12].map(|len| broker.window.enter(len));
+    sleep(ASSURED_TIME_MAX).await;
+    assert!(turns[0].give_up().is_none(), "the store may be slow");
+    sleep(STEP).await;
+    assert!(turns.into_iter().all(|turn| turn.give_up().is_some()));
+    let [_oldest, second] = [MIB as usize; 2].map(|len| broker.window.enter(len));
+    assert!(second.wait().now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_is_admitted_if_it_fits_or_is_one_of_the_first() {
+    let limit = INITIAL_BYTES;
+    for (len, count) in [(limit / 4, 4), (limit / 4 + 1, 3), (limit - 1, 2), (2 * limit, 1)] {
+        let window = Arc::<PutWindow>::default();
+        let admitted = Vec::from_iter((0..5).map_while(|_| window.admit(len).now_or_never()));
+        assert_eq!(admitted.len(), count, "{len}");
+        drop(admitted);
+        assert_eq!(window.state().admitted, 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,10 +40,15 @@ impl Saturation {
         self.stored().current.added_at()
     }
 
+    /// Whether uploads wait behind PUTs that succeed.
+    pub fn has_backlog(&self) -> bool {
+        self.stored().backlog_moved_at.is_some_and(|at| at.elapsed() < REMEMBERED)
+    }
+
     /// Whether uploads wait, although the broker stores at least half of its usual bytes per second.
     pub fn is_saturated(&self) -> bool {
+        let has_backlog = self.has_backlog();
         let stored = self.stored();
-        let has_backlog = stored.backlog_moved_at.is_some_and(|at| at.elapsed() < REMEMBERED);
         has_backlog && 2.0 * stored.current.per_second() >= stored.usual.per_second()
     }
 

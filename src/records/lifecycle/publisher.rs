@@ -197,7 +197,7 @@ impl ObjectPublisher {
 
     /// Whether producers wait for the link to the store.
     pub(super) fn is_saturated(&self) -> bool {
-        self.store.put_windows().is_some_and(|windows| windows.saturation.is_saturated())
+        self.store.put_windows().is_some_and(|windows| windows.saturation.has_backlog())
     }
 
     /// Lets a backlog of producers pass first.

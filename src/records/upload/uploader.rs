@@ -185,7 +185,7 @@ impl Uploader {
         let mut stored = tokio::select! {
             biased;
             stored = put() => stored,
-            () = become_useless(&shards, &turn) => return None,
+            error = become_useless(&shards, &turn) => Err(error),
         };
         let mut unstored = Some(unstored);
         let ended = Instant::now();
@@ -279,13 +279,15 @@ impl Uploader {
     }
 }
 
-/// Returns when an upload has no room in the window, and all its batches are outdated. Its PUT would only delay their retries.
-async fn become_useless(shards: &BTreeMap<ShardId, ShardBatches>, turn: &Turn) {
+/// Returns when all batches of an upload are outdated, and the window lets it go. Its PUT would only delay their retries.
+async fn become_useless(shards: &BTreeMap<ShardId, ShardBatches>, turn: &Turn) -> StorageError {
     let senders = || shards.values().flat_map(|batches| &batches.result_senders);
     loop {
         sleep(OUTDATED_CHECK_PAUSE).await;
-        if senders().all(CommitResultSender::is_outdated) && turn.is_outside() {
-            return;
+        if senders().all(CommitResultSender::is_outdated)
+            && let Some(error) = turn.give_up()
+        {
+            return error;
         }
     }
 }
