@@ -168,8 +168,10 @@ async fn run(options: &CrossZoneOptions) -> Result<()> {
     if let Some(path) = &options.chart {
         std::fs::write(path, &chart).with_context(|| path.display().to_string())?;
     }
-    println!("{}", targets::format_targets(&rows));
+    let (targets, missed) = targets::check_targets(&rows);
+    println!("{targets}");
     println!("{} after {:.0} s", dir.join("report.json").display(), started.elapsed().as_secs_f64());
     ensure!(problems.is_empty(), "cost accounting is wrong: {}", problems.join("; "));
+    ensure!(missed == 0, "missed targets: {missed}");
     Ok(())
 }

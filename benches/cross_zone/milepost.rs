@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use async_trait::async_trait;
 
 use crate::accounting::ReportedCost;
@@ -109,6 +109,18 @@ impl Milepost {
         }
         Ok(())
     }
+
+    /// The controller rehearses a restore 30 s after its start, and then every six hours. In a run of seconds, those GETs would count
+    /// as if it did so all the time.
+    async fn wait_for_rehearsal(&self, network: &ZoneNetwork) -> Result<()> {
+        for _ in 0..90 {
+            if self.sum(network, "milepost_archive_rehearsal_timestamp_seconds", |_| true)? > 0 {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        bail!("the controller has not rehearsed a restore")
+    }
 }
 
 #[async_trait(?Send)]
@@ -122,7 +134,8 @@ impl System for Milepost {
         for broker in 0..self.count() {
             self.brokers.push(self.launch(network, broker)?);
         }
-        self.wait_ready(network).await
+        self.wait_ready(network).await?;
+        self.wait_for_rehearsal(network).await
     }
 
     fn bootstrap(&self, zone: Zone, _: Role) -> String {

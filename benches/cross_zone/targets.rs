@@ -60,18 +60,20 @@ impl Target {
     }
 }
 
-/// One line per target and matching row.
-pub fn format_targets(rows: &[ReportRow]) -> String {
-    let mut text = "targets\n".to_owned();
+/// One line per target and matching row, and the number of those that are missed.
+pub fn check_targets(rows: &[ReportRow]) -> (String, usize) {
+    let (mut text, mut missed) = ("targets\n".to_owned(), 0);
     for target in &TARGETS {
         let matching =
             rows.iter().filter(|row| row.system == target.system && row.workload.starts_with(target.workload));
         for row in matching {
             let Some(measured) = (target.measured)(row) else { continue };
-            let result = if (target.is_met)(measured) { "met   " } else { "MISSED" };
+            let is_met = (target.is_met)(measured);
+            missed += usize::from(!is_met);
+            let result = if is_met { "met   " } else { "MISSED" };
             let _ =
                 writeln!(text, "{result} {:29} {measured:>13.5}  {}, {}", target.description, row.system, row.workload);
         }
     }
-    text
+    (text, missed)
 }
