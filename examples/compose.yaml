@@ -3,7 +3,7 @@
 #   docker compose -f examples/compose.yaml up --wait
 services:
   kafka:
-    image: milepost:0.2.1
+    image: milepost:0.2.2
     hostname: kafka
     read_only: true
     ports:
