@@ -34,6 +34,12 @@ mod release_0_2_1 {
     include!("../golden/releases/0.2.1/closed_types.rs");
 }
 
+#[cfg(not(feature = "test-format-level"))]
+#[allow(dead_code, deprecated, clippy::all)]
+mod release_0_2_2 {
+    include!("../golden/releases/0.2.2/closed_types.rs");
+}
+
 const CLUSTER_ID: &str = "literal";
 
 /// A write path as programs of 0.1.0 create it. The broker's own must stay unused, because its objects have the same ids.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three killed brokers of each release open whole: with journal segments that the bucket lacks, a deleted topic, and a
-# mirror, which continues. Their bucket alone is restored, without those segments. stored_level_3.sh adds the content of that level.
+# mirror, which continues. Their bucket alone is restored, without those segments. Each stored_level_N.sh adds the content of its level.
 #
 #   tests/promises/stored_cluster.sh                     checks every tests/golden/releases/*/cluster.tar.gz
 #   tests/promises/stored_cluster.sh RELEASE BINARY      records that archive with a release
@@ -10,6 +10,7 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$HERE/../lib/test_cluster.sh"
 . "$HERE/../clients/install.sh"
 . "$HERE/stored_level_3.sh"
+. "$HERE/stored_level_4.sh"
 RELEASES=$HERE/../golden/releases CLUSTER_STORES=directory
 # Nothing may expire, however old the archive is.
 export MILEPOST_DELETED_TOPIC_RETENTION=100years MILEPOST_OFFSETS_RETENTION=100years
@@ -47,6 +48,7 @@ stop() { cluster_stop && kill "$TEST_CHILD" && wait "$TEST_CHILD" && TEST_CHILD=
 record() { # RELEASE
     start "$TEST_DIR/$1"
     record_level_3
+    record_level_4
     at_source create copied && at_source append copied 1 100
     milepost mirror create old --topics copied || fail "creating the mirror"
     eventually has_records copied 100
@@ -70,6 +72,7 @@ check() { # DIRECTORY RECORDS_OF_THE_JOURNAL
     at_source append copied 101 200 && eventually has_records copied 200
     milepost mirror verify old --topics copied --source-file "$TEST_DIR/old.properties" || fail "verifying the copy"
     [[ $archive == */0.2.0/cluster.tar.gz ]] || check_level_3
+    [[ $archive == */0.2.[01]/cluster.tar.gz ]] || check_level_4
     eventually has_no_segments
     audit || fail "audit"
     stop
