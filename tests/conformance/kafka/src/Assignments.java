@@ -8,9 +8,12 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.NewTopic;
 
-/** Milepost keeps three replicas unless they are assigned. So tests that need single replicas get partition N on broker N. */
+/** Milepost keeps three replicas unless they are assigned. So tests that need single replicas get their partitions on the brokers in turn. */
 public final class Assignments {
+    private static final int BROKERS = 3;
     private static final Set<String> TESTS = Set.of(
+        "testBumpTransactionalEpochWithTV2Disabled",
+        "testBumpTransactionalEpochWithTV2Enabled",
         "testDescribeConsumerGroupWithoutLeaders",
         "testDescribeUnavailablePartitions",
         "testDescribeUnderReplicatedPartitionsWhenReassignmentIsInProgress",
@@ -27,7 +30,7 @@ public final class Assignments {
             return topic;
         }
         Map<Integer, List<Integer>> replicas =
-            IntStream.range(0, topic.numPartitions()).boxed().collect(Collectors.toMap(index -> index, List::of));
+            IntStream.range(0, topic.numPartitions()).boxed().collect(Collectors.toMap(index -> index, index -> List.of(index % BROKERS)));
         return new NewTopic(topic.name(), replicas).configs(topic.configs());
     }
 }
