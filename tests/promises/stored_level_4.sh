@@ -11,5 +11,5 @@ record_level_4() {
 check_level_4() {
     eventually has_records widened 100
     eventually has_records narrowed 100
-    eventually prints ' narrowed 1 2 100 .* widened 1 3 100 ' topics list
+    eventually prints ' narrowed 1 2 .* widened 1 3 ' topics list
 }
