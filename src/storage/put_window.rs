@@ -74,7 +74,7 @@ struct State {
     last_ticket: u64,
     /// The bytes of `uploads`.
     queued: u64,
-    /// Accepted from producers and not stored yet, and the first request that waits.
+    /// The bytes that are accepted from producers and not stored yet, plus those of the first waiting request.
     admitted: u64,
     stored: RecentBytes,
     /// Timeouts and very slow PUTs halve it, because the link may no longer carry the usual load.
@@ -233,8 +233,9 @@ impl State {
         if is_overdue { self.proved() } else { self.proved().max(self.window) }
     }
 
-    /// A request that only begins below the limit can wait too long on a slow link. But one request always runs, and so does
-    /// a second one if the first is below the limit. Otherwise a slow store could not show that it takes more.
+    /// Whether the waiting request of `len` bytes may proceed. `admitted` includes it, and must not exceed the limit, because on a
+    /// slow link the excess makes requests time out. There are two exceptions: a request that is alone always proceeds, and
+    /// there is room for two requests that are each below the limit, so that the throughput can grow on a slow store.
     fn admits(&self, len: u64) -> bool {
         let bytes_max = self.admitted_max();
         self.admitted <= if len < bytes_max { bytes_max.max(2 * len) } else { len }
@@ -306,8 +307,8 @@ impl Turn {
         self.window.until(|state| state.fits(self.ticket, self.len)).await;
     }
 
-    /// For an upload that no client waits for any more. Returns its error if the upload should leave the link to the retries.
-    /// It continues while it may only have a slow store, because its result adapts the window.
+    /// Call when all requests of the upload have timed out. Returns an error if the upload must be cancelled. A running PUT
+    /// continues until [`ASSURED_TIME_MAX`], because it measures the latency of a slow store. After that it counts as a timeout.
     pub fn give_up(&self) -> Option<StorageError> {
         let mut state = self.window.state();
         let age = state.uploads[&self.ticket].entered.elapsed();

@@ -169,7 +169,7 @@ impl JobRunner {
 
     async fn work(&self, request: &[u8]) -> Result<Bytes, WorkerError> {
         let Compactor { publisher, catch_up_cache, .. } = &self.compactor;
-        if publisher.is_saturated() {
+        if publisher.has_backlog() {
             return Err(WorkerError::Failed("the link to the store is saturated".to_owned()));
         }
         let _memory = self.acquire_memory().await;

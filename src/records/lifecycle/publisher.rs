@@ -196,14 +196,14 @@ impl ObjectPublisher {
     }
 
     /// Whether producers wait for the link to the store.
-    pub(super) fn is_saturated(&self) -> bool {
+    pub(super) fn has_backlog(&self) -> bool {
         self.store.put_windows().is_some_and(|windows| windows.saturation.has_backlog())
     }
 
     /// Lets a backlog of producers pass first.
     pub(super) async fn put(&self, id: ObjectId, built: &BuiltObject) -> Result<Durable<ObjectId>, PublishError> {
         let started = Instant::now();
-        while self.is_saturated() && started.elapsed() < YIELD_MAX {
+        while self.has_backlog() && started.elapsed() < YIELD_MAX {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let bytes = built.bytes.clone();

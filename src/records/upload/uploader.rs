@@ -279,7 +279,7 @@ impl Uploader {
     }
 }
 
-/// Returns when all batches of an upload are outdated, and the window lets it go. Its PUT would only delay their retries.
+/// Returns when all batches of an upload are outdated, and [`Turn::give_up`] cancels it. Its PUT would only delay their retries.
 async fn become_useless(shards: &BTreeMap<ShardId, ShardBatches>, turn: &Turn) -> StorageError {
     let senders = || shards.values().flat_map(|batches| &batches.result_senders);
     loop {

@@ -8,7 +8,7 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.NewTopic;
 
-/** Milepost keeps three replicas unless they are assigned. So tests that need single replicas get their partitions on the brokers in turn. */
+/** Milepost keeps three replicas unless they are assigned. So tests that need single replicas get a round-robin assignment. */
 public final class Assignments {
     private static final int BROKERS = 3;
     private static final Set<String> TESTS = Set.of(
