@@ -113,7 +113,7 @@ def check_regional():
             assert "slow,zone=az1" in text and "batch.size=262144" in text and f"milepost {fix}" in text, text
         assert metric("window_limited_producers") >= 1
         milepost(fix)
-        wait_until(lambda: "journal_dollars_per_month" in limited_producers("cluster")["slow"], "the effect of the fix", 60, pause=2)
+        wait_until(lambda: limited_producers("cluster")["slow"].get("journal_dollars_per_month"), "the effect of the fix", 60, pause=2)
 
 
 if sys.argv[1] == "produce":

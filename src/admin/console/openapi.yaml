@@ -335,7 +335,7 @@ components:
                   batch_bytes: *integer
                   latency_seconds: *number
               allows_journal: { type: boolean, description: Its topics have the storage class auto or journal }
-              journal_dollars_per_month: { type: number, description: Only if the storage class auto prevents the limit }
+              journal_dollars_per_month: { type: [number, "null"], description: Null unless the storage class auto prevents the limit }
               fix: *string
         brokers:
           type: array

@@ -26,7 +26,7 @@ pub(crate) struct LimitedProducer {
     #[serde(default)]
     pub allows_journal: bool,
     /// Set if the storage class `auto` prevents the limit: the price of the bytes that it sends to the journal's backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub journal_dollars_per_month: Option<f64>,
 }
 
