@@ -5,7 +5,8 @@
 #   tests/monitoring/archive_stall.sh [SECONDS]      how long the stall continues after the alert; 60 by default
 #
 # Settings: RATE=20 (Produce requests per second and zone), GROWTH_MIB_MAX=32 (of a broker, after the alert), PROFILE=dev.
-# The first compaction adds more than that with its buffers. For a long stall, choose a RATE at which none begins after the alert.
+# Each compaction takes 25 MiB for some seconds, so the lowest value of the last 30 s counts. In a stall of many minutes, the memory
+# levels off about 40 MiB higher.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
@@ -33,14 +34,18 @@ expect_state() { # STATE
 }
 
 check_load() { # SECONDS
-    local n before=() after metric
+    local n before=() after=() now metric end=$((SECONDS + $1))
     for n in 1 2 3; do before[n]=$(resident_mib "$n"); done
-    sleep "$1" &
-    wait $!
+    while sleep 1 && ((SECONDS <= end)); do
+        ((SECONDS >= end - 30)) || continue
+        for n in 1 2 3; do
+            now=$(resident_mib "$n") || fail "broker $n has exited"
+            ((now >= ${after[n]:-now + 1})) || after[n]=$now
+        done
+    done
     for n in 1 2 3; do
-        after=$(resident_mib "$n") || fail "broker $n has exited"
-        echo "broker $n: RSS ${before[n]} MiB at the alert, $after MiB $1 s later"
-        [ $((after - before[n])) -le "${GROWTH_MIB_MAX:-32}" ] || fail "the memory of broker $n grows"
+        echo "broker $n: RSS ${before[n]} MiB at the alert, ${after[n]} MiB $1 s later"
+        [ $((after[n] - before[n])) -le "${GROWTH_MIB_MAX:-32}" ] || fail "the memory of broker $n grows"
     done
     for metric in 'milepost_requests_total{api="Produce",error="NONE"}' kafka_consumergroup_current_offset_sum; do
         monitor wait-for "count(min_over_time(delta(${metric}[20s])[$(($1 + 60))s:5s]) > 0) == 3" ||

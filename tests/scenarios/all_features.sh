@@ -4,13 +4,13 @@
 #
 #   tests/scenarios/all_features.sh [MINUTES]      60 by default
 #
-# - The history checker records each storage class, with transactions. compacted_topic.py checks log cleaning. all_features.py
-#   writes with early acknowledgement, and to a broker of Apache Kafka that a mirror copies.
+# - The history checker records each storage class, with transactions and with producers without idempotence. compacted_topic.py
+#   checks log cleaning. all_features.py writes with early acknowledgement, and to a broker of Apache Kafka that a mirror copies.
 # - all_features_load.py writes and checks 2 MB and 770 records a second, for slow consumers, a Streams group, a share group with
 #   dead letters, and a table.
 # - In turn, brokers are killed, emptied, stopped and frozen, run only half of the time, get a slow disk and run out of file
 #   descriptors, and buckets hang. After half of the time a topic is restored, and a zone loses its brokers' disks and its bucket.
-#   Near the end all brokers lose their disks, and the cluster is restored.
+#   Then all_features_burst.py overloads the cluster for a minute. Near the end all brokers lose their disks, and the cluster is restored.
 # - A restore may lose the last records of the classes `journal` and `auto`. So their clients stop before it, their topics must
 #   have the same records after it, and new clients start. All other clients keep running.
 # - Broker 1 runs until the restore. In runs of 30 minutes or more, its memory in the last quarter must be within 25 % of that
@@ -269,6 +269,7 @@ soak() {
     inject_faults_until $((FAULT_SECONDS / 2))
     restore_topic
     lose_zone
+    burst
     inject_faults_until "$FAULT_SECONDS"
     echo "$(metric_sum journal_chunks_total) journal chunks; memory of broker 1 in each quarter: ${MEMORY_KB[*]} KiB"
     [ "$(metric_sum journal_chunks_total)" -gt 0 ] || fail "the journal is not used"
@@ -285,7 +286,7 @@ soak() {
     milepost mirror promote old --topics mirrored >/dev/null || fail "promoting the copy"
     audit_after_collection
     ((MINUTES < 30 || MEMORY_KB[3] * 4 <= MEMORY_KB[1] * 5)) || fail "the memory of broker 1 grows"
-    echo "all features: $(((SECONDS - BEGAN) / 60)) minutes, $FAULT_COUNT faults, a lost zone and a restore: no violation"
+    echo "all features: $(((SECONDS - BEGAN) / 60)) minutes, $FAULT_COUNT faults, a lost zone, a burst and a restore: no violation"
 }
 
 echo "SEED=$SEED $0 $MINUTES"

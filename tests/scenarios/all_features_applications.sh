@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The applications of all_features.sh: its steady load, a Streams group, a table, and a topic that is purged and restored.
+# The applications of all_features.sh: its steady load, a burst, a Streams group, a table, and a topic that is purged and restored.
 
 install_applications() {
     install_tables && install_java streams || return
@@ -16,7 +16,7 @@ create_topic() { # NAME ARGUMENT…
 # Before other clients take the CPU time.
 prepare_applications() {
     local topic
-    for topic in events jobs ledger count-{data,keys,buckets}; do create_topic "$topic"; done
+    for topic in burst events jobs ledger count-{data,keys,buckets}; do create_topic "$topic"; done
     create_topic bulk --config retention.ms=600000
     create_topic dlq.jobs --config errors.deadletterqueue.group.enable=true
     milepost acls create --user app --operation all --prefixed --topic count- --transactional-id count- >/dev/null || fail "ACLs"
@@ -49,6 +49,14 @@ restore_topic() {
     milepost topics restore ledger --to "$before" --as ledger-before --execute >/dev/null || fail "restoring the ledger"
     check_restored_topic
     echo "$((SECONDS - BEGAN)) s: a topic was purged and restored"
+}
+
+# Not with start_client, whose low priority would make the burst too weak.
+burst() {
+    "$PYTHON" "$SCENARIOS/all_features_burst.py" burst "$CLUSTER_BOOTSTRAP" "${APP[@]}" || fail "the burst"
+    milepost topics delete burst >/dev/null || fail "deleting the topic of the burst"
+    wait_healthy
+    echo "$((SECONDS - BEGAN)) s: the burst has ended"
 }
 
 finish_applications() {
