@@ -22,7 +22,6 @@ use clap::Parser;
 use milepost_test_support::s3;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -65,7 +64,8 @@ struct Arguments {
 
 fn tls_acceptor(keystore: &Path) -> anyhow::Result<TlsAcceptor> {
     let certificates = CertificateDer::pem_file_iter(keystore)?.collect::<Result<_, _>>()?;
-    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    #[expect(deprecated, reason = "the provider of the broker")]
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(certificates, PrivateKeyDer::from_pem_file(keystore)?)?;

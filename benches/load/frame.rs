@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 use milepost::batch::build::{self, BatchOptions, NewRecord};
 use milepost::batch::{Codec, HEADER_BYTES};
 use milepost::types::{Producer, varint};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::producer::ProducerPlan;
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use milepost::tls::{read_certificates, read_private_key};
 use rcgen::{CertificateParams, KeyPair};
-use rustls::crypto::ring::default_provider;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -82,7 +81,8 @@ impl ClusterTls {
         for certificate in read_certificates(&self.keystore)? {
             roots.add(certificate)?;
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        #[expect(deprecated, reason = "the provider of the broker")]
+        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth();
@@ -97,7 +97,8 @@ impl ClusterTls {
 
 /// For the S3 server.
 pub fn acceptor(keystore: &Path) -> Result<TlsAcceptor> {
-    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    #[expect(deprecated, reason = "the provider of the broker")]
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(read_certificates(keystore)?, read_private_key(keystore)?)?;

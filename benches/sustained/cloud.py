@@ -67,7 +67,7 @@ def build(directory: Path) -> Path:
     """Returns the path of the broker."""
     for name, *options in [("slow_sync", "-shared", "-fPIC", f"-DSYNC_MICROS={SYNC_MICROS}"),
                            ("delay_packets", f"-DDELAY_MICROS={ROUND_TRIP_MICROS // 2}")]:
-        subprocess.run(["cc", "-O2", "-Wall", *options, "-o", directory / name, HERE / f"{name}.c"], check=True)
+        subprocess.run(["cc", "-std=c23", "-O2", "-Wall", *options, "-o", directory / name, HERE / f"{name}.c"], check=True)
     script = '. "$0/tests/clients/kafka_cluster.sh"; cluster_build >&2; . "$0/examples/cluster.sh"; cluster_build; echo "$CLUSTER_BIN"'
     return Path(subprocess.check_output(["bash", "-ec", script, HERE / "../.."], text=True).strip()) / "milepost"
 

@@ -178,18 +178,21 @@ fn a_node_with_an_emptied_directory_rejoins_under_a_new_id_from_a_snapshot() {
 #[test]
 fn an_abandoned_change_of_voters_is_visible_and_can_be_finished() {
     let mut cluster = RaftTestCluster::start(1, 1, defaults);
-    cluster.add(NodeId(2));
+    // A change of only one voter would need no joint membership.
+    for added in node_set([2, 3]) {
+        cluster.add(added);
+        let leader = cluster.leader();
+        leader.run(leader.group().add_learner(added)).expect("committed");
+        cluster.take(added).kill();
+    }
     let leader = cluster.leader();
-    leader.run(leader.group().add_learner(NodeId(2))).expect("committed");
     assert!(!leader.group().is_joint());
-    let voters = node_set([1, 2]);
-    // Without the second voter the first half of the change cannot be committed.
-    cluster.take(NodeId(2)).kill();
-    let leader = cluster.leader();
+    let voters = node_set([1, 2, 3]);
+    // Without a second voter the first half of the change cannot be committed.
     let change = leader.group().change_voters(voters.clone(), false);
     leader.run(async {
         tokio::select! {
-            result = change => panic!("the second voter is down: {result:?}"),
+            result = change => panic!("the new voters are down: {result:?}"),
             () = async {
                 while !leader.group().is_joint() {
                     tokio::time::sleep(Duration::from_millis(1)).await;

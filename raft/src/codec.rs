@@ -18,7 +18,7 @@ pub(crate) struct CodecError(pub &'static str);
 /// Limits for the nodes in one membership and for the configurations in one joint membership: far above real use, and
 /// low enough to reject garbage.
 const NODES_MAX: u64 = 4_096;
-const CONFIGS_MAX: u64 = 8;
+pub(crate) const CONFIGS_MAX: u64 = 8;
 
 /// Terms stay far below the maximum of their type, so that the encodings below cannot overflow on a forged term.
 const TERM_MAX: u64 = 1 << 62;
@@ -133,7 +133,7 @@ pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
             put_varint(out, node.0);
         }
     }
-    let learners: Vec<_> = membership.learner_ids().collect();
+    let learners: Vec<_> = membership.non_write_voter_ids().collect();
     put_varint(out, learners.len() as u64);
     for node in learners {
         put_varint(out, node.0);

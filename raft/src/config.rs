@@ -147,13 +147,14 @@ impl RaftConfig {
         let election_min = millis(self.election_timeout_min);
         let suppression = millis(self.heartbeat_interval) / 3;
         // Our own timer sends the heartbeats, so openraft's interval is only the deadline of their responses. It is the
-        // longest that openraft allows: with the suppression and a tick (13/64 of it), just below the shortest election.
-        let heartbeat_deadline = (election_min.saturating_sub(suppression + 2) as f64 * 64.0 / 77.0) as u64;
+        // longest that openraft allows: with the suppression, just below the shortest election.
+        let heartbeat_deadline = election_min.saturating_sub(suppression + 1);
         let raft = openraft::Config {
             cluster_name: format!("group-{group}"),
             heartbeat_interval: heartbeat_deadline,
             // openraft would send the heartbeats of each group separately: see `heartbeat`.
             enable_heartbeat: false,
+            enable_tick: false,
             // No heartbeats to a follower that has just acknowledged entries.
             heartbeat_min_interval: Some(suppression),
             election_timeout_min: election_min,
@@ -171,7 +172,7 @@ impl RaftConfig {
             install_snapshot_timeout: millis(self.install_timeout),
             api_channel_size: Some(4_096),
             broadcast_submitted_on_append: Some(true),
-            backoff: "50ms 100ms 200ms 500ms".into(),
+            backoff: Some("50ms 100ms 200ms 500ms".into()),
             ..openraft::Config::default()
         };
         raft.validate().map_err(|error| NodeError::Config(error.to_string()))

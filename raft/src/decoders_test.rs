@@ -72,7 +72,7 @@ fn messages_of_other_nodes_are_decoded_without_panics_or_large_allocations() {
         let mut rest = bytes.clone();
         if messages::decode_group_id(&mut rest).is_ok() {
             let _ = messages::decode_append_request(rest.clone());
-            let _ = messages::decode_vote_request(rest.clone());
+            let _ = messages::decode_vote_request(rest.clone(), None);
             let _ = messages::decode_install_snapshot_request(rest.clone());
             let _ = messages::decode_transfer_leader_request(rest.clone());
             let _ = messages::decode_snapshot_part_request(rest.clone());

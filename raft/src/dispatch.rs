@@ -6,9 +6,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use openraft::raft::AppendEntriesResponse;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use crate::messages::AppendResponse;
 use crate::replica::RaftReplica;
 use crate::transport::{FIRST_RAFT_KIND, PeerResponder, kind};
 use crate::types::{AppendRequest, Raft};
@@ -187,11 +187,11 @@ async fn feed_appends(replica: &RaftReplica, requests: &mut mpsc::Receiver<(Appe
                 match result {
                     Some(Ok(Ok(_))) => {
                         replica.record_contact();
-                        responder.send(messages::encode_append_response(&AppendEntriesResponse::Success), false);
+                        responder.send(messages::encode_append_response(&AppendResponse::Success), false);
                     }
                     Some(Ok(Err(rejection))) => {
-                        let response = AppendEntriesResponse::from(Err(rejection));
-                        if matches!(response, AppendEntriesResponse::Conflict) {
+                        let response = AppendResponse::from(Err(rejection));
+                        if matches!(response, AppendResponse::Conflict) {
                             replica.record_contact();
                         }
                         return responder.send(messages::encode_append_response(&response), false);

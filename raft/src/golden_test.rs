@@ -5,7 +5,7 @@ use std::io::Read;
 
 use bytes::Bytes;
 use milepost_test_support::golden;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use crate::checksum::AppliedChecksum;
 use crate::log::record::{
@@ -13,7 +13,8 @@ use crate::log::record::{
 };
 use crate::log::segment_file_name;
 use crate::messages::{
-    self, ChecksumRequest, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotPartRequest, SnapshotSource,
+    self, AppendResponse, ChecksumRequest, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotPartRequest,
+    SnapshotSource,
 };
 use crate::snapshot::{LatestSnapshot, SnapshotDir};
 use crate::snapshot_file::SnapshotFile;
@@ -125,9 +126,9 @@ fn requests_have_the_golden_bytes() {
     assert_eq!((decoded.entries, decoded.leader_commit), (append.entries, append.leader_commit));
 
     let mut vote_request = VoteRequest::new(Vote::new(4, NodeId(2)), Some(log_id(3, 9)));
-    vote_request.leadership_transfer = true;
+    vote_request.leadership_transfer_from = Some(vote);
     let vote_bytes = messages::encode_vote_request(GroupId(300), &vote_request);
-    assert_eq!(messages::decode_vote_request(body(&vote_bytes)), Ok(vote_request));
+    assert_eq!(messages::decode_vote_request(body(&vote_bytes), Some(vote)), Ok(vote_request));
 
     let meta = snapshot_meta();
     let install = InstallSnapshotRequest {
@@ -171,10 +172,10 @@ fn responses_have_the_golden_bytes() {
     let vote = Vote::new_committed(3, NodeId(1));
     let mut all = [messages::encode_unknown_group(), messages::encode_failure("why")].concat();
     for response in [
-        AppendEntriesResponse::Success,
-        AppendEntriesResponse::PartialSuccess(Some(log_id(2, 7))),
-        AppendEntriesResponse::Conflict,
-        AppendEntriesResponse::HigherVote(vote),
+        AppendResponse::Success,
+        AppendResponse::PartialSuccess(Some(log_id(2, 7))),
+        AppendResponse::Conflict,
+        AppendResponse::HigherVote(vote),
     ] {
         let bytes = messages::encode_append_response(&response);
         assert_eq!(messages::decode_append_response(bytes.clone()), Ok(response));

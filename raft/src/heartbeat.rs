@@ -37,7 +37,12 @@ pub(crate) async fn send_heartbeats(dispatcher: Arc<RequestDispatcher>, period: 
             } else {
                 Pace::Wait
             };
-            replica.raft().runtime_config().tick(pace == Pace::Wait);
+            let (switches, timer_runs) =
+                (replica.raft().runtime_config(), pace == Pace::Wait && replica.may_campaign());
+            // Setting a switch wakes the group.
+            if switches.is_elect_enabled() != timer_runs {
+                switches.elect(timer_runs);
+            }
             if pace == Pace::Campaign || replica.is_leader() {
                 triggered.push((replica, pace));
             }

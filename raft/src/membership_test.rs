@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::raft::VoteRequest;
 
-use crate::testing::{Journal, RaftTestCluster, TEST_TIMEOUT, eventually, openraft_panics};
+use crate::testing::{Journal, RaftTestCluster, TEST_TIMEOUT, eventually, node_set, openraft_panics};
 use crate::transport::kind;
-use crate::types::{Vote, log_id};
+use crate::types::{Membership, Vote, log_id};
 use crate::*;
 
 fn lines(range: std::ops::Range<u64>) -> impl Iterator<Item = Bytes> {
@@ -18,7 +18,7 @@ fn lines(range: std::ops::Range<u64>) -> impl Iterator<Item = Bytes> {
 /// Chosen so that only a part of the range that a learner still needs is purged.
 const KEPT_ENTRIES: u64 = 150;
 
-/// openraft stops the replication task of a removed learner asynchronously, and purges the log regardless of it.
+/// openraft stops the replication task of a removed learner asynchronously, and purges the log after that.
 #[test]
 fn a_learner_that_is_removed_during_replication_has_the_entries_of_the_leader_when_it_returns() {
     let mut cluster = RaftTestCluster::start(1, 1, |config| {
@@ -44,12 +44,11 @@ fn a_learner_that_is_removed_during_replication_has_the_entries_of_the_leader_wh
     reader.wait_until_reached();
     leader.run(leader.group().remove_learner(NodeId(2))).expect("committed");
     leader.run(leader.group().snapshot_now()).expect("written");
-    eventually(|| leader.log().purged().is_some_and(|purged| purged.index > received.index));
-    // This read continues and the next one is blocked. Otherwise the request could be cancelled with its stream before
-    // it is written.
-    reader.close();
-    leader.run(leader.group().add_learner(NodeId(2))).expect("committed");
+    let is_purged = || leader.log().purged().is_some_and(|purged| purged.index > received.index);
+    assert!(!is_purged(), "the entries are still being read");
     reader.open();
+    eventually(is_purged);
+    leader.run(leader.group().add_learner(NodeId(2))).expect("committed");
     let last = leader.write_lines(lines(300..301));
     learner.run(learner.group().wait_applied(last.index, TEST_TIMEOUT)).expect("applied");
     assert_eq!(learner.group().state_machine().lines(), leader.group().state_machine().lines());
@@ -65,6 +64,25 @@ fn a_removed_leader_rejects_further_membership_changes() {
     let rejected = leader.run(leader.group().change_voters(others, false));
     assert!(matches!(rejected, Err(NodeError::NotLeader { .. })), "{rejected:?}");
     assert_eq!(leader.group().stop_reason(), None);
+}
+
+#[test]
+fn a_joint_membership_does_not_outgrow_its_encoding() {
+    let mut cluster = RaftTestCluster::start(1, 1, |_| {});
+    cluster.add(NodeId(2));
+    cluster.add(NodeId(3));
+    let nodes = [cluster.node(NodeId(2)), cluster.node(NodeId(3))];
+    let unfinished = (0..codec::CONFIGS_MAX).map(|change| node_set([2, 3, 10 + change])).collect();
+    let membership = Membership::new_with_defaults(unfinished, []);
+    nodes[0].run(nodes[0].group().replica().raft().initialize(membership)).expect("initialized");
+    let ready = || nodes.into_iter().find(|node| node.group().leadership().borrow().is_ready);
+    eventually(|| ready().is_some());
+    let leader = ready().expect("a leader");
+
+    let refused = leader.run(leader.group().change_voters(BTreeSet::from([leader.id()]), true));
+    assert!(matches!(refused, Err(NodeError::Refused(_))), "{refused:?}");
+    leader.run(leader.group().change_voters(node_set([2, 3, 10]), true)).expect("committed");
+    assert!(!leader.group().is_joint());
 }
 
 /// The voters 1, 2 and 3 without `node`.

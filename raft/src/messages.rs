@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 
@@ -15,7 +15,9 @@ use crate::codec::{
     put_stored_membership, put_varint, put_vote, take_log_id_option, take_membership, take_stored_membership,
     take_string, take_u8, take_u32, take_varint, take_vote,
 };
-use crate::types::{AppendRequest, EntryPayload, LogEntry, Payload, SnapshotMeta, TypeConfig, Vote, log_id, term_of};
+use crate::types::{
+    AppendRequest, EntryPayload, LogEntry, LogId, Payload, SnapshotMeta, TypeConfig, Vote, log_id, term_of,
+};
 use crate::{GroupId, NodeId};
 
 const OK: u8 = 0;
@@ -167,28 +169,47 @@ fn take_compact_entry(from: &mut Bytes, index: u64, leader_term: u64) -> Result<
     Ok(LogEntry { log_id: log_id(term, index), payload })
 }
 
-pub(crate) fn encode_append_response(response: &AppendEntriesResponse<TypeConfig>) -> Bytes {
+/// Has no positions that the leader knows from its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AppendResponse {
+    Success,
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => AppendResponse::Success,
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => AppendResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+        }
+    }
+}
+
+pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
     encode_ok(|out| match response {
-        AppendEntriesResponse::Success => out.push(0),
-        AppendEntriesResponse::PartialSuccess(upto) => {
+        AppendResponse::Success => out.push(0),
+        AppendResponse::PartialSuccess(upto) => {
             out.push(1);
             put_log_id_option(out, upto);
         }
-        AppendEntriesResponse::Conflict => out.push(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        AppendResponse::Conflict => out.push(2),
+        AppendResponse::HigherVote(vote) => {
             out.push(3);
             put_vote(out, vote);
         }
     })
 }
 
-pub(crate) fn decode_append_response(from: Bytes) -> Result<AppendEntriesResponse<TypeConfig>, ResponseError> {
+pub(crate) fn decode_append_response(from: Bytes) -> Result<AppendResponse, ResponseError> {
     decode_ok(from, |from| {
         Ok(match take_u8(from)? {
-            0 => AppendEntriesResponse::Success,
-            1 => AppendEntriesResponse::PartialSuccess(take_log_id_option(from)?),
-            2 => AppendEntriesResponse::Conflict,
-            3 => AppendEntriesResponse::HigherVote(take_vote(from)?),
+            0 => AppendResponse::Success,
+            1 => AppendResponse::PartialSuccess(take_log_id_option(from)?),
+            2 => AppendResponse::Conflict,
+            3 => AppendResponse::HigherVote(take_vote(from)?),
             _ => return Err(CodecError("append response")),
         })
     })
@@ -199,13 +220,19 @@ pub(crate) fn encode_vote_request(group: GroupId, request: &VoteRequest<TypeConf
     put_varint(&mut out, group.into());
     put_vote(&mut out, &request.vote);
     put_log_id_option(&mut out, &request.last_log_id);
-    out.push(request.leadership_transfer.into());
+    out.push(request.leadership_transfer_from.is_some().into());
     out.into()
 }
 
-pub(crate) fn decode_vote_request(mut from: Bytes) -> Result<VoteRequest<TypeConfig>, CodecError> {
-    let mut request = VoteRequest::new(take_vote(&mut from)?, take_log_id_option(&mut from)?);
-    request.leadership_transfer = take_u8(&mut from)? != 0;
+/// The request only says whether a leader has transferred its leadership. The successor of a leader campaigns in the next
+/// term, so the transfer ends the lease of `own_vote` only if that vote is from the term before the request.
+pub(crate) fn decode_vote_request(
+    mut from: Bytes,
+    own_vote: Option<Vote>,
+) -> Result<VoteRequest<TypeConfig>, CodecError> {
+    let mut request = VoteRequest::<TypeConfig>::new(take_vote(&mut from)?, take_log_id_option(&mut from)?);
+    let (is_transfer, term_before) = (take_u8(&mut from)? != 0, request.vote.leader_id.term.checked_sub(1));
+    request.leadership_transfer_from = own_vote.filter(|own| is_transfer && Some(own.leader_id.term) == term_before);
     expect_end(&from)?;
     Ok(request)
 }

@@ -44,7 +44,7 @@ fn a_commit_without_entries_is_small() {
         leader_commit: Some(log_id(12, 100_000)),
     };
     assert!(encode_append_request(GroupId(3), 1, &request).expect("no entries").len() <= 14);
-    assert_eq!(encode_append_response(&AppendEntriesResponse::Success).len(), 2);
+    assert_eq!(encode_append_response(&AppendResponse::Success).len(), 2);
 }
 
 #[test]
@@ -78,10 +78,26 @@ fn entries_that_do_not_follow_the_previous_one_are_not_encoded() {
 }
 
 #[test]
+fn only_a_transfer_by_the_own_leader_ends_its_lease() {
+    let leader = |term| Some(Vote::new_committed(term, NodeId(1)));
+    let decoded = |leadership_transfer_from, own_vote| {
+        let request = VoteRequest { vote: Vote::new(4, NodeId(2)), last_log_id: None, leadership_transfer_from };
+        let bytes = without_group_id(encode_vote_request(GroupId(1), &request));
+        decode_vote_request(bytes, own_vote).expect("own encoding").leadership_transfer_from
+    };
+    assert_eq!(decoded(leader(3), leader(3)), leader(3));
+    assert_eq!(decoded(None, leader(3)), None);
+    for own_vote in [None, leader(2), leader(4)] {
+        assert_eq!(decoded(leader(3), own_vote), None);
+    }
+}
+
+#[test]
 fn votes_snapshots_and_leader_transfers_round_trip() {
     let mut request = VoteRequest::new(Vote::new(4, NodeId(2)), Some(log_id(3, 9)));
-    request.leadership_transfer = true;
-    assert_eq!(decode_vote_request(without_group_id(encode_vote_request(GroupId(1), &request))), Ok(request));
+    let leader = Some(Vote::new_committed(3, NodeId(1)));
+    request.leadership_transfer_from = leader;
+    assert_eq!(decode_vote_request(without_group_id(encode_vote_request(GroupId(1), &request)), leader), Ok(request));
     let response = VoteResponse::new(Vote::new(4, NodeId(2)), None, true);
     assert_eq!(decode_vote_response(encode_vote_response(&response)), Ok(response));
     let membership = Membership::new_with_defaults(vec![node_set([1])], []);
@@ -141,7 +157,7 @@ proptest! {
     fn invalid_bytes_are_an_error_and_never_a_panic(bytes: Vec<u8>) {
         let bytes = Bytes::from(bytes);
         let _ = decode_append_request(bytes.clone());
-        let _ = decode_vote_request(bytes.clone());
+        let _ = decode_vote_request(bytes.clone(), None);
         let _ = decode_install_snapshot_request(bytes.clone());
         let _ = decode_transfer_leader_request(bytes.clone());
         let _ = decode_checksum_request(bytes.clone());

@@ -12,14 +12,13 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::{Instant, sleep};
 
 use crate::apply::OpenraftSnapshot;
-use crate::messages::{self, ChecksumRequest, InstallSnapshotResponse, ResponseError};
+use crate::messages::{self, AppendResponse, ChecksumRequest, InstallSnapshotResponse, ResponseError};
 use crate::snapshot::SnapshotData;
 use crate::snapshot_transfer::SnapshotTransfer;
 use crate::transport::{ConnectionClass, PeerConnections, SentRequest, kind};
@@ -27,7 +26,7 @@ use crate::types::{AppendRequest, LogId, TypeConfig, Vote};
 use crate::{CallError, GroupId, NodeId};
 
 type RpcError = RPCError<TypeConfig>;
-type AppendResult = StreamAppendResult<TypeConfig>;
+type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 type AppendResults<'s> = BoxStream<'s, Result<AppendResult, RpcError>>;
 
 /// Append requests in flight to one follower.
@@ -159,11 +158,7 @@ impl PeerClient {
         }
     }
 
-    async fn send_heartbeat(
-        &self,
-        request: &AppendRequest,
-        within: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    async fn send_heartbeat(&self, request: &AppendRequest, within: Duration) -> Result<AppendResult, RpcError> {
         let is_urgent = self.network.pending_reads.load(Ordering::Relaxed) > 0;
         let kind = if is_urgent { kind::URGENT_HEARTBEAT } else { kind::HEARTBEAT };
         let body = self.encode_append(0, request)?;
@@ -171,7 +166,7 @@ impl PeerClient {
         if self.network.is_stopping.load(Ordering::Relaxed) {
             return Err(unreachable("this replica is stopping"));
         }
-        Ok(messages::decode_append_response(response)?)
+        AppendRange::of(request).result(messages::decode_append_response(response)?)
     }
 }
 
@@ -184,26 +179,26 @@ struct AppendRange {
 
 impl AppendRange {
     fn of(request: &AppendRequest) -> Self {
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        AppendRange { prev: request.prev_log_id, last }
+        AppendRange { prev: request.prev_log_id, last: request.last_log_id() }
     }
 
-    fn result(self, response: AppendEntriesResponse<TypeConfig>) -> Result<AppendResult, RpcError> {
-        if matches!(response, AppendEntriesResponse::Conflict) && self.prev.is_none() {
-            return Err(unreachable("the peer reports a conflict at the beginning of the log"));
-        }
-        Ok(response.into_stream_result(self.prev, self.last))
+    fn result(self, response: AppendResponse) -> Result<AppendResult, RpcError> {
+        Ok(match (response, self.prev) {
+            (AppendResponse::Success, _) => Ok(self.last),
+            (AppendResponse::PartialSuccess(upto), _) => Ok(upto),
+            (AppendResponse::Conflict, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+            (AppendResponse::Conflict, None) => {
+                return Err(unreachable("the peer reports a conflict at the beginning of the log"));
+            }
+            (AppendResponse::HigherVote(vote), _) => Err(AppendError::HigherVote(vote)),
+        })
     }
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendRequest,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendResult, RpcError> {
         self.send_heartbeat(&request, option.hard_ttl()).await
     }
 
@@ -218,9 +213,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let client: &'s PeerClient = self;
         let within = option.hard_ttl();
         let results: AppendResults<'s> = if client.is_heartbeat {
-            Box::pin(input.then(move |request| async move {
-                AppendRange::of(&request).result(client.send_heartbeat(&request, within).await?)
-            }))
+            Box::pin(input.then(move |request| async move { client.send_heartbeat(&request, within).await }))
         } else {
             let session = client.network.next_session.fetch_add(1, Ordering::Relaxed);
             let pipeline = AppendPipeline { client, session, input: Some(input), in_flight: VecDeque::new() };

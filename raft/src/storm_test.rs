@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
@@ -258,7 +258,7 @@ impl Storm {
     fn cut_power(&mut self) {
         let all_members_run = self.voters.union(&self.previous_voters).all(|id| self.machines.contains_key(id));
         let count = if self.rng.random_bool(0.15) { self.machines.len() } else { usize::from(all_members_run) };
-        for id in self.machines.keys().copied().choose_multiple(&mut self.rng, count) {
+        for id in self.machines.keys().copied().sample(&mut self.rng, count) {
             self.machines.remove(&id).unwrap().runtime.shutdown_background();
             let disk = self.disks.get_mut(&id).unwrap();
             let rng = &mut self.rng;

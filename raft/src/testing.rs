@@ -115,8 +115,7 @@ impl MemoryStore {
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        let fails =
-            self.failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        let fails = self.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
         if fails { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
     }
 

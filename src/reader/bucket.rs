@@ -72,6 +72,7 @@ fn http_client() -> HttpClient {
             );
         }
     }
+    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but the alternative is aws-lc: see deny.toml")]
     let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")

@@ -122,7 +122,7 @@ pub struct RunArgs {
     #[arg(long, default_value = "1min", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub commit_interval: Duration,
     /// Memory of the process, which the tables share equally
-    #[arg(long, default_value = "512MiB", value_name = "SIZE")]
+    #[arg(long, default_value = "512MiB", value_name = "SIZE", value_parser = size)]
     memory: ByteSize,
     /// Write the records that are committed now, maintain the tables, and exit
     #[arg(long)]
@@ -179,6 +179,10 @@ fn name(text: &str) -> Result<String, &'static str> {
     let text = input::trim(text);
     let is_valid = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
     is_valid.then(|| text.to_owned()).ok_or("expected letters, digits, '.', '_' and '-'")
+}
+
+fn size(text: &str) -> Result<ByteSize, String> {
+    text.replace(char::is_whitespace, " ").parse()
 }
 
 fn location(text: &str) -> Result<String, &'static str> {

@@ -63,7 +63,7 @@ fn main() -> ExitCode {
     let command = Command::from_arg_matches(&matches).and_then(Command::checked).unwrap_or_else(|e| e.exit());
     let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).with_target(false);
     tracing_subscriber::registry().with(log).with(Targets::new().with_target("milepost", Level::INFO)).init();
-    rustls::crypto::ring::default_provider().install_default().expect("it is the first");
+    crate::tls::crypto_provider().install_default().expect("it is the first");
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).thread_stack_size(STACK_BYTES).enable_all().build().expect("a runtime");
     let result = match command {

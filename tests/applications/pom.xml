@@ -6,9 +6,9 @@
   <packaging>pom</packaging>
   <properties>
     <flink.version>2.2.1</flink.version>
-    <debezium.version>3.7.1.Final</debezium.version>
+    <debezium.version>3.8.0.Final</debezium.version>
     <spark.version>4.3.0</spark.version>
-    <slf4j.version>2.0.17</slf4j.version>
+    <slf4j.version>2.0.20</slf4j.version>
   </properties>
   <!-- Each application brings its own version of Kafka's client. -->
   <profiles>

@@ -7,7 +7,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::*;
 use milepost::batch::build::BatchOptions;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::delete_records::delete;
 use crate::metrics::{read_gauge, start_broker_with_metrics};

@@ -70,6 +70,7 @@ impl Certificates {
     async fn connect(&self, broker: &BrokerServer, name: Option<&str>) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.ca.der().clone()).unwrap();
+        #[expect(deprecated, reason = "the provider of the broker")]
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         let config = match name.map(|name| self.issue(name)) {

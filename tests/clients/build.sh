@@ -13,7 +13,7 @@ RDKAFKA_ZONE_LOAD=$RDKAFKA_CASES_TARGET/debug/zone-load
 # The wheel confluent-kafka contains the librdkafka of its version. The library does not depend on the version of Python.
 unpack_librdkafka() { # VERSION DIRECTORY
     python3 -m venv "$2/venv" &&
-        "$2/venv/bin/pip" install --quiet --disable-pip-version-check --no-deps --only-binary :all: --python-version 3.12 \
+        "$2/venv/bin/pip" install --quiet --disable-pip-version-check --no-deps --only-binary :all: --python-version 3.15 \
             --target "$2/wheel" "confluent-kafka==$1" &&
         mv "$2/wheel/confluent_kafka.libs" "$2/lib" && rm -rf "$2/venv" "$2/wheel" &&
         ln -sr "$2"/lib/librdkafka-*.so* "$2/lib/librdkafka.so"
@@ -21,7 +21,7 @@ unpack_librdkafka() { # VERSION DIRECTORY
 
 # Links the library of the wheel. If there is none for this system, the same version is compiled, which takes minutes.
 rdkafka_cargo() ( # COMMAND
-    local version=2.12.1 options=()
+    local version=2.16.2 options=()
     local libraries=$TOOLS_DIR/confluent-kafka-$version/lib
     if install_once "confluent-kafka-$version" unpack_librdkafka "$version"; then
         export CARGO_ENCODED_RUSTFLAGS=-L$libraries$'\x1f'-Clink-arg=-Wl,-rpath,$libraries

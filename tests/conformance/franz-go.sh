@@ -31,8 +31,8 @@ go_tests() { # NAME DIR
 }
 
 SECONDS_MAX=${TEST_SECONDS_MAX:-600}
-module_tests kgo github.com/twmb/franz-go@v1.22.3 ./pkg/kgo || fail "building kgo's tests"
-module_tests kadm github.com/twmb/franz-go/pkg/kadm@v1.20.0 . || fail "building kadm's tests"
+module_tests kgo github.com/twmb/franz-go@v1.22.5 ./pkg/kgo || fail "building kgo's tests"
+module_tests kadm github.com/twmb/franz-go/pkg/kadm@v1.20.1 . || fail "building kadm's tests"
 [ -z "${BUILD_ONLY:-}" ] || exit 0
 quick kgo.TestPing kgo.TestProcessHooks kgo.TestIssue325 kgo.TestConsumeRegex kgo.TestIssue337 kgo.TestAddRemovePartitions \
     kgo.TestIssue648 kgo.TestIssue865 kgo.TestClient_Produce kgo.TestClient_ProduceLargeMessages kgo.TestGroupSimple \

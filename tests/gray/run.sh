@@ -18,7 +18,7 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 install_python || fail "installing the client"
 build_rdkafka_cases || fail "building the default producers"
 cluster_build || fail "building the broker"
-cc -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$HERE/shim.c" -ldl || fail "building the shim"
+cc -std=c23 -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$HERE/shim.c" -ldl || fail "building the shim"
 export CLUSTER_BIN RDKAFKA_HISTORY TEST_DIR PYTHONDONTWRITEBYTECODE=1 CLASSPATH_FILE=$STOCK_BUILD/kafka-tools.classpath OWN_NETWORK=
 main=("$STOCK_BUILD/python/bin/python" "$HERE/main.py")
 cases=${*:-$("${main[@]}")}

@@ -17,7 +17,7 @@ set -u
 SIGNER=msk-signer-1.0.2
 {
     install_python && (as_kafka install_kafka) >/dev/null && cluster_build &&
-        install_once $SIGNER "$STOCK_BUILD/python/bin/pip" install -q aws-msk-iam-sasl-signer-python==1.0.2 boto{3,core}==1.45.12 --target
+        install_once $SIGNER "$STOCK_BUILD/python/bin/pip" install -q aws-msk-iam-sasl-signer-python==1.0.2 boto{3,core}==1.45.13 --target
 } || fail "installing the clients, Kafka and AWS's signer"
 CLUSTER_PREBUILT=$CLUSTER_BIN PYTHONPATH+=:$TOOLS_DIR/$SIGNER
 

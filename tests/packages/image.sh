@@ -17,10 +17,10 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=../../packaging/install_tools.sh
 . "$HERE/../../packaging/install_tools.sh"
 
-YAML=pyyaml-6.0.3
+YAML=pyyaml-6.0.5
 {
     install_debian_packages haproxy iproute2 runc zstd && install_python &&
-        install_once $YAML "$STOCK_BUILD/python/bin/pip" install -q pyyaml==6.0.3 --target
+        install_once $YAML "$STOCK_BUILD/python/bin/pip" install -q pyyaml==6.0.5 --target
 } || fail "installing the tools"
 if [ -z "${IMAGE:-}" ]; then
     cluster_build || fail "building the broker"

@@ -31,8 +31,8 @@ without_private_paths() {
     sed -E '/^impl/!s/milepost/%/; s/ for milepost/ for %/; s/milepost[a-z_]*(::[a-z_0-9]+)*::([A-Z])/\2/g; s/%/milepost/g' | sort -u
 }
 
-if [[ $(rustc --version) != 'rustc 1.95.'* ]]; then
-    echo "skipped: the lists and their reader need the rustdoc of Rust 1.95"
+if [[ $(rustc --version) != 'rustc 1.100.'* ]]; then
+    echo "skipped: the lists and their reader need the rustdoc of Rust 1.100"
     exit $#
 fi
 cargo build --quiet --locked --manifest-path tests/promises/rust_api/Cargo.toml --target-dir "$WORK"

@@ -18,7 +18,7 @@ install_clients java librdkafka kafkajs || fail "installing the clients"
 go build -C "$STOCK_DIR/sarama" -o "$TEST_DIR/sarama" "$HERE/producers.go" || fail "building the producers of Sarama"
 bash -c '. "$0" && cluster_build' "$STOCK_DIR/kafka_cluster.sh" || fail "installing Apache Kafka"
 cluster_build || fail "building the broker"
-cc -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$HERE/../gray/shim.c" -ldl || fail "building the shim"
+cc -std=c23 -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$HERE/../gray/shim.c" -ldl || fail "building the shim"
 
 export CLUSTER_BIN STOCK_BUILD TEST_DIR OWN_NETWORK=1 PYTHONPATH=$PYTHONPATH:$HERE/../gray
 unshare --net "$STOCK_BUILD/python/bin/python" -B "$HERE/day.py" "$@" &

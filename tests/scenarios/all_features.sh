@@ -141,7 +141,7 @@ below_store() { exec nice -n 9 "$CLUSTER_BIN/milepost" "$@"; }
 
 # Broker 6 gets the shim of the gray failures.
 wrap_brokers() {
-    cc -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$CLUSTER_ROOT/tests/gray/shim.c" -ldl || fail "building the shim"
+    cc -std=c23 -O1 -shared -fPIC -o "$TEST_DIR/shim.so" "$CLUSTER_ROOT/tests/gray/shim.c" -ldl || fail "building the shim"
     delay_syncs 0
     CLUSTER_BINARY=('' below_store{,,,,} with_shim)
 }

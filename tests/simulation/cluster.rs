@@ -21,7 +21,7 @@ use milepost::replica::{LocalShard, LocalShards};
 use milepost::storage::ObjectStore;
 use milepost::types::{BrokerId, NodeId, Partition, ROOT_SHARD};
 use milepost_raft::simulation::{Machine, machine};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use tokio::sync::Notify;
 use tokio::time::sleep;

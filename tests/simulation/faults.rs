@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use crate::cluster::{Mutant, Setup, SimulatedCluster, ZONES, client_host, host};
@@ -303,7 +303,7 @@ impl FaultInjector {
 
     fn start_cluster_fault(&mut self, sim: &mut Sim<'_>, now: Duration, fault: ClusterFault) {
         let brokers: Vec<i32> = self.cluster.broker_ids().collect();
-        let [mut broker, other] = brokers.choose_multiple_array(&mut self.rng).expect("there are several brokers");
+        let [mut broker, other] = brokers.sample_array(&mut self.rng).expect("there are several brokers");
         match fault {
             ClusterFault::ZoneCrash if !self.stopped_brokers.is_empty() => return,
             ClusterFault::ZoneCrash => {

@@ -19,7 +19,7 @@ use milepost::batch::build::{BatchOptions, NewRecord, batch};
 use milepost::protocol::ErrorCode;
 use milepost::runtime::now_ms;
 use milepost::types::Producer;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use crate::classes;

@@ -18,7 +18,7 @@ use milepost::batch::{BatchError, BatchHeader, BatchRules, ValidBatch, records, 
 use milepost::protocol::ErrorCode;
 use milepost::runtime::now_ms;
 use milepost::types::Offset;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};
 

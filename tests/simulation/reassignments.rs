@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use milepost::metadata::Shard;
 use milepost::types::{BrokerEpoch, ShardId};
 use milepost_raft::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::sleep;
 

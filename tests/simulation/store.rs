@@ -18,7 +18,7 @@ use milepost::storage::{
 };
 use milepost::types::{BrokerId, ByteRange, ObjectId, ObjectKind};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use self::capacity::Capacity;

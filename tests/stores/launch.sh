@@ -14,7 +14,7 @@ install_server() { # NAME
     minio-2025) install_conda_server minio-server 2025.01.20.14.49.07 ;;
     seaweedfs) install_conda_server seaweedfs 4.18 ;;
     rclone) install_conda_server rclone 1.73.3 ;;
-    azurite | azurite_oauth) install_azurite 3.37.0 ;;
+    azurite | azurite_oauth) install_azurite 3.38.0 ;;
     s3 | gcs) SERVER_BIN=$CLUSTER_BIN/examples ;;
     *) fail "no such server: $1" ;;
     esac

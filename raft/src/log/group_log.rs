@@ -275,9 +275,8 @@ impl RaftLogReader<TypeConfig> for GroupLog {
         Ok(state.entries.range(from..to).cloned().collect())
     }
 
-    /// Returns nothing if `start` is purged. openraft may purge while it still reads for a member that it has just
-    /// removed, and would send the remaining entries as if they began at `start`. For an empty result it sends a
-    /// heartbeat.
+    /// Returns nothing if `start` is purged. openraft would send the remaining entries as if they began at `start`.
+    /// For an empty result it sends a heartbeat.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         #[cfg(test)]
         self.reader_gate.pass();

@@ -10,6 +10,7 @@ use openraft::{ChangeMembers, EmptyNode, RaftMetrics, ServerState};
 use tokio::time::timeout;
 
 use super::RaftReplica;
+use crate::codec::CONFIGS_MAX;
 use crate::election_pacer::SYNCS_PER_ELECTION;
 use crate::types::TypeConfig;
 use crate::{NodeError, NodeId};
@@ -25,9 +26,7 @@ impl RaftReplica {
         }
         match self.unless_stopped(self.parts.raft.initialize(voters)).await? {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(RaftError::APIError(error @ InitializeError::NotInMembers(_))) => {
-                Err(NodeError::Refused(error.to_string()))
-            }
+            Err(RaftError::APIError(error)) => Err(NodeError::Refused(error.to_string())),
             Err(RaftError::Fatal(error)) => Err(self.fatal(&error)),
         }
     }
@@ -39,12 +38,24 @@ impl RaftReplica {
         if is_member { Ok(()) } else { Err(NodeError::NotLeader { leader: None }) }
     }
 
+    /// openraft adds new voters to a joint membership as one more configuration, and a log with too many cannot be read.
+    fn check_has_room(&self, change: &ChangeMembers<NodeId, EmptyNode>) -> Result<(), NodeError> {
+        let stored = self.metrics().membership_config;
+        let configs = stored.membership().get_joint_config();
+        let is_new = matches!(change, ChangeMembers::ReplaceAllVoters(voters) if !configs.contains(voters));
+        if is_new && configs.len() as u64 >= CONFIGS_MAX {
+            return Err(NodeError::Refused(format!("too many unfinished changes; finish one of {configs:?} first")));
+        }
+        Ok(())
+    }
+
     pub(crate) async fn change_members(
         &self,
         members: ChangeMembers<NodeId, EmptyNode>,
         retain_removed_as_learners: bool,
     ) -> Result<(), NodeError> {
         self.check_is_member()?;
+        self.check_has_room(&members)?;
         let change = self.parts.raft.change_membership(members, retain_removed_as_learners);
         match self.unless_stopped(timeout(CHANGE_TIMEOUT, change)).await? {
             Err(_) => Err(NodeError::Timeout("a membership change is not committed; it may still be".into())),

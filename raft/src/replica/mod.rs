@@ -15,13 +15,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
-use openraft::raft::AppendEntriesResponse;
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::{RwLock, RwLockReadGuard, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::log::GroupLog;
+use crate::messages::AppendResponse;
 use crate::network::GroupNetwork;
 use crate::snapshot::{LatestSnapshot, SnapshotDir};
 use crate::snapshot_transfer::SnapshotTransfer;
@@ -103,8 +103,7 @@ impl RaftReplica {
         });
         let watching = tokio::spawn(watch_group(replica.clone(), log_poisoned)).abort_handle();
         let scheduling = tokio::spawn(snapshots::schedule_snapshots(replica.clone())).abort_handle();
-        let enabling_elections = tokio::spawn(vote_floor::enable_elections(replica.clone())).abort_handle();
-        *lock(&replica.tasks) = vec![watching, scheduling, enabling_elections];
+        *lock(&replica.tasks) = vec![watching, scheduling];
         replica
     }
 
@@ -221,14 +220,14 @@ impl RaftReplica {
         match kind {
             kind::HEARTBEAT | kind::URGENT_HEARTBEAT => {
                 let (_, request) = messages::decode_append_request(body).map_err(error_text)?;
-                let response = self.parts.raft.append_entries(request).await.map_err(error_text)?;
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                let response = self.parts.raft.append_entries(request).await.map_err(error_text)?.into();
+                if !matches!(response, AppendResponse::HigherVote(_)) {
                     self.record_contact();
                 }
                 Ok(messages::encode_append_response(&response))
             }
             kind::VOTE => {
-                let request = messages::decode_vote_request(body).map_err(error_text)?;
+                let request = messages::decode_vote_request(body, self.parts.log.vote()).map_err(error_text)?;
                 let response = match self.reject_below_vote_floor(&request) {
                     Some(rejection) => rejection,
                     None => self.parts.raft.vote(request).await.map_err(error_text)?,
@@ -236,7 +235,7 @@ impl RaftReplica {
                 Ok(messages::encode_vote_response(&response))
             }
             kind::PRE_VOTE => {
-                let request = messages::decode_vote_request(body).map_err(error_text)?;
+                let request = messages::decode_vote_request(body, self.parts.log.vote()).map_err(error_text)?;
                 let response = match self.reject_below_vote_floor(&request) {
                     Some(rejection) => rejection,
                     None => self.parts.raft.pre_vote(request).await.map_err(error_text)?,

@@ -1,7 +1,5 @@
 //! Votes of a replica that was retired and opened again: see [`GroupLog::vote_floor`](crate::log::GroupLog::vote_floor).
 
-use std::sync::Arc;
-
 use openraft::raft::{VoteRequest, VoteResponse};
 
 use super::RaftReplica;
@@ -23,15 +21,4 @@ impl RaftReplica {
     pub(crate) fn may_campaign(&self) -> bool {
         self.parts.log.may_campaign()
     }
-}
-
-/// Enables elections when the log has reached the vote floor.
-pub(super) async fn enable_elections(replica: Arc<RaftReplica>) {
-    let mut applied = replica.parts.applied.clone();
-    while !replica.may_campaign() {
-        if applied.changed().await.is_err() {
-            return;
-        }
-    }
-    replica.parts.raft.runtime_config().elect(true);
 }

@@ -42,6 +42,7 @@ impl TestCa {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).expect("a CA");
         let roots = Arc::new(roots);
+        #[expect(deprecated, reason = "the provider of the broker")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
         let server = ServerConfig::builder_with_provider(provider.clone())

@@ -121,7 +121,7 @@ impl Source {
     /// Where to ask for metadata, in this order.
     fn addresses(&self, bootstrap: &[HostPort]) -> Vec<HostPort> {
         let known = self.known.lock().expect("no holder panics");
-        let fallbacks = known.brokers.choose_multiple(&mut rand::rng(), FALLBACKS_MAX);
+        let fallbacks = known.brokers.sample(&mut rand::rng(), FALLBACKS_MAX);
         let mut seen = HashSet::new();
         known.responder.iter().chain(bootstrap).chain(fallbacks).filter(|of| seen.insert(*of)).cloned().collect()
     }

@@ -43,8 +43,11 @@ impl FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let size: bytesize::ByteSize =
-            input::trim(text).parse().map_err(|_| "expected a size such as 1048576, 4MiB or 1.5GiB")?;
+        let plain = input::trim(text).replace(char::is_whitespace, " ");
+        // Without a unit, the point in `500.000` probably separates thousands.
+        let is_clear = !plain.contains('.') || plain.ends_with(char::is_alphabetic);
+        let size = plain.parse::<bytesize::ByteSize>().ok().filter(|_| is_clear);
+        let size = size.ok_or("expected a size such as 1048576, 4MiB or 1.5GiB")?;
         usize::try_from(size.as_u64()).map(ByteSize).map_err(|_| format!("'{text}' is too large"))
     }
 }

@@ -214,7 +214,7 @@ impl Credentials {
             return Err(unusable(KEYSTORE, "the certificate has expired, or is not valid yet"));
         }
         let cipher_suites = settings.cipher_suites.as_deref().map(find_cipher_suites).transpose()?;
-        let provider = ring::default_provider();
+        let provider = super::crypto_provider();
         let cipher_suites = cipher_suites.unwrap_or_else(|| provider.cipher_suites.clone());
         let provider = Arc::new(CryptoProvider { cipher_suites, ..provider });
         let versions = settings.versions.iter().map(|version| match version {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::tls::identity::identity;
@@ -21,7 +20,7 @@ pub(crate) fn client_config(
     let mut trusted = Truststore::default();
     // The CAs of a system may include malformed ones.
     cas.into_iter().for_each(|ca| _ = trusted.add(&ca));
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(super::crypto_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(PeerVerifier::new(trusted)));

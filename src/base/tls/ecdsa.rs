@@ -25,7 +25,7 @@ static P521_SHA384: Ecdsa = Ecdsa { curve: ECDSA_P521, id: ECDSA_SHA384, digest:
 
 /// Those of `ring` come first, so that peers prefer them.
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let of_ring = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+    let of_ring = super::crypto_provider().signature_verification_algorithms;
     let mut mapping = [of_ring.mapping, &[(ECDSA_NISTP521_SHA512, &WITH_SHA512)]].concat();
     for (scheme, algorithms) in &mut mapping {
         let added = match scheme {

@@ -163,7 +163,7 @@ impl Credentials {
     }
 
     fn configs(&self, trusted: &Truststore) -> Result<TlsConfigs, rustls::Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(super::crypto_provider());
         let peers = Arc::new(self.verifier(trusted)?);
         let own = identity(&self.chain, &self.key)?;
         let mut server = ServerConfig::builder_with_provider(provider.clone())

@@ -78,7 +78,7 @@ pub struct Connector {
 
 impl Connector {
     pub fn new(options: ConnectOptions, cas: RootCertStore) -> Connector {
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = ClientConfig::builder_with_provider(Arc::new(crate::tls::crypto_provider()));
         let tls = tls.with_safe_default_protocol_versions().expect("ring supports them");
         let tls = Arc::new(tls.with_root_certificates(cas).with_no_client_auth());
         let mut tcp = HttpConnector::new_with_resolver(options.resolver);

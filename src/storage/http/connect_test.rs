@@ -22,7 +22,12 @@ async fn a_handshake_may_take_more_than_a_second() {
     let mut cas = RootCertStore::empty();
     cas.add(issued.cert.der().clone()).unwrap();
     let key = issued.signing_key.serialize_der().try_into().unwrap();
-    let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![issued.cert.into()], key).unwrap();
+    let tls = ServerConfig::builder_with_provider(crate::tls::crypto_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![issued.cert.into()], key)
+        .unwrap();
     let (listener, uri) = listen("https").await;
     let serve = async {
         sleep(Duration::from_millis(1200)).await;
@@ -87,7 +92,8 @@ async fn a_connection_is_not_used_when_s3_would_close_it() {
 #[tokio::test]
 async fn plain_http_never_goes_through_a_proxy_and_errors_hide_its_password() {
     let (proxy, proxy_uri) = listen("http").await;
-    let proxies = Matcher::builder().all(format!("http://user:secret@{}", proxy_uri.authority().unwrap())).build();
+    let proxies =
+        Matcher::builder().all(format!("http://user:secret@{}", proxy_uri.authority().unwrap())).build_lossy();
     let options = ConnectOptions { proxies: Some(proxies), ..ConnectOptions::new(false) };
     let connector = Connector::new(options, RootCertStore::empty());
     let ((_plain, plain), (_secure, secure)) = (listen("http").await, listen("https").await);

@@ -19,6 +19,7 @@ pub mod tls {
     mod identity;
     mod keystore;
     mod pem;
+    mod provider;
     mod system_cas;
     mod truststore;
     mod verifier;
@@ -28,6 +29,7 @@ pub mod tls {
     pub(crate) use connector::client_config;
     pub(crate) use keystore::{Keystore, Passwords};
     pub(crate) use pem::read_certificates;
+    pub(crate) use provider::crypto_provider;
     pub(crate) use system_cas::system_cas;
 }
 

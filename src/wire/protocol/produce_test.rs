@@ -3,7 +3,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{ProduceRequest as Generated, TopicName, TransactionalId};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::produce::{ProduceLimits, ProduceTopic, decode};
 use super::{ProtocolError, TopicRef};

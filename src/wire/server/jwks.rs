@@ -127,7 +127,7 @@ fn is_file(url: &Url) -> bool {
 
 /// Sends a GET request. Certificates are checked with the CAs of the system.
 async fn get(url: &Url) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
-    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let tls = ClientConfig::builder_with_provider(Arc::new(crate::tls::crypto_provider()));
     let tls = tls.with_safe_default_protocol_versions()?;
     let tls = match url.scheme() {
         "https" => spawn_blocking(|| tls.with_native_roots()).await.map_err(io::Error::from)??,

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Wake, Waker};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::server::memory_pool::ChargeTarget::{Arrived, Complete};
 use crate::server::memory_pool::{ChargeTarget, MemoryClaim, MemoryPool};

@@ -64,7 +64,7 @@ impl TimeSlice {
         if self.is_used_up() {
             yield_now().await;
             // Another connection may already have begun the next slice.
-            let _ = self.used_nanos.fetch_update(Relaxed, Relaxed, |used| (used >= self.nanos_max).then_some(0));
+            let _ = self.used_nanos.try_update(Relaxed, Relaxed, |used| (used >= self.nanos_max).then_some(0));
         }
         permit
     }

@@ -55,6 +55,7 @@ impl Http {
     fn trusting(self, ca: &Path) -> Http {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(read_certificates(ca).unwrap());
+        #[expect(deprecated, reason = "the provider of the broker")]
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         Http { tls: Some(Arc::new(config).into()), ..self }
     }

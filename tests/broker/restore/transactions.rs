@@ -7,7 +7,7 @@ use milepost::restore::RestoreOptions;
 use milepost::storage::ObjectStore;
 use milepost::types::Producer;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::harness::{ARCHIVE_ENABLE, Broker, Bucket, accept_loss, execute};
 use crate::strict_topics::call;

@@ -113,7 +113,7 @@
     </dependency>
     <dependency>
       <groupId>org.mockito</groupId><artifactId>mockito-junit-jupiter</artifactId>
-      <version>5.23.0</version>
+      <version>5.25.0</version>
     </dependency>
     <dependency>
       <groupId>org.hamcrest</groupId><artifactId>hamcrest</artifactId>

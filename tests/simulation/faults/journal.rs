@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milepost::types::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use turmoil::Sim;
 
 use super::{FaultEnd, FaultInjector};

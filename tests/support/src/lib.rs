@@ -5,3 +5,5 @@ pub mod golden;
 pub mod kafka;
 pub mod s3;
 pub mod usage;
+
+use milepost_features as _;

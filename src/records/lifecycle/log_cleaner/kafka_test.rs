@@ -5,7 +5,7 @@ use std::io::{BufWriter, Write};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 use super::random_log_test::RandomLog;
 use crate::types::Offset;

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use milepost_test_support::fuzz::measure_allocations;
 use proptest::prelude::*;
-use rand::Rng;
+use rand::RngExt;
 
 use super::random_log_test::{INFLATED_BYTES_MAX, RandomLog, batches};
 use super::*;

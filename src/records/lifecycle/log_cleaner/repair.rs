@@ -95,7 +95,7 @@ fn by_marker(transactions: &[AbortedTransaction]) -> BTreeMap<(i64, Offset), Off
 
 #[cfg(test)]
 mod tests {
-    use rand::Rng;
+    use rand::RngExt;
 
     use super::super::random_log_test::{RandomLog, batches};
     use super::*;
