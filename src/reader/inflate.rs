@@ -14,6 +14,7 @@ const ZSTD: i16 = 4;
 /// `82 S N A P P Y 00`: the magic of the Java snappy stream format (xerial). Two versions of four bytes each follow.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
+const LZ4_END_MARK: [u8; 4] = [0; 4];
 
 /// Small, since a scan needs only the first bytes of each record.
 const READ_BUFFER_BYTES: usize = 8 * 1024;
@@ -47,14 +48,22 @@ pub fn all(codec: i16, payload: &Bytes, bytes_max: usize) -> Result<Bytes, Infla
     match codec {
         NONE => Ok(payload.clone()),
         SNAPPY => decompress_snappy(payload, bytes_max).map(Bytes::from),
-        _ => {
-            let mut decompressed = Vec::new();
-            reader(codec, payload, bytes_max)?
-                .read_to_end(&mut decompressed)
-                .map_err(|error| convert_error(&error, bytes_max))?;
-            Ok(Bytes::from(decompressed))
-        }
+        _ => match read_to_end(codec, payload, bytes_max) {
+            // Brokers have accepted frames that lack their end mark.
+            Err(InflateError::Corrupt(_)) if codec == LZ4 => {
+                read_to_end(codec, &[payload, &LZ4_END_MARK[..]].concat(), bytes_max)
+            }
+            result => result,
+        },
     }
+}
+
+fn read_to_end(codec: i16, payload: &[u8], bytes_max: usize) -> Result<Bytes, InflateError> {
+    let mut decompressed = Vec::new();
+    reader(codec, payload, bytes_max)?
+        .read_to_end(&mut decompressed)
+        .map_err(|error| convert_error(&error, bytes_max))?;
+    Ok(Bytes::from(decompressed))
 }
 
 /// Converts an error of [`reader`].
@@ -138,4 +147,21 @@ fn decompress_snappy_block(block: &[u8], decompressed: &mut Vec<u8>, bytes_max: 
         .decompress(block, &mut decompressed[start..])
         .map_err(|_| InflateError::Corrupt("snappy block"))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn an_lz4_frame_needs_no_end_mark() {
+        let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+        encoder.write_all(b"records").unwrap();
+        let frame = Bytes::from(encoder.finish().unwrap());
+        let without = |bytes: usize| all(LZ4, &frame.slice(..frame.len() - bytes), 100).ok();
+        assert_eq!([0, 1, 4].map(without), ["records"; 3].map(|plain| Some(plain.into())));
+        assert_eq!([5, 8].map(without), [None, None]);
+    }
 }

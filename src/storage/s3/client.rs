@@ -94,7 +94,9 @@ pub async fn connect(config: S3Config, options: S3Options, observed: Arc<Observe
 }
 
 fn defaults(http: &HttpClient) -> ConfigLoader {
-    aws_config::defaults(BehaviorVersion::latest())
+    #[expect(deprecated, reason = "later versions leave the reuse of expired credentials to a cache that we replace")]
+    let behavior = BehaviorVersion::v2026_01_12();
+    aws_config::defaults(behavior)
         .profile_name(input::variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned()))
         .http_client(sdk_http::for_credentials(http.clone()))
 }
