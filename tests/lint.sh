@@ -39,7 +39,7 @@ fi
 new_files '*.sh' | sort | comm -12 - <(changed_files | sort) |
     xargs -r "$LINTERS/bin/shellcheck" --external-sources --source-path=SCRIPTDIR
 # By default, ruff takes the directories in src for Python packages of this project.
-new_files '*.py' | xargs -r "$LINTERS/bin/ruff" check --no-cache --target-version py315 --config 'src = []'
+new_files '*.py' | xargs -r "$LINTERS/bin/ruff" check --no-cache --target-version py314 --config 'src = []'
 new_files '*.py' ':!tests' | xargs -r "$LINTERS/bin/mypy" --strict --cache-dir /dev/null
 
 # Reports and the names of commands may grow. All other files have formats that every later release must read.

@@ -31,9 +31,17 @@ without_private_paths() {
     sed -E '/^impl/!s/milepost/%/; s/ for milepost/ for %/; s/milepost[a-z_]*(::[a-z_0-9]+)*::([A-Z])/\2/g; s/%/milepost/g' | sort -u
 }
 
+# The lists come from several releases of Rust. Those differ in the modules of `std::io`, in `Self` for the type of a derived
+# method, and in what `derive(PartialEq, Eq)` adds for the compiler's own use.
+without_compiler_details() {
+    sed -E '/::assert_fields_are_eq\(/d; s/^impl<.*> (core::marker::StructuralPartialEq )/impl \1/
+        s/\b(std|alloc|core)::io(::[a-z_]+)*::/std::io::/g
+        :self; s/^(pub fn [a-z_0-9:]+([A-Z][^(]*)::(clone|cmp|default|eq|partial_cmp)\(.*)\bSelf\b/\1\2/; t self'
+}
+
 if [[ $(rustc --version) != 'rustc 1.100.'* ]]; then
-    echo "skipped: the lists and their reader need the rustdoc of Rust 1.100"
-    exit $#
+    echo "FAILED: the reader of the lists needs the rustdoc of Rust 1.100: update tests/promises/rust_api/Cargo.toml"
+    exit 1
 fi
 cargo build --quiet --locked --manifest-path tests/promises/rust_api/Cargo.toml --target-dir "$WORK"
 document
@@ -44,8 +52,8 @@ if [ $# -gt 0 ]; then
     python3 tests/promises/rust_api/closed.py types "${CRATES[@]}" >"$RELEASES/$1/closed_types.rs"
 fi
 
-zcat "$RELEASES"/*/rust_api.txt.gz | without_private_paths >"$WORK/released.txt"
-without_private_paths <"$WORK/current.txt" | comm -23 "$WORK/released.txt" - >"$WORK/missing.txt"
+zcat "$RELEASES"/*/rust_api.txt.gz | without_compiler_details | without_private_paths >"$WORK/released.txt"
+without_compiler_details <"$WORK/current.txt" | without_private_paths | comm -23 "$WORK/released.txt" - >"$WORK/missing.txt"
 sed 's/^/FAILED: no longer offered: /' "$WORK/missing.txt"
 echo "$(wc -l <"$WORK/missing.txt") of $(wc -l <"$WORK/released.txt") items are missing in $WORK/current.txt"
 [ -s "$WORK/released.txt" ] && [ ! -s "$WORK/missing.txt" ]

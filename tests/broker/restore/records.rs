@@ -116,7 +116,8 @@ async fn a_batch_that_is_archived_as_held_follows_its_predecessor_from_the_tail(
             let is_held = || !broker.partition().producer(7).unwrap().held_batches.is_empty();
             wait_until("a held batch", async || is_held()).await;
             broker.archive().await;
-            Some(broker.bucket.hold_segments()).filter(|_| is_held())
+            let segments = broker.bucket.hold_segments();
+            is_held().then_some(segments)
         };
         if let (_, Some(segments)) = tokio::join!(topic.produce_idempotent(&mut client, 7, 2, 3), archive_held) {
             break segments;
