@@ -20,7 +20,9 @@ if [ "${1:-}" != --pgo ]; then
 fi
 
 HOST=$(rustc --print host-tuple)
-LLVM_VERSION=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+# Only the tool of the compiler's own LLVM is sure to read its counts.
+PROFDATA=$(rustc --print sysroot)/lib/rustlib/$HOST/bin/llvm-profdata
+[ -x "$PROFDATA" ] || { echo "--pgo needs llvm-profdata: run 'rustup component add llvm-tools'" >&2 && exit 1; }
 PROFILES=$TARGET_DIR/profiles
 
 # build NAME LINK_OPT_LEVEL FLAG…: prints the path of the binary. With a target, the flags do not apply to build scripts and macros.
@@ -35,7 +37,7 @@ train() {
         --profile dev --config tests/optimized.toml --bench load -- --binary "$instrumented" --seconds 3 "$@" >&2
 }
 
-install_debian_packages "llvm-$LLVM_VERSION" procps
+install_debian_packages procps
 # The counters are added before the link, so a quick link is enough. Another Cargo profile would rename the functions.
 instrumented=$(build instrumented 1 -Cprofile-generate -Cdebuginfo=0)
 
@@ -46,5 +48,5 @@ train objects sequential transactional --runs 1
 train compressed tls --runs 1 --mb 100
 
 # Functions that did not run are optimized for size, which keeps the image within its limit.
-"llvm-profdata-$LLVM_VERSION" merge --output "$PROFILES/merged.profdata" "$PROFILES"/*.profraw
+"$PROFDATA" merge --output "$PROFILES/merged.profdata" "$PROFILES"/*.profraw
 build optimized 3 "-Cprofile-use=$PROFILES/merged.profdata"
