@@ -250,8 +250,7 @@ fn a_proposal_for_another_term_is_rejected() {
         let result = leader.run(async { leader.group().propose(Bytes::from_static(b"stale"), wrong).await?.await });
         assert!(matches!(result, Err(ProposeError::NotLeader { .. })), "{result:?}");
     }
-    let follower = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("a follower");
-    let rejected = follower.write(b"not here");
+    let rejected = cluster.follower().write(b"not here");
     assert_eq!(rejected, Err(ProposeError::NotLeader { leader: Some(leader.id()) }));
     leader.write(b"fresh").expect("committed");
     assert_eq!(leader.group().state_machine().lines(), ["fresh"]);
@@ -265,7 +264,7 @@ fn a_read_index_covers_all_acknowledged_entries() {
     let index = leader.run(leader.group().read_index()).expect("a majority responds");
     assert!(index >= at.index);
     leader.run(leader.group().wait_applied(index, TEST_TIMEOUT)).expect("applied");
-    let follower = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("a follower");
+    let follower = cluster.follower();
     let rejected = follower.run(follower.group().read_index());
     assert_eq!(rejected, Err(ReadError::NotLeader { leader: Some(leader.id()) }));
     let late = follower.run(follower.group().wait_applied(index + 1_000, Duration::from_millis(1)));

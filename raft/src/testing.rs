@@ -324,6 +324,14 @@ impl RaftTestCluster {
     pub(crate) fn leader_id(&self) -> NodeId {
         self.leader().id()
     }
+
+    /// A node that knows the leader. A leader is ready before the last node has heard of it.
+    pub(crate) fn follower(&self) -> &TestNode {
+        let leader = self.leader_id();
+        let follower = self.nodes.iter().find(|node| node.id() != leader).expect("several nodes");
+        eventually(|| follower.group().leadership().borrow().leader == Some(leader));
+        follower
+    }
 }
 
 /// Polls a condition that has no event to wait for, such as a leader among several nodes or a counter of openraft.

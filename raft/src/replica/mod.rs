@@ -35,6 +35,9 @@ pub(crate) use comparison::compare_replicas;
 /// How long a stopping replica waits for the requests of other nodes that openraft is processing.
 const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a failed replica waits for openraft to report the cause.
+const FAILURE_REASON_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub(crate) struct RaftReplica {
     parts: ReplicaParts,
     leadership: watch::Sender<Leadership>,
@@ -261,7 +264,7 @@ fn error_text(error: impl Display) -> String {
 async fn watch_group(replica: Arc<RaftReplica>, mut log_poisoned: watch::Receiver<Option<String>>) {
     let mut server = replica.parts.raft.server_metrics();
     let mut applied = replica.parts.applied.clone();
-    let reason = loop {
+    let log_failure = loop {
         let now = leadership_of(&replica, &server.borrow_and_update(), *applied.borrow_and_update());
         let before = *replica.leadership.borrow();
         if before != now {
@@ -272,16 +275,20 @@ async fn watch_group(replica: Arc<RaftReplica>, mut log_poisoned: watch::Receive
         tokio::select! {
             changed = server.changed() => {
                 if changed.is_err() {
-                    break failure_reason(&replica);
+                    break None;
                 }
             }
             changed = applied.changed(), if is_unready => {
                 if changed.is_err() {
-                    break "state machine has stopped".to_owned();
+                    break None;
                 }
             }
-            Ok(reason) = log_poisoned.wait_for(Option::is_some) => break reason.clone().unwrap_or_default(),
+            Ok(reason) = log_poisoned.wait_for(Option::is_some) => break reason.clone(),
         }
+    };
+    let reason = match log_failure {
+        Some(reason) => reason,
+        None => failure_reason(&replica).await,
     };
     // Aborting this task does not interrupt a poll in progress, which then sees that openraft has stopped.
     if replica.parts.is_stopping.load(Ordering::Relaxed) {
@@ -306,10 +313,12 @@ fn log_leader_change(group: GroupId, node: NodeId, before: Leadership, now: Lead
     }
 }
 
-/// The last error of openraft.
-fn failure_reason(replica: &RaftReplica) -> String {
-    let state = replica.metrics().running_state;
-    state.err().map_or_else(|| "openraft has stopped".to_owned(), |error| error.to_string())
+/// The last error of openraft, which follows the end of the state machine by a moment. After a panic there is none.
+async fn failure_reason(replica: &RaftReplica) -> String {
+    let wait = replica.parts.raft.wait(Some(FAILURE_REASON_TIMEOUT));
+    let error =
+        wait.metrics(|now| now.running_state.is_err(), "failure").await.ok().and_then(|now| now.running_state.err());
+    error.map_or_else(|| "openraft or the state machine has stopped".to_owned(), |error| error.to_string())
 }
 
 fn leadership_of(
