@@ -133,7 +133,8 @@ async fn failed_reads_are_retryable() {
         S3Fault::LostResponse,
         S3Fault::HangMs(1),
         S3Fault::TruncatedBody,
-        S3Fault::SlowBodyMs(20_000),
+        // One byte in 4 s: no pause is too long, but the five bytes take twice the limit of a body.
+        S3Fault::SlowBodyMs(40_000),
     ] {
         server.control().inject(Operation::Get, 1, fault);
         let result = store.get(&key("read")).await;
