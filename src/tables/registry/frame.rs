@@ -154,7 +154,7 @@ impl<'a> Frame<'a> {
         if let Some(name) = self.message_name {
             return Some(name.rsplit(|byte| b".$".contains(byte)).next().and_then(find));
         }
-        let mut rest = Some(self.payload).filter(|_| self.header_rest.is_none())?;
+        let mut rest = self.header_rest.is_none().then_some(self.payload)?;
         let mut reference = take_delimited(&mut rest)?.strip_prefix(&[FIRST_STRING])?;
         let found = take_delimited(&mut reference).filter(|_| reference.is_empty()).and_then(find)?;
         self.payload = rest;
