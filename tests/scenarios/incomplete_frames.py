@@ -103,6 +103,10 @@ async def send_parts(address, parts, ends, count):
     await asyncio.gather(*(one(number, source) for number, source in enumerate(ADDRESSES)))
 
 
+def run_load(*arguments):
+    asyncio.run(send_parts(*arguments))
+
+
 def stall(address, seconds):
     normal, seconds = NormalClient(address), float(seconds)
     quiet = time.monotonic() + 15
@@ -116,10 +120,12 @@ def stall(address, seconds):
     }
     for kind, parts in kinds.items():
         count, ends = multiprocessing.Value("i", 0), time.monotonic() + seconds
-        load = multiprocessing.Process(target=lambda: asyncio.run(send_parts(address, parts, ends, count)))
+        load = multiprocessing.Process(target=run_load, args=(address, parts, ends, count))
         load.start()
         line = normal.run(lambda: time.monotonic() > ends)
         load.join()
+        if load.exitcode or not count.value:
+            sys.exit("the incomplete frames were not sent")
         print(f"{kind}, {count.value} from {len(ADDRESSES)} addresses: {line}", flush=True)
     if normal.has_failed:
         sys.exit("requests of the normal client failed")
@@ -160,4 +166,6 @@ def large(address, addresses):
         sys.exit(f"failed: {failed}")
 
 
-{"stall": stall, "large": large}[sys.argv[1]](*sys.argv[2:])
+# The process of the load imports this file.
+if __name__ == "__main__":
+    {"stall": stall, "large": large}[sys.argv[1]](*sys.argv[2:])
