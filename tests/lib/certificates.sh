@@ -2,6 +2,7 @@
 # Certificates for the brokers and their clients. To be sourced by bash, after test_cluster.sh. Needs openssl.
 #
 #   create_authorities                  after `cluster_build`: a CA for clients and one for connections between brokers
+#   create_client_authority             only the CA for clients
 #   certificate NAME [OPTION…]          creates NAME.pem in CERTIFICATES, with a private key and its certificate
 #   signed_certificate NAME [OPTION…]   the same, signed by the CA for clients
 #   create_broker_certificates          creates kafka-N.pem in CERTIFICATES, and broker-N.pem with its key in INTERNAL
@@ -18,8 +19,13 @@ signed_certificate() { # NAME [OPTION…]
     certificate "$1" -CA "$CA" -CAkey "$CA_KEY" -addext basicConstraints=critical,CA:FALSE "${@:2}"
 }
 
+# As in docs/security.md.
+create_client_authority() {
+    mkdir -p "$CERTIFICATES" && certificate ca -keyout "$CA_KEY" -addext keyUsage=critical,keyCertSign,cRLSign
+}
+
 create_authorities() {
-    mkdir -p "$CERTIFICATES" && certificate ca -keyout "$CA_KEY" &&
+    create_client_authority &&
         "$CLUSTER_BIN/milepost" certificate ca "$INTERNAL" && "$CLUSTER_BIN/milepost" certificate reader "$INTERNAL"
 }
 

@@ -21,8 +21,8 @@ SIGNER=msk-signer-1.0.2
 } || fail "installing the clients, Kafka and AWS's signer"
 CLUSTER_PREBUILT=$CLUSTER_BIN PYTHONPATH+=:$TOOLS_DIR/$SIGNER
 
-mkdir -p "$CERTIFICATES" "$TEST_DIR/home"
-{ certificate ca -keyout "$CA_KEY" && signed_certificate gate -addext subjectAltName=IP:127.0.0.1; } || fail "creating certificates"
+mkdir -p "$TEST_DIR/home"
+{ create_client_authority && signed_certificate gate -addext subjectAltName=IP:127.0.0.1; } || fail "creating certificates"
 
 # Three listeners of Kafka, their gates, and STS.
 first=$((KAFKA_PORTS_FROM + 401))

@@ -15,9 +15,8 @@ set -u
 # shellcheck source=../lib/certificates.sh
 . "$MIRROR_DIR/../lib/certificates.sh"
 
-mkdir -p "$CERTIFICATES"
 {
-    certificate ca -keyout "$CA_KEY" && certificate stranger && signed_certificate mirror &&
+    create_client_authority && certificate stranger && signed_certificate mirror &&
         signed_certificate kafka -addext subjectAltName=IP:127.0.0.1
 } || fail "creating certificates"
 

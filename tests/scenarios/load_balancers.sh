@@ -18,8 +18,7 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 
 install_python || fail "installing the clients"
 command -v haproxy >/dev/null || fail "haproxy is not on PATH"
-mkdir -p "$CERTIFICATES"
-{ certificate ca -keyout "$CA_KEY" && signed_certificate kafka -addext subjectAltName=IP:127.0.0.1; } || fail "creating certificates"
+{ create_client_authority && signed_certificate kafka -addext subjectAltName=IP:127.0.0.1; } || fail "creating certificates"
 
 # For each broker: its listeners ONE and TWO, and the ports of HAProxy for them.
 first=$((${CLUSTER_PORTS_FROM:-9000} + 501))
