@@ -20,9 +20,13 @@ if [ "${1:-}" != --pgo ]; then
 fi
 
 HOST=$(rustc --print host-tuple)
-# Only the tool of the compiler's own LLVM is sure to read its counts.
-PROFDATA=$(rustc --print sysroot)/lib/rustlib/$HOST/bin/llvm-profdata
-[ -x "$PROFDATA" ] || { echo "--pgo needs llvm-profdata: run 'rustup component add llvm-tools'" >&2 && exit 1; }
+LLVM_VERSION=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+# The format of the counts changes with LLVM's major version.
+PROFDATA=$(PATH=$(rustc --print sysroot)/lib/rustlib/$HOST/bin:$PATH command -v "llvm-profdata-$LLVM_VERSION" llvm-profdata | head -n 1) || true
+if [[ -z $PROFDATA || $("$PROFDATA" --version) != *"version $LLVM_VERSION."* ]]; then
+    echo "--pgo needs llvm-profdata of LLVM $LLVM_VERSION: run 'rustup component add llvm-tools', or put it on PATH" >&2
+    exit 1
+fi
 PROFILES=$TARGET_DIR/profiles
 
 # build NAME LINK_OPT_LEVEL FLAG…: prints the path of the binary. With a target, the flags do not apply to build scripts and macros.
