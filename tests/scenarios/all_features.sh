@@ -106,7 +106,7 @@ stop_client() { # NAME [EXIT_CODE]
 }
 
 start_history() { # CLASS
-    CLIENT_PROPERTIES=$(IFS=, && echo "${APP[*]}") start_client "$1" "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" \
+    CLIENT_PROPERTIES=$(IFS=, && echo "$RECORDER_PROPERTY,${APP[*]}") start_client "$1" "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" \
         --zones "${ZONES[$1]}" --history "$TEST_DIR/$1.jsonl" --topic-config "milepost.storage.class=$1" --seed "$RANDOM" \
         --records-per-second "${RATE:-10}" --transactions 1 --partitions 2 --topic-seconds 600 --life-seconds-min 120 \
         --message-timeout-seconds 600 --list-pause-ms 500

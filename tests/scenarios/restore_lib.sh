@@ -7,6 +7,8 @@
 
 # The format of RESTORES is that of `history check --restores`, with one line for each restore.
 REPORT=$TEST_DIR/report.json RESTORES=$TEST_DIR/restores.jsonl
+# With the default, librdkafka can deadlock while all brokers are down (docs/compatibility.md). restore_clients.sh keeps the default.
+RECORDER_PROPERTY=metadata.recovery.strategy=none
 export MILEPOST_GC_INTERVAL=${MILEPOST_GC_INTERVAL:-3s} MILEPOST_COMPACTION_DELAY_MAX=${MILEPOST_COMPACTION_DELAY_MAX:-5s}
 # Fewer objects and partitions, so that debug builds keep up on a small machine.
 export MILEPOST_PUTS_PER_SECOND=${MILEPOST_PUTS_PER_SECOND:-5} MILEPOST_PUTS_BURST=5 MILEPOST_LIFECYCLE_COST_PERCENT=1000
@@ -67,7 +69,8 @@ start_recorder() { # ARGUMENT…
     build_rdkafka_cases || fail "building the clients"
     : >"$HISTORY_FILE"
     # Most idempotent producers must outlive a restore.
-    "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" --zones "$CLUSTER_ZONES" --history "$HISTORY_FILE" \
+    CLIENT_PROPERTIES=$RECORDER_PROPERTY${CLIENT_PROPERTIES:+,$CLIENT_PROPERTIES} \
+        "$RDKAFKA_HISTORY" run --bootstrap "$CLUSTER_BOOTSTRAP" --zones "$CLUSTER_ZONES" --history "$HISTORY_FILE" \
         --records-per-second "${RATE:-40}" --transactions "${TRANSACTIONS:-3}" --partitions 2 --topic-seconds 60 \
         --life-seconds-min 120 --message-timeout-seconds 600 --list-pause-ms 300 --seed "$RANDOM" "$@" \
         >"$TEST_DIR/run.out" 2>&1 &
