@@ -92,7 +92,7 @@ build_deb() {
     mkdir -p "$tree/DEBIAN"
     cp -a "$FILES/." "$tree"
     printf 'Source: milepost\n\nPackage: milepost\nArchitecture: any\n' >"$WORK/debian/control"
-    libraries=$(cd "$WORK" && dpkg-shlibdeps -O debian/milepost/usr/bin/*)
+    libraries=$(cd "$WORK" && dpkg-shlibdeps -l"$DEBIAN_LIBRARIES" -O debian/milepost/usr/bin/*)
     install -m 755 "$HERE/linux/after_install" "$tree/DEBIAN/postinst"
     install -m 755 "$HERE/linux/before_remove" "$tree/DEBIAN/prerm"
     printf '/etc/milepost/%s\n' environment milepost.toml >"$tree/DEBIAN/conffiles"
@@ -120,16 +120,17 @@ build_rpm() {
         --define "package_files $FILES" --define "package_scripts $HERE/linux"
 }
 
-# The binaries, their libraries from this machine, and Debian's CAs. There is no shell.
+# The binaries, and Debian's libraries and CAs. There is no shell.
 write_image() { # NAME TAG [FIND_EXPRESSION…]
-    local from=$FILES FILES=$WORK/$1 library package packages=(ca-certificates)
+    local from=$FILES FILES=$WORK/$1 libraries library package packages=(ca-certificates)
     mkdir "$FILES"
     (cd "$from" && find usr -type f \( -path 'usr/bin/*' -o -name copyright -o -name third-party-licences.txt \) "${@:3}" -exec cp --parents {} "$FILES" \;)
     put etc/milepost/milepost.toml <"$HERE/image/milepost.toml"
     # Not the bundle in /etc, which also has the private CAs of this machine.
     cat /usr/share/ca-certificates/mozilla/*.crt | put etc/ssl/certs/ca-certificates.crt
     echo 'hosts: files dns' | put etc/nsswitch.conf
-    for library in $(cd "$FILES/usr/bin" && ldd -- * | grep -o '/[^ ]*' | sort -u); do
+    libraries=$(cd "$FILES/usr/bin" && LD_LIBRARY_PATH=$DEBIAN_LIBRARIES ldd -- *)
+    for library in $(grep -o '/[^ ]*' <<<"$libraries" | sort -u); do
         install -D -m 755 "$library" "$FILES$library"
         packages+=("$(dpkg-query --search "*/${library##*/}" | sed -n "1s/:.*//p")")
     done
@@ -171,6 +172,8 @@ build_debug() {
 }
 
 install_build_tools
+# Searched first. The libgcc_s of a compiler outside of Debian is in no package, and the loader of the image would not find it.
+DEBIAN_LIBRARIES=/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)
 if [ -z "$binary" ]; then
     commit=$(git -C "$ROOT" describe --always --dirty --abbrev=12 --exclude '*')
     binary=$(MILEPOST_BUILD_COMMIT=$commit "$HERE/build_broker.sh" ${pgo:+"$pgo"})

@@ -23,7 +23,7 @@ HOST=$(rustc --print host-tuple)
 LLVM_VERSION=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 # The format of the counts changes with LLVM's major version.
 PROFDATA=$(PATH=$(rustc --print sysroot)/lib/rustlib/$HOST/bin:$PATH command -v "llvm-profdata-$LLVM_VERSION" llvm-profdata | head -n 1) || true
-if [[ -z $PROFDATA || $("$PROFDATA" --version) != *"version $LLVM_VERSION."* ]]; then
+if [[ -z $PROFDATA || $("$PROFDATA" --version 2>&1) != *"version $LLVM_VERSION."* ]]; then
     echo "--pgo needs llvm-profdata of LLVM $LLVM_VERSION: run 'rustup component add llvm-tools', or put it on PATH" >&2
     exit 1
 fi
