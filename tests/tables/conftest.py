@@ -121,7 +121,8 @@ def topic(broker, lake, processes):
 @pytest.fixture(scope="session")
 def spark(servers, rest_port):
     opens = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.lang.invoke", "java.nio", "sun.nio.ch", "sun.util.calendar")]
-    process = servers.start(*java("SparkSql", "-Dfile.encoding=UTF-8", *opens), servers.directory / "lake", f"http://127.0.0.1:{rest_port}",
+    unsafe = "--sun-misc-unsafe-memory-access=allow"  # for the Netty of Arrow
+    process = servers.start(*java("SparkSql", "-Dfile.encoding=UTF-8", unsafe, *opens), servers.directory / "lake", f"http://127.0.0.1:{rest_port}",
                             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=os.environ | {"SPARK_LOCAL_IP": "127.0.0.1"})
 
     def sql(statement):
