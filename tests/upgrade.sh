@@ -107,6 +107,14 @@ wait_for_test_formats() { # N FORMAT…
     echo "  broker $1 has used the formats of level $NEW_LEVEL: ${*:2}"
 }
 
+# The audit of level 1 reports a false fault for each extent that log cleaning replaces while the audit runs.
+audit_with_old_binary() {
+    "$OLD" audit --bootstrap "$CLUSTER_BOOTSTRAP" >"$OUT" 2>&1 && return
+    local replaced
+    replaced=$(grep -cE '^fault: .* replicas differ: (BatchPointer .* level: [1-9] }(, )?){2}$' "$OUT") &&
+        [ "$OLD_LEVEL" = 1 ] && grep -q "^milepost: $replaced fault" "$OUT"
+}
+
 upgrade_and_return() { # ORDER
     local n order=$(fold -w 1 <<<"$1")
     echo "upgrade in order $1"
@@ -123,7 +131,7 @@ upgrade_and_finalize() {
     for n in 1 2 3; do [ "$n" = "$last" ] || switch "$n" "$NEW"; done
     expect_error "broker $last does not support format level" finalize
     # Compares the snapshots of all replicas, written by both versions.
-    "$OLD" audit --bootstrap "$CLUSTER_BOOTSTRAP" >"$OUT" 2>&1 && audit >"$OUT" 2>&1 || fail "audit: $(cat "$OUT")"
+    audit_with_old_binary && audit >"$OUT" 2>&1 || fail "audit: $(cat "$OUT")"
     stop_broker "$last"
     expect_error "broker $last does not support format level" finalize
     CLUSTER_BINARY[last]=$NEW

@@ -49,12 +49,18 @@ wait_all() {
     for pid in "$@"; do wait "$pid" || return; done
 }
 
+# After SIGTERM a recorder reads all topics, and retries for minutes. It would reach the next cluster with these ports.
+end_child() {
+    timeout 20 tail --pid "$TEST_CHILD" --sleep-interval 0.1 --follow /dev/null || kill -9 "$TEST_CHILD" 2>/dev/null
+}
+
 finish() {
     local code=$?
     [[ $code -ne 0 || ! -s $TEST_DIR/failures ]] || code=1
     [ -n "${TEST_CHILD:-}" ] && kill "$TEST_CHILD" 2>/dev/null
     cluster_stop
     jobs -p | xargs -r kill 2>/dev/null
+    [ -z "${TEST_CHILD:-}" ] || end_child
     if [ "$code" -ne 0 ]; then
         cluster_logs >&2
         echo "logs and data are in $TEST_DIR" >&2
