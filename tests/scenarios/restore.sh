@@ -9,7 +9,7 @@
 #   zonal       as all-disks, with a bucket in each zone
 #   one-bucket  as zonal, and one bucket is replaced by an empty one
 #   survivor    two brokers lose their disks. The restore must read the state of the third
-#   one-shard   topics have one replica. One broker loses its disk, and the others continue
+#   one-shard   partitions are assigned to one broker each. One broker loses its disk, and the others continue
 #   running     the old cluster keeps writing and collecting garbage until it is fenced
 #   paused      the old cluster is stopped with SIGSTOP, and continues after the restore
 #   auto        as all-disks, with `auto_restore` instead of the command, and with strict topics
@@ -117,7 +117,7 @@ plain) TRANSACTIONS=0 ;;
 zonal) export CLUSTER_STORES=zonal ;;
 one-bucket) ACTION=restore_with_empty_bucket && export CLUSTER_STORES=zonal ;;
 survivor) ACTION=restore_with_survivor ;;
-one-shard) ACTION=restore_one_shard && export MILEPOST_DEFAULT_REPLICATION_FACTOR=1 ;;
+one-shard) ACTION=restore_one_shard RECORDER_ARGS=(--single-replicas 3) ;;
 running) ACTION=restore_running ;;
 paused) ACTION=restore_paused ;;
 auto)

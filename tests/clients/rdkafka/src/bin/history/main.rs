@@ -9,6 +9,7 @@
 //! number of workers with transactions (default 6). With any, each zone also has a member of a group that copies
 //! exactly once. `run` works with Apache Kafka and with Milepost. Without --seconds it runs until SIGTERM or SIGINT.
 //! --topic-config NAME=VALUE,… applies to all topics, --message-timeout-seconds (default 60) to idempotent producers.
+//! With --single-replicas N, each partition is assigned to only one of the brokers 1 to N.
 //! It starts with six topics, and adds one every --topic-seconds (default 20) up to --topics-max (default no limit).
 //! --list-pause-ms is the pause between the end-offset lookups of two partitions (default 20).
 //! With --bootstrap HOSTS/HOSTS/… the clients move from cluster to cluster. SIGUSR1 stops them, and `stopped` is printed.

@@ -46,6 +46,8 @@ pub struct Workload {
     pub list_pause: Duration,
     /// As `name=value`.
     topic_configs: Vec<String>,
+    /// Unless 0, each partition is assigned to only one of the brokers with ids from 1 to this number.
+    single_replicas: i32,
     zones: Vec<String>,
     partitions: u32,
     records_per_second: u64,
@@ -81,6 +83,7 @@ impl Workload {
             message_timeout: Duration::from_secs(args.optional("message-timeout-seconds", 60)?),
             list_pause: Duration::from_millis(args.optional("list-pause-ms", 20)?),
             topic_configs: args.list("topic-config"),
+            single_replicas: args.optional("single-replicas", 0)?,
             zones,
             partitions,
             records_per_second: args.optional("records-per-second", 2000)?,
@@ -207,7 +210,13 @@ impl Workload {
     }
 
     async fn create_topic(&self, admin: &client::Admin, topic: &str, partitions: u32, configs: &[&str]) -> Result<()> {
-        let mut new = NewTopic::new(topic, partitions as i32, TopicReplication::Fixed(-1));
+        let brokers: Vec<[i32; 1]> = (1..=self.single_replicas).map(|id| [id]).collect();
+        let first = self.topics.load(Ordering::Acquire) as usize;
+        let assigned: Vec<&[i32]> =
+            brokers.iter().cycle().skip(first).take(partitions as usize).map(|id| &id[..]).collect();
+        let replication =
+            if assigned.is_empty() { TopicReplication::Fixed(-1) } else { TopicReplication::Variable(&assigned) };
+        let mut new = NewTopic::new(topic, partitions as i32, replication);
         for config in self.topic_configs.iter().map(String::as_str).chain(configs.iter().copied()) {
             let (name, value) = config.split_once('=').ok_or_else(|| anyhow!("--topic-config {config}: no value"))?;
             new = new.set(name, value);
