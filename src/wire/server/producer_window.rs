@@ -159,6 +159,7 @@ struct Period {
     /// The bytes that only the window has kept on the journal.
     journal_bytes: u64,
     in_flight_max: usize,
+    /// Since the connection began, because a client that can join partitions in a request does not always do so.
     partitions_max: usize,
     partition_changes: u64,
     batch_bytes_sum: u64,
@@ -189,7 +190,8 @@ impl Period {
 
     /// Returns the period if it has reached both, and begins the next one.
     fn take_after(&mut self, time: Duration, requests: u64) -> Option<Period> {
-        (self.seconds >= time.as_secs_f64() && self.requests >= requests).then(|| std::mem::take(self))
+        (self.seconds >= time.as_secs_f64() && self.requests >= requests)
+            .then(|| std::mem::replace(self, Period { partitions_max: self.partitions_max, ..Period::default() }))
     }
 
     fn ceiling(&self, now: Instant) -> Option<Ceiling> {
@@ -200,11 +202,15 @@ impl Period {
         Some(Ceiling { window, requests_per_second, bytes_per_second: self.bytes as f64 / seconds, measured_at: now })
     }
 
-    /// Then its batches only happened to have equal sizes.
+    /// Then its batches only happened to have equal sizes, or its requests one partition each.
     fn has_outgrown(&self, Ceiling { window, .. }: &Ceiling) -> bool {
         let bytes_max = (window.batch_bytes as f64 / FULL_BATCH_SHARE) as usize;
-        window.cause == WindowCause::FullBatches
-            && self.batch_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
+        match window.cause {
+            WindowCause::FullBatches => {
+                self.batch_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
+            }
+            WindowCause::OnePartitionPerRequest => self.partitions_max > 1,
+        }
     }
 
     fn is_near(&self, ceiling: &Ceiling) -> bool {

@@ -108,6 +108,16 @@ fn five_requests_for_one_partition_each_are_a_limit_also_between_commits() {
     assert_eq!(cause(&round, 100, 1000), None);
 }
 
+/// Java does so with large batches of records without keys, while responses are slow.
+#[test]
+fn a_producer_that_has_joined_partitions_in_a_request_may_send_one_in_each() {
+    let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[980, 600, 980, 500, 980])));
+    assert!(connection.run(&round, 300, 0, 4), "so far, it could be librdkafka");
+    assert!(!connection.run(&requests(2, &[200; 5]), 30, 0, 20));
+    assert!(!connection.run(&round, 300, 0, 100));
+    assert_eq!(connection.state.verdict, None);
+}
+
 #[test]
 fn producers_that_keep_up_or_wait_for_each_record_are_not_limited() {
     let large_record = RequestShape { records: 1, ..requests(1, &[16])[0] };
