@@ -38,6 +38,8 @@ const LATENCY_MIN: Duration = Duration::from_millis(20);
 /// The default `batch.size` of Java and kafka-python, which estimate the size of a batch.
 const DEFAULT_BATCH_BYTES: usize = 16 << 10;
 const ESTIMATE_ERROR_BYTES: usize = 1 << 10;
+/// Two such batches exceed Java's default `max.request.size`, and one cannot double with the default `max.message.bytes`.
+const LARGE_BATCH_BYTES: u64 = 500_000;
 /// Batches are full if their mean size is this part of the largest one.
 const FULL_BATCH_SHARE: f64 = 0.85;
 /// The part of the time in which the window has to be full.
@@ -81,7 +83,7 @@ impl WindowLimit {
     pub fn client_setting(&self) -> Option<&'static str> {
         match (self.cause, self.batch_bytes) {
             (WindowCause::FullBatches, ..100_000) => Some("batch.size=262144"),
-            (WindowCause::FullBatches, ..500_000) => Some("batch.size=1000000"),
+            (WindowCause::FullBatches, ..LARGE_BATCH_BYTES) => Some("batch.size=1000000"),
             (WindowCause::FullBatches, _) => None,
             (WindowCause::OnePartitionPerRequest, _) => Some("enable.idempotence=false"),
         }
@@ -228,6 +230,7 @@ impl Period {
 
     fn cause(&self) -> Option<WindowCause> {
         let waiting_seconds = match self.in_flight_max {
+            USUAL_WINDOW if self.batch_bytes_sum >= LARGE_BATCH_BYTES * self.requests => self.full_seconds,
             USUAL_WINDOW if self.has_waiting_partitions() => return Some(WindowCause::OnePartitionPerRequest),
             // Java fills one batch after the other if records have no key. It keeps up while their partition changes.
             USUAL_WINDOW if self.partition_changes <= self.requests / 4 => self.full_seconds,

@@ -111,11 +111,20 @@ fn five_requests_for_one_partition_each_are_a_limit_also_between_commits() {
 /// Java does so with large batches of records without keys, while responses are slow.
 #[test]
 fn a_producer_that_has_joined_partitions_in_a_request_may_send_one_in_each() {
-    let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[980, 600, 980, 500, 980])));
+    let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[250, 150, 250, 120, 250])));
     assert!(connection.run(&round, 300, 0, 4), "so far, it could be librdkafka");
     assert!(!connection.run(&requests(2, &[200; 5]), 30, 0, 20));
     assert!(!connection.run(&round, 300, 0, 100));
     assert_eq!(connection.state.verdict, None);
+}
+
+/// Java cannot join two such batches in a request.
+#[test]
+fn five_batches_of_a_megabyte_are_full_also_in_different_partitions() {
+    let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[980; 5])));
+    assert_eq!([connection.run(&round, 100, 0, 45), connection.run(&round, 100, 0, 15)], [false, true]);
+    let window = connection.state.verdict.unwrap().window;
+    assert_eq!((window.cause, window.client_setting()), (FullBatches, None));
 }
 
 #[test]
