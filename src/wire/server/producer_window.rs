@@ -38,7 +38,7 @@ const LATENCY_MIN: Duration = Duration::from_millis(20);
 /// The default `batch.size` of Java and kafka-python, which estimate the size of a batch.
 const DEFAULT_BATCH_BYTES: usize = 16 << 10;
 const ESTIMATE_ERROR_BYTES: usize = 1 << 10;
-/// Two such batches exceed Java's default `max.request.size`, and one cannot double with the default `max.message.bytes`.
+/// About half of the default `max.request.size` and `max.message.bytes`. Larger batches fill a request alone.
 const LARGE_BATCH_BYTES: u64 = 500_000;
 /// Batches are full if their mean size is this part of the largest one.
 const FULL_BATCH_SHARE: f64 = 0.85;
@@ -161,7 +161,7 @@ struct Period {
     /// The bytes that only the window has kept on the journal.
     journal_bytes: u64,
     in_flight_max: usize,
-    /// Since the connection began, because a client that can join partitions in a request does not always do so.
+    /// Of the whole connection, because Java may send single-partition requests for a whole period.
     partitions_max: usize,
     partition_changes: u64,
     batch_bytes_sum: u64,
@@ -204,8 +204,8 @@ impl Period {
         Some(Ceiling { window, requests_per_second, bytes_per_second: self.bytes as f64 / seconds, measured_at: now })
     }
 
-    /// Then its batches only happened to have equal sizes, or its requests one partition each.
-    fn has_outgrown(&self, Ceiling { window, .. }: &Ceiling) -> bool {
+    /// Returns whether larger batches, or a request with several partitions, show that the ceiling had no such cause.
+    fn disproves(&self, Ceiling { window, .. }: &Ceiling) -> bool {
         let bytes_max = (window.batch_bytes as f64 / FULL_BATCH_SHARE) as usize;
         match window.cause {
             WindowCause::FullBatches => {
@@ -312,7 +312,7 @@ impl WindowState {
         // Batches that can grow may have equal sizes for a moment.
         let is_small = period.batch_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES;
         let measured = period.ceiling(now).filter(|of| is_small || of.window.cause != WindowCause::FullBatches);
-        let holds = |ceiling: &Ceiling| now < ceiling.measured_at + CEILING_AGE_MAX && !period.has_outgrown(ceiling);
+        let holds = |ceiling: &Ceiling| now < ceiling.measured_at + CEILING_AGE_MAX && !period.disproves(ceiling);
         self.ceiling = measured.or(self.ceiling.filter(holds));
         self.has_pipelined = period.in_flight_max > 1;
         self.needs_journal = measured.is_some() || self.ceiling.is_some_and(|ceiling| period.is_near(&ceiling));

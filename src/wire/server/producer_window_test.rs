@@ -108,9 +108,9 @@ fn five_requests_for_one_partition_each_are_a_limit_also_between_commits() {
     assert_eq!(cause(&round, 100, 1000), None);
 }
 
-/// Java does so with large batches of records without keys, while responses are slow.
+/// While responses are slow, Java can send large batches of records without keys in single-partition requests.
 #[test]
-fn a_producer_that_has_joined_partitions_in_a_request_may_send_one_in_each() {
+fn a_request_with_several_partitions_rules_out_one_partition_per_request() {
     let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[250, 150, 250, 120, 250])));
     assert!(connection.run(&round, 300, 0, 4), "so far, it could be librdkafka");
     assert!(!connection.run(&requests(2, &[200; 5]), 30, 0, 20));
@@ -118,7 +118,7 @@ fn a_producer_that_has_joined_partitions_in_a_request_may_send_one_in_each() {
     assert_eq!(connection.state.verdict, None);
 }
 
-/// Java cannot join two such batches in a request.
+/// Two such batches exceed Java's default `max.request.size`.
 #[test]
 fn five_batches_of_a_megabyte_are_full_also_in_different_partitions() {
     let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[980; 5])));
