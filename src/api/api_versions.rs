@@ -50,6 +50,7 @@ pub async fn api_versions(context: &RequestContext, version: i16, body: Bytes) -
         version = %software_version,
         "client software"
     );
+    context.connection.meter.window.set_software(&name);
     // Only the first value is kept: clients send it once per connection.
     let _ = context.connection.software.set(Arc::new((name, software_version)));
     encode(version, &response(Some(version), &features))

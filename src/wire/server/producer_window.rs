@@ -161,8 +161,8 @@ struct Period {
     /// The bytes that only the window has kept on the journal.
     journal_bytes: u64,
     in_flight_max: usize,
-    /// Of the whole connection, because Java may send single-partition requests for a whole period.
-    partitions_max: usize,
+    /// Whether the client can put several partitions into a request. It stays set in later periods.
+    joins_partitions: bool,
     partition_changes: u64,
     batch_bytes_sum: u64,
     batch_bytes_max: usize,
@@ -175,7 +175,7 @@ impl Period {
         self.requests += 1;
         self.bytes += request.bytes as u64;
         self.in_flight_max = self.in_flight_max.max(in_flight);
-        self.partitions_max = self.partitions_max.max(request.partitions);
+        self.joins_partitions |= request.partitions > 1;
         self.partition_changes += u64::from(has_other_partition);
         self.batch_bytes_sum += request.batch_bytes as u64;
         self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
@@ -193,7 +193,7 @@ impl Period {
     /// Returns the period if it has reached both, and begins the next one.
     fn take_after(&mut self, time: Duration, requests: u64) -> Option<Period> {
         (self.seconds >= time.as_secs_f64() && self.requests >= requests)
-            .then(|| std::mem::replace(self, Period { partitions_max: self.partitions_max, ..Period::default() }))
+            .then(|| std::mem::replace(self, Period { joins_partitions: self.joins_partitions, ..Period::default() }))
     }
 
     fn ceiling(&self, now: Instant) -> Option<Ceiling> {
@@ -208,10 +208,11 @@ impl Period {
     fn disproves(&self, Ceiling { window, .. }: &Ceiling) -> bool {
         let bytes_max = (window.batch_bytes as f64 / FULL_BATCH_SHARE) as usize;
         match window.cause {
+            WindowCause::FullBatches if window.batch_bytes >= LARGE_BATCH_BYTES => false,
             WindowCause::FullBatches => {
                 self.batch_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
             }
-            WindowCause::OnePartitionPerRequest => self.partitions_max > 1,
+            WindowCause::OnePartitionPerRequest => self.joins_partitions,
         }
     }
 
@@ -230,8 +231,8 @@ impl Period {
 
     fn cause(&self) -> Option<WindowCause> {
         let waiting_seconds = match self.in_flight_max {
-            USUAL_WINDOW if self.batch_bytes_sum >= LARGE_BATCH_BYTES * self.requests => self.full_seconds,
             USUAL_WINDOW if self.has_waiting_partitions() => return Some(WindowCause::OnePartitionPerRequest),
+            USUAL_WINDOW if self.has_large_batches() => self.full_seconds,
             // Java fills one batch after the other if records have no key. It keeps up while their partition changes.
             USUAL_WINDOW if self.partition_changes <= self.requests / 4 => self.full_seconds,
             // kafka-python has one batch in flight for each partition. Other producers with few requests also have
@@ -244,7 +245,7 @@ impl Period {
 
     fn has_waiting_partitions(&self) -> bool {
         self.is_idempotent
-            && self.partitions_max == 1
+            && !self.joins_partitions
             && self.partition_changes > self.requests / 2
             && self.full_seconds >= WAITING_SHARE * self.busy_seconds
             && self.busy_seconds >= BUSY_SHARE * self.seconds
@@ -258,9 +259,14 @@ impl Period {
             && bytes + bytes / self.records_max as usize > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES
     }
 
+    fn has_large_batches(&self) -> bool {
+        self.batch_bytes_sum >= LARGE_BATCH_BYTES * self.requests
+    }
+
     fn has_full_batches(&self) -> bool {
         let mean = self.batch_bytes_sum as f64 / self.requests as f64;
-        self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2 && mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64
+        let are_equal = mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64;
+        self.has_large_batches() || (are_equal && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2)
     }
 }
 
@@ -274,7 +280,7 @@ struct WindowState {
     /// Of the last complete period.
     verdict: Option<Verdict>,
     ceiling: Option<Ceiling>,
-    /// The last brief period was near the ceiling.
+    /// The last brief period was limited, or near the ceiling.
     needs_journal: bool,
     /// In this brief period or the last one, a request has begun while another was in progress.
     has_pipelined: bool,
@@ -282,6 +288,13 @@ struct WindowState {
 }
 
 impl WindowState {
+    /// Java joins partitions, but never shows that if each batch fills a request.
+    fn set_software(&mut self, name: &str) {
+        for period in [&mut self.period, &mut self.brief_period] {
+            period.joins_partitions |= name == "apache-kafka-java";
+        }
+    }
+
     fn begin(&mut self, request: RequestShape, now: Instant) {
         self.advance(now);
         if let Some(period) = self.period.take_after(PERIOD_MIN, PERIOD_REQUESTS_MIN) {
@@ -311,11 +324,12 @@ impl WindowState {
     fn judge_briefly(&mut self, period: &Period, now: Instant) {
         // Batches that can grow may have equal sizes for a moment.
         let is_small = period.batch_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES;
-        let measured = period.ceiling(now).filter(|of| is_small || of.window.cause != WindowCause::FullBatches);
+        let measured = period.ceiling(now);
+        let certain = measured.filter(|of| is_small || of.window.cause != WindowCause::FullBatches);
         let holds = |ceiling: &Ceiling| now < ceiling.measured_at + CEILING_AGE_MAX && !period.disproves(ceiling);
-        self.ceiling = measured.or(self.ceiling.filter(holds));
+        self.ceiling = certain.or(self.ceiling.filter(holds));
         self.has_pipelined = period.in_flight_max > 1;
-        self.needs_journal = measured.is_some() || self.ceiling.is_some_and(|ceiling| period.is_near(&ceiling));
+        self.needs_journal = self.ceiling.is_some_and(|ceiling| measured.is_some() || period.is_near(&ceiling));
     }
 
     fn end(&mut self, now: Instant) {
@@ -344,6 +358,11 @@ impl ProducerWindow {
         let shape = RequestShape::of(request, state.partition_hash).filter(|_| request.acks != 0)?;
         state.begin(shape, Instant::now());
         Some(WindowGuard(self.clone()))
+    }
+
+    /// Takes the name of the client library (KIP-511).
+    pub fn set_software(&self, name: &str) {
+        self.state().set_software(name);
     }
 
     /// Returns the result of each period once.

@@ -63,8 +63,11 @@ fn a_default_producer_needs_the_journal_after_four_round_trips_and_while_its_rat
 
 #[test]
 fn larger_batches_need_the_journal_only_after_some_seconds() {
-    let (mut connection, round) = (Connection::new(), requests(1, &[64; 5]));
-    assert_eq!([connection.run(&round, 100, 0, 45), connection.run(&round, 100, 0, 15)], [false, true]);
+    for latency_ms in [100, 400, 900] {
+        let (mut connection, round) = (Connection::new(), requests(1, &[64; 5]));
+        let needs = [4500, 3000].map(|ms| connection.run(&round, latency_ms, 0, (ms / latency_ms) as usize));
+        assert_eq!(needs, [false, true], "{latency_ms} ms");
+    }
 }
 
 #[test]
@@ -118,13 +121,36 @@ fn a_request_with_several_partitions_rules_out_one_partition_per_request() {
     assert_eq!(connection.state.verdict, None);
 }
 
-/// Two such batches exceed Java's default `max.request.size`.
+/// Two such batches exceed Java's default `max.request.size`, so its requests look like those of librdkafka.
 #[test]
-fn five_batches_of_a_megabyte_are_full_also_in_different_partitions() {
-    let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[980; 5])));
-    assert_eq!([connection.run(&round, 100, 0, 45), connection.run(&round, 100, 0, 15)], [false, true]);
-    let window = connection.state.verdict.unwrap().window;
-    assert_eq!((window.cause, window.client_setting()), (FullBatches, None));
+fn five_batches_of_java_are_full_from_500_kb_also_in_different_partitions() {
+    let advice = [499_999, 500_000, 1_000_000].map(|batch_bytes| {
+        let round = in_different_partitions(vec![RequestShape { batch_bytes, ..requests(1, &[490])[0] }; 5]);
+        let mut connection = Connection::new();
+        connection.state.set_software("apache-kafka-java");
+        connection.run(&round, 100, 0, 60);
+        connection.state.verdict.map(|Verdict { window, .. }| (window.cause, window.client_setting()))
+    });
+    assert_eq!(advice, [None, Some((FullBatches, None)), Some((FullBatches, None))]);
+}
+
+#[test]
+fn large_batches_of_java_are_full_also_if_their_sizes_differ() {
+    let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[550, 950, 650, 850, 750])));
+    connection.state.set_software("apache-kafka-java");
+    assert!(connection.run(&round, 130, 0, 50));
+    assert_eq!(connection.state.verdict.map(|verdict| verdict.window.cause), Some(FullBatches));
+    assert!(connection.run(&round, 10, 90, 100), "the ceiling holds on the journal");
+}
+
+#[test]
+fn partitions_of_librdkafka_wait_for_each_other_also_with_large_batches() {
+    for records in [[600; 5], [300, 900, 450, 750, 600]] {
+        let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &records)));
+        connection.state.set_software("confluent-kafka-python");
+        assert!(connection.run(&round, 130, 0, 4), "{records:?}");
+        assert_eq!(cause(&round, 130, 2), Some(OnePartitionPerRequest), "{records:?}");
+    }
 }
 
 #[test]
