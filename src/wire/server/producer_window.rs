@@ -1,8 +1,8 @@
 //! Detects a producer whose window, the requests that it may have in flight, limits its rate.
 //!
 //! Clients do not send their settings. So the window is the largest number of requests that a connection had in progress,
-//! and batches are full if nearly every request has one of the largest size, for the same partition. docs/clients.md has the
-//! windows of clients.
+//! and batches are full if nearly every request has one of the largest size, for the same partition, or if each batch
+//! fills a request. docs/clients.md has the windows of clients.
 //!
 //! A limited producer shows how much its window holds. From then on, its rate tells whether the bucket would limit it. The storage class
 //! `auto` needs that, because the window is rarely full on the journal.
@@ -288,7 +288,7 @@ struct WindowState {
 }
 
 impl WindowState {
-    /// Java joins partitions, but never shows that if each batch fills a request.
+    /// Java can send several partitions in a request, but sends only one while each batch is near `max.request.size`.
     fn set_software(&mut self, name: &str) {
         for period in [&mut self.period, &mut self.brief_period] {
             period.joins_partitions |= name == "apache-kafka-java";
@@ -360,7 +360,7 @@ impl ProducerWindow {
         Some(WindowGuard(self.clone()))
     }
 
-    /// Takes the name of the client library (KIP-511).
+    /// `name` is the `client_software_name` of ApiVersions (KIP-511).
     pub fn set_software(&self, name: &str) {
         self.state().set_software(name);
     }

@@ -138,7 +138,7 @@ fn five_batches_of_java_are_full_from_500_kb_also_in_different_partitions() {
 fn large_batches_of_java_are_full_also_if_their_sizes_differ() {
     let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[550, 950, 650, 850, 750])));
     connection.state.set_software("apache-kafka-java");
-    assert!(connection.run(&round, 130, 0, 50));
+    assert_eq!([connection.run(&round, 130, 0, 35), connection.run(&round, 130, 0, 15)], [false, true]);
     assert_eq!(connection.state.verdict.map(|verdict| verdict.window.cause), Some(FullBatches));
     assert!(connection.run(&round, 10, 90, 100), "the ceiling holds on the journal");
 }
