@@ -325,11 +325,13 @@ impl RaftTestCluster {
         self.leader().id()
     }
 
-    /// A node that knows the leader. A leader is ready before the last node has heard of it.
+    /// A node that knows the leader. A leader is ready before the last node has heard of it. A heartbeat can also arrive
+    /// before the first membership, and the errors of openraft name only a leader that is a member.
     pub(crate) fn follower(&self) -> &TestNode {
         let leader = self.leader_id();
         let follower = self.nodes.iter().find(|node| node.id() != leader).expect("several nodes");
         eventually(|| follower.group().leadership().borrow().leader == Some(leader));
+        eventually(|| follower.group().voters().contains(&leader));
         follower
     }
 }
