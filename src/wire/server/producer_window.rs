@@ -1,8 +1,8 @@
 //! Detects a producer whose window, the requests that it may have in flight, limits its rate.
 //!
 //! Clients do not send their settings. So the window is the largest number of requests that a connection had in progress,
-//! and batches are full if nearly every request has one of the largest size, for the same partition, or if each batch
-//! fills a request. docs/clients.md has the windows of clients.
+//! and batches are full if nearly every request has one of the largest size, for the same partition, or if requests
+//! have no room for more. docs/clients.md has the windows of clients.
 //!
 //! A limited producer shows how much its window holds. From then on, its rate tells whether the bucket would limit it. The storage class
 //! `auto` needs that, because the window is rarely full on the journal.
@@ -38,7 +38,9 @@ const LATENCY_MIN: Duration = Duration::from_millis(20);
 /// The default `batch.size` of Java and kafka-python, which estimate the size of a batch.
 const DEFAULT_BATCH_BYTES: usize = 16 << 10;
 const ESTIMATE_ERROR_BYTES: usize = 1 << 10;
-/// About half of the default `max.request.size` and `max.message.bytes`. Larger batches fill a request alone.
+/// The default `max.request.size` of Java and kafka-python.
+const DEFAULT_REQUEST_BYTES: u64 = 1 << 20;
+/// About half of that, and of the default `max.message.bytes`. No `batch.size` helps from here on.
 const LARGE_BATCH_BYTES: u64 = 500_000;
 /// Batches are full if their mean size is this part of the largest one.
 const FULL_BATCH_SHARE: f64 = 0.85;
@@ -73,7 +75,7 @@ impl WindowCause {
 pub(crate) struct WindowLimit {
     pub cause: WindowCause,
     pub requests: usize,
-    /// The mean of the largest batch of each request.
+    /// The mean of the largest batch of each request; of all its batches together if the requests are full.
     pub batch_bytes: u64,
     pub latency_seconds: f64,
 }
@@ -163,7 +165,11 @@ struct Period {
     in_flight_max: usize,
     /// Whether the client can put several partitions into a request. It stays set in later periods.
     joins_partitions: bool,
+    /// Several partitions in a request have exceeded [`DEFAULT_REQUEST_BYTES`], so the client has no such limit.
+    has_larger_requests: bool,
     partition_changes: u64,
+    /// The sum of the mean record size of each request's largest batch.
+    record_bytes_sum: u64,
     batch_bytes_sum: u64,
     batch_bytes_max: usize,
     records_max: i32,
@@ -176,7 +182,9 @@ impl Period {
         self.bytes += request.bytes as u64;
         self.in_flight_max = self.in_flight_max.max(in_flight);
         self.joins_partitions |= request.partitions > 1;
+        self.has_larger_requests |= request.partitions > 1 && request.bytes as u64 > DEFAULT_REQUEST_BYTES;
         self.partition_changes += u64::from(has_other_partition);
+        self.record_bytes_sum += request.batch_bytes as u64 / request.records.max(1) as u64;
         self.batch_bytes_sum += request.batch_bytes as u64;
         self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
         self.records_max = self.records_max.max(request.records);
@@ -225,14 +233,14 @@ impl Period {
     fn limit(&self) -> Option<WindowLimit> {
         let latency_seconds = self.request_seconds / self.requests as f64;
         let cause = self.cause().filter(|_| latency_seconds >= LATENCY_MIN.as_secs_f64())?;
-        let batch_bytes = self.batch_bytes_sum / self.requests;
+        let batch_bytes = if self.has_full_requests() { self.bytes } else { self.batch_bytes_sum } / self.requests;
         Some(WindowLimit { cause, requests: self.in_flight_max, batch_bytes, latency_seconds })
     }
 
     fn cause(&self) -> Option<WindowCause> {
         let waiting_seconds = match self.in_flight_max {
             USUAL_WINDOW if self.has_waiting_partitions() => return Some(WindowCause::OnePartitionPerRequest),
-            USUAL_WINDOW if self.has_large_batches() => self.full_seconds,
+            USUAL_WINDOW if self.has_full_requests() => self.full_seconds,
             // Java fills one batch after the other if records have no key. It keeps up while their partition changes.
             USUAL_WINDOW if self.partition_changes <= self.requests / 4 => self.full_seconds,
             // kafka-python has one batch in flight for each partition. Other producers with few requests also have
@@ -240,7 +248,8 @@ impl Period {
             ..USUAL_WINDOW if self.is_idempotent && self.has_default_batches() => self.busy_seconds,
             _ => return None,
         };
-        (waiting_seconds >= WAITING_SHARE * self.seconds && self.has_full_batches()).then_some(WindowCause::FullBatches)
+        let is_full = self.has_full_batches() || self.has_full_requests();
+        (is_full && waiting_seconds >= WAITING_SHARE * self.seconds).then_some(WindowCause::FullBatches)
     }
 
     fn has_waiting_partitions(&self) -> bool {
@@ -259,14 +268,15 @@ impl Period {
             && bytes + bytes / self.records_max as usize > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES
     }
 
-    fn has_large_batches(&self) -> bool {
-        self.batch_bytes_sum >= LARGE_BATCH_BYTES * self.requests
+    /// Returns whether the mean request has no room for another full batch, or for another record if batches can grow.
+    fn has_full_requests(&self) -> bool {
+        let further_bytes = if self.has_full_batches() { self.batch_bytes_sum } else { self.record_bytes_sum };
+        !self.has_larger_requests && self.bytes + further_bytes > DEFAULT_REQUEST_BYTES * self.requests
     }
 
     fn has_full_batches(&self) -> bool {
         let mean = self.batch_bytes_sum as f64 / self.requests as f64;
-        let are_equal = mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64;
-        self.has_large_batches() || (are_equal && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2)
+        mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64 && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2
     }
 }
 
@@ -288,10 +298,10 @@ struct WindowState {
 }
 
 impl WindowState {
-    /// Java can send several partitions in a request, but sends only one while each batch is near `max.request.size`.
+    /// These clients can send several partitions in a request, but send only one while a batch is near `max.request.size`.
     fn set_software(&mut self, name: &str) {
         for period in [&mut self.period, &mut self.brief_period] {
-            period.joins_partitions |= name == "apache-kafka-java";
+            period.joins_partitions |= matches!(name, "apache-kafka-java" | "kafka-python");
         }
     }
 

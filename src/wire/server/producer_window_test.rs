@@ -10,6 +10,15 @@ fn requests(partitions: usize, records: &[i32]) -> Vec<RequestShape> {
     records.iter().map(shape).collect()
 }
 
+/// Idempotent requests for changing partitions, each with so many batches of one record of so many KB.
+fn large_records(requests: [(usize, usize); 5]) -> Vec<RequestShape> {
+    let shape = |(partitions, kb): (usize, usize)| {
+        let (bytes, batch_bytes) = (partitions * kb * 1000, kb * 1000);
+        RequestShape { partitions, bytes, partition_hash: 0, batch_bytes, records: 1, is_idempotent: true }
+    };
+    in_different_partitions(requests.map(shape).into())
+}
+
 fn in_different_partitions(requests: Vec<RequestShape>) -> Vec<RequestShape> {
     (0..).zip(requests).map(|(partition_hash, request)| RequestShape { partition_hash, ..request }).collect()
 }
@@ -123,24 +132,45 @@ fn a_request_with_several_partitions_rules_out_one_partition_per_request() {
 
 /// Two such batches exceed Java's default `max.request.size`, so its requests look like those of librdkafka.
 #[test]
-fn five_batches_of_java_are_full_from_500_kb_also_in_different_partitions() {
-    let advice = [499_999, 500_000, 1_000_000].map(|batch_bytes| {
-        let round = in_different_partitions(vec![RequestShape { batch_bytes, ..requests(1, &[490])[0] }; 5]);
+fn a_request_is_full_if_no_second_batch_fits() {
+    let advice = [524_288, 524_289, 1_000_000].map(|bytes| {
+        let request = RequestShape { bytes, batch_bytes: bytes, ..requests(1, &[490])[0] };
         let mut connection = Connection::new();
         connection.state.set_software("apache-kafka-java");
-        connection.run(&round, 100, 0, 60);
+        connection.run(&in_different_partitions(vec![request; 5]), 100, 0, 60);
         connection.state.verdict.map(|Verdict { window, .. }| (window.cause, window.client_setting()))
     });
     assert_eq!(advice, [None, Some((FullBatches, None)), Some((FullBatches, None))]);
 }
 
 #[test]
-fn large_batches_of_java_are_full_also_if_their_sizes_differ() {
-    let (mut connection, round) = (Connection::new(), in_different_partitions(requests(1, &[550, 950, 650, 850, 750])));
-    connection.state.set_software("apache-kafka-java");
-    assert_eq!([connection.run(&round, 130, 0, 35), connection.run(&round, 130, 0, 15)], [false, true]);
-    assert_eq!(connection.state.verdict.map(|verdict| verdict.window.cause), Some(FullBatches));
-    assert!(connection.run(&round, 10, 90, 100), "the ceiling holds on the journal");
+fn requests_without_room_for_another_record_are_full() {
+    for software in ["apache-kafka-java", "kafka-python"] {
+        for round in [
+            large_records([550, 950, 650, 850, 750].map(|kb| (1, kb))),
+            large_records([(2, 400); 5]),
+            large_records([(2, 500), (1, 600), (3, 300), (2, 350), (4, 250)]),
+        ] {
+            let mut connection = Connection::new();
+            connection.state.set_software(software);
+            let needs = [35, 15].map(|rounds| connection.run(&round, 130, 0, rounds));
+            let advice = connection.state.verdict.map(|Verdict { window, .. }| (window.cause, window.client_setting()));
+            assert_eq!((needs, advice), ([false, true], Some((FullBatches, None))), "{software} {round:?}");
+            assert!(connection.run(&round, 10, 90, 100), "the ceiling holds on the journal");
+        }
+    }
+}
+
+#[test]
+fn large_requests_that_can_grow_are_no_limit() {
+    for (case, round) in [
+        ("no `max.request.size`", large_records([(1, 550), (2, 950), (1, 650), (3, 850), (1, 750)])),
+        ("the same with equal records", large_records([(1, 750), (2, 750), (1, 750), (3, 750), (1, 750)])),
+        ("large batch.size", requests(1, &[900, 400, 600, 350, 500])),
+    ] {
+        assert_eq!(cause(&round, 130, 0), None, "{case}");
+        assert!(!Connection::new().run(&round, 130, 0, 100), "{case}");
+    }
 }
 
 #[test]
