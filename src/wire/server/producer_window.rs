@@ -39,12 +39,12 @@ const LATENCY_MIN: Duration = Duration::from_millis(20);
 const DEFAULT_BATCH_BYTES: usize = 16 << 10;
 const ESTIMATE_ERROR_BYTES: usize = 1 << 10;
 /// The default `max.request.size` of Java and kafka-python.
-const DEFAULT_REQUEST_BYTES: u64 = 1 << 20;
+const DEFAULT_REQUEST_BYTES: usize = 1 << 20;
 /// About half of that, and of the default `max.message.bytes`. No `batch.size` helps from here on.
 const LARGE_BATCH_BYTES: u64 = 500_000;
 /// Batches are full if their mean size is this part of the largest one.
 const FULL_BATCH_SHARE: f64 = 0.85;
-/// The part of the time in which the window has to be full.
+/// The part of the time in which the window has to be full, and the part of the requests that have to be full.
 const WAITING_SHARE: f64 = 0.6;
 /// A producer that pauses, as it does to commit a transaction, has requests in progress for at least this part of the time.
 const BUSY_SHARE: f64 = 0.3;
@@ -167,9 +167,10 @@ struct Period {
     joins_partitions: bool,
     /// Several partitions in a request have exceeded [`DEFAULT_REQUEST_BYTES`], so the client has no such limit.
     has_larger_requests: bool,
+    /// The requests in which that size leaves no room for a copy of their largest batch, and for one of its records.
+    without_room_for_batch: u64,
+    without_room_for_record: u64,
     partition_changes: u64,
-    /// The sum of the mean record size of each request's largest batch.
-    record_bytes_sum: u64,
     batch_bytes_sum: u64,
     batch_bytes_max: usize,
     records_max: i32,
@@ -182,9 +183,11 @@ impl Period {
         self.bytes += request.bytes as u64;
         self.in_flight_max = self.in_flight_max.max(in_flight);
         self.joins_partitions |= request.partitions > 1;
-        self.has_larger_requests |= request.partitions > 1 && request.bytes as u64 > DEFAULT_REQUEST_BYTES;
+        self.has_larger_requests |= request.partitions > 1 && request.bytes > DEFAULT_REQUEST_BYTES;
+        let room_bytes = DEFAULT_REQUEST_BYTES.saturating_sub(request.bytes);
+        self.without_room_for_batch += u64::from(room_bytes < request.batch_bytes);
+        self.without_room_for_record += u64::from(room_bytes < request.batch_bytes / request.records.max(1) as usize);
         self.partition_changes += u64::from(has_other_partition);
-        self.record_bytes_sum += request.batch_bytes as u64 / request.records.max(1) as u64;
         self.batch_bytes_sum += request.batch_bytes as u64;
         self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
         self.records_max = self.records_max.max(request.records);
@@ -268,10 +271,10 @@ impl Period {
             && bytes + bytes / self.records_max as usize > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES
     }
 
-    /// Returns whether the mean request has no room for another full batch, or for another record if batches can grow.
+    /// Returns whether most requests have no room for another full batch, or for another record if batches can grow.
     fn has_full_requests(&self) -> bool {
-        let further_bytes = if self.has_full_batches() { self.batch_bytes_sum } else { self.record_bytes_sum };
-        !self.has_larger_requests && self.bytes + further_bytes > DEFAULT_REQUEST_BYTES * self.requests
+        let full = if self.has_full_batches() { self.without_room_for_batch } else { self.without_room_for_record };
+        !self.has_larger_requests && full as f64 >= WAITING_SHARE * self.requests as f64
     }
 
     fn has_full_batches(&self) -> bool {
@@ -332,8 +335,9 @@ impl WindowState {
     }
 
     fn judge_briefly(&mut self, period: &Period, now: Instant) {
-        // Batches that can grow may have equal sizes for a moment.
-        let is_small = period.batch_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES;
+        // Batches that can grow may have equal sizes for a moment, and any burst fills some requests.
+        let is_small =
+            period.batch_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES && !period.has_full_requests();
         let measured = period.ceiling(now);
         let certain = measured.filter(|of| is_small || of.window.cause != WindowCause::FullBatches);
         let holds = |ceiling: &Ceiling| now < ceiling.measured_at + CEILING_AGE_MAX && !period.disproves(ceiling);

@@ -162,11 +162,19 @@ fn requests_without_room_for_another_record_are_full() {
 }
 
 #[test]
+fn full_requests_of_small_batches_need_the_journal_only_after_some_seconds() {
+    let request = RequestShape { bytes: 1_043_000, ..requests(64, &[16])[0] };
+    let (mut connection, round) = (Connection::new(), in_different_partitions(vec![request; 5]));
+    assert_eq!([35, 15].map(|rounds| connection.run(&round, 130, 0, rounds)), [false, true]);
+}
+
+#[test]
 fn large_requests_that_can_grow_are_no_limit() {
     for (case, round) in [
         ("no `max.request.size`", large_records([(1, 550), (2, 950), (1, 650), (3, 850), (1, 750)])),
         ("the same with equal records", large_records([(1, 750), (2, 750), (1, 750), (3, 750), (1, 750)])),
         ("large batch.size", requests(1, &[900, 400, 600, 350, 500])),
+        ("room in most requests", large_records([(1, 490), (2, 490), (1, 490), (2, 490), (1, 490)])),
     ] {
         assert_eq!(cause(&round, 130, 0), None, "{case}");
         assert!(!Connection::new().run(&round, 130, 0, 100), "{case}");
