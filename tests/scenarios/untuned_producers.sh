@@ -5,7 +5,7 @@
 #   tests/scenarios/untuned_producers.sh [CLIENT…]      java, java-zstd, kafka-python, librdkafka; all by default
 #
 # Settings: SECONDS_EACH=70, RATE=5000 (records of 1,000 bytes per second). The S3 server needs up to 8 GB of memory.
-# On two cores, kafka-python can miss its rate with a test build. Set CLUSTER_PREBUILT to use the broker of the packages.
+# On two cores, kafka-python can miss its rate with a test or release build. Set CLUSTER_PREBUILT to use the broker of the packages.
 set -u
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/test_cluster.sh"
 . "$(dirname "${BASH_SOURCE[0]}")/../clients/install.sh"
