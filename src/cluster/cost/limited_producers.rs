@@ -80,7 +80,8 @@ mod tests {
             let client = ClientMeter::new([10, 0, 0, 1].into(), "MAIN".into());
             client.set_client_id(&format!("app\n{number}"));
             let cause = WindowCause::FullBatches;
-            let window = WindowLimit { cause, requests: 5, batch_bytes: 16_000, latency_seconds: 0.1 };
+            let window =
+                WindowLimit { cause, requests: 5, batch_bytes: 16_000, latency_seconds: 0.1, has_full_requests: false };
             listed.add(&client, "t", Verdict { window, journal_bytes_per_second: None }, &Prices::default());
         };
         let mut listed = LimitedProducers::default();

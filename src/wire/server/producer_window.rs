@@ -40,7 +40,7 @@ const DEFAULT_BATCH_BYTES: usize = 16 << 10;
 const ESTIMATE_ERROR_BYTES: usize = 1 << 10;
 /// The default `max.request.size` of Java and kafka-python.
 const DEFAULT_REQUEST_BYTES: usize = 1 << 20;
-/// About half of that, and of the default `max.message.bytes`. No `batch.size` helps from here on.
+/// About half of the default `max.message.bytes`. Batches of this size cannot grow much.
 const LARGE_BATCH_BYTES: u64 = 500_000;
 /// Batches are full if their mean size is this part of the largest one.
 const FULL_BATCH_SHARE: f64 = 0.85;
@@ -75,15 +75,19 @@ impl WindowCause {
 pub(crate) struct WindowLimit {
     pub cause: WindowCause,
     pub requests: usize,
-    /// The mean of the largest batch of each request; of all its batches together if the requests are full.
+    /// The mean of the largest batch of each request.
     pub batch_bytes: u64,
     pub latency_seconds: f64,
+    /// The requests have reached the default `max.request.size`, so larger batches would not help.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_full_requests: bool,
 }
 
 impl WindowLimit {
-    /// The client's setting that ends the limit. `None` if batches cannot grow with the default `max.message.bytes`.
+    /// The client's setting that ends the limit. `None` if a larger `batch.size` would not help.
     pub fn client_setting(&self) -> Option<&'static str> {
         match (self.cause, self.batch_bytes) {
+            (WindowCause::FullBatches, _) if self.has_full_requests => None,
             (WindowCause::FullBatches, ..100_000) => Some("batch.size=262144"),
             (WindowCause::FullBatches, ..LARGE_BATCH_BYTES) => Some("batch.size=1000000"),
             (WindowCause::FullBatches, _) => None,
@@ -165,10 +169,11 @@ struct Period {
     in_flight_max: usize,
     /// Whether the client can put several partitions into a request. It stays set in later periods.
     joins_partitions: bool,
-    /// Several partitions in a request have exceeded [`DEFAULT_REQUEST_BYTES`], so the client has no such limit.
+    /// A request with several partitions has exceeded the default `max.request.size`, so the client allows more.
     has_larger_requests: bool,
-    /// The requests in which that size leaves no room for a copy of their largest batch, and for one of its records.
+    /// The requests that would exceed the default `max.request.size` with one more batch like their largest.
     without_room_for_batch: u64,
+    /// The requests that would exceed it with one more record.
     without_room_for_record: u64,
     partition_changes: u64,
     batch_bytes_sum: u64,
@@ -219,7 +224,7 @@ impl Period {
     fn disproves(&self, Ceiling { window, .. }: &Ceiling) -> bool {
         let bytes_max = (window.batch_bytes as f64 / FULL_BATCH_SHARE) as usize;
         match window.cause {
-            WindowCause::FullBatches if window.batch_bytes >= LARGE_BATCH_BYTES => false,
+            WindowCause::FullBatches if window.has_full_requests || window.batch_bytes >= LARGE_BATCH_BYTES => false,
             WindowCause::FullBatches => {
                 self.batch_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
             }
@@ -236,8 +241,8 @@ impl Period {
     fn limit(&self) -> Option<WindowLimit> {
         let latency_seconds = self.request_seconds / self.requests as f64;
         let cause = self.cause().filter(|_| latency_seconds >= LATENCY_MIN.as_secs_f64())?;
-        let batch_bytes = if self.has_full_requests() { self.bytes } else { self.batch_bytes_sum } / self.requests;
-        Some(WindowLimit { cause, requests: self.in_flight_max, batch_bytes, latency_seconds })
+        let (batch_bytes, has_full_requests) = (self.batch_bytes_sum / self.requests, self.has_full_requests());
+        Some(WindowLimit { cause, requests: self.in_flight_max, batch_bytes, latency_seconds, has_full_requests })
     }
 
     fn cause(&self) -> Option<WindowCause> {

@@ -148,6 +148,7 @@ fn requests_without_room_for_another_record_are_full() {
     for software in ["apache-kafka-java", "kafka-python"] {
         for round in [
             large_records([550, 950, 650, 850, 750].map(|kb| (1, kb))),
+            large_records([1200, 4000, 1500, 3000, 2000].map(|kb| (1, kb))),
             large_records([(2, 400); 5]),
             large_records([(2, 500), (1, 600), (3, 300), (2, 350), (4, 250)]),
         ] {
@@ -166,6 +167,8 @@ fn full_requests_of_small_batches_need_the_journal_only_after_some_seconds() {
     let request = RequestShape { bytes: 1_043_000, ..requests(64, &[16])[0] };
     let (mut connection, round) = (Connection::new(), in_different_partitions(vec![request; 5]));
     assert_eq!([35, 15].map(|rounds| connection.run(&round, 130, 0, rounds)), [false, true]);
+    let window = connection.state.verdict.unwrap().window;
+    assert_eq!((window.batch_bytes, window.client_setting()), (request.batch_bytes as u64, None));
 }
 
 #[test]
