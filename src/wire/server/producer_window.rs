@@ -79,7 +79,7 @@ pub(crate) struct WindowLimit {
     pub batch_bytes: u64,
     pub latency_seconds: f64,
     /// The requests have reached the default `max.request.size`, so larger batches would not help.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     pub has_full_requests: bool,
 }
 

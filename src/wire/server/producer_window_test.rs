@@ -224,3 +224,11 @@ fn one_burst_does_not_make_a_producer_wait_for_good() {
     connection.run(&requests(1, &[1]), 25, 0, 25);
     assert!(!connection.state.has_pipelined);
 }
+
+#[test]
+fn the_window_of_an_earlier_release_gets_every_field_of_the_console() {
+    let earlier =
+        serde_json::json!({"cause": "full_batches", "requests": 5, "batch_bytes": 16_000, "latency_seconds": 0.1});
+    let window: WindowLimit = rmp_serde::from_slice(&rmp_serde::to_vec_named(&earlier).unwrap()).unwrap();
+    assert_eq!(serde_json::to_value(window).unwrap()["has_full_requests"], false);
+}
