@@ -1,8 +1,8 @@
 //! Detects a producer whose window, the requests that it may have in flight, limits its rate.
 //!
 //! Clients do not send their settings. So the window is the largest number of requests that a connection had in progress,
-//! and batches are full if nearly every request has one of the largest size, for the same partition, or if requests
-//! have no room for more. docs/clients.md has the windows of clients.
+//! and batches are full if nearly every request has one of the largest or the default size, for the same partition, or if
+//! requests have no room for more. docs/clients.md has the windows of clients.
 //!
 //! A limited producer shows how much its window holds. From then on, its rate tells whether the bucket would limit it. The storage class
 //! `auto` needs that, because the window is rarely full on the journal.
@@ -42,7 +42,7 @@ const ESTIMATE_ERROR_BYTES: usize = 1 << 10;
 const DEFAULT_REQUEST_BYTES: usize = 1 << 20;
 /// About half of the default `max.message.bytes`. Batches of this size cannot grow much.
 const LARGE_BATCH_BYTES: u64 = 500_000;
-/// Batches are full if their mean size is this part of the largest one.
+/// Batches are full if their mean size is this part of the largest one, or if this part of them has reached the default size.
 const FULL_BATCH_SHARE: f64 = 0.85;
 /// The part of the time in which the window has to be full, and the part of the requests that have to be full.
 const WAITING_SHARE: f64 = 0.6;
@@ -126,7 +126,7 @@ struct RequestShape {
 }
 
 impl RequestShape {
-    /// Keeps the partition of the previous request if its batch is nearly the largest.
+    /// Keeps the partition of the previous request if its batch is nearly the largest, or is one record above the default size.
     fn of(request: &ProduceRequest, previous_hash: u32) -> Option<RequestShape> {
         let batches = request.topics.iter().flat_map(|topic| {
             let name: &[u8] = match &topic.topic {
@@ -141,11 +141,15 @@ impl RequestShape {
         });
         let (largest_hash, largest) = batches.clone().max_by_key(|(_, records)| records.len())?;
         let header = BatchHeader::peek(largest).ok()?;
-        let mut full = batches.clone().filter(|(_, of)| of.len() as f64 >= FULL_BATCH_SHARE * largest.len() as f64);
+        let is_full = |batch: &[u8]| {
+            batch.len() as f64 >= FULL_BATCH_SHARE * largest.len() as f64
+                || batch.len() > DEFAULT_BATCH_BYTES && BatchHeader::peek(batch).is_ok_and(|header| header.count == 1)
+        };
+        let keeps_partition = batches.clone().any(|(hash, batch)| hash == previous_hash && is_full(batch));
         Some(RequestShape {
             partitions: batches.clone().count(),
             bytes: batches.map(|(_, records)| records.len()).sum(),
-            partition_hash: if full.any(|(hash, _)| hash == previous_hash) { previous_hash } else { largest_hash },
+            partition_hash: if keeps_partition { previous_hash } else { largest_hash },
             batch_bytes: header.total_len,
             records: header.count,
             is_idempotent: header.producer.id >= 0,
@@ -178,6 +182,10 @@ struct Period {
     partition_changes: u64,
     batch_bytes_sum: u64,
     batch_bytes_max: usize,
+    /// The largest batch with several records. A single record may exceed any `batch.size`.
+    joined_bytes_max: usize,
+    /// The requests whose largest batch would exceed the default `batch.size` with one more record.
+    default_batches: u64,
     records_max: i32,
     is_idempotent: bool,
 }
@@ -191,10 +199,14 @@ impl Period {
         self.has_larger_requests |= request.partitions > 1 && request.bytes > DEFAULT_REQUEST_BYTES;
         let room_bytes = DEFAULT_REQUEST_BYTES.saturating_sub(request.bytes);
         self.without_room_for_batch += u64::from(room_bytes < request.batch_bytes);
-        self.without_room_for_record += u64::from(room_bytes < request.batch_bytes / request.records.max(1) as usize);
+        let record_bytes = request.batch_bytes / request.records.max(1) as usize;
+        self.without_room_for_record += u64::from(room_bytes < record_bytes);
+        self.default_batches +=
+            u64::from(request.batch_bytes + record_bytes > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES);
         self.partition_changes += u64::from(has_other_partition);
         self.batch_bytes_sum += request.batch_bytes as u64;
         self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
+        self.joined_bytes_max = self.joined_bytes_max.max(if request.records > 1 { request.batch_bytes } else { 0 });
         self.records_max = self.records_max.max(request.records);
         self.is_idempotent = request.is_idempotent;
     }
@@ -226,7 +238,7 @@ impl Period {
         match window.cause {
             WindowCause::FullBatches if window.has_full_requests || window.batch_bytes >= LARGE_BATCH_BYTES => false,
             WindowCause::FullBatches => {
-                self.batch_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
+                self.joined_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
             }
             WindowCause::OnePartitionPerRequest => self.joins_partitions,
         }
@@ -241,7 +253,9 @@ impl Period {
     fn limit(&self) -> Option<WindowLimit> {
         let latency_seconds = self.request_seconds / self.requests as f64;
         let cause = self.cause().filter(|_| latency_seconds >= LATENCY_MIN.as_secs_f64())?;
-        let (batch_bytes, has_full_requests) = (self.batch_bytes_sum / self.requests, self.has_full_requests());
+        let batch_bytes = self.batch_bytes_sum / self.requests;
+        // With fewer requests in flight, larger batches would fill more of them.
+        let has_full_requests = self.in_flight_max == USUAL_WINDOW && self.has_full_requests();
         Some(WindowLimit { cause, requests: self.in_flight_max, batch_bytes, latency_seconds, has_full_requests })
     }
 
@@ -284,7 +298,10 @@ impl Period {
 
     fn has_full_batches(&self) -> bool {
         let mean = self.batch_bytes_sum as f64 / self.requests as f64;
-        mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64 && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2
+        let are_equal = mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64;
+        let have_default_size = self.joined_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES
+            && self.default_batches as f64 >= FULL_BATCH_SHARE * self.requests as f64;
+        (are_equal || have_default_size) && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2
     }
 }
 

@@ -1,5 +1,7 @@
 use super::WindowCause::{FullBatches, OnePartitionPerRequest};
 use super::*;
+use crate::batch::build::{BatchOptions, NewRecord, batch};
+use crate::protocol::produce::{ProducePartition, ProduceTopic};
 
 /// Idempotent requests with these numbers of records of 1 KB in their largest batch.
 fn requests(partitions: usize, records: &[i32]) -> Vec<RequestShape> {
@@ -169,6 +171,63 @@ fn full_requests_of_small_batches_need_the_journal_only_after_some_seconds() {
     assert_eq!([35, 15].map(|rounds| connection.run(&round, 130, 0, rounds)), [false, true]);
     let window = connection.state.verdict.unwrap().window;
     assert_eq!((window.batch_bytes, window.client_setting()), (request.batch_bytes as u64, None));
+}
+
+/// With the default `batch.size`, each of these records is a batch.
+#[test]
+fn large_records_of_different_sizes_fill_their_batches() {
+    for sizes in [[20, 100, 45, 80, 60], [100, 500, 250, 400, 150], [300, 950, 300, 950, 300]] {
+        let shapes = large_records(sizes.map(|kb| (1, kb)));
+        let round: Vec<_> = shapes.into_iter().map(|request| RequestShape { partition_hash: 0, ..request }).collect();
+        let mut connection = Connection::new();
+        assert_eq!([35, 15].map(|rounds| connection.run(&round, 130, 0, rounds)), [false, true], "{sizes:?}");
+        assert!(connection.run(&round, 10, 90, 100), "the ceiling holds on the journal: {sizes:?}");
+        let with_larger_batch_size = [&round[..4], &[RequestShape { records: 2, ..round[0] }]].concat();
+        assert_eq!(cause(&with_larger_batch_size, 130, 0), None, "{sizes:?}");
+    }
+}
+
+#[test]
+fn a_request_keeps_the_previous_partition_while_its_batch_is_full() {
+    let request = |batches: &[&[usize]]| {
+        let partition = |(index, sizes): (i32, &&[usize])| {
+            let records: Vec<_> = sizes.iter().map(|kb| NewRecord::value(&[0; 100_000][..kb * 1000], 0)).collect();
+            ProducePartition { index, records: batch(&records, &BatchOptions::default()) }
+        };
+        let partitions = (0..).zip(batches).map(partition).collect();
+        let topics = vec![ProduceTopic { topic: TopicRef::Name("t".into()), partitions }];
+        ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 0, topics }
+    };
+    let previous = RequestShape::of(&request(&[&[1]]), 0).unwrap().partition_hash;
+    let keeps = [&[45, 45][..], &[20], &[10], &[20, 20]]
+        .map(|sizes| RequestShape::of(&request(&[sizes, &[100]]), previous).unwrap().partition_hash == previous);
+    assert_eq!(keeps, [true, true, false, false]);
+}
+
+#[test]
+fn a_rare_large_record_hides_no_limit() {
+    let full_request = RequestShape { bytes: 1_043_000, ..requests(64, &[16])[0] };
+    for round in [requests(1, &[16; 5]), in_different_partitions(vec![full_request; 5])] {
+        let mut with_large_record = round.clone();
+        (with_large_record[0].batch_bytes, with_large_record[0].records) = (30_000, 1);
+        let mut connection = Connection::new();
+        for (latency_ms, pause_ms) in [(130, 0), (10, 90)] {
+            for _ in 0..4 {
+                connection.run(&round, latency_ms, pause_ms, 15);
+                connection.run(&with_large_record, latency_ms, pause_ms, 1);
+            }
+            assert!(connection.run(&round, latency_ms, pause_ms, 3), "{latency_ms} ms: {round:?}");
+        }
+    }
+}
+
+/// kafka-python has one batch in flight for each partition, so larger batches would fill more requests.
+#[test]
+fn larger_batches_help_a_producer_with_fewer_than_five_full_requests() {
+    let request = RequestShape { bytes: 1_043_000, ..requests(64, &[16])[0] };
+    let mut connection = Connection::new();
+    connection.run(&in_different_partitions(vec![request; 3]), 130, 0, 50);
+    assert_eq!(connection.state.verdict.unwrap().window.client_setting(), Some("batch.size=262144"));
 }
 
 #[test]

@@ -76,6 +76,7 @@ fn fix(producer: &LimitedProducer) -> String {
 fn describe(window: &WindowLimit) -> String {
     let requests = count(window.requests, "request");
     match window.cause {
+        WindowCause::FullBatches if window.has_full_requests => format!("{requests} without room for more records"),
         WindowCause::FullBatches => format!("{requests} with full batches of {}", bytes(window.batch_bytes as f64)),
         WindowCause::OnePartitionPerRequest => format!("{requests} with one partition each"),
     }
