@@ -260,11 +260,13 @@ impl Period {
     }
 
     fn cause(&self) -> Option<WindowCause> {
+        // Single large records fill their batches at any rate, so their partition has to be in nearly every request.
+        let partition_changes_max = self.requests / if self.has_equal_batches() { 4 } else { 16 };
         let waiting_seconds = match self.in_flight_max {
             USUAL_WINDOW if self.has_waiting_partitions() => return Some(WindowCause::OnePartitionPerRequest),
             USUAL_WINDOW if self.has_full_requests() => self.full_seconds,
             // Java fills one batch after the other if records have no key. It keeps up while their partition changes.
-            USUAL_WINDOW if self.partition_changes <= self.requests / 4 => self.full_seconds,
+            USUAL_WINDOW if self.partition_changes <= partition_changes_max => self.full_seconds,
             // kafka-python has one batch in flight for each partition. Other producers with few requests also have
             // batches of equal size if their load is steady, or if the application waits for each record.
             ..USUAL_WINDOW if self.is_idempotent && self.has_default_batches() => self.busy_seconds,
@@ -297,11 +299,14 @@ impl Period {
     }
 
     fn has_full_batches(&self) -> bool {
-        let mean = self.batch_bytes_sum as f64 / self.requests as f64;
-        let are_equal = mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64;
         let have_default_size = self.joined_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES
             && self.default_batches as f64 >= FULL_BATCH_SHARE * self.requests as f64;
-        (are_equal || have_default_size) && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2
+        self.has_equal_batches() || have_default_size && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2
+    }
+
+    fn has_equal_batches(&self) -> bool {
+        let mean = self.batch_bytes_sum as f64 / self.requests as f64;
+        mean >= FULL_BATCH_SHARE * self.batch_bytes_max as f64 && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2
     }
 }
 
@@ -358,8 +363,9 @@ impl WindowState {
 
     fn judge_briefly(&mut self, period: &Period, now: Instant) {
         // Batches that can grow may have equal sizes for a moment, and any burst fills some requests.
-        let is_small =
-            period.batch_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES && !period.has_full_requests();
+        let is_small = period.batch_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES
+            && period.has_equal_batches()
+            && !period.has_full_requests();
         let measured = period.ceiling(now);
         let certain = measured.filter(|of| is_small || of.window.cause != WindowCause::FullBatches);
         let holds = |ceiling: &Ceiling| now < ceiling.measured_at + CEILING_AGE_MAX && !period.disproves(ceiling);

@@ -188,6 +188,28 @@ fn large_records_of_different_sizes_fill_their_batches() {
 }
 
 #[test]
+fn batches_of_different_sizes_are_a_limit_only_if_their_partition_never_catches_up() {
+    let causes = [1, 10].map(|rounds_per_change| {
+        let (mut connection, mut round) = (Connection::new(), large_records([20, 100, 45, 80, 60].map(|kb| (2, kb))));
+        for partition_hash in 0..100 {
+            round.iter_mut().for_each(|request| request.partition_hash = partition_hash);
+            connection.run(&round, 130, 0, rounds_per_change);
+        }
+        connection.state.verdict.map(|verdict| verdict.window.cause)
+    });
+    assert_eq!(causes, [None, Some(FullBatches)]);
+}
+
+/// A producer with a larger `batch.size` also sends single records for a moment.
+#[test]
+fn single_records_below_the_default_size_need_the_journal_only_after_some_seconds() {
+    let mut round = large_records([8, 15, 9, 13, 11].map(|kb| (1, kb)));
+    round.iter_mut().for_each(|request| request.partition_hash = 0);
+    let mut connection = Connection::new();
+    assert_eq!([35, 15].map(|rounds| connection.run(&round, 130, 0, rounds)), [false, true]);
+}
+
+#[test]
 fn a_request_keeps_the_previous_partition_while_its_batch_is_full() {
     let request = |batches: &[&[usize]]| {
         let partition = |(index, sizes): (i32, &&[usize])| {
