@@ -334,7 +334,7 @@ components:
                   requests: *integer
                   batch_bytes: *integer
                   latency_seconds: *number
-                  has_full_requests: { type: boolean, description: The requests have reached the default max.request.size }
+                  has_full_requests: { type: boolean, description: Five requests in flight have reached the default max.request.size }
               allows_journal: { type: boolean, description: Its topics have the storage class auto or journal }
               journal_dollars_per_month: { type: [number, "null"], description: Null unless the storage class auto prevents the limit }
               fix: *string

@@ -78,7 +78,7 @@ pub(crate) struct WindowLimit {
     /// The mean of the largest batch of each request.
     pub batch_bytes: u64,
     pub latency_seconds: f64,
-    /// The requests have reached the default `max.request.size`, so larger batches would not help.
+    /// Five requests in flight have reached the default `max.request.size`, so larger batches would not help.
     #[serde(default)]
     pub has_full_requests: bool,
 }
@@ -183,9 +183,9 @@ struct Period {
     batch_bytes_sum: u64,
     batch_bytes_max: usize,
     /// The largest batch with several records. A single record may exceed any `batch.size`.
-    joined_bytes_max: usize,
-    /// The requests whose largest batch would exceed the default `batch.size` with one more record.
-    default_batches: u64,
+    multi_record_bytes_max: usize,
+    /// Counts requests in which one more record would take the largest batch past the default `batch.size`.
+    at_default_batch_size: u64,
     records_max: i32,
     is_idempotent: bool,
 }
@@ -201,12 +201,13 @@ impl Period {
         self.without_room_for_batch += u64::from(room_bytes < request.batch_bytes);
         let record_bytes = request.batch_bytes / request.records.max(1) as usize;
         self.without_room_for_record += u64::from(room_bytes < record_bytes);
-        self.default_batches +=
+        self.at_default_batch_size +=
             u64::from(request.batch_bytes + record_bytes > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES);
         self.partition_changes += u64::from(has_other_partition);
         self.batch_bytes_sum += request.batch_bytes as u64;
         self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
-        self.joined_bytes_max = self.joined_bytes_max.max(if request.records > 1 { request.batch_bytes } else { 0 });
+        self.multi_record_bytes_max =
+            self.multi_record_bytes_max.max(if request.records > 1 { request.batch_bytes } else { 0 });
         self.records_max = self.records_max.max(request.records);
         self.is_idempotent = request.is_idempotent;
     }
@@ -238,7 +239,7 @@ impl Period {
         match window.cause {
             WindowCause::FullBatches if window.has_full_requests || window.batch_bytes >= LARGE_BATCH_BYTES => false,
             WindowCause::FullBatches => {
-                self.joined_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
+                self.multi_record_bytes_max > bytes_max.max(DEFAULT_BATCH_BYTES) + ESTIMATE_ERROR_BYTES
             }
             WindowCause::OnePartitionPerRequest => self.joins_partitions,
         }
@@ -299,8 +300,8 @@ impl Period {
     }
 
     fn has_full_batches(&self) -> bool {
-        let have_default_size = self.joined_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES
-            && self.default_batches as f64 >= FULL_BATCH_SHARE * self.requests as f64;
+        let have_default_size = self.multi_record_bytes_max <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES
+            && self.at_default_batch_size as f64 >= FULL_BATCH_SHARE * self.requests as f64;
         self.has_equal_batches() || have_default_size && self.batch_bytes_max >= DEFAULT_BATCH_BYTES / 2
     }
 
