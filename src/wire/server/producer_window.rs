@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::batch::BatchHeader;
+use crate::batch::{BatchHeader, Codec, HEADER_BYTES, varint};
 use crate::protocol::TopicRef;
 use crate::protocol::produce::ProduceRequest;
 
@@ -114,20 +114,24 @@ struct Ceiling {
 }
 
 /// A Produce request, and its largest batch.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct RequestShape {
     partitions: usize,
     bytes: usize,
-    /// Differs between partitions, except for rare collisions.
+    /// The partition that seems to have a backlog. Hashes differ between partitions, except for rare collisions.
     partition_hash: u32,
+    /// The size of this partition's batch.
+    partition_bytes: usize,
+    /// This partition's batch in the previous request was full by the default `batch.size`.
+    follows_full_batch: bool,
     batch_bytes: usize,
     records: i32,
     is_idempotent: bool,
 }
 
 impl RequestShape {
-    /// Keeps the partition of the previous request if its batch is nearly the largest, or is one record above the default size.
-    fn of(request: &ProduceRequest, previous_hash: u32) -> Option<RequestShape> {
+    /// Keeps the partition of the previous request if its batch is nearly the largest, or follows a full batch.
+    fn of(request: &ProduceRequest, previous: &RequestShape) -> Option<RequestShape> {
         let batches = request.topics.iter().flat_map(|topic| {
             let name: &[u8] = match &topic.topic {
                 TopicRef::Name(name) => name.as_bytes(),
@@ -141,20 +145,34 @@ impl RequestShape {
         });
         let (largest_hash, largest) = batches.clone().max_by_key(|(_, records)| records.len())?;
         let header = BatchHeader::peek(largest).ok()?;
-        let is_full = |batch: &[u8]| {
-            batch.len() as f64 >= FULL_BATCH_SHARE * largest.len() as f64
-                || batch.len() > DEFAULT_BATCH_BYTES && BatchHeader::peek(batch).is_ok_and(|header| header.count == 1)
-        };
-        let keeps_partition = batches.clone().any(|(hash, batch)| hash == previous_hash && is_full(batch));
+        let same_partition = batches.clone().find(|(hash, _)| *hash == previous.partition_hash);
+        let follows_full_batch = same_partition.is_some_and(|(_, batch)| follows_full(batch, previous.partition_bytes));
+        let (partition_hash, partition_batch) = same_partition
+            .filter(|(_, batch)| follows_full_batch || batch.len() as f64 >= FULL_BATCH_SHARE * largest.len() as f64)
+            .unwrap_or((largest_hash, largest));
         Some(RequestShape {
             partitions: batches.clone().count(),
             bytes: batches.map(|(_, records)| records.len()).sum(),
-            partition_hash: if keeps_partition { previous_hash } else { largest_hash },
+            partition_hash,
+            partition_bytes: partition_batch.len(),
+            follows_full_batch,
             batch_bytes: header.total_len,
             records: header.count,
             is_idempotent: header.producer.id >= 0,
         })
     }
+}
+
+/// Returns whether the first record of `batch` did not fit into the batch before it, with the default `batch.size`.
+/// Java sends 2 KB as a full batch if the next record has 15 KB.
+fn follows_full(batch: &[u8], previous_bytes: usize) -> bool {
+    let Ok(header) = BatchHeader::peek(batch) else { return false };
+    let first_record_bytes = match header.attributes.codec() {
+        Ok(Codec::None) => varint::get_i32(&mut &batch[HEADER_BYTES..]).unwrap_or(0).max(0) as usize,
+        _ => batch.len() / header.count.max(1) as usize,
+    };
+    let has_default_size = header.count == 1 || batch.len() <= DEFAULT_BATCH_BYTES + ESTIMATE_ERROR_BYTES;
+    has_default_size && previous_bytes + first_record_bytes > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES
 }
 
 /// The requests of one connection during some seconds.
@@ -184,7 +202,7 @@ struct Period {
     batch_bytes_max: usize,
     /// The largest batch with several records. A single record may exceed any `batch.size`.
     multi_record_bytes_max: usize,
-    /// Counts requests in which one more record would take the largest batch past the default `batch.size`.
+    /// Counts requests that follow a full batch, or in which one more record would take the largest batch past the default `batch.size`.
     at_default_batch_size: u64,
     records_max: i32,
     is_idempotent: bool,
@@ -201,8 +219,8 @@ impl Period {
         self.without_room_for_batch += u64::from(room_bytes < request.batch_bytes);
         let record_bytes = request.batch_bytes / request.records.max(1) as usize;
         self.without_room_for_record += u64::from(room_bytes < record_bytes);
-        self.at_default_batch_size +=
-            u64::from(request.batch_bytes + record_bytes > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES);
+        let is_full = request.batch_bytes + record_bytes > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES;
+        self.at_default_batch_size += u64::from(is_full || request.follows_full_batch);
         self.partition_changes += u64::from(has_other_partition);
         self.batch_bytes_sum += request.batch_bytes as u64;
         self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
@@ -262,7 +280,8 @@ impl Period {
 
     fn cause(&self) -> Option<WindowCause> {
         // Single large records fill their batches at any rate, so their partition has to be in nearly every request.
-        let partition_changes_max = self.requests / if self.has_equal_batches() { 4 } else { 16 };
+        let has_large_record = self.batch_bytes_max > self.multi_record_bytes_max.max(DEFAULT_BATCH_BYTES);
+        let partition_changes_max = self.requests / if self.has_equal_batches() && !has_large_record { 4 } else { 16 };
         let waiting_seconds = match self.in_flight_max {
             USUAL_WINDOW if self.has_waiting_partitions() => return Some(WindowCause::OnePartitionPerRequest),
             USUAL_WINDOW if self.has_full_requests() => self.full_seconds,
@@ -315,7 +334,7 @@ impl Period {
 struct WindowState {
     in_flight: usize,
     changed_at: Option<Instant>,
-    partition_hash: u32,
+    last_request: RequestShape,
     period: Period,
     brief_period: Period,
     /// Of the last complete period.
@@ -346,7 +365,7 @@ impl WindowState {
         }
         self.in_flight += 1;
         self.has_pipelined |= self.in_flight > 1;
-        let previous_partition = std::mem::replace(&mut self.partition_hash, request.partition_hash);
+        let previous_partition = std::mem::replace(&mut self.last_request, request).partition_hash;
         for period in [&mut self.period, &mut self.brief_period] {
             period.add(&request, self.in_flight, previous_partition != request.partition_hash);
         }
@@ -398,7 +417,7 @@ impl ProducerWindow {
     /// `None` for a request without a batch or without a response.
     pub fn enter(&self, request: &ProduceRequest) -> Option<WindowGuard> {
         let mut state = self.state();
-        let shape = RequestShape::of(request, state.partition_hash).filter(|_| request.acks != 0)?;
+        let shape = RequestShape::of(request, &state.last_request).filter(|_| request.acks != 0)?;
         state.begin(shape, Instant::now());
         Some(WindowGuard(self.clone()))
     }

@@ -1,3 +1,8 @@
+use std::collections::VecDeque;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 use super::WindowCause::{FullBatches, OnePartitionPerRequest};
 use super::*;
 use crate::batch::build::{BatchOptions, NewRecord, batch};
@@ -7,7 +12,7 @@ use crate::protocol::produce::{ProducePartition, ProduceTopic};
 fn requests(partitions: usize, records: &[i32]) -> Vec<RequestShape> {
     let shape = |&records: &i32| {
         let batch_bytes = 61 + 1020 * records as usize;
-        RequestShape { partitions, bytes: batch_bytes, partition_hash: 0, batch_bytes, records, is_idempotent: true }
+        RequestShape { partitions, bytes: batch_bytes, batch_bytes, records, is_idempotent: true, ..Default::default() }
     };
     records.iter().map(shape).collect()
 }
@@ -16,7 +21,7 @@ fn requests(partitions: usize, records: &[i32]) -> Vec<RequestShape> {
 fn large_records(requests: [(usize, usize); 5]) -> Vec<RequestShape> {
     let shape = |(partitions, kb): (usize, usize)| {
         let (bytes, batch_bytes) = (partitions * kb * 1000, kb * 1000);
-        RequestShape { partitions, bytes, partition_hash: 0, batch_bytes, records: 1, is_idempotent: true }
+        RequestShape { partitions, bytes, batch_bytes, records: 1, is_idempotent: true, ..Default::default() }
     };
     in_different_partitions(requests.map(shape).into())
 }
@@ -27,6 +32,11 @@ fn in_different_partitions(requests: Vec<RequestShape>) -> Vec<RequestShape> {
 
 fn without_idempotence(requests: Vec<RequestShape>) -> Vec<RequestShape> {
     requests.into_iter().map(|request| RequestShape { is_idempotent: false, ..request }).collect()
+}
+
+fn produce_request(partitions: Vec<ProducePartition>) -> ProduceRequest {
+    let topics = vec![ProduceTopic { topic: TopicRef::Name("t".into()), partitions }];
+    ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 0, topics }
 }
 
 struct Connection {
@@ -216,14 +226,13 @@ fn a_request_keeps_the_previous_partition_while_its_batch_is_full() {
             let records: Vec<_> = sizes.iter().map(|kb| NewRecord::value(&[0; 100_000][..kb * 1000], 0)).collect();
             ProducePartition { index, records: batch(&records, &BatchOptions::default()) }
         };
-        let partitions = (0..).zip(batches).map(partition).collect();
-        let topics = vec![ProduceTopic { topic: TopicRef::Name("t".into()), partitions }];
-        ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 0, topics }
+        produce_request((0..).zip(batches).map(partition).collect())
     };
-    let previous = RequestShape::of(&request(&[&[1]]), 0).unwrap().partition_hash;
-    let keeps = [&[45, 45][..], &[20], &[10], &[20, 20]]
-        .map(|sizes| RequestShape::of(&request(&[sizes, &[100]]), previous).unwrap().partition_hash == previous);
-    assert_eq!(keeps, [true, true, false, false]);
+    let previous = RequestShape::of(&request(&[&[4]]), &RequestShape::default()).unwrap();
+    let keeps = [&[45, 45][..], &[20], &[10], &[20, 20], &[13, 1], &[1, 13]].map(|sizes| {
+        RequestShape::of(&request(&[sizes, &[100]]), &previous).unwrap().partition_hash == previous.partition_hash
+    });
+    assert_eq!(keeps, [true, true, false, false, true, false]);
 }
 
 #[test]
@@ -312,4 +321,48 @@ fn the_window_of_an_earlier_release_gets_every_field_of_the_console() {
         serde_json::json!({"cause": "full_batches", "requests": 5, "batch_bytes": 16_000, "latency_seconds": 0.1});
     let window: WindowLimit = rmp_serde::from_slice(&rmp_serde::to_vec_named(&earlier).unwrap()).unwrap();
     assert_eq!(serde_json::to_value(window).unwrap()["has_full_requests"], false);
+}
+
+/// A producer with Java's defaults offers so many records per round trip of 130 ms, with random partitions and sizes.
+/// Returns the share of the records that it has sent after 12 s, and whether it needs the journal.
+async fn default_java(partitions: usize, sizes_kb: &[usize], records_per_round: usize) -> (f64, bool) {
+    const ROUNDS: usize = 92;
+    let (window, mut rng) = (ProducerWindow::default(), StdRng::seed_from_u64(1));
+    let (mut queues, mut sent) = (vec![VecDeque::new(); partitions], 0);
+    window.set_software("apache-kafka-java");
+    for _ in 0..ROUNDS {
+        for _ in 0..records_per_round {
+            queues[rng.random_range(0..partitions)].push_back(sizes_kb[rng.random_range(0..sizes_kb.len())] * 1000);
+        }
+        let mut in_flight = Vec::new();
+        for _ in 0..USUAL_WINDOW {
+            let mut batches = Vec::new();
+            for (index, queue) in (0..).zip(&mut queues).filter(|(_, queue)| !queue.is_empty()) {
+                let (mut records, mut bytes) = (Vec::new(), 0);
+                while let Some(size) = queue.pop_front_if(|size| bytes == 0 || bytes + *size < DEFAULT_BATCH_BYTES) {
+                    records.push(NewRecord::value(&[0; 100_000][..size], 0));
+                    bytes += size;
+                }
+                sent += records.len();
+                batches.push(ProducePartition { index, records: batch(&records, &BatchOptions::default()) });
+            }
+            in_flight.push(window.enter(&produce_request(batches)));
+        }
+        tokio::time::advance(Duration::from_millis(130)).await;
+    }
+    (sent as f64 / (ROUNDS * records_per_round) as f64, window.needs_journal())
+}
+
+/// Java closes a batch far below `batch.size` if the next record is large.
+#[tokio::test(start_paused = true)]
+async fn records_of_mixed_sizes_need_the_journal_only_near_the_limit() {
+    let ranges = [5..=50, 1..=40, 4..=24, 20..=100].map(Vec::from_iter);
+    let mixes = [&ranges[..], &[[vec![2; 9], vec![30]].concat()]].concat();
+    for (sizes, partitions) in mixes.iter().flat_map(|sizes| [1, 2, 4, 12].map(|partitions| (sizes, partitions))) {
+        let offered = 40 * partitions;
+        let (share, needs_journal) = default_java(partitions, sizes, offered).await;
+        assert!(share < 0.8 && needs_journal, "{partitions} partitions, {sizes:?}: {share}");
+        let (share, needs_journal) = default_java(partitions, sizes, (0.5 * share * offered as f64) as usize).await;
+        assert!(share > 0.99 && !needs_journal, "half of the limit of {partitions} partitions, {sizes:?}: {share}");
+    }
 }
