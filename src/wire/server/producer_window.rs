@@ -198,6 +198,8 @@ struct Period {
     /// The requests that would exceed it with one more record.
     without_room_for_record: u64,
     partition_changes: u64,
+    /// The requests that keep their partition, although its batch is not nearly the largest.
+    short_batches: u64,
     batch_bytes_sum: u64,
     batch_bytes_max: usize,
     /// The largest batch with several records. A single record may exceed any `batch.size`.
@@ -222,6 +224,8 @@ impl Period {
         let is_full = request.batch_bytes + record_bytes > DEFAULT_BATCH_BYTES - ESTIMATE_ERROR_BYTES;
         self.at_default_batch_size += u64::from(is_full || request.follows_full_batch);
         self.partition_changes += u64::from(has_other_partition);
+        self.short_batches +=
+            u64::from((request.partition_bytes as f64) < FULL_BATCH_SHARE * request.batch_bytes as f64);
         self.batch_bytes_sum += request.batch_bytes as u64;
         self.batch_bytes_max = self.batch_bytes_max.max(request.batch_bytes);
         self.multi_record_bytes_max =
@@ -279,14 +283,11 @@ impl Period {
     }
 
     fn cause(&self) -> Option<WindowCause> {
-        // Single large records fill their batches at any rate, so their partition has to be in nearly every request.
-        let has_large_record = self.batch_bytes_max > self.multi_record_bytes_max.max(DEFAULT_BATCH_BYTES);
-        let partition_changes_max = self.requests / if self.has_equal_batches() && !has_large_record { 4 } else { 16 };
         let waiting_seconds = match self.in_flight_max {
             USUAL_WINDOW if self.has_waiting_partitions() => return Some(WindowCause::OnePartitionPerRequest),
             USUAL_WINDOW if self.has_full_requests() => self.full_seconds,
             // Java fills one batch after the other if records have no key. It keeps up while their partition changes.
-            USUAL_WINDOW if self.partition_changes <= partition_changes_max => self.full_seconds,
+            USUAL_WINDOW if self.has_backlog() => self.full_seconds,
             // kafka-python has one batch in flight for each partition. Other producers with few requests also have
             // batches of equal size if their load is steady, or if the application waits for each record.
             ..USUAL_WINDOW if self.is_idempotent && self.has_default_batches() => self.busy_seconds,
@@ -294,6 +295,15 @@ impl Period {
         };
         let is_full = self.has_full_batches() || self.has_full_requests();
         (is_full && waiting_seconds >= WAITING_SHARE * self.seconds).then_some(WindowCause::FullBatches)
+    }
+
+    /// Returns whether one partition has a full batch in nearly every request, or in most requests if batches are equal.
+    fn has_backlog(&self) -> bool {
+        // Single large records fill their batches at any rate.
+        let has_large_record = self.batch_bytes_max > self.multi_record_bytes_max.max(DEFAULT_BATCH_BYTES);
+        let has_equal_batches = self.has_equal_batches() && !has_large_record;
+        self.partition_changes <= self.requests / 16
+            || has_equal_batches && self.partition_changes + self.short_batches <= self.requests / 4
     }
 
     fn has_waiting_partitions(&self) -> bool {

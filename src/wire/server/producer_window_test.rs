@@ -8,20 +8,27 @@ use super::*;
 use crate::batch::build::{BatchOptions, NewRecord, batch};
 use crate::protocol::produce::{ProducePartition, ProduceTopic};
 
+/// An idempotent request with one record.
+fn single_record(bytes: usize) -> RequestShape {
+    let request = RequestShape { partitions: 1, records: 1, is_idempotent: true, ..RequestShape::default() };
+    RequestShape { bytes, partition_bytes: bytes, batch_bytes: bytes, ..request }
+}
+
 /// Idempotent requests with these numbers of records of 1 KB in their largest batch.
 fn requests(partitions: usize, records: &[i32]) -> Vec<RequestShape> {
     let shape = |&records: &i32| {
         let batch_bytes = 61 + 1020 * records as usize;
-        RequestShape { partitions, bytes: batch_bytes, batch_bytes, records, is_idempotent: true, ..Default::default() }
+        RequestShape { partitions, records, ..single_record(batch_bytes) }
     };
     records.iter().map(shape).collect()
 }
 
 /// Idempotent requests for changing partitions, each with so many batches of one record of so many KB.
 fn large_records(requests: [(usize, usize); 5]) -> Vec<RequestShape> {
-    let shape = |(partitions, kb): (usize, usize)| {
-        let (bytes, batch_bytes) = (partitions * kb * 1000, kb * 1000);
-        RequestShape { partitions, bytes, batch_bytes, records: 1, is_idempotent: true, ..Default::default() }
+    let shape = |(partitions, kb): (usize, usize)| RequestShape {
+        partitions,
+        bytes: partitions * kb * 1000,
+        ..single_record(kb * 1000)
     };
     in_different_partitions(requests.map(shape).into())
 }
@@ -365,4 +372,19 @@ async fn records_of_mixed_sizes_need_the_journal_only_near_the_limit() {
         let (share, needs_journal) = default_java(partitions, sizes, (0.5 * share * offered as f64) as usize).await;
         assert!(share > 0.99 && !needs_journal, "half of the limit of {partitions} partitions, {sizes:?}: {share}");
     }
+}
+
+/// The last, short batch of a partition follows a full one, but shows that the partition has caught up.
+#[test]
+fn a_partition_that_ends_each_round_with_a_short_batch_is_no_limit() {
+    let causes = [16_000, 3000].map(|last_bytes| {
+        let (mut connection, mut round) = (Connection::new(), requests(12, &[16; 5]));
+        round[4].partition_bytes = last_bytes;
+        for partition_hash in 0..100 {
+            round.iter_mut().for_each(|request| request.partition_hash = partition_hash);
+            connection.run(&round, 130, 0, 1);
+        }
+        (connection.state.verdict.map(|verdict| verdict.window.cause), connection.state.needs_journal)
+    });
+    assert_eq!(causes, [(Some(FullBatches), true), (None, false)]);
 }
