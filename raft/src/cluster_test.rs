@@ -102,9 +102,6 @@ fn a_leader_is_replaced_before_its_lease_expires_if_its_process_has_exited() {
         let source = cluster.node(at);
         source.run(source.raft.has_exited(node))
     };
-    // A follower replaces only a leader that it knows, and without an election timeout nothing else would.
-    let knows_leaders = |node: &TestNode| node.groups.iter().all(|group| group.leadership().borrow().leader.is_some());
-    eventually(|| cluster.nodes.iter().all(knows_leaders));
     assert!(!has_exited(&cluster, first, survivor));
     cluster.take(first).kill();
     let led_by_survivors = |node: &TestNode| {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Once};
@@ -19,6 +20,12 @@ use crate::types::{EntryPayload, LogEntry, Membership, Payload, log_id};
 use crate::*;
 
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A random loopback address, with any port. Nodes keep calling a node that has stopped. On a shared address, a node of
+/// another test could get the port and follow their leader.
+pub(crate) fn own_loopback() -> SocketAddr {
+    ([127, rand::random_range(1..255), rand::random(), rand::random()], 0).into()
+}
 
 pub(crate) fn node_set<const N: usize>(ids: [u64; N]) -> BTreeSet<NodeId> {
     ids.map(NodeId).into()
@@ -241,7 +248,7 @@ pub(crate) struct RaftTestCluster {
 }
 
 impl RaftTestCluster {
-    /// Starts nodes 1..=count with the initialized groups 1..=groups.
+    /// Starts nodes 1..=count with the groups 1..=groups, and waits until each node knows the voters and the leader of each.
     pub(crate) fn start(count: u64, groups: u32, adjust: fn(&mut RaftConfig)) -> Self {
         RaftTestCluster::start_with_subscriber(count, groups, adjust, Dispatch::none())
     }
@@ -269,6 +276,10 @@ impl RaftTestCluster {
         for group in &cluster.nodes[0].groups {
             cluster.nodes[0].run(group.initialize(voters.clone())).expect("initialized");
         }
+        // A heartbeat can name the leader before the first entry arrives. A replica without that entry cannot campaign.
+        let has_joined =
+            |group: &RaftGroup<Journal>| group.voters() == voters && group.leadership().borrow().leader.is_some();
+        eventually(|| cluster.nodes.iter().flat_map(|node| &node.groups).all(has_joined));
         cluster
     }
 
@@ -288,7 +299,7 @@ impl RaftTestCluster {
             })
             .build();
         let runtime = runtime.expect("a runtime");
-        let mut config = RaftConfig::new(([127, 0, 0, 1], 0).into(), self.data_dir(id));
+        let mut config = RaftConfig::new(own_loopback(), self.data_dir(id));
         // Many elections in a short time.
         [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max] =
             [160, 320, 420].map(Duration::from_millis);
@@ -325,13 +336,11 @@ impl RaftTestCluster {
         self.leader().id()
     }
 
-    /// A node that knows the leader. A leader is ready before the last node has heard of it. A heartbeat can also arrive
-    /// before the first membership, and the errors of openraft name only a leader that is a member.
+    /// A node that knows the leader. A leader is ready before the last node has heard of it.
     pub(crate) fn follower(&self) -> &TestNode {
         let leader = self.leader_id();
         let follower = self.nodes.iter().find(|node| node.id() != leader).expect("several nodes");
         eventually(|| follower.group().leadership().borrow().leader == Some(leader));
-        eventually(|| follower.group().voters().contains(&leader));
         follower
     }
 }
