@@ -299,11 +299,8 @@ impl Period {
 
     /// Returns whether one partition has a full batch in nearly every request, or in most requests if batches are equal.
     fn has_backlog(&self) -> bool {
-        // Single large records fill their batches at any rate.
-        let has_large_record = self.batch_bytes_max > self.multi_record_bytes_max.max(DEFAULT_BATCH_BYTES);
-        let has_equal_batches = self.has_equal_batches() && !has_large_record;
         self.partition_changes <= self.requests / 16
-            || has_equal_batches && self.partition_changes + self.short_batches <= self.requests / 4
+            || self.has_equal_batches() && self.partition_changes + self.short_batches <= self.requests / 4
     }
 
     fn has_waiting_partitions(&self) -> bool {

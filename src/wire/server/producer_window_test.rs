@@ -388,3 +388,15 @@ fn a_partition_that_ends_each_round_with_a_short_batch_is_no_limit() {
     });
     assert_eq!(causes, [(Some(FullBatches), true), (None, false)]);
 }
+
+/// The application flushes after two round trips, and then another partition has the backlog.
+#[test]
+fn equal_large_records_are_a_limit_although_each_flush_ends_the_backlog() {
+    let mut connection = Connection::new();
+    for partition_hash in 0..50 {
+        let request = RequestShape { partitions: 8, bytes: 160_000, partition_hash, ..single_record(20_000) };
+        connection.run(&[request; 5], 130, 0, 2);
+    }
+    assert_eq!(connection.state.verdict.map(|verdict| verdict.window.cause), Some(FullBatches));
+    assert!(connection.state.needs_journal);
+}
