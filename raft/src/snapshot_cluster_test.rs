@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::testing::{
-    Journal, MemoryStore, RaftTestCluster, TEST_TIMEOUT, TestNode, eventually, node_set, own_loopback, start_node,
+    Journal, MemoryStore, RaftTestCluster, TEST_TIMEOUT, TestNode, eventually, node_set, random_loopback, start_node,
 };
 use crate::*;
 
@@ -160,13 +160,13 @@ async fn a_new_replica_reads_secrets_from_the_leader_and_continues_after_lost_co
     let dir = tempfile::tempdir().expect("a directory");
     let store = MemoryStore::default();
     let start = async |id: NodeId, advertised_address: String| {
-        let mut config = RaftConfig::new(own_loopback(), dir.path().join(id.to_string()));
+        let mut config = RaftConfig::new(random_loopback(), dir.path().join(id.to_string()));
         small_parts(&mut config);
         config.install_timeout = TEST_TIMEOUT;
         config.advertised_address = advertised_address;
         start_node(config, id, store.clone()).await
     };
-    let listener = TcpListener::bind(own_loopback()).await.expect("a port");
+    let listener = TcpListener::bind(random_loopback()).await.expect("a port");
     let leader = start(NodeId(1), listener.local_addr().expect("bound").to_string()).await;
     tokio::spawn(forward(listener, leader.listen_addr(), 20 << 10));
     // It does not know the address of the leader.
@@ -188,7 +188,7 @@ async fn a_new_replica_reads_secrets_from_the_leader_and_continues_after_lost_co
 #[tokio::test]
 async fn a_copy_of_the_state_contains_no_secrets() {
     let dir = tempfile::tempdir().expect("a directory");
-    let config = RaftConfig::new(own_loopback(), dir.path());
+    let config = RaftConfig::new(random_loopback(), dir.path());
     let node = start_node(config, NodeId(1), MemoryStore::default()).await;
     let copy = write_secrets(&node).await.copy_state().await.expect("written");
     assert_eq!(copy.read(0, 1 << 20).await.expect("readable"), b"public"[..]);

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::log::disk_memory::MemoryDisk;
 use crate::testing::{
-    Journal, MemoryStore, TEST_TIMEOUT, eventually, node_set, openraft_panics, own_loopback, start_node,
+    Journal, MemoryStore, TEST_TIMEOUT, eventually, node_set, openraft_panics, random_loopback, start_node,
 };
 use crate::*;
 
@@ -140,7 +140,7 @@ impl Storm {
 
     fn start_node(&mut self, id: NodeId) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let mut config = RaftConfig::new(own_loopback(), self.dir.path().join(id.to_string()));
+        let mut config = RaftConfig::new(random_loopback(), self.dir.path().join(id.to_string()));
         config.snapshot_entries = 40;
         config.kept_entries = 5;
         config.segment_bytes = 4 << 10;

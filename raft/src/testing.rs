@@ -21,9 +21,9 @@ use crate::*;
 
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A random loopback address, with any port. Nodes keep calling a node that has stopped. On a shared address, a node of
-/// another test could get the port and follow their leader.
-pub(crate) fn own_loopback() -> SocketAddr {
+/// A random loopback address with port 0. A leader keeps connecting to a stopped node. On a shared address, a node of
+/// another test could reuse the port and follow that leader.
+pub(crate) fn random_loopback() -> SocketAddr {
     ([127, rand::random_range(1..255), rand::random(), rand::random()], 0).into()
 }
 
@@ -248,7 +248,7 @@ pub(crate) struct RaftTestCluster {
 }
 
 impl RaftTestCluster {
-    /// Starts nodes 1..=count with the groups 1..=groups, and waits until each node knows the voters and the leader of each.
+    /// Starts nodes 1..=count with the groups 1..=groups. Waits until every replica has the membership and a leader.
     pub(crate) fn start(count: u64, groups: u32, adjust: fn(&mut RaftConfig)) -> Self {
         RaftTestCluster::start_with_subscriber(count, groups, adjust, Dispatch::none())
     }
@@ -299,7 +299,7 @@ impl RaftTestCluster {
             })
             .build();
         let runtime = runtime.expect("a runtime");
-        let mut config = RaftConfig::new(own_loopback(), self.data_dir(id));
+        let mut config = RaftConfig::new(random_loopback(), self.data_dir(id));
         // Many elections in a short time.
         [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max] =
             [160, 320, 420].map(Duration::from_millis);
@@ -336,7 +336,7 @@ impl RaftTestCluster {
         self.leader().id()
     }
 
-    /// A node that knows the leader. A leader is ready before the last node has heard of it.
+    /// A follower of the current leader. A leader can be ready before every follower has received its first message.
     pub(crate) fn follower(&self) -> &TestNode {
         let leader = self.leader_id();
         let follower = self.nodes.iter().find(|node| node.id() != leader).expect("several nodes");

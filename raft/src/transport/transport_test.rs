@@ -8,11 +8,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::testing::{Echo, MemoryStore, RaftTestCluster, TEST_TIMEOUT, TestNode, eventually, own_loopback};
+use crate::testing::{Echo, MemoryStore, RaftTestCluster, TEST_TIMEOUT, TestNode, eventually, random_loopback};
 use crate::{CallError, NodeId, NodeIdentity, PeerIdentity, RaftConfig, RaftNode};
 
 async fn node(id: NodeId, dir: &Path, adjust: impl FnOnce(&mut RaftConfig)) -> RaftNode {
-    let mut config = RaftConfig::new(own_loopback(), dir.join(id.to_string()));
+    let mut config = RaftConfig::new(random_loopback(), dir.join(id.to_string()));
     adjust(&mut config);
     let identity = NodeIdentity { cluster_id: "test".into(), node_id: id };
     let store = Arc::new(MemoryStore::default());
@@ -87,7 +87,7 @@ async fn a_discovered_node_can_be_called() {
     assert_eq!(one.discover(&two.listen_addr().to_string()).await, Ok(NodeId(2)));
     assert_eq!(one.call(NodeId(2), 5, body, TEST_TIMEOUT).await, Ok(echoed(1, b"x")));
     assert_eq!(one.discover(&one.listen_addr().to_string()).await, Ok(NodeId(1)));
-    let unused_port = TcpListener::bind(own_loopback()).await.expect("a port");
+    let unused_port = TcpListener::bind(random_loopback()).await.expect("a port");
     let address = unused_port.local_addr().expect("bound").to_string();
     drop(unused_port);
     let rejected = one.discover(&address).await;
@@ -154,7 +154,7 @@ async fn a_peer_with_a_full_queue_counts_as_unreachable() {
     };
     let one = node(NodeId(1), dir.path(), small).await;
     // Completes the handshake and then reads nothing more.
-    let unresponsive = TcpListener::bind(own_loopback()).await.expect("a port");
+    let unresponsive = TcpListener::bind(random_loopback()).await.expect("a port");
     one.set_address(NodeId(2), unresponsive.local_addr().expect("bound").to_string());
     let listening = tokio::spawn(async move {
         let (mut stream, _) = unresponsive.accept().await.expect("a call");
@@ -298,7 +298,7 @@ fn heartbeats_of_idle_groups_are_small() {
 async fn a_node_counts_as_exited_while_its_machine_refuses_connections() {
     let dir = tempfile::tempdir().expect("a directory");
     let one = node(NodeId(1), dir.path(), |_| {}).await;
-    let listener = TcpListener::bind(own_loopback()).await.expect("a port");
+    let listener = TcpListener::bind(random_loopback()).await.expect("a port");
     let address = listener.local_addr().expect("bound");
     one.set_address(NodeId(2), address.to_string());
     assert!(!one.has_exited(NodeId(2)).await, "there was no attempt yet");
