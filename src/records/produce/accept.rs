@@ -15,6 +15,7 @@ use crate::metadata::Standing;
 use crate::metadata::{Topic, is_internal};
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::failure::ProduceFailure;
+use crate::produce::gaps::{SequencedBatch, starts_new_epoch};
 use crate::produce::recompress::{RecompressError, RecompressionMemory};
 use crate::produce::response::{PartitionProduceResult, TopicProduceResult};
 use crate::produce::schema_ids::check_schema_ids;
@@ -29,7 +30,7 @@ use crate::security::{Operation, Permissions};
 use crate::server::yield_after_long_poll;
 use crate::shard::{CommitResult, Slot};
 use crate::types::{MemoryPermit, Offset, Partition, ShardId};
-use crate::upload::producer_sequence;
+use crate::upload::{Admission, FailedSequences, producer_sequence};
 
 /// The shortest wait for commit results. Applies if the timeout of the request is shorter, for example zero. Batches of
 /// relaxed topics may wait for a second before they are stored.
@@ -46,6 +47,7 @@ struct ValidationState {
     /// Of the client.
     zone: Option<String>,
     can_move: bool,
+    starts_new_epoch: bool,
     /// Shards that did not return the slot of a partition.
     unavailable_shards: HashSet<ShardId>,
     recompressed: RecompressionMemory,
@@ -59,6 +61,7 @@ pub(super) struct AcceptedPartition {
     pub is_early: bool,
     /// For the batches without a sequence. `None` if there are none, and with `acks=0`.
     pub attempt: Option<Arc<PartitionAttempt>>,
+    pub sequenced: Option<SequencedBatch>,
     pub shard: ShardId,
     pub slot: Slot,
     pub partition: Partition,
@@ -91,6 +94,7 @@ impl ProduceService {
             attempt,
             zone: (client.zone)(&self.cluster.view()),
             can_move: client.can_move,
+            starts_new_epoch: starts_new_epoch(client.software, version, request.transactional_id.is_some()),
             unavailable_shards: HashSet::new(),
             recompressed: RecompressionMemory::default(),
         };
@@ -220,7 +224,7 @@ impl ProduceService {
                 slot => break slot?,
             }
         };
-        batches.iter().try_for_each(|batch| self.check_sequence(partition, batch))?;
+        let sequenced = self.check_sequences(partition, &batches, validation)?;
         let attempt = self.partition_attempt(shard, partition, &batches, validation)?;
         let is_early = config.acknowledges_early
             && self.ingest.paths().early.is_some()
@@ -231,6 +235,7 @@ impl ProduceService {
             is_relaxed: config.is_relaxed,
             is_early,
             attempt,
+            sequenced,
             shard,
             slot,
             partition,
@@ -315,14 +320,23 @@ impl ProduceService {
         live >= count.min(shard.voters.len())
     }
 
-    /// Rejects a batch if an earlier batch of its producer could not be stored.
-    fn check_sequence(&self, partition: Partition, batch: &ValidBatch) -> Result<(), ErrorCode> {
-        let sequence = producer_sequence(batch);
-        if sequence.is_none_or(|sequence| self.failed_sequences.admit(partition, sequence)) {
-            Ok(())
-        } else {
-            Err(error_codes::commit_error_code(CommitError::NotStored))
+    /// Fails if an earlier batch of the producer was not appended, and may be sent again.
+    fn check_sequences(
+        &self,
+        partition: Partition,
+        batches: &[ValidBatch],
+        validation: &ValidationState,
+    ) -> Result<Option<SequencedBatch>, CommitError> {
+        let mut first = None;
+        for sequence in batches.iter().filter_map(producer_sequence) {
+            let admission = self.failed_sequences.admit(partition, sequence);
+            if admission == Admission::Refused {
+                return Err(CommitError::NotStored);
+            }
+            let can_end_gap = validation.starts_new_epoch && admission == Admission::Repeated;
+            first.get_or_insert(SequencedBatch { partition, sequence, can_end_gap });
         }
+        Ok(first)
     }
 
     /// Waits for the commit results of all accepted batches.
@@ -337,7 +351,7 @@ impl ProduceService {
             // One after the other, since all have the same deadline, and a result that has arrived never times out.
             for (index, pending) in partitions {
                 let attempt = pending.as_ref().ok().and_then(|pending| pending.attempt.clone());
-                results.push(partition_result(index, pending, deadline).await);
+                results.push(partition_result(index, pending, deadline, &self.failed_sequences).await);
                 is_strict |= attempt.is_some_and(|attempt| attempt.needs_archive());
             }
             topics.push(TopicProduceResult { topic, strict: resolved.filter(|_| is_strict), partitions: results });
@@ -352,8 +366,9 @@ async fn partition_result(
     index: i32,
     pending: Result<PendingResults, ProduceFailure>,
     deadline: Instant,
+    failed_sequences: &FailedSequences,
 ) -> PartitionProduceResult {
-    let PendingResults { receivers, unverified, .. } = match pending {
+    let PendingResults { receivers, unverified, sequenced, .. } = match pending {
         Ok(pending) => pending,
         Err(failure) => return PartitionProduceResult::from_failure(index, failure),
     };
@@ -372,7 +387,9 @@ async fn partition_result(
             CommitResult::Appended { base_offset, append_time }
             | CommitResult::Duplicate { base_offset, append_time } => (base_offset, append_time),
             CommitResult::Rejected(rejection) => {
-                let error = error_codes::rejection_error_code(rejection, unverified);
+                let sequenced = sequenced.filter(|_| first.is_none());
+                let ending = sequenced.and_then(|batch| batch.end_gap(rejection, failed_sequences));
+                let error = ending.unwrap_or(error_codes::rejection_error_code(rejection, unverified));
                 return PartitionProduceResult::failed(index, error);
             }
             CommitResult::Held => return outcome_unknown(),
@@ -397,8 +414,10 @@ mod tests {
         for index in 0..1000 {
             let (sender, receiver) = CommitResultSender::channel(&in_flight);
             sender.send(Ok(CommitResult::Appended { base_offset: Offset(7), append_time: None }));
-            let pending = PendingResults { receivers: vec![receiver], unverified: false, attempt: None };
-            assert_eq!(partition_result(index, Ok(pending), deadline).await.error, ErrorCode::None, "{index}");
+            let pending =
+                PendingResults { receivers: vec![receiver], unverified: false, attempt: None, sequenced: None };
+            let result = partition_result(index, Ok(pending), deadline, &FailedSequences::default()).await;
+            assert_eq!(result.error, ErrorCode::None, "{index}");
         }
     }
 }

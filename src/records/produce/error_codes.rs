@@ -54,7 +54,8 @@ pub(crate) fn verification_error_code(e: ErrorCode, version: i16) -> ErrorCode {
     match e {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::TransactionAbortable if version < ABORTABLE_SINCE => ErrorCode::InvalidTxnState,
-        // All clients retry this code, without refreshing their metadata.
+        // All clients retry this code, but franz-go only after its next refresh of metadata, in up to 5 s. So the
+        // verifier has already waited for an election, and the coordinator for the previous transaction.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress

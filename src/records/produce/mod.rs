@@ -17,6 +17,7 @@ mod accept;
 pub(crate) mod error_codes;
 mod failure;
 mod frame;
+mod gaps;
 mod recompress;
 mod response;
 mod schema_ids;
@@ -79,6 +80,8 @@ pub(crate) struct ProducingClient<'a> {
     pub zone: &'a (dyn Fn(&RootState) -> Option<String> + Sync),
     /// False for the broker's own writes, which always come to this broker.
     pub can_move: bool,
+    /// The name from ApiVersions.
+    pub software: Option<&'a str>,
 }
 
 /// The outcome of a Produce request.
@@ -118,7 +121,7 @@ impl ProduceService {
         client: &ClientMeter,
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         self.start_for(
-            ProducingClient { permissions, meter: client, zone: &|_| None, can_move: false },
+            ProducingClient { permissions, meter: client, zone: &|_| None, can_move: false, software: None },
             version,
             body,
             frame,

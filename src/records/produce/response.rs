@@ -62,13 +62,15 @@ fn partition_response(version: i16, result: PartitionProduceResult) -> Partition
         let error = Some(StrBytes::from_string(error));
         BatchIndexAndErrorMessage::default().with_batch_index(index).with_batch_index_error_message(error)
     });
-    // The log start offset stays -1 (unknown), because this broker may have no replica of the partition. Clients use it
-    // only to interpret UNKNOWN_PRODUCER_ID, which is never returned.
+    // The log start offset is unknown, because this broker may have no replica of the partition. Clients use it only to
+    // interpret UNKNOWN_PRODUCER_ID, which Java ignores without one.
+    let log_start_offset = if result.error == ErrorCode::UnknownProducerId { 0 } else { -1 };
     PartitionProduceResponse::default()
         .with_index(result.index)
         .with_error_code(result.error.code())
         .with_base_offset(result.base_offset.0)
         .with_log_append_time_ms(result.append_time.unwrap_or(-1))
+        .with_log_start_offset(log_start_offset)
         .with_record_errors(records.collect())
         .with_error_message((!message.is_empty()).then(|| StrBytes::from_string(message)))
 }

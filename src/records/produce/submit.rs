@@ -13,6 +13,7 @@ use crate::metadata::slice_of;
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::accept::AcceptedPartition;
 use crate::produce::failure::ProduceFailure;
+use crate::produce::gaps::SequencedBatch;
 use crate::produce::verify::{TransactionMembership, TransactionMemberships};
 use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
 use crate::protocol::ErrorCode;
@@ -28,6 +29,7 @@ pub(super) struct PendingResults {
     /// See [`TransactionMembership::unverified`].
     pub unverified: bool,
     pub attempt: Option<Arc<PartitionAttempt>>,
+    pub sequenced: Option<SequencedBatch>,
 }
 
 /// How long a request waits for its route, and for room in a window.
@@ -196,7 +198,8 @@ impl IngestSubmission {
         accepted: AcceptedPartition,
         memberships: &TransactionMemberships,
     ) -> Result<PendingResults, ErrorCode> {
-        let AcceptedPartition { is_relaxed, is_early, attempt, shard, slot, partition, batches, .. } = accepted;
+        let AcceptedPartition { is_relaxed, is_early, attempt, sequenced, shard, slot, partition, batches, .. } =
+            accepted;
         let membership_of = |batch: &ValidBatch| {
             if !batch.header().attributes.is_transactional() {
                 return Ok(None);
@@ -227,6 +230,6 @@ impl IngestSubmission {
                 PendingBatch { shard, slot, partition, batch, transaction, result_sender, memory, spare_bytes: None };
             call.batches.push(pending);
         }
-        Ok(PendingResults { receivers, unverified, attempt })
+        Ok(PendingResults { receivers, unverified, attempt, sequenced })
     }
 }

@@ -27,7 +27,7 @@ pub use acceptance::Acceptance;
 pub(crate) use assemble::assemble;
 pub(crate) use assemble::crc32c_of_batches;
 pub(crate) use chunks::{ChunkCall, ChunkWriter};
-pub use failed_sequences::FailedSequences;
+pub use failed_sequences::{Admission, FailedSequences};
 pub use failure_log::UploadFailureLog;
 pub use uploader::{SealedBuffer, UploadConfig, UploadCounters, UploadGuard, Uploader};
 

@@ -5,7 +5,9 @@
 //! arrives before its predecessor is held in replicated state. An unknown producer begins with a later sequence only if
 //! no broker has earlier ones in flight.
 
-use kafka_protocol::messages::{ApiKey, InitProducerIdRequest, InitProducerIdResponse, ProduceResponse};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, InitProducerIdRequest, InitProducerIdResponse, ProduceResponse,
+};
 use milepost::protocol::ErrorCode;
 use milepost::shard::{CommitResult, EntryOutcome, ObjectAppend, Rejection};
 use milepost::storage::fault::{FaultGate, StoreFault};
@@ -186,6 +188,63 @@ async fn a_gap_is_final_as_soon_as_no_broker_has_earlier_batches_in_flight() {
     assert_eq!(produce(&topic, &mut other_client, recreated, 42).await, (0, 4));
     assert_eq!(produce(&topic, &mut client, recreated, 43).await, (0, 5));
     assert_eq!(three.wait_for_equal_replicas().await.partitions().next().expect("created").high_watermark, Offset(6));
+    three.stop().await;
+}
+
+#[tokio::test]
+async fn java_is_told_to_start_a_new_epoch_when_it_repeats_the_batch_after_a_final_gap() {
+    let (broker, mut client, _dir) = start_broker().await;
+    let topic = TestTopic::create(&mut client, 1, &[]).await;
+    let retriable = (ErrorCode::NotEnoughReplicas.code(), -1);
+    let gap = (ErrorCode::OutOfOrderSequenceNumber.code(), -1);
+    let new_epoch = (ErrorCode::UnknownProducerId.code(), 0);
+    for (software, version, expected) in
+        [("apache-kafka-java", 9, new_epoch), ("apache-kafka-java", 8, gap), ("librdkafka", 9, gap)]
+    {
+        let mut client = TestClient::connect(&broker).await;
+        let hello = ApiVersionsRequest::default().with_client_software_name(software.into());
+        let _: ApiVersionsResponse =
+            client.request(ApiKey::ApiVersions, 3, &hello.with_client_software_version("1".into())).await;
+        let id = allocate_producer_id(&mut client).await;
+        let mut send = async |sequence| {
+            let request = topic.produce_request(version, -1, &[record_batch(1, &idempotent_options(id, sequence))]);
+            let response: ProduceResponse = client.request(ApiKey::Produce, version, &request).await;
+            let partition = &response.responses[0].partition_responses[0];
+            (partition.error_code, partition.log_start_offset)
+        };
+        assert_eq!(send(0).await, (0, -1));
+        // Batch 1 has expired in the producer.
+        assert_eq!(send(2).await, retriable);
+        // The gap is final by now. But batch 2 may still be in the producer's queue.
+        for first_attempt in 3..6 {
+            assert_eq!(send(first_attempt).await, retriable);
+        }
+        assert_eq!(retry(retriable, async || send(3).await).await, expected, "{software} {version}");
+    }
+    broker.shut_down().await;
+}
+
+#[tokio::test]
+async fn a_slow_put_is_committed_although_that_of_the_next_sequence_has_failed() {
+    let three = ThreeBrokers::start().await;
+    let mut client = three.client(0).await;
+    let mut other_client = three.client(0).await;
+    let id = allocate_producer_id(&mut client).await;
+    let topic = TestTopic::create_replicated(&mut client, 1, 3, &[]).await;
+    assert_eq!(produce(&topic, &mut client, id, 0).await, (0, 0));
+
+    let gate = FaultGate::default();
+    three.store.inject_put(StoreFault::WaitAt(gate.clone()));
+    client
+        .send(ApiKey::Produce, 9, &topic.produce_request(9, -1, &[record_batch(1, &idempotent_options(id, 1))]))
+        .await;
+    gate.wait_for_call().await;
+    three.store.inject_put(StoreFault::Refused);
+    assert_eq!(produce(&topic, &mut other_client, id, 2).await, (ErrorCode::NotEnoughReplicas.code(), -1));
+    gate.open();
+    let stored: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+    assert_eq!(stored.responses[0].partition_responses[0].base_offset, 1);
+    assert_eq!(produce(&topic, &mut client, id, 2).await, (0, 2));
     three.stop().await;
 }
 
