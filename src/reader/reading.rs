@@ -103,8 +103,9 @@ impl<'a> Reading<'a> {
             self.accept(response)?;
         }
         while self.start_loads() && !self.is_all_fetched() && std::mem::take(&mut self.may_fetch_ahead) {
-            // An error is returned when it recurs, after the extents before it.
-            drop(self.fetch(0).await.and_then(|response| self.accept(response)));
+            // An error is returned when it recurs, after the extents before it. Without any wait, the broker would
+            // ask for a read index.
+            drop(self.fetch(1).await.and_then(|response| self.accept(response)));
         }
         let Some(load) = self.extents.front_mut().and_then(|extent| extent.load.as_mut()) else {
             return Ok(Some(std::mem::take(&mut self.records)));

@@ -115,7 +115,10 @@ impl FourBrokers {
 async fn fetch_with_retries(topic: &TestTopic, client: &mut TestClient, offset: i64) -> PartitionData {
     let served = async {
         loop {
-            let response = topic.fetch_partition(client, 12, offset, 1 << 20).await;
+            // Without any wait, each Fetch would ask for a read index.
+            let request = topic.fetch_request(12, offset, 1 << 20, 1);
+            let response: FetchResponse = client.request(ApiKey::Fetch, 12, &request).await;
+            let response = response.responses[0].partitions[0].clone();
             if response.error_code != ErrorCode::NotLeaderOrFollower.code() {
                 return response;
             }

@@ -1,23 +1,25 @@
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use milepost_raft::{NodeId, RaftNode};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
 use crate::metadata::Cluster;
 use crate::replica::LeaderCandidates;
 use crate::replica::local_shards::ReadableShard;
-use crate::replica::query::{self, PartitionQuery, QueryError, QueryResponses};
+use crate::replica::query::{self, PartitionQuery, QueryError, QueryKind, QueryResponses};
 use crate::replica::remote_replicas::{Floors, RemoteReplicas};
 use crate::replica::subscription::{Subscription, Subscriptions};
 use crate::replica::wire::{self, ReadMode};
 use crate::replica::{ChangeWaiter, ChangedPartitions, LocalShard, LocalShards, ReaderLocation, ShardReplica, local};
 use crate::rpc::{self, RpcResponse};
-use crate::types::{Partition, ShardId};
+use crate::types::{LeaderEpoch, Offset, Partition, ShardId, TopicId};
 
 /// Timeout of a remote query, in addition to the time that it waits for data.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,6 +31,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const FLOOR_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A subscription that is further behind is not waited for.
 const SUBSCRIPTION_LAG_MAX: Duration = Duration::from_millis(200);
+/// Reads continue while a shard has no leader.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Limit of waiting remote queries: a quarter of the requests that a broker accepts from another one.
 const WAITING_MAX: usize = 256;
@@ -99,6 +103,15 @@ impl ReplicaReader {
             None => self.query_remote(shard, queries, ReadMode::Linearizable, Duration::ZERO).await,
         };
         responses.unwrap_or_else(|e| all_failed(queries, e))
+    }
+
+    /// Lets later reads of these shards see everything committed before the call, unless that takes [`CATCH_UP_TIME_MAX`].
+    pub async fn catch_up(&self, shards: BTreeSet<ShardId>) {
+        // Any linearizable query raises the floor.
+        let partition = Partition { topic: TopicId::ZERO, index: 0 };
+        let kind = QueryKind::Fetch { offset: Offset(0), bytes_max: 0 };
+        let query = [PartitionQuery { partition, client_epoch: LeaderEpoch(-1), read_committed: false, kind }];
+        _ = timeout(CATCH_UP_TIME_MAX, join_all(shards.into_iter().map(|shard| self.query(shard, &query)))).await;
     }
 
     /// Reads applied state. Returns when there are `bytes_min` bytes, an error, or at the deadline. Never returns older

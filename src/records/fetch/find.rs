@@ -33,6 +33,9 @@ impl FetchService {
         permissions: &Permissions,
         deadline: &mut Instant,
     ) -> FoundData {
+        if params.wait_ms == 0 {
+            Box::pin(self.catch_up(params, permissions)).await;
+        }
         let (mut watch, began) = (self.visit_busy(params, permissions), Instant::now());
         loop {
             if let Some(watch) = &watch {
@@ -59,6 +62,20 @@ impl FetchService {
                 return FoundData { locations, lookups, is_watched, built };
             }
         }
+    }
+
+    /// A Fetch that does not wait asks for the present end of its partitions, so it reads after a read index. For every Fetch, that
+    /// would cost a round trip between zones.
+    async fn catch_up(&self, params: &FetchParams, permissions: &Permissions) {
+        let session = &params.fetch.partitions;
+        let find = |topic| locate::find_fetched_topic(&self.cluster, topic, params.is_replica, permissions).ok();
+        let topics = Vec::from_iter(session.topics.iter().map(find));
+        let locations = session
+            .partitions
+            .iter()
+            .filter_map(|requested| locate::locate_partition(topics[requested.topic].as_ref()?, requested.index).ok());
+        let shards = locations.map(|location| location.shard).collect();
+        self.replicas.catch_up(shards).await;
     }
 
     /// Visits the partitions that are not idle. Returns the watch of the others, or a new one after visiting all.

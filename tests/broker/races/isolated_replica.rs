@@ -66,6 +66,20 @@ async fn an_isolated_leader_reports_no_referenced_objects() {
     three.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_that_does_not_wait_has_all_records_that_another_broker_has_acknowledged() {
+    let three = ThreeBrokers::start().await;
+    let topic = create(&three).await;
+    let mut producer = three.client(three.leader()).await;
+    let mut consumer = three.client((three.leader() + 1) % 3).await;
+    topic.produce_records(&mut producer, 1).await;
+    for _ in 0..60 {
+        let offset = topic.produce_records(&mut producer, 1).await.base_offset;
+        assert_eq!(topic.fetch_partition(&mut consumer, 12, offset - 1, 1).await.high_watermark, offset + 1);
+    }
+    three.stop().await;
+}
+
 async fn create(three: &ThreeBrokers) -> TestTopic {
     TestTopic::create_replicated(&mut three.client(0).await, 1, 3, &[]).await
 }
