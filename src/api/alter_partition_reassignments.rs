@@ -3,6 +3,10 @@
 //! transferring its pointers to another shard without a gap in its offsets and in the order of its producers. No
 //! records are copied. New replicas receive the pointers and read the records from the object store.
 //!
+//! A request for some partitions of a shard succeeds if it names only voters of that shard. Metadata then lists them as the
+//! replicas, in that order. Probes use this to make each broker the first replica of a partition. Other brokers are refused,
+//! although any broker could serve the partition: the operator may stop the old replicas next.
+//!
 //! A request with all partitions of a topic and another number of replicas changes the topic's replication factor. The
 //! controller chooses the new voters, because tools such as Terraform name random brokers for each partition. Only a shard
 //! with manually assigned replicas moves to the named brokers, if the request has all its partitions.
@@ -27,7 +31,7 @@ use crate::fetch::locate_partition;
 use crate::metadata::{AddedRootEntry, RootEntry, RootRejection, RootState, SAFE_REPLICAS, Shard, Topic, is_internal};
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
-use crate::types::{BrokerId, NodeId, ShardId, TopicId};
+use crate::types::{BrokerId, FormatLevel, NodeId, Partition, ShardId, TopicId};
 
 /// (partition index, new replicas) by topic name. `None` cancels a reassignment.
 type RequestedReplicas = BTreeMap<StrBytes, Vec<(i32, Option<Vec<BrokerId>>)>>;
@@ -36,6 +40,7 @@ type RequestedReplicas = BTreeMap<StrBytes, Vec<(i32, Option<Vec<BrokerId>>)>>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Resolved<'a> {
     topic: &'a Topic,
+    index: i32,
     shard: &'a Shard,
     /// The nodes of its new replicas.
     to: Option<Vec<NodeId>>,
@@ -45,8 +50,16 @@ struct Resolved<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ReassignmentAction {
     Unchanged,
-    Move { shard: ShardId, from: Vec<NodeId>, to: Vec<NodeId> },
-    Cancel { shard: ShardId },
+    Move {
+        shard: ShardId,
+        from: Vec<NodeId>,
+        to: Vec<NodeId>,
+    },
+    Cancel {
+        shard: ShardId,
+    },
+    /// Only Metadata changes.
+    Assign,
 }
 
 /// All changes that a partition's request requires.
@@ -55,6 +68,8 @@ struct Step {
     action: ReassignmentAction,
     /// The topic and its new replication factor.
     factor: Option<(TopicId, u16)>,
+    /// The partition and its new entry in [`Topic::assigned_replicas`].
+    assigned: Option<(Partition, Vec<NodeId>)>,
 }
 
 /// AlterPartitionReassignments (API 45, KIP-455). Moves whole shards and changes replication factors, as described above.
@@ -102,7 +117,7 @@ async fn execute(
     deadline: Instant,
 ) -> Vec<Result<(), AdminError>> {
     let entry = |step: &Step| match step.action.clone() {
-        ReassignmentAction::Unchanged => None,
+        ReassignmentAction::Unchanged | ReassignmentAction::Assign => None,
         ReassignmentAction::Move { shard, from, to } => {
             Some((shard, RootEntry::MoveShard { shard, from, to, by_operator: true }))
         }
@@ -113,6 +128,12 @@ async fn execute(
         map_concurrently(entries, async |(shard, entry)| (shard, context.log_and_propose(entry, deadline).await));
     let moved = BTreeMap::from_iter(moved.await);
     let move_result = |step: &Step| entry(step).map_or(Ok(()), |(shard, _)| moved[&shard].clone().map(drop));
+    let started = Vec::from_iter(steps.iter().flatten().filter(|step| move_result(step).is_ok()));
+    let assigned = assign_replicas(context, started, deadline).await;
+    let move_result = |step: &Step| {
+        move_result(step)?;
+        step.assigned.as_ref().map_or(Ok(()), |(partition, _)| assigned[&partition.topic].clone())
+    };
     let mut factors = BTreeMap::new();
     for (step, factor) in steps.iter().flatten().filter_map(|step| Some((step, step.factor?))) {
         let result = factors.entry(factor).or_insert(Ok(()));
@@ -134,6 +155,27 @@ async fn execute(
     }
     let result = |step: Step| step.factor.map_or_else(|| move_result(&step), |factor| factors[&factor].clone());
     steps.into_iter().map(|step| result(step?)).collect()
+}
+
+/// Proposes one entry for each topic.
+async fn assign_replicas(
+    context: &RequestContext,
+    steps: Vec<&Step>,
+    deadline: Instant,
+) -> BTreeMap<TopicId, Result<(), AdminError>> {
+    let mut by_topic = BTreeMap::<TopicId, Vec<_>>::new();
+    for (partition, nodes) in steps.into_iter().filter_map(|step| step.assigned.clone()) {
+        by_topic.entry(partition.topic).or_default().push((partition.index, nodes));
+    }
+    let admin = &context.services.admin;
+    let results = map_concurrently(by_topic, async |(topic, replicas)| {
+        if let Some(topic) = admin.cluster.view().topic(topic) {
+            let details = format!("{} partitions", replicas.len());
+            context.audit.log_details("AssignReplicas", format!("Topic:{}", topic.name), details);
+        }
+        (topic, admin.propose(AddedRootEntry::AssignReplicas { topic, replicas }, deadline).await.map(drop))
+    });
+    BTreeMap::from_iter(results.await)
 }
 
 async fn set_factor(
@@ -161,7 +203,12 @@ fn plan(view: &RootState, may_change_factor: bool, requested: &RequestedReplicas
             let topic = topic.ok_or(RootRejection::UnknownTopic)?;
             let shard = locate_partition(topic, *index).map_err(|_| RootRejection::UnknownTopic)?.shard;
             let shard = view.shard(shard).ok_or(RootRejection::NoShard)?;
-            Ok(Resolved { topic, shard, to: replicas.as_ref().map(|replicas| resolve(view, replicas)).transpose()? })
+            Ok(Resolved {
+                topic,
+                index: *index,
+                shard,
+                to: replicas.as_ref().map(|replicas| resolve(view, replicas)).transpose()?,
+            })
         }));
     }
     let with_count = count(resolved.iter().flatten().map(|of| (of.topic.id, of.to.as_ref().map(Vec::len))));
@@ -186,13 +233,19 @@ fn plan(view: &RootState, may_change_factor: bool, requested: &RequestedReplicas
             partition.to.is_none() || factor.is_none() || partition.shard.manually_placed && together >= all;
         let action =
             if follows_names { action(view, partition, together, all)? } else { ReassignmentAction::Unchanged };
-        Ok(Step { action, factor })
+        let Resolved { topic, index, to, .. } = partition;
+        let assigned = match action {
+            ReassignmentAction::Assign => to.clone(),
+            _ => topic.assigned_replicas.contains_key(index).then(Vec::new),
+        };
+        let assigned = assigned.map(|nodes| (Partition { topic: topic.id, index: *index }, nodes));
+        Ok(Step { action, factor, assigned })
     });
     steps.collect()
 }
 
 /// A cancellation also ends the change of the factor.
-fn factor_before_move(Resolved { topic, shard, to }: &Resolved) -> Option<(TopicId, u16)> {
+fn factor_before_move(Resolved { topic, shard, to, .. }: &Resolved) -> Option<(TopicId, u16)> {
     let before = shard.moving_from.len();
     let is_changing = shard.voters.len() != before && shard.voters.len() == usize::from(topic.replication_factor);
     (to.is_none() && is_changing).then_some((topic.id, before as u16))
@@ -234,12 +287,17 @@ fn count<T: Eq + Hash>(elements: impl Iterator<Item = T>) -> HashMap<T, usize> {
 /// shard and the same new replicas, `in_shard` that of all partitions in the shard.
 fn action(
     view: &RootState,
-    Resolved { topic, shard, to }: &Resolved,
+    Resolved { topic, shard, to, .. }: &Resolved,
     moved_together: usize,
     in_shard: usize,
 ) -> Result<ReassignmentAction, AdminError> {
-    let listed = Vec::from_iter(view.listed_replicas(topic, shard).into_iter().map(|broker| broker.node));
-    // Metadata may begin with the leader. Only a request for the whole shard can choose another order.
+    let names_voters = to.as_ref().is_some_and(|to| to.iter().all(|node| shard.voters.contains(node)));
+    if moved_together < in_shard && names_voters && view.format_level() >= FormatLevel::FIFTH {
+        return Ok(ReassignmentAction::Assign);
+    }
+    // Not those of an earlier assignment, which this request removes.
+    let listed = Vec::from_iter(view.listed_voters(topic, shard).into_iter().map(|broker| broker.node));
+    // Metadata may begin with the leader. Below format level 5, only a request for the whole shard can choose another order.
     let may_rotate = moved_together < in_shard && !shard.has_assigned_order();
     let is_listed = |to: &[NodeId]| {
         let mut starts = if may_rotate { 0..listed.len() } else { 0..1 };

@@ -111,7 +111,8 @@ fn upgraded_cluster() -> RootState {
 fn all_partitions_with_another_count_set_the_factor_whichever_brokers_they_name() {
     let view = upgraded_cluster();
     let two = [("t", 0, Some(&[BrokerId(3), BrokerId(0)][..])), ("t", 1, Some(&[BrokerId(1), BrokerId(2)][..]))];
-    let expected = Step { action: ReassignmentAction::Unchanged, factor: Some((sample::topic_id(1), 2)) };
+    let expected =
+        Step { action: ReassignmentAction::Unchanged, factor: Some((sample::topic_id(1), 2)), assigned: None };
     assert!(plan(&view, true, &requested(&two)).into_iter().all(|step| step.unwrap() == expected));
     let refused = Some(ErrorCode::InvalidReplicationFactor);
     assert_eq!(codes(&plan(&view, true, &requested(&two[..1]))), [refused]);
@@ -135,21 +136,61 @@ fn assigned_replicas_move_to_the_named_brokers_and_a_cancellation_restores_the_f
     let (shard, from, to) = (ShardId(2), nodes([4]), nodes([4, 2, 3]));
     let step = |view: &RootState, to| plan(view, true, &requested(&[("m", 0, to)])).remove(0).unwrap();
     let action = ReassignmentAction::Move { shard, from: from.clone(), to: to.clone() };
-    assert_eq!(step(&view, NEW_REPLICAS), Step { action, factor: Some((id, 3)) });
+    assert_eq!(step(&view, NEW_REPLICAS), Step { action, factor: Some((id, 3)), assigned: None });
     view.apply(RootEntry::MoveShard { shard, from, to, by_operator: true });
     AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: id, factor: 3 }).apply(&mut view);
-    assert_eq!(step(&view, None), Step { action: ReassignmentAction::Cancel { shard }, factor: Some((id, 1)) });
+    assert_eq!(
+        step(&view, None),
+        Step { action: ReassignmentAction::Cancel { shard }, factor: Some((id, 1)), assigned: None }
+    );
 }
 
 #[test]
-fn the_order_of_metadata_changes_nothing_and_the_stored_order_can_be_chosen() {
+fn the_stored_order_can_be_chosen() {
     let mut view = upgraded_cluster();
-    let [rotated, stored] = [[1, 2, 0], [0, 1, 2]].map(|ids| ids.map(BrokerId));
+    let stored = [0, 1, 2].map(BrokerId);
     let action = |view: &RootState, all: &[_]| plan(view, true, &requested(all)).remove(0).unwrap().action;
-    assert_eq!(action(&view, &[("t", 1, Some(&rotated[..]))]), ReassignmentAction::Unchanged);
     let whole = ALL_PARTITIONS.map(|(name, index, _)| (name, index, Some(&stored[..])));
     let ReassignmentAction::Move { shard, from, to } = action(&view, &whole) else { panic!("no order is stored") };
     view.apply(RootEntry::MoveShard { shard, from, to, by_operator: true });
     assert!(view.shard(shard).unwrap().has_assigned_order());
     assert_eq!(action(&view, &whole), ReassignmentAction::Unchanged);
+}
+
+#[test]
+fn one_partition_of_a_shard_can_be_assigned_to_its_voters_while_they_stay_and_run() {
+    let mut view = upgraded_cluster();
+    let id = sample::topic_id(1);
+    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: id, factor: 1 }).apply(&mut view);
+    let step =
+        |view: &RootState, broker| plan(view, true, &requested(&[("t", 1, Some(&[BrokerId(broker)]))])).remove(0);
+    let listed = |view: &RootState| {
+        let (topic, shard) = (view.topic(id).unwrap(), view.shard(ShardId(1)).unwrap());
+        [0, 1].map(|index| view.listed_replicas(topic, index, shard)[0].id.0)
+    };
+    assert_eq!(codes(&[step(&view, 3)]), [Some(ErrorCode::InvalidReplicaAssignment)], "it is no voter");
+    let (partition, assigned) = step(&view, 2).unwrap().assigned.unwrap();
+    let replicas = vec![(partition.index, assigned)];
+    AnyRootEntry::from(AddedRootEntry::AssignReplicas { topic: id, replicas }).apply(&mut view);
+    assert_eq!(listed(&view), [0, 2]);
+
+    let mut with_dead_replica = view.clone();
+    sample::set_dead(&mut with_dead_replica, 2);
+    assert_eq!(listed(&with_dead_replica), [0, 0]);
+    let (from, to) = (nodes([1, 2, 3]), nodes([1, 2, 4]));
+    view.apply(RootEntry::MoveShard { shard: ShardId(1), from, to, by_operator: false });
+    assert_eq!(listed(&view), [0, 0]);
+}
+
+#[test]
+fn a_request_for_the_whole_shard_removes_the_assignments_of_its_partitions() {
+    let mut view = sample::upgraded_brokers(&["a", "b", "c"]);
+    sample::create_shard(&mut view, [1, 2, 3]);
+    let id = topic(&mut view, "t", 1, 2, 2);
+    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: id, factor: 1 }).apply(&mut view);
+    let replicas = vec![(1, nodes([3]))];
+    AnyRootEntry::from(AddedRootEntry::AssignReplicas { topic: id, replicas }).apply(&mut view);
+    let steps = plan(&view, true, &requested(&[0, 1].map(|index| ("t", index, Some(&[BrokerId(0)][..])))));
+    let assigned = Vec::from_iter(steps.into_iter().map(|step| step.unwrap().assigned));
+    assert_eq!(assigned, [None, Some((Partition { topic: id, index: 1 }, Vec::new()))]);
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::*;
@@ -363,4 +364,49 @@ async fn every_broker_describes_the_quorum_and_a_stopped_broker_can_be_unregiste
 fn voters_with_brokers(view: &RootState) -> Option<Vec<i32>> {
     let shard = view.shard(view.topic_by_name(TOPIC)?.placement[0])?;
     shard.voters.iter().map(|node| Some(view.broker_by_node(*node)?.id.0)).collect()
+}
+
+/// The first replica and the leader of each partition.
+async fn first_replicas(client: &mut TestClient) -> Vec<(i32, i32)> {
+    let response: MetadataResponse =
+        client.request(ApiKey::Metadata, 12, &MetadataRequest::default().with_topics(None)).await;
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|partition| (partition.replica_nodes[0].0, partition.leader_id.0)).collect()
+}
+
+/// As the end-to-end probe of KMinion does.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_broker_can_become_the_first_replica_of_a_partition() {
+    let cluster = TestCluster::new(3);
+    let brokers = cluster.start_all(&[0]).await;
+    let mut client = TestClient::connect(&brokers[0]).await;
+    for factor in [1, 3] {
+        let replicas = |first: i32| Vec::from_iter((first..first + factor).map(|id| (id % 3).into()));
+        TestTopic::create_replicated(&mut client, 3, factor as i16, &[]).await;
+        let partitions = (0..3)
+            .map(|at| ReassignablePartition::default().with_partition_index(at).with_replicas(Some(replicas(at))));
+        let topic =
+            ReassignableTopic::default().with_name(str_bytes(TOPIC).into()).with_partitions(partitions.collect());
+        let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
+        let response: AlterPartitionReassignmentsResponse =
+            client.request(ApiKey::AlterPartitionReassignments, 1, &request).await;
+        assert!(response.responses[0].partitions.iter().all(|partition| partition.error_code == 0), "{response:?}");
+        assert_eq!(listed(&mut client).await, 0, "no shard moves");
+
+        let added = (0..3).map(|first| CreatePartitionsAssignment::default().with_broker_ids(replicas(first)));
+        let topic = CreatePartitionsTopic::default().with_name(str_bytes(TOPIC).into()).with_count(6);
+        let request =
+            CreatePartitionsRequest::default().with_topics(vec![topic.with_assignments(Some(added.collect()))]);
+        let response: CreatePartitionsResponse =
+            client.request(ApiKey::CreatePartitions, 3, &request.with_timeout_ms(20_000)).await;
+        assert_eq!(response.results[0].error_code, 0);
+        let (first, _): (Vec<_>, Vec<_>) = first_replicas(&mut client).await.into_iter().unzip();
+        assert_eq!(first, [0, 1, 2, 0, 1, 2], "factor {factor}");
+        wait_until("the first replicas to lead the added partitions", async || {
+            first_replicas(&mut client).await[3..] == [(0, 0), (1, 1), (2, 2)]
+        })
+        .await;
+        client.delete_topic(TOPIC).await;
+    }
+    shut_down_all(brokers).await;
 }

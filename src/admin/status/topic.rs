@@ -64,7 +64,8 @@ pub async fn topic_report(snapshot: &ClusterSnapshot, topic: &Topic) -> TopicRep
     let statuses: BTreeMap<(ShardId, i32), PartitionStatus> = join_all(requests).await.into_iter().flatten().collect();
     let partitions = (0..).zip(&topic.placement).map(|(partition, shard)| {
         let status = statuses.get(&(*shard, partition));
-        let listed = snapshot.root.shard(*shard).into_iter().flat_map(|of| snapshot.root.listed_replicas(topic, of));
+        let listed =
+            snapshot.root.shard(*shard).into_iter().flat_map(|of| snapshot.root.listed_replicas(topic, partition, of));
         PartitionReport {
             partition,
             shard: *shard,

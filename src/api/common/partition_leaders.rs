@@ -24,9 +24,9 @@ impl AdvertisedReplicas {
         self.leaders[slice_of(partition)]
     }
 
-    /// The replicas of the topic's partitions in this shard, followed by the read replicas.
-    pub(crate) fn of_topic(&self, view: &RootState, topic: &Topic, shard: ShardId) -> Vec<BrokerId> {
-        let listed = view.shard(shard).into_iter().flat_map(|shard| view.listed_replicas(topic, shard));
+    /// The replicas of a partition in this shard, followed by the read replicas.
+    pub(crate) fn of_partition(&self, view: &RootState, topic: &Topic, index: i32, shard: ShardId) -> Vec<BrokerId> {
+        let listed = view.shard(shard).into_iter().flat_map(|shard| view.listed_replicas(topic, index, shard));
         let mut replicas = Vec::from_iter(listed.map(|broker| broker.id));
         for broker in &self.read_replicas {
             if !replicas.contains(broker) {
@@ -162,9 +162,9 @@ mod tests {
         add_read_replicas(&mut shards, &view, "b");
         let id = sample::topic(&mut view, "t", 1, 1, 1);
         let topic = Topic::clone(view.topic(id).unwrap());
-        assert_eq!(shards[&ShardId(1)].of_topic(&view, &topic, ShardId(1)), [0, 1, 2].map(BrokerId));
+        assert_eq!(shards[&ShardId(1)].of_partition(&view, &topic, 0, ShardId(1)), [0, 1, 2].map(BrokerId));
         let single = Topic { replication_factor: 1, ..topic };
-        assert_eq!(shards[&ShardId(1)].of_topic(&view, &single, ShardId(1)), [0, 1, 2].map(BrokerId));
+        assert_eq!(shards[&ShardId(1)].of_partition(&view, &single, 0, ShardId(1)), [0, 1, 2].map(BrokerId));
     }
 
     #[test]

@@ -45,7 +45,9 @@ impl<E: Fn(ShardId, &Topic) -> Option<LeaderEpoch>> TopicDescriber<'_, E> {
                 leaders: indexes.map(|index| replicas?.leader_of(&Partition { topic: topic.id, index })).collect(),
             }
         };
-        let partitions = topic.live_placement().chunk_by(|a, b| a == b).map(describe).collect();
+        let run_length = if topic.assigned_replicas.is_empty() { usize::MAX } else { 1 };
+        let runs = topic.live_placement().chunk_by(|a, b| a == b).flat_map(|run| run.chunks(run_length));
+        let partitions = runs.map(describe).collect();
         let response = MetadataResponseTopic::default()
             .with_name(Some(StrBytes::from_string(topic.name.clone()).into()))
             .with_topic_id(topic.id.into())
@@ -64,7 +66,7 @@ impl<E: Fn(ShardId, &Topic) -> Option<LeaderEpoch>> TopicDescriber<'_, E> {
         };
         let Some(replicas) = replicas else { return response };
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0.into()).collect();
-        let listed = replicas.of_topic(self.view, topic, shard);
+        let listed = replicas.of_partition(self.view, topic, index, shard);
         let (offline, live): (Vec<_>, Vec<_>) = listed.iter().partition(|broker| replicas.offline.contains(broker));
         response
             .with_leader_epoch((self.leader_epoch)(shard, topic).map_or(-1, |epoch| epoch.0))
@@ -77,7 +79,7 @@ impl<E: Fn(ShardId, &Topic) -> Option<LeaderEpoch>> TopicDescriber<'_, E> {
 /// Whether the replicas of a partition begin with its leader, because monitors report any other leader as not preferred.
 pub(crate) fn begins_with_leader(view: &RootState, topic: &Topic, index: i32) -> bool {
     let shard = topic.placement.get(index as usize).and_then(|shard| view.shard(*shard));
-    shard.is_some_and(|shard| !shard.has_assigned_order())
+    shard.is_some_and(|shard| !shard.has_assigned_order() && view.assigned_replicas(topic, index, shard).is_none())
 }
 
 /// A topic with an error. The response shows nothing about it that the request does not contain.

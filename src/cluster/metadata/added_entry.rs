@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::entry::RootEntryDecodeError;
 use crate::metadata::{RootEntry, RootResponse, RootState};
-use crate::types::{FormatLevel, TopicId};
+use crate::types::{FormatLevel, NodeId, TopicId};
 
 /// Follows the version byte of [`RootEntry`]. The rest has the same encoding.
 const VERSION: u8 = 7;
@@ -15,6 +15,9 @@ pub(crate) enum AddedRootEntry {
     /// Sets the number of replicas that clients see. The controller adds voters to the shards that have fewer.
     #[serde(rename = "factor")]
     SetReplicationFactor { topic: TopicId, factor: u16 },
+    /// Sets the replicas that clients see of these partitions. No shard moves.
+    #[serde(rename = "replicas")]
+    AssignReplicas { topic: TopicId, replicas: Vec<(i32, Vec<NodeId>)> },
 }
 
 /// An entry of the root shard's log.
@@ -43,7 +46,11 @@ impl AnyRootEntry {
     }
 
     pub fn min_level(&self) -> FormatLevel {
-        self.released().map_or(FormatLevel::FOURTH, RootEntry::min_level)
+        match self {
+            AnyRootEntry::Released(entry) => entry.min_level(),
+            AnyRootEntry::Added(AddedRootEntry::SetReplicationFactor { .. }) => FormatLevel::FOURTH,
+            AnyRootEntry::Added(_) => FormatLevel::FIFTH,
+        }
     }
 
     pub fn encode(&self) -> Bytes {
@@ -70,6 +77,9 @@ impl AnyRootEntry {
             AnyRootEntry::Added(AddedRootEntry::SetReplicationFactor { topic, factor }) => {
                 state.set_replication_factor(topic, factor)
             }
+            AnyRootEntry::Added(AddedRootEntry::AssignReplicas { topic, replicas }) => {
+                state.assign_replicas(topic, replicas)
+            }
         }
     }
 }
@@ -82,12 +92,23 @@ mod tests {
     use crate::metadata::sample::topic_id;
 
     #[test]
-    fn the_entry_keeps_its_bytes_and_a_truncated_one_is_refused() {
-        let entry = AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: topic_id(1), factor: 300 });
-        let bytes = entry.encode();
-        golden::check("metadata/set_replication_factor", &bytes);
-        assert_eq!(AnyRootEntry::decode(&bytes).unwrap(), entry);
-        assert_eq!(entry.min_level(), FormatLevel::FOURTH);
-        assert!((0..bytes.len()).all(|len| AnyRootEntry::decode(&bytes[..len]).is_err()));
+    fn the_entries_keep_their_bytes_and_truncated_ones_are_refused() {
+        let topic = topic_id(1);
+        let replicas = vec![(2, vec![NodeId(3), NodeId(1)]), (4, Vec::new())];
+        for (name, entry, level) in [
+            (
+                "set_replication_factor",
+                AddedRootEntry::SetReplicationFactor { topic, factor: 300 },
+                FormatLevel::FOURTH,
+            ),
+            ("assign_replicas", AddedRootEntry::AssignReplicas { topic, replicas }, FormatLevel::FIFTH),
+        ] {
+            let entry = AnyRootEntry::from(entry);
+            let bytes = entry.encode();
+            golden::check(&format!("metadata/{name}"), &bytes);
+            assert_eq!(AnyRootEntry::decode(&bytes).unwrap(), entry);
+            assert_eq!(entry.min_level(), level);
+            assert!((0..bytes.len()).all(|len| AnyRootEntry::decode(&bytes[..len]).is_err()));
+        }
     }
 }

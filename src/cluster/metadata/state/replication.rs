@@ -76,14 +76,48 @@ impl RootState {
         self.placed_factor(if grows { requested.max(SAFE_REPLICAS) } else { requested })
     }
 
-    /// The replicas that clients see of a partition in this shard. If the shard has more voters, live ones are preferred.
-    pub(crate) fn listed_replicas(&self, topic: &Topic, shard: &Shard) -> Vec<&Arc<BrokerRegistration>> {
+    /// The replicas that clients see of a partition in this shard.
+    pub(crate) fn listed_replicas(&self, topic: &Topic, index: i32, shard: &Shard) -> Vec<&Arc<BrokerRegistration>> {
+        self.assigned_replicas(topic, index, shard).unwrap_or_else(|| self.listed_voters(topic, shard))
+    }
+
+    /// The same for a partition without assigned replicas. If the shard has more voters, live ones are preferred.
+    pub(crate) fn listed_voters(&self, topic: &Topic, shard: &Shard) -> Vec<&Arc<BrokerRegistration>> {
         let mut brokers = Vec::from_iter(shard.voters.iter().filter_map(|node| self.broker_by_node(*node)));
         if brokers.len() > topic.replication_factor.into() {
             brokers.sort_by_key(|broker| !broker.alive);
             brokers.truncate(topic.replication_factor.into());
         }
         brokers
+    }
+
+    /// The replicas that a reassignment has named for this partition, while they are true. If the shard has further voters,
+    /// they must also be alive.
+    pub(crate) fn assigned_replicas(
+        &self,
+        topic: &Topic,
+        index: i32,
+        shard: &Shard,
+    ) -> Option<Vec<&Arc<BrokerRegistration>>> {
+        let nodes =
+            topic.assigned_replicas.get(&index).filter(|nodes| nodes.len() == usize::from(topic.replication_factor))?;
+        let replica = |node: &NodeId| {
+            let broker = self.broker_by_node(*node).filter(|_| shard.voters.contains(node))?;
+            (broker.alive || nodes.len() == shard.voters.len()).then_some(broker)
+        };
+        nodes.iter().map(replica).collect()
+    }
+
+    /// An empty list removes the assignment of its partition.
+    pub(in crate::metadata) fn assign_replicas(
+        &mut self,
+        id: TopicId,
+        replicas: Vec<(i32, Vec<NodeId>)>,
+    ) -> RootResponse {
+        self.change_topic(id, |topic| {
+            topic.assigned_replicas.extend(replicas);
+            topic.assigned_replicas.retain(|_, nodes| !nodes.is_empty());
+        })
     }
 
     /// The fewest voters of a shard of the topic.

@@ -51,7 +51,7 @@ fn a_cancelled_growth_still_counts_the_majority_of_three() {
 fn a_topic_lists_its_own_number_of_replicas_and_prefers_live_ones() {
     let mut view = growing();
     let listed = |view: &RootState| {
-        let replicas = view.listed_replicas(view.topic_by_name("t").unwrap(), view.shard(SHARD).unwrap());
+        let replicas = view.listed_replicas(view.topic_by_name("t").unwrap(), 0, view.shard(SHARD).unwrap());
         Vec::from_iter(replicas.iter().map(|broker| broker.id.0))
     };
     assert_eq!(listed(&view), [0]);

@@ -34,6 +34,9 @@ pub struct Topic {
     /// The latest of these changes that all shards have applied.
     #[serde(default)]
     pub applied_append_time_version: u64,
+    /// By partition, the voters of its shard that a reassignment of only some partitions has named. From format level 5 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub assigned_replicas: BTreeMap<i32, Vec<NodeId>>,
 }
 
 impl Topic {
@@ -135,6 +138,7 @@ impl RootState {
             epoch_base: self.epoch_floor,
             append_time_version: 0,
             applied_append_time_version: 0,
+            assigned_replicas: BTreeMap::new(),
         };
         self.config_bytes += bytes_of(&topic.configs);
         self.names.insert(without_dots(&topic.name).into(), new.id);
@@ -241,8 +245,13 @@ impl RootState {
         if assignments.iter().any(|replicas| replicas.is_empty() || replicas.iter().any(|node| !nodes.contains(node))) {
             return Err(RootRejection::UnknownNode);
         }
-        let fits =
-            |shard: &&Arc<Shard>| shard.moving_from.is_empty() && shard.voters.first() == Some(&shard.preferred_leader);
+        // In a shard that the controller has placed, the first replica would not lead, and the others could move.
+        let takes_any = self.format_level() < FormatLevel::FIFTH;
+        let fits = |shard: &&Arc<Shard>| {
+            (takes_any || shard.manually_placed)
+                && shard.moving_from.is_empty()
+                && shard.voters.first() == Some(&shard.preferred_leader)
+        };
         // In reverse order, so that the oldest shard remains in the map.
         let fitting = self.shards.values().rev().filter(fits);
         let mut shards: BTreeMap<Vec<NodeId>, ShardId> =
