@@ -57,6 +57,7 @@ pub use leaders::SharePartitionLeaders;
 pub(crate) use wire::{ShareLeaderRequest, ShareLeaderResponse, ShareOperation, pack, unpack};
 
 use crate::cache::Cache;
+use crate::config::Config;
 use crate::coordinator::share_partition::sessions::{MemberKey, ShareSessionCache};
 use crate::dynamic_config::{ShareDeliveryConfig, StaticBrokerConfigs};
 use crate::metadata::Cluster;
@@ -75,8 +76,9 @@ pub struct SharePartitionManager {
 }
 
 impl SharePartitionManager {
-    pub fn new(cluster: Cluster, shards: Arc<LocalShards>, cache: Arc<Cache>, defaults: StaticBrokerConfigs) -> Self {
-        SharePartitionManager { cluster, shards, cache, defaults, sessions: ShareSessionCache::default() }
+    pub fn new(cluster: Cluster, shards: Arc<LocalShards>, cache: Arc<Cache>, config: &Config) -> Self {
+        let (defaults, sessions) = (StaticBrokerConfigs::from(config), ShareSessionCache::new(config.memory_bytes_max));
+        SharePartitionManager { cluster, shards, cache, defaults, sessions }
     }
 
     /// Closes the sessions of a closed connection and releases the records that were acquired in them.

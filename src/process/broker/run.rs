@@ -34,7 +34,6 @@ use crate::coordinator::group::GroupConfig;
 use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::transaction::TransactionConfig;
 use crate::cost::{CostLedger, CostSources};
-use crate::dynamic_config::StaticBrokerConfigs;
 use crate::fetch::{DirectReads, FetchService, prefetch};
 use crate::impairment::ImpairmentMonitor;
 use crate::ingest::EarlyAcks;
@@ -485,8 +484,7 @@ fn api_services(
         produce.verifier.clone(),
         TransactionConfig::from(config),
     );
-    let share =
-        SharePartitionManager::new(cluster.clone(), shards.clone(), cache.clone(), StaticBrokerConfigs::from(config));
+    let share = SharePartitionManager::new(cluster.clone(), shards.clone(), cache.clone(), config);
     let (fetch, share) = (Arc::new(fetch), Arc::new(share));
     shard_services.fetch.get_or_init(|| Arc::downgrade(&fetch));
     (ApiServices { produce, fetch, admin, groups, transactions, share, object_access }, mirrors)

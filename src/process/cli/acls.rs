@@ -18,12 +18,12 @@ use crate::config::access_args::{AclArgs, AclsCommand};
 use crate::security::{
     AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD,
 };
-use crate::server::CONTROL_FRAME_BYTES_MAX;
+use crate::server::CONTROL_FRAME_BYTES;
 
 /// In a filter, the code that matches every type, operation or permission.
 const ANY: i8 = 1;
 /// The rest of a frame is for the other fields.
-const REQUEST_NAME_BYTES_MAX: usize = CONTROL_FRAME_BYTES_MAX / 10 * 9;
+const REQUEST_NAME_BYTES_MAX: usize = CONTROL_FRAME_BYTES / 10 * 9;
 
 type Acls = BTreeSet<AclBinding>;
 

@@ -10,14 +10,13 @@ use crate::types::TopicId;
 /// Limits of one request. Without them, a valid frame with many empty topics would need much more memory than its size.
 #[derive(Debug, Clone, Copy)]
 pub struct ProduceLimits {
-    pub topics_max: usize,
-    /// For all topics of the request together.
+    /// For all topics of the request together, and for their number.
     pub partitions_max: usize,
 }
 
 impl Default for ProduceLimits {
     fn default() -> Self {
-        ProduceLimits { topics_max: 10_000, partitions_max: 100_000 }
+        ProduceLimits { partitions_max: 100_000 }
     }
 }
 
@@ -63,7 +62,7 @@ pub fn decode(version: i16, body: Bytes, limits: &ProduceLimits) -> Result<Produ
     };
     let acks = reader.i16("acks")?;
     let timeout_ms = reader.i32("timeout")?;
-    let count = check_limit(reader.count(compact, 3, "topics")?, "topics of a request", limits.topics_max)?;
+    let count = check_limit(reader.count(compact, 3, "topics")?, "topics of a request", limits.partitions_max)?;
     let mut topics = Vec::with_capacity(count);
     let mut partitions_left = limits.partitions_max;
     for _ in 0..count {

@@ -86,8 +86,8 @@ fn records_are_not_copied() {
 
 #[test]
 fn requests_above_the_limits_are_rejected() {
-    let topics = ProduceLimits { topics_max: 2, ..ProduceLimits::default() };
-    let partitions = ProduceLimits { partitions_max: 3, ..ProduceLimits::default() };
+    let topics = ProduceLimits { partitions_max: 2 };
+    let partitions = ProduceLimits { partitions_max: 3 };
     for version in 3..=13 {
         assert!(matches!(decode(version, encoded(version), &topics), Err(ProtocolError::TooMany { max: 2, .. })));
         assert!(matches!(decode(version, encoded(version), &partitions), Err(ProtocolError::TooMany { max: 0, .. })));
@@ -106,7 +106,7 @@ fn a_topic_count_beyond_the_request_size_is_rejected() {
         frame.put_i16(-1);
         frame.put_i32(0);
         frame.put_slice(&count);
-        let limits = ProduceLimits { topics_max: usize::MAX, partitions_max: usize::MAX };
+        let limits = ProduceLimits { partitions_max: usize::MAX };
         assert_eq!(decode(version, frame.freeze(), &limits), Err(ProtocolError::Truncated("topics")));
     }
 }

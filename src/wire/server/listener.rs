@@ -25,8 +25,8 @@ use crate::server::memory::SharedRequestMemory;
 use crate::server::request_reader::{DECODING_EXPANSION, PENDING_REQUEST_FACTOR};
 use crate::server::time_slice::TimeSlice;
 use crate::server::{
-    ActiveClients, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, ConnectionRejection, OpenClients,
-    Router, SMALL_FRAME_BYTES_MAX, SaslPolicy, ServerLimits, ServerMetrics, proxy_header, sasl_gate, session,
+    ActiveClients, ClientConnection, ConnectionError, ConnectionRejection, OpenClients, Router, SMALL_FRAME_BYTES_MAX,
+    SaslPolicy, ServerLimits, ServerMetrics, proxy_header, sasl_gate, session,
 };
 use crate::tls::ListenerTls;
 use crate::types::ResponseMemoryPool;
@@ -113,6 +113,7 @@ pub struct KafkaServer {
     unauthenticated_connections: Arc<AddressShares>,
     rejection_log: LogLimit,
     closed_log: LogLimit,
+    pub(super) large_frame_log: LogLimit,
     next_client_id: AtomicU64,
 }
 
@@ -132,10 +133,10 @@ impl KafkaServer {
             |bytes, request_bytes_max| SharedRequestMemory::new(bytes, request_bytes_max, metrics.memory_waits.clone());
         let half = limits.memory_bytes_max / 2;
         let small = memory(half, SMALL_FRAME_BYTES_MAX * PENDING_REQUEST_FACTOR);
-        let large = memory(half, limits.request_bytes_max.max(CONTROL_FRAME_BYTES_MAX * PENDING_REQUEST_FACTOR));
+        let large = memory(half, limits.request_bytes_max.max(limits.control_bytes_max() * PENDING_REQUEST_FACTOR));
         let part = UNAUTHENTICATED_BYTES_MAX.min(limits.memory_bytes_max / UNAUTHENTICATED_MEMORY_SHARE);
         let unauthenticated = memory(part, sasl_gate::FRAME_BYTES_MAX * PENDING_REQUEST_FACTOR);
-        let decoding = limits.memory_bytes_max.min(CONTROL_FRAME_BYTES_MAX * DECODING_EXPANSION);
+        let decoding = limits.memory_bytes_max.min(limits.control_bytes_max() * DECODING_EXPANSION);
         let small_decoding = decoding / SMALL_DECODING_SHARE;
         let cores = available_parallelism().map_or(1, NonZero::get);
         let unauthenticated_max = limits.connections_max / UNAUTHENTICATED_CONNECTIONS_SHARE;
@@ -157,6 +158,7 @@ impl KafkaServer {
             unauthenticated_connections: AddressShares::new(unauthenticated_max),
             rejection_log: LogLimit::default(),
             closed_log: LogLimit::default(),
+            large_frame_log: LogLimit::default(),
             next_client_id: AtomicU64::new(0),
         })
     }

@@ -23,7 +23,7 @@
 //!
 //! **Never:** interprets requests. It only rejects those of clients that have to authenticate first ([`SaslGate`]).
 //!
-//! **Limits:** [`ServerLimits`]. Frames other than Produce are at most [`CONTROL_FRAME_BYTES_MAX`] long.
+//! **Limits:** [`ServerLimits`]. Frames other than Produce are at most [`ServerLimits::control_bytes_max`] long.
 //!
 //! ```text
 //! socket → frames    → request reader → Router::start → response future → response writer → socket
@@ -104,8 +104,8 @@ use crate::protocol::{self, ApiKey, StrBytes};
 use crate::security::{AclStore, Authorizer, Caller, Permissions, Principal};
 use crate::types::{MemoryPermit, ResponseMemory, TopicId};
 
-/// Largest frame of any API except Produce.
-pub const CONTROL_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Every broker accepts frames of this size, of any API.
+pub const CONTROL_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
 /// Larger frames use a separate part of the memory.
 const SMALL_FRAME_BYTES_MAX: usize = 64 * 1024;
@@ -374,7 +374,7 @@ pub struct ServerLimits {
     /// Largest Produce frame.
     pub request_bytes_max: usize,
     /// Budget for all requests in progress on all connections: half for small ones, half for large ones. Decoding uses
-    /// up to 768 MiB in addition, but never more than this value. Clients that have not authenticated yet use up to 64
+    /// as much in addition. Clients that have not authenticated yet use up to 64
     /// MiB in addition, and requests that wait for a rebalance a quarter of this value.
     pub memory_bytes_max: usize,
     /// Budget for all responses that are being loaded or written. Slow readers have half as much in addition.
@@ -393,6 +393,15 @@ pub struct ServerLimits {
     pub write_stall_timeout: Duration,
     /// Limit for writing the remaining responses after the last request was read.
     pub drain_timeout: Duration,
+}
+
+impl ServerLimits {
+    /// Largest frame of any API except Produce: one that can be decoded within the memory, whatever it contains.
+    pub fn control_bytes_max(&self) -> usize {
+        (self.memory_bytes_max / request_reader::DECODING_EXPANSION)
+            .min(self.request_bytes_max)
+            .max(CONTROL_FRAME_BYTES)
+    }
 }
 
 impl Default for ServerLimits {

@@ -13,8 +13,8 @@ use crate::protocol::{ApiKey, RequestHeader};
 use crate::server::frames::{IncomingFrame, RequestFrameReader};
 use crate::server::memory::RequestMemory;
 use crate::server::{
-    ApiSupport, CONTROL_FRAME_BYTES_MAX, ClientConnection, ConnectionError, KafkaRequest, KafkaServer, ResponseFuture,
-    SMALL_FRAME_BYTES_MAX, UNSUPPORTED_VERSION, bare_sasl, sasl_gate,
+    ApiSupport, ClientConnection, ConnectionError, KafkaRequest, KafkaServer, ResponseFuture, SMALL_FRAME_BYTES_MAX,
+    UNSUPPORTED_VERSION, bare_sasl, sasl_gate,
 };
 use crate::types::{MemoryPermit, ResponseMemory};
 
@@ -274,13 +274,18 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
                 (self.server.router().stand_in(prefix.api_key, prefix.version).ok_or(unsupported)?, prefix.version)
             }
         };
+        let limits = self.server.limits();
         let max = match api {
-            ApiKey::Produce => self.server.limits().request_bytes_max,
-            _ if api as i16 != prefix.api_key => CONTROL_FRAME_BYTES_MAX / nesting_factor(prefix.api_key),
-            _ => CONTROL_FRAME_BYTES_MAX,
+            ApiKey::Produce => limits.request_bytes_max,
+            _ if api as i16 != prefix.api_key => limits.control_bytes_max() / nesting_factor(prefix.api_key),
+            _ => limits.control_bytes_max(),
         };
         if arriving.bytes > max {
             return Err(ConnectionError::FrameTooLarge { api, bytes: arriving.bytes, max });
+        }
+        if arriving.bytes > max / 5 * 4 && self.server.large_frame_log.admit().is_some() {
+            let setting = if api == ApiKey::Produce { "request_bytes_max" } else { "memory" };
+            tracing::warn!(client = %self.client, ?api, bytes = arriving.bytes, max, setting, "request near the limit of its size");
         }
         Ok((api, version))
     }

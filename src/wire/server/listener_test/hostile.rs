@@ -20,7 +20,7 @@ async fn an_invalid_frame_closes_only_its_own_connection() {
     let mut hostile = vec![
         Bytes::from((-1i32).to_be_bytes().to_vec()),
         Bytes::from(0i32.to_be_bytes().to_vec()),
-        oversized(3, CONTROL_FRAME_BYTES_MAX as i32 + 1),
+        oversized(3, ServerLimits::default().control_bytes_max() as i32 + 1),
         oversized(0, ServerLimits::default().request_bytes_max as i32 + 1),
         oversized(0, i32::MAX),
         frame(3, 99, 1, b""),

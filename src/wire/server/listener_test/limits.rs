@@ -57,6 +57,22 @@ async fn a_large_waiting_request_holds_little_request_memory() {
     assert_eq!(running.server.metrics().memory_waits.load(Relaxed), 0);
 }
 
+#[tokio::test]
+async fn the_size_of_requests_other_than_produce_follows_the_memory() {
+    for (memory_bytes_max, bytes_max) in [(256 << 20, 4 << 20), (1920 << 20, 10 << 20)] {
+        let (running, mut calls) =
+            TestServer::scripted(ServerLimits { memory_bytes_max, ..ServerLimits::default() }).await;
+        // The length of a frame does not count its own four bytes.
+        let header_bytes = frame(14, 2, 1, b"").len() - 4;
+        let mut client = running.client().await;
+        client.write_all(&frame(14, 2, 1, &vec![0; bytes_max - header_bytes])).await.unwrap();
+        calls.recv().await.unwrap().respond(b"");
+        assert_eq!(read_response(&mut client).await.0, 1);
+        client.write_all(&frame(14, 2, 2, &vec![0; bytes_max - header_bytes + 1])[..100]).await.unwrap();
+        assert!(closed(&mut client).await);
+    }
+}
+
 /// Starts requests other than Produce only when the test adds a permit.
 struct DecodingGate(mpsc::UnboundedSender<ApiKey>, Arc<tokio::sync::Semaphore>);
 
