@@ -44,7 +44,7 @@ pub async fn describe_topic_partitions(context: &RequestContext, version: i16, b
     let describer = TopicDescriber {
         view: &view,
         shards: partition_leaders::advertised_replicas(&view, None, epochs.leaders()),
-        leader_epoch: |shard, topic: &_| epochs.get(shard, topic),
+        leader_epoch: |shard, topic: &_| epochs.advertised(&view, shard, topic),
     };
     let topics = page.into_iter().map(|(name, topic)| {
         let operations = permissions.authorized_operations(TOPIC_OPERATIONS, Resource::Topic(&name));

@@ -37,6 +37,7 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
     let service = &context.services.fetch;
     let request: ListOffsetsRequest = protocol::decode(version.min(LAST_SCHEMA), body)?;
     let (topics, mut duplicates) = without_duplicates(request.topics);
+    let view = service.cluster.view();
     let mut lookups = Vec::new();
     for topic in &topics {
         let name = TopicRef::Name(topic.name.0.clone());
@@ -56,9 +57,10 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
                 _ if !is_supported(version, requested.timestamp) => Err(ErrorCode::UnsupportedVersion),
                 index => found.and_then(|topic| fetch::locate_partition(topic, index)),
             };
+            let changes = found.and_then(|topic| Ok(view.leader_changes(topic, location?.shard))).unwrap_or(0);
             PartitionLookup {
                 location,
-                client_epoch: LeaderEpoch(requested.current_leader_epoch),
+                client_epoch: LeaderEpoch(requested.current_leader_epoch).plus(-changes),
                 read_committed: request.isolation_level == READ_COMMITTED,
                 kind: query_kind(requested.timestamp),
             }

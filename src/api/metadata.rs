@@ -67,7 +67,8 @@ pub async fn metadata(context: &RequestContext, version: i16, body: Bytes) -> Ap
     if let Some(zone) = client_rack.and_then(|rack| admin.config.zone_mapping.resolve(rack, &known_zones(&view))) {
         partition_leaders::add_read_replicas(&mut shards, &view, zone);
     }
-    let describer = TopicDescriber { view: &view, shards, leader_epoch: |shard, topic: &_| epochs.get(shard, topic) };
+    let describer =
+        TopicDescriber { view: &view, shards, leader_epoch: |shard, topic: &_| epochs.advertised(&view, shard, topic) };
     let mut topics: Vec<TopicMetadata> = match requested {
         None => topics_to_describe.into_iter().map(|topic| describer.topic(topic)).collect(),
         Some(requested) => requested.iter().map(|topic| describer.requested_topic(topic, &failed)).collect(),

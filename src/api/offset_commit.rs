@@ -3,13 +3,16 @@ use kafka_latest::messages::offset_commit_response::{OffsetCommitResponsePartiti
 use kafka_latest::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use crate::api::common::groups::error_of;
+use crate::api::common::leader_epochs::LeaderEpochs;
 use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
-use crate::api::{ApiResult, RequestContext};
+use crate::api::{AdminService, ApiResult, RequestContext};
 use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit};
+use crate::metadata::RootState;
 use crate::protocol::ErrorCode;
 use crate::protocol::latest::{decode, encode, topic_ref};
 use crate::security::{Operation, Resource};
-use crate::types::{LeaderEpoch, Offset};
+use crate::shard::group::CommittedOffset;
+use crate::types::{LeaderEpoch, Offset, Partition};
 
 /// Clients support GROUP_ID_NOT_FOUND since this version.
 const GROUP_ID_NOT_FOUND_SINCE: i16 = 9;
@@ -53,6 +56,10 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
         if request.member_id.is_empty() && context.connection.is_new_offset_change(&request.group_id) {
             context.audit.log_change(Operation::Read, Resource::Group(&request.group_id));
         }
+        let mut offsets = validated.take_offsets();
+        if request.member_id.is_empty() {
+            Box::pin(forget_advertised_epochs(&context.services.admin, &view, &mut offsets)).await;
+        }
         let caller = MemberIdentity {
             member_id: request.member_id.to_string(),
             instance_id: request.group_instance_id.map(|instance| instance.to_string()),
@@ -61,7 +68,7 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
         let commit = OffsetCommit {
             caller,
             retention_ms: u64::try_from(request.retention_time_ms).ok(),
-            offsets: validated.take_offsets(),
+            offsets,
             supports_group_id_not_found: version >= GROUP_ID_NOT_FOUND_SINCE,
             transaction: None,
         };
@@ -84,4 +91,30 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
             .with_partitions(partitions)
     });
     encode(version, &OffsetCommitResponse::default().with_topics(topics.collect()))
+}
+
+/// librdkafka's consumer without a membership, as in `kcat -o stored`, commits the epoch from Metadata if it has read nothing
+/// (`rd_kafka_offset_store_stop`). Later batches can have a lower one, and librdkafka commits no offset with a lower epoch.
+async fn forget_advertised_epochs(
+    admin: &AdminService,
+    view: &RootState,
+    offsets: &mut [(Partition, CommittedOffset)],
+) {
+    let doubtful = offsets.iter_mut().filter_map(|(partition, committed)| {
+        let topic = view.topic(partition.topic)?;
+        let index = partition.index as usize;
+        let is_doubtful =
+            committed.leader_epoch > topic.epoch_base && view.leader_changes(topic, topic.placement[index]) > 0;
+        is_doubtful.then_some((topic, index, &mut committed.leader_epoch))
+    });
+    let doubtful: Vec<_> = doubtful.collect();
+    let partitions: Vec<_> = doubtful.iter().map(|(topic, index, _)| (*topic, *index..index + 1)).collect();
+    let epochs = LeaderEpochs::collect(admin, partitions.into_iter()).await;
+    for (topic, index, epoch) in doubtful {
+        let shard = topic.placement[index];
+        let current = epochs.of_log(shard, topic).zip(epochs.advertised(view, shard, topic));
+        if current.is_none_or(|(of_log, advertised)| of_log < *epoch && *epoch <= advertised) {
+            *epoch = LeaderEpoch(-1);
+        }
+    }
 }

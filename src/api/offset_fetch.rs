@@ -141,7 +141,12 @@ impl GroupService {
             if unstable.contains(partition) {
                 return Err(ErrorCode::UnstableOffsetCommit);
             }
-            Ok(offsets.and_then(|offsets| offsets.get(partition)).cloned().unwrap_or_else(no_offset))
+            let mut committed = offsets.and_then(|offsets| offsets.get(partition)).cloned().unwrap_or_else(no_offset);
+            // kafka-go commits 0 for no epoch. Only a copy can have batches with it, so consumers would see a truncation.
+            if committed.leader_epoch == LeaderEpoch(0) && view.mirror_topic(partition.topic).is_none() {
+                committed.leader_epoch = LeaderEpoch(-1);
+            }
+            Ok(committed)
         };
         let Some(requested) = requested else {
             let mut topics: BTreeMap<(&str, TopicId), Vec<(i32, OffsetResult)>> = BTreeMap::new();

@@ -15,10 +15,12 @@ use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
 use milepost::protocol::ErrorCode;
 use milepost::rpc;
+use milepost::shard::COPIED_OFFSET_MAX;
 use milepost::types::BrokerId;
 use milepost_raft::PeerTraffic;
 use tokio::time::{sleep, timeout};
 
+use crate::leader_epochs::end_of_epoch;
 use crate::support::{
     ReservedPort, T0, TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, config, idempotent_options,
     record_batch, str_bytes, wait_for_metadata, wait_for_replicas, wait_until,
@@ -190,7 +192,7 @@ async fn a_broker_without_a_replica_serves_all_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_that_has_fetched_past_the_end_of_its_epoch_must_ask_for_it_again() {
+async fn librdkafka_sees_no_truncation_after_it_has_fetched_past_the_end_of_its_epoch() {
     let mut cluster = FourBrokers::start().await;
     let serving = cluster.without_replica;
     let mut client = cluster.client(serving).await;
@@ -208,17 +210,12 @@ async fn a_consumer_that_has_fetched_past_the_end_of_its_epoch_must_ask_for_it_a
 
     let mut fetch = cluster.topic.fetch_request(12, 10, 1 << 20, 60_000);
     fetch.topics[0].partitions[0].current_leader_epoch = old_epoch;
-    let partition = OffsetForLeaderPartition::default().with_leader_epoch(old_epoch);
-    let partitions = vec![partition.with_current_leader_epoch(new_epoch)];
-    let topic = OffsetForLeaderTopic::default().with_topic(str_bytes(TOPIC).into()).with_partitions(partitions);
-    let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
     let fetched: FetchResponse = client.request(ApiKey::Fetch, 12, &fetch).await;
     assert_eq!(batches(&fetched.responses[0].partitions[0]).len(), 1);
-    let refused = (ErrorCode::NotLeaderOrFollower.code(), -1);
-    for expected in [refused, refused, refused, (0, 10)] {
-        let response: OffsetForLeaderEpochResponse = client.request(ApiKey::OffsetForLeaderEpoch, 4, &request).await;
-        let end = &response.topics[0].partitions[0];
-        assert_eq!((end.error_code, end.end_offset), expected);
+    // With `client.rack`, the Fetch is on another connection.
+    for client in [&mut client, &mut cluster.client(serving).await] {
+        assert_eq!(end_of_epoch(client, 2, old_epoch, new_epoch).await, (0, COPIED_OFFSET_MAX.0));
+        assert_eq!(end_of_epoch(client, 4, old_epoch, new_epoch).await, (0, 10));
     }
     cluster.stop().await;
 }
@@ -290,13 +287,18 @@ async fn clients_are_directed_to_the_broker_of_their_zone_while_it_is_alive() {
             described.iter().all(|partition| partition.leader_id == without_zone)
         })
         .await;
+        wait_until("the same leader epoch for all clients", async || {
+            let epoch = cluster.partition_metadata(0, cluster.replicas()[0]).await.leader_epoch;
+            let by_zone = join_all((0..4).map(|zone| cluster.partition_metadata(zone, by))).await;
+            let described = cluster.describe_partition(without_replica, by).await;
+            by_zone.iter().all(|partition| partition.leader_epoch == epoch) && described.leader_epoch == epoch
+        })
+        .await;
         let described = cluster.describe_partition(without_replica, by).await;
         assert_eq!(sorted(&described.replica_nodes), sorted(&truth.replica_nodes));
-        assert_eq!(described.leader_epoch, truth.leader_epoch);
         for zone in 0..4 {
             let partition_metadata = cluster.partition_metadata(zone, by).await;
             assert_eq!(partition_metadata.leader_id.0 as usize, zone, "client in z{zone}, response of broker {by}");
-            assert_eq!(partition_metadata.leader_epoch, truth.leader_epoch);
             assert_eq!(
                 sorted(&partition_metadata.replica_nodes),
                 sorted(&truth.replica_nodes),
@@ -306,11 +308,14 @@ async fn clients_are_directed_to_the_broker_of_their_zone_while_it_is_alive() {
             assert!(!partition_metadata.replica_nodes.contains(&(without_replica as i32).into()));
         }
     }
+    let epoch = cluster.partition_metadata(without_replica, without_replica).await.leader_epoch;
     cluster.stop_broker(without_replica).await;
     for by in cluster.replicas() {
         wait_for_metadata(cluster.broker(by), |view| !view.broker(BrokerId(without_replica as i32)).unwrap().alive)
             .await;
-        assert_ne!(cluster.partition_metadata(without_replica, by).await.leader_id.0 as usize, without_replica);
+        let moved = cluster.partition_metadata(without_replica, by).await;
+        assert_ne!(moved.leader_id.0 as usize, without_replica);
+        assert!(moved.leader_epoch > epoch, "librdkafka 2.4 to 2.6 would ignore the new leader");
     }
     cluster.stop().await;
 }

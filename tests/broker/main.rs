@@ -36,6 +36,7 @@ mod inactive_configs;
 mod internal_tls;
 mod joining;
 mod journal;
+mod leader_epochs;
 mod lifecycle;
 mod lifecycle_races;
 mod log_cleaning;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
 use milepost::commit::{TxnMarker, TxnMarkerClient};
@@ -298,11 +297,7 @@ async fn a_prepared_transaction_is_completed_and_late_markers_are_ignored() {
         let slot = state.partition(&state_partition).unwrap().slot;
         (slot, state.transactions().get(slot, "x").unwrap().revision)
     });
-    let metadata: MetadataResponse =
-        client.request(ApiKey::Metadata, 12, &MetadataRequest::default().with_topics(None)).await;
-    let is_state_topic =
-        |topic: &&MetadataResponseTopic| topic.name.as_ref().is_some_and(|n| n.0.as_str() == TRANSACTION_STATE);
-    let term = metadata.topics.iter().find(is_state_topic).unwrap().partitions[0].leader_epoch as u64;
+    let term = broker.shards().get(shard).unwrap().group.leadership().borrow().term;
     let change =
         TransactionChange::Prepare { commit: true, epoch: 1, last_epoch: 0, next_producer_id: None, prepared_at: 0 };
     let entry = TransactionEntry { slot, term, clock_ms: 0, transactional_id: "x".into(), revision, change };

@@ -87,7 +87,7 @@ async fn topics_of_one_name_are_selected_by_id_and_its_leader_epochs_only_grow()
     let (broker, mut client, _store, _dir) = start(&[]).await;
     let topic = TestTopic::create(&mut client, 1, &[]).await;
     topic.produce_records(&mut client, 3).await;
-    let first_epoch = leader_epoch(&broker).await;
+    let first_epoch = topic.list_offsets(&mut client, -1).await.leader_epoch;
     client.delete_topic(TOPIC).await;
     client.create_topic(TOPIC, 1).await;
     let second_epoch = leader_epoch(&broker).await;
@@ -101,8 +101,8 @@ async fn topics_of_one_name_are_selected_by_id_and_its_leader_epochs_only_grow()
         assert_eq!(purged.unwrap()["changed"], changed);
     }
     assert_fails(&broker, &["undelete", TOPIC], "undeleted already").await;
-    let epoch = leader_epoch(&broker).await;
-    assert!(epoch > second_epoch);
+    let epoch = topic.list_offsets(&mut client, -1).await.leader_epoch;
+    assert!(epoch > second_epoch && leader_epoch(&broker).await >= epoch);
     topic.produce_records(&mut client, 1).await;
     assert_eq!(batches(&topic.fetch_partition(&mut client, 12, 0, 10_000).await), [(0, first_epoch, 3), (3, epoch, 1)]);
     topics(&broker, &["delete", TOPIC, "--purge"]).await.unwrap();

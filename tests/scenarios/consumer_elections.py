@@ -17,13 +17,16 @@ CONSUMER = {
     "auto.offset.reset": "error",
     "topic.metadata.refresh.interval.ms": 30,
 }
-TOPICS = [f"topic-{n}" for n in range(9)]
+TOPICS = [f"topic-{n}" for n in range(18)]
 
 admin = AdminClient(CLUSTER)
 for created in admin.create_topics([NewTopic(topic, 1, 3) for topic in TOPICS]).values():
     created.result()
 producer = Producer(CLUSTER | {"enable.idempotence": True})
-consumers = [Consumer(CLUSTER | CONSUMER | {"client.id": f"app,zone=az{n % 3 + 1}"}) for n in range(len(TOPICS))]
+# With a rack, a consumer fetches from one broker and validates its position at another.
+zones = [f"az{n % 3 + 1}" for n in range(len(TOPICS) // 2)]
+places = [{"client.id": f"app,zone={zone}"} for zone in zones] + [{"client.rack": zone} for zone in zones]
+consumers = [Consumer(CLUSTER | CONSUMER | place) for place in places]
 for consumer, topic in zip(consumers, TOPICS):
     consumer.assign([TopicPartition(topic, 0, 0)])
 positions = dict.fromkeys(TOPICS, 0)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Restarts change the leader epochs of partitions, while most consumers of librdkafka stay on their brokers. They refresh their
-# metadata often, and have a Fetch in flight. None may report a truncated log, or read a record twice.
+# metadata often, and have a Fetch in flight. Half of them use client.rack. None may report a truncated log, or read a record twice.
 #
 #   tests/scenarios/consumer_elections.sh [RESTARTS]      12 by default
 set -u

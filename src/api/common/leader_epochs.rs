@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::api::AdminService;
-use crate::metadata::{EPOCH_MARGIN, Topic};
+use crate::metadata::{EPOCH_MARGIN, RootState, Topic};
 use crate::replica::{PartitionQuery, QueryKind, QueryResponse};
 use crate::types::{LeaderEpoch, NodeId, Partition, ShardId};
 
@@ -80,10 +80,10 @@ impl LeaderEpochs {
         LeaderEpochs { shards }
     }
 
-    /// The highest leader epoch of the topic's partitions. Partitions that do not respond in time are ignored.
+    /// The highest log epoch of the topic's partitions. Partitions that do not respond in time are ignored.
     pub async fn max_of_topic(admin: &AdminService, topic: &Arc<Topic>) -> LeaderEpoch {
         let epochs = LeaderEpochs::collect(admin, std::iter::once((topic, all_live(topic)))).await;
-        epochs.shards.keys().filter_map(|shard| epochs.get(*shard, topic)).max().unwrap_or(topic.epoch_base)
+        epochs.shards.keys().filter_map(|shard| epochs.of_log(*shard, topic)).max().unwrap_or(topic.epoch_base)
     }
 
     /// The shards of the topics, and their leaders if known.
@@ -91,9 +91,14 @@ impl LeaderEpochs {
         self.shards.iter().map(|(id, shard)| (*id, shard.leader))
     }
 
-    /// The leader epoch of the topic's partitions in this shard, if known.
-    pub fn get(&self, shard: ShardId, topic: &Topic) -> Option<LeaderEpoch> {
+    /// The leader epoch of the next batches of the topic's partitions in this shard, if known.
+    pub fn of_log(&self, shard: ShardId, topic: &Topic) -> Option<LeaderEpoch> {
         Some(topic.epoch_base.in_term(self.shards.get(&shard)?.term?))
+    }
+
+    /// The epoch that belongs to the leaders of `view`.
+    pub fn advertised(&self, view: &RootState, shard: ShardId, topic: &Topic) -> Option<LeaderEpoch> {
+        Some(self.of_log(shard, topic)?.plus(view.leader_changes(topic, shard)))
     }
 }
 

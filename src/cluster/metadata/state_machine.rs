@@ -13,6 +13,7 @@ use crate::types::{FormatLevel, FormatVersions};
 const SNAPSHOT_VERSIONS: FormatVersions = FormatVersions(&[
     (6, FormatLevel::FIRST),
     (7, FormatLevel::SECOND),
+    (8, FormatLevel::FIFTH),
     #[cfg(feature = "test-format-level")]
     (255, FormatLevel::TEST),
 ]);
@@ -89,7 +90,7 @@ fn check_format_level(state: &RootState) -> Result<(), StateMachineError> {
 }
 
 /// A restore relies on all brokers having the same result (`service_epoch.rs`). So another one needs a new format level.
-fn may_change_serving_brokers(entry: &RootEntry) -> bool {
+pub(super) fn may_change_serving_brokers(entry: &RootEntry) -> bool {
     match entry {
         RootEntry::AlterConfigs { resource: CLAIMS, .. } => false,
         // Drains and impairments.

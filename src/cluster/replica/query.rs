@@ -14,8 +14,8 @@ const TIMESTAMP_EXTENTS_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionQuery {
     pub partition: Partition,
-    /// The leader epoch known to the client (KIP-320), -1 for none. A newer epoch than that of the replica means that
-    /// the replica is behind. An older one is accepted.
+    /// The leader epoch known to the client (KIP-320) without the leader changes, negative for none. A newer epoch than that
+    /// of the replica means that the replica is behind. An older one is accepted.
     pub client_epoch: LeaderEpoch,
     /// Return only records below the last stable offset (Kafka: `isolation.level=read_committed`).
     pub read_committed: bool,

@@ -8,14 +8,20 @@ id_type! {
 }
 
 id_type! {
-    /// Kafka's leader epoch: `epoch_base` of the partition plus the Raft term of its shard.
+    /// Kafka's leader epoch: `epoch_base` of the partition plus the Raft term of its shard. Metadata responses add the
+    /// changes of serving brokers (`metadata/state/leader_changes.rs`).
     LeaderEpoch(i32)
 }
 
 impl LeaderEpoch {
     /// The leader epoch in a Raft term, if `self` is the partition's `epoch_base`.
     pub fn in_term(self, term: u64) -> LeaderEpoch {
-        LeaderEpoch(self.0.saturating_add(i32::try_from(term).unwrap_or(i32::MAX)))
+        self.plus(i32::try_from(term).unwrap_or(i32::MAX))
+    }
+
+    /// Saturates, because clients send any number.
+    pub fn plus(self, epochs: i32) -> LeaderEpoch {
+        LeaderEpoch(self.0.saturating_add(epochs))
     }
 }
 

@@ -40,7 +40,8 @@ pub(super) async fn add_diverging_epochs(
         let epoch =
             epochs.get(&params.fetch.partitions.topics[requested.topic]).and_then(|of| of.get(&requested.index));
         let kind = epoch.copied().map(QueryKind::EpochEnd);
-        let client_epoch = requested.client_epoch;
+        // The Fetch has checked the current epoch.
+        let client_epoch = LeaderEpoch(-1);
         lookups.push(PartitionLookup { location: locations[*position], client_epoch, read_committed: false, kind });
         affected.push((requested.offset, partition));
     }

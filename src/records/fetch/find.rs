@@ -94,20 +94,27 @@ impl FetchService {
     }
 
     /// The topics that were found, by their positions in the session, and the location of each visited partition.
+    /// Updates the leader changes in `params`.
     fn locate_all(
         &self,
-        params: &FetchParams,
+        params: &mut FetchParams,
         permissions: &Permissions,
     ) -> (BTreeMap<usize, Arc<Topic>>, Vec<LocationResult>) {
         let mut topics: BTreeMap<usize, Result<Arc<Topic>, ErrorCode>> = BTreeMap::new();
+        let view = self.cluster.view();
+        let mut leader_changes = BTreeMap::new();
         let locations = params.partitions().iter().map(|requested| {
             let topic = &params.fetch.partitions.topics[requested.topic];
             let find = || locate::find_fetched_topic(&self.cluster, topic, params.is_replica, permissions);
             let topic = topics.entry(requested.topic).or_insert_with(find).as_ref().map_err(|e| *e)?;
             locate::check_epoch(topic, requested.client_epoch)?;
-            locate::locate_partition(topic, requested.index)
+            let location = locate::locate_partition(topic, requested.index)?;
+            let changes = || view.leader_changes(topic, location.shard);
+            leader_changes.entry((requested.topic, location.shard)).or_insert_with(changes);
+            Ok(location)
         });
         let locations = locations.collect();
+        params.leader_changes = leader_changes;
         (topics.into_iter().filter_map(|(position, topic)| Some((position, topic.ok()?))).collect(), locations)
     }
 }

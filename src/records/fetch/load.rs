@@ -219,7 +219,7 @@ impl FetchService {
                 _ => return records,
             }
             queries_left -= 1;
-            let mut query = build_query(params, requested, location.partition, limits.bytes_max);
+            let mut query = build_query(params, requested, *location, limits.bytes_max);
             query.kind = QueryKind::Fetch { offset, bytes_max: limits.bytes_max.max(FURTHER_QUERY_BYTES_MIN) };
             let Some(Ok(QueryResponse::Fetched(current))) = self.replicas.query(location.shard, &[query]).await.pop()
             else {

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
 use kafka_protocol::messages::FetchRequest;
@@ -6,7 +7,7 @@ use crate::fetch::RESPONSE_BYTES_MAX;
 use crate::fetch::partition_set::{PartitionSet, RequestedPartition, Watermarks};
 use crate::fetch::session::{FINAL_EPOCH, SessionFetch, SessionRequest, TOPIC_NAME_BYTES_MAX};
 use crate::protocol::{StrBytes, TopicRef};
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset, ShardId};
 
 /// From this version on, requests contain topic ids instead of names (KIP-516).
 const TOPIC_IDS_VERSION: i16 = 13;
@@ -25,6 +26,8 @@ pub(super) struct FetchParams {
     /// The partitions that this request reads, in that order, and their positions in the session.
     visited: Vec<RequestedPartition>,
     pub positions: Vec<usize>,
+    /// By the position of a visited topic in the session, and shard: how far advertised epochs are above those of the log.
+    pub leader_changes: BTreeMap<(usize, ShardId), i32>,
     pub bytes_min: usize,
     pub bytes_max: usize,
     pub wait_ms: u64,
@@ -44,6 +47,7 @@ impl FetchParams {
             fetch,
             visited: Vec::new(),
             positions: Vec::new(),
+            leader_changes: BTreeMap::new(),
             bytes_min: request.min_bytes.max(0) as usize,
             bytes_max: (request.max_bytes.max(0) as usize).min(RESPONSE_BYTES_MAX),
             wait_ms: request.max_wait_ms.max(0) as u64,

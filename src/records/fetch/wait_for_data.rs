@@ -12,7 +12,7 @@ use crate::replica::{
     ChangedPartitions, FetchedPointers, PartitionQuery, QueryKind, QueryResponse, QueryResponses, ReplicaReader,
     total_bytes,
 };
-use crate::types::{Partition, ShardId};
+use crate::types::ShardId;
 
 /// The location of a requested partition, or an error if it does not exist.
 pub(super) type LocationResult = Result<PartitionLocation, ErrorCode>;
@@ -84,18 +84,13 @@ fn by_shard(params: &FetchParams, locations: &[LocationResult]) -> Vec<ShardQuer
     let mut shards: Vec<ShardQueries> = Vec::new();
     let mut indexes: HashMap<ShardId, usize> = HashMap::new();
     for (position, requested) in params.partitions().iter().enumerate() {
-        let Ok(PartitionLocation { partition, shard }) = locations[position] else { continue };
+        let Ok(location @ PartitionLocation { shard, .. }) = locations[position] else { continue };
         let index = *indexes.entry(shard).or_insert_with(|| {
             shards.push(ShardQueries { shard, positions: Vec::new(), queries: Vec::new(), responses: Vec::new() });
             shards.len() - 1
         });
         shards[index].positions.push(position);
-        shards[index].queries.push(build_query(
-            params,
-            requested,
-            partition,
-            requested.bytes_max.min(params.bytes_max),
-        ));
+        shards[index].queries.push(build_query(params, requested, location, requested.bytes_max.min(params.bytes_max)));
     }
     shards
 }
@@ -103,11 +98,12 @@ fn by_shard(params: &FetchParams, locations: &[LocationResult]) -> Vec<ShardQuer
 pub(super) fn build_query(
     params: &FetchParams,
     requested: &RequestedPartition,
-    partition: Partition,
+    PartitionLocation { partition, shard }: PartitionLocation,
     bytes_max: usize,
 ) -> PartitionQuery {
     let kind = QueryKind::Fetch { offset: requested.offset, bytes_max };
-    PartitionQuery { partition, client_epoch: requested.client_epoch, read_committed: params.read_committed, kind }
+    let client_epoch = requested.client_epoch.plus(-params.leader_changes.get(&(requested.topic, shard)).unwrap_or(&0));
+    PartitionQuery { partition, client_epoch, read_committed: params.read_committed, kind }
 }
 
 fn is_enough(shards: &[ShardQueries], bytes_min: usize) -> bool {

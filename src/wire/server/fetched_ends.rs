@@ -3,7 +3,10 @@
 //! At a new leader epoch, librdkafka requests the end of the epoch of its position (KIP-320). A Fetch that is in flight may move the
 //! position into a later epoch, and the next Metadata response makes that the position to validate. It is then compared with the end
 //! of the earlier epoch, and the consumer fails or reads records again. In Kafka the partition normally moves to another broker, and
-//! the response to the Fetch is dropped. Here the serving broker stays, so the client has to repeat its request.
+//! the response to the Fetch is dropped. Here the serving broker stays.
+//!
+//! Epochs above the base of the topic were never truncated, so librdkafka gets no end for them (`api/offset_for_leader_epoch.rs`).
+//! Earlier ones, such as those from before a restore, need their real end. For these the client has to repeat its request.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

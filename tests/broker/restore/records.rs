@@ -14,6 +14,7 @@ use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
 
 use super::harness::{Broker, Bucket, accept_loss, execute, topic};
 use crate::delete_records::delete;
+use crate::leader_epochs::end_of_epoch;
 use crate::support::{T0, TEST_TIMEOUT, TOPIC, TestClient, str_bytes, wait_until};
 
 const ACLS: &[&str] = &["--authorizer=acl", "--allow-everyone-if-no-acl-found=true"];
@@ -101,6 +102,16 @@ async fn a_consumer_gets_the_tail_only_after_it_knows_the_new_leader_epoch() {
         let partition = &response.responses[0].partitions[0];
         let has_records = partition.records.as_ref().is_some_and(|records| !records.is_empty());
         assert_eq!((partition.error_code, has_records), expected, "epoch {epoch}");
+    }
+    // After a Fetch with an older epoch, librdkafka must ask again. It then sees the restore.
+    let mut fetch = topic().fetch_request(12, 1, 1 << 20, 60_000);
+    fetch.topics[0].partitions[0].current_leader_epoch = new_epoch - 1;
+    let _: FetchResponse = broker.client.request(ApiKey::Fetch, 12, &fetch).await;
+    let end = end_of_epoch(&mut broker.client, 4, old_epoch, new_epoch).await;
+    assert_eq!(end, (0, broker.partition().leader_epochs[1].1.0));
+    let refused = (ErrorCode::NotLeaderOrFollower.code(), -1);
+    for expected in [refused, refused, refused, end] {
+        assert_eq!(end_of_epoch(&mut broker.client, 2, old_epoch, new_epoch).await, expected);
     }
     broker.stop().await;
 }

@@ -1,7 +1,7 @@
 //! The brokers that the controller has taken out of service. `impairment/judge.rs` decides.
 //!
 //! They are configs of a broker that does not exist, so they need no format level. For the same reason `apply` must not depend
-//! on them: earlier releases only replicate them.
+//! on them below level 5: earlier releases only replicate them.
 
 use std::collections::BTreeMap;
 

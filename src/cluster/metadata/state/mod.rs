@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::metadata::entry::{
     ConfigResourceId, Configs, ListenerEndpoint, QuotaEntity, QuotaLimit, RootEntry, RootRejection, RootResponse,
 };
+use crate::metadata::state_machine::may_change_serving_brokers;
 use crate::protocol::TopicRef;
 use crate::security::{AclStore, ScramStore};
 use crate::types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, ShardId, TopicId, arc_map};
@@ -18,6 +19,7 @@ mod configs;
 pub(super) mod deleted;
 mod features;
 pub(super) mod impaired;
+mod leader_changes;
 pub(super) mod mirrors;
 mod moves;
 pub(super) mod recovery;
@@ -158,6 +160,9 @@ pub struct Shard {
     /// KB per second, by the zone of the broker: all produced bytes, and a quarter of the consumed ones. Updated only when
     /// the new values require other serving brokers.
     pub load: BTreeMap<String, u64>,
+    /// The number of the latest change of its serving brokers (`leader_changes.rs`). 0 below format level 5.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub last_leader_change: i32,
 }
 
 const LOG_APPEND_TIME: &str = "LogAppendTime";
@@ -173,6 +178,16 @@ pub const SERVING_BROKERS_CONFIG: &str = "milepost.serving.brokers.min";
 
 impl RootState {
     pub fn apply(&mut self, entry: RootEntry) -> RootResponse {
+        let live_before = may_change_serving_brokers(&entry).then(|| self.live_brokers());
+        let response = self.apply_entry(entry);
+        // A broker serves some clients of nearly every shard.
+        if live_before.is_some_and(|before| before != self.live_brokers()) {
+            self.count_leader_change(&self.shards.keys().copied().collect());
+        }
+        response
+    }
+
+    fn apply_entry(&mut self, entry: RootEntry) -> RootResponse {
         match entry {
             RootEntry::AllocateNodeId { directory } => self.allocate_node_id(directory),
             RootEntry::RegisterBroker(registration) => self.register(registration),
@@ -446,6 +461,7 @@ impl RootState {
             voters_version: 0,
             serving: BTreeMap::new(),
             load: BTreeMap::new(),
+            last_leader_change: 0,
         };
         self.shards.insert(id, Arc::new(shard));
         id
@@ -472,9 +488,8 @@ impl RootState {
     }
 }
 
-#[cfg(feature = "test-format-level")]
-fn is_zero(count: &u64) -> bool {
-    *count == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 fn without_dots(name: &str) -> Cow<'_, str> {

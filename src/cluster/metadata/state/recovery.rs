@@ -260,7 +260,7 @@ impl RootState {
         self.keep_promotions_of(newer);
         self.acls = newer.acls.clone();
         self.scram_credentials = newer.scram_credentials.clone();
-        self.epoch_floor = self.epoch_floor.max(newer.epoch_floor);
+        self.epoch_floor = self.epoch_floor.max(newer.advertised_epoch_floor());
         self.features_epoch = self.features_epoch.max(newer.features_epoch + 1);
     }
 
@@ -270,7 +270,7 @@ impl RootState {
         self.node_next = incarnation.first_node();
         self.epoch_next = incarnation.first_epoch();
         self.producer_id_next = incarnation.first_producer_number();
-        let base = self.epoch_floor.in_term(terms);
+        let base = self.advertised_epoch_floor().in_term(terms);
         self.epoch_floor = base;
         for id in self.topics.keys().copied().collect::<Vec<_>>() {
             self.change_topic(id, |topic| topic.epoch_base = base);

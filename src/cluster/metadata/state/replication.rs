@@ -115,6 +115,7 @@ impl RootState {
         replicas: Vec<(i32, Vec<NodeId>)>,
     ) -> RootResponse {
         self.change_topic(id, |topic| {
+            topic.leader_change_at_creation.get_or_insert_default();
             topic.assigned_replicas.extend(replicas);
             topic.assigned_replicas.retain(|_, nodes| !nodes.is_empty());
         })

@@ -4,7 +4,7 @@
 //! needs neither a vote nor a replica of the shard. The controller assigns it, so that all brokers of a zone have similar
 //! load.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -104,11 +104,14 @@ impl RootState {
     }
 
     pub(super) fn set_serving(&mut self, zone: &str, shards: Vec<(ShardId, Vec<SliceRange>)>) -> RootResponse {
+        let mut changed = BTreeSet::new();
         for (id, ranges) in shards {
-            if let Some(shard) = self.shards.get_mut(&id) {
+            if let Some(shard) = self.shards.get_mut(&id).filter(|shard| shard.serving.get(zone) != Some(&ranges)) {
                 Arc::make_mut(shard).serving.insert(zone.to_owned(), ranges);
+                changed.insert(id);
             }
         }
+        self.count_leader_change(&changed);
         RootResponse::Done
     }
 }

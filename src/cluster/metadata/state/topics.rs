@@ -34,6 +34,10 @@ pub struct Topic {
     /// The latest of these changes that all shards have applied.
     #[serde(default)]
     pub applied_append_time_version: u64,
+    /// The topic counts the changes of serving brokers after this one (`leader_changes.rs`). From format level 5 on.
+    /// Always set if the next field has entries, because fields are stored by position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_change_at_creation: Option<i32>,
     /// By partition, the voters of its shard that a reassignment of only some partitions has named. From format level 5 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub assigned_replicas: BTreeMap<i32, Vec<NodeId>>,
@@ -132,6 +136,7 @@ impl RootState {
             name: new.name,
             replication_factor: new.replication_factor,
             configs: new.configs,
+            leader_change_at_creation: Some(self.last_leader_change_of(&placement)).filter(|number| *number > 0),
             placement,
             live_partitions: 0,
             deleting: false,
@@ -279,7 +284,8 @@ impl RootState {
     }
 
     pub(super) fn delete_topic(&mut self, id: TopicId, epoch: LeaderEpoch) -> RootResponse {
-        self.epoch_floor = self.epoch_floor.max(epoch);
+        let advertised = self.topic(id).map_or(epoch, |topic| self.highest_advertised_epoch(topic, epoch));
+        self.epoch_floor = self.epoch_floor.max(advertised);
         // The name can be used immediately for a new topic, which gets another id.
         if let Some(topic) = self.topics.get(&id).filter(|topic| !topic.deleting) {
             self.names.remove(&*without_dots(&topic.name));
