@@ -1,8 +1,8 @@
-"""Checks the results of tests/scenarios/rolling_bounce.sh: every client continues after every restart of a broker.
+"""Checks the results of tests/lib/bounce_clients.sh: every client continues after every restart of a broker.
 
 usage: rolling_bounce.py DIR SECONDS_MAX CLIENT…
 
-DIR contains `bounces` (ms, kind, broker; the last line is the end) and, for each client, CLIENT.progress (ms,
+DIR contains `bounces` (ms, kind, broker; the first line is the start, the last one the end) and, for each client, CLIENT.progress (ms,
 acknowledged, read, errors). Prints a line per client. Exits with 1 if a client did not write or read anything for more
 than SECONDS_MAX, or did not read all acknowledged records.
 """
@@ -33,11 +33,11 @@ def pauses(progress, column, until):
 
 def main(directory, seconds_max, clients):
     bounces = [(int(ms), kind, broker) for ms, kind, broker in map(str.split, (directory / "bounces").open())]
-    end = bounces[-1][0]
+    began, end = bounces[0][0], bounces[-1][0]
     stuck = False
-    print(f"{'client':<12}{'acked':>9}{'read':>9}{'errors':>8}{'longest pause, s: written':>27}{'read':>7}")
+    print(f"{'client':<20}{'acked':>9}{'read':>9}{'errors':>8}{'longest pause, s: written':>27}{'read':>7}")
     for client in clients:
-        progress = lines(directory / f"{client}.progress")
+        progress = [row for row in lines(directory / f"{client}.progress") if row[0] >= began]
         longest = {}
         for column in (ACKED, READ):
             found = list(pauses(progress, column, end))
@@ -46,10 +46,10 @@ def main(directory, seconds_max, clients):
                 if seconds > seconds_max:
                     stuck = True
                     action = "written" if column == ACKED else "read"
-                    before = [f"{kind} of broker {broker}" for ms, kind, broker in bounces if ms <= start + 1000]
+                    before = [f"{kind} of broker {broker}" for ms, kind, broker in bounces[1:] if ms <= start + 1000]
                     print(f"{client}: nothing {action} for {seconds:.1f} s, after {before[-1] if before else 'the start'}")
         _, acked, read, errors = progress[-1]
-        print(f"{client:<12}{acked:>9}{read:>9}{errors:>8}{longest[ACKED]:>27.1f}{longest[READ]:>7.1f}")
+        print(f"{client:<20}{acked:>9}{read:>9}{errors:>8}{longest[ACKED]:>27.1f}{longest[READ]:>7.1f}")
         if read < acked:
             stuck = True
             print(f"{client}: {acked - read} acknowledged records were never read")

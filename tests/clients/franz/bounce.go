@@ -6,15 +6,15 @@ import (
 	"os"
 	"os/signal"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"milepost.test/tally"
 )
 
-// bounce writes and reads until it is stopped by tests/scenarios/rolling_bounce.sh. It prints its progress five times per second.
+// bounce writes and reads until it is stopped by tests/lib/bounce_clients.sh. It prints its progress five times per second.
 //
 //	franz bounce BOOTSTRAP TOPIC ZONE RECORDS_PER_SECOND
 func bounce(bootstrap, topic, zone string, perSecond int) error {
@@ -40,34 +40,30 @@ func bounce(bootstrap, topic, zone string, perSecond int) error {
 	}
 	defer reader.Close()
 
-	var acked, read, failed atomic.Int64
+	var counts tally.Tally
 	go func() {
 		logged := map[string]bool{}
 		for {
 			fetches := reader.PollFetches(context.Background())
 			fetches.EachError(func(_ string, partition int32, err error) {
-				failed.Add(1)
+				counts.Failed()
 				if text := err.Error(); !logged[text] {
 					logged[text] = true
 					fmt.Fprintf(os.Stderr, "partition %d: %s\n", partition, text)
 				}
 			})
-			read.Add(int64(fetches.NumRecords()))
+			fetches.EachRecord(func(record *kgo.Record) { counts.Read(record.Value) })
 		}
 	}()
-	go func() {
-		for range time.Tick(200 * time.Millisecond) {
-			fmt.Println(time.Now().UnixMilli(), acked.Load(), read.Load(), failed.Load())
-		}
-	}()
+	go counts.PrintRegularly()
 	tick := time.NewTicker(time.Second / time.Duration(perSecond))
 	for sequence := 0; ctx.Err() == nil; sequence++ {
 		record := &kgo.Record{Topic: topic, Value: fmt.Appendf(nil, "%d %0100d", sequence, 0)}
 		writer.Produce(context.Background(), record, func(_ *kgo.Record, err error) {
 			if err != nil {
-				failed.Add(1)
+				counts.Failed()
 			} else {
-				acked.Add(1)
+				counts.Acked(record.Value)
 			}
 		})
 		select {
@@ -80,11 +76,7 @@ func bounce(bootstrap, topic, zone string, perSecond int) error {
 	if err := writer.Flush(drain); err != nil {
 		return err
 	}
-	for read.Load() < acked.Load() && drain.Err() == nil {
-		time.Sleep(50 * time.Millisecond)
-	}
-	fmt.Println(time.Now().UnixMilli(), acked.Load(), read.Load(), failed.Load())
-	return nil
+	return counts.Finish()
 }
 
 // bounceArguments are the arguments after the subcommand.

@@ -11,4 +11,7 @@ require (
 require (
 	github.com/klauspost/compress v1.21.1 // indirect
 	github.com/pierrec/lz4/v4 v4.2.1 // indirect
+	milepost.test/tally v0.0.0
 )
+
+replace milepost.test/tally => ../tally

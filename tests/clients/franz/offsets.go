@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var offsetCases = []namedCase{
@@ -111,14 +111,17 @@ func epoch(ctx context.Context, c *cluster) error {
 		return err
 	}
 	now := topics[topic].Partitions[0].LeaderEpoch
-	var request kadm.OffsetForLeaderEpochRequest
-	request.Add(topic, 0, now)
-	response, err := c.admin.OffsetForLeaderEpoch(ctx, request)
+	// The method of kadm has another name in the release of older.mod.
+	request := kmsg.NewPtrOffsetForLeaderEpochRequest()
+	request.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{
+		Topic: topic, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: -1, LeaderEpoch: now}},
+	}}
+	response, err := request.RequestWith(ctx, c.raw)
 	if err != nil {
 		return err
 	}
-	found := response[topic][0]
-	if found.Err != nil || found.EndOffset != 70 || found.LeaderEpoch != now {
+	found := response.Topics[0].Partitions[0]
+	if found.ErrorCode != 0 || found.EndOffset != 70 || found.LeaderEpoch != now {
 		return fmt.Errorf("epoch %d: %+v", now, found)
 	}
 	return nil

@@ -1,6 +1,8 @@
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
@@ -15,7 +17,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * Writes and reads until it is stopped by tests/scenarios/rolling_bounce.sh. Prints its progress five times per second.
+ * Writes and reads until it is stopped by tests/lib/bounce_clients.sh. Prints its progress five times per second.
  *
  * <p>usage: Bounce BOOTSTRAP TOPIC ZONE RECORDS_PER_SECOND
  */
@@ -23,6 +25,7 @@ public class Bounce {
     static final int PARTITIONS = 3;
     static final Duration PATIENCE = Duration.ofSeconds(60);
     static final AtomicLong acked = new AtomicLong(), read = new AtomicLong(), failed = new AtomicLong();
+    static final Set<String> ackedValues = ConcurrentHashMap.newKeySet(), readValues = ConcurrentHashMap.newKeySet();
     static final AtomicBoolean draining = new AtomicBoolean();
 
     public static void main(String[] arguments) throws Exception {
@@ -52,20 +55,30 @@ public class Bounce {
             long started = System.nanoTime();
             for (long sequence = 0; !stopping.get(); sequence++) {
                 var record = new ProducerRecord<String, String>(topic, (int) (sequence % PARTITIONS), null, sequence + " " + padding);
-                producer.send(record, (metadata, error) -> (error == null ? acked : failed).incrementAndGet());
+                producer.send(record, (metadata, error) -> {
+                    if (error == null) {
+                        ackedValues.add(record.value());
+                    }
+                    (error == null ? acked : failed).incrementAndGet();
+                });
                 long due = started + TimeUnit.SECONDS.toNanos(sequence + 1) / perSecond;
                 TimeUnit.NANOSECONDS.sleep(Math.max(0, due - System.nanoTime()));
             }
             producer.flush();
         }
         long deadline = System.nanoTime() + PATIENCE.toNanos();
-        while (read.get() < acked.get() && System.nanoTime() < deadline) {
+        while (!readValues.containsAll(ackedValues) && System.nanoTime() < deadline) {
             Thread.sleep(50);
         }
         draining.set(true);
         reading.join();
         reporting.join();
         printProgress();
+        ackedValues.removeAll(readValues);
+        if (!ackedValues.isEmpty()) {
+            System.err.println(ackedValues.size() + " acknowledged records were never read");
+            Runtime.getRuntime().halt(1);
+        }
     }
 
     static void read(Map<String, Object> common, String topic, String zone) {
@@ -77,7 +90,10 @@ public class Bounce {
             partitions.forEach(partition -> consumer.seek(partition, 0));
             while (!draining.get()) {
                 try {
-                    read.addAndGet(consumer.poll(Duration.ofMillis(200)).count());
+                    for (var record : consumer.poll(Duration.ofMillis(200))) {
+                        readValues.add(record.value());
+                        read.incrementAndGet();
+                    }
                 } catch (RuntimeException e) {
                     failed.incrementAndGet();
                 }

@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/segmentio/kafka-go"
+	"milepost.test/tally"
 )
 
-// bounce writes and reads until it is stopped by tests/scenarios/rolling_bounce.sh. It prints its progress five times per second. This
+// bounce writes and reads until it is stopped by tests/lib/bounce_clients.sh. It prints its progress five times per second. This
 // client has no rack setting for readers of assigned partitions, so only its client id contains the zone.
 func bounce(bootstrap, topic, zone string, perSecond int) error {
 	const partitions, writers = 3, 8
@@ -40,7 +41,8 @@ func bounce(bootstrap, topic, zone string, perSecond int) error {
 	if err != nil {
 		return err
 	}
-	var acked, read, failed atomic.Int64
+	var counts tally.Tally
+	var sequence atomic.Int64
 	for partition := range partitions {
 		reader := kafka.NewReader(kafka.ReaderConfig{
 			Brokers: seeds, Topic: topic, Partition: partition, MaxWait: 500 * time.Millisecond,
@@ -49,20 +51,16 @@ func bounce(bootstrap, topic, zone string, perSecond int) error {
 		defer reader.Close()
 		go func() {
 			for {
-				if _, err := reader.ReadMessage(context.Background()); err != nil {
-					failed.Add(1)
+				if message, err := reader.ReadMessage(context.Background()); err != nil {
+					counts.Failed()
 					time.Sleep(50 * time.Millisecond)
 				} else {
-					read.Add(1)
+					counts.Read(message.Value)
 				}
 			}
 		}()
 	}
-	go func() {
-		for range time.Tick(200 * time.Millisecond) {
-			fmt.Println(time.Now().UnixMilli(), acked.Load(), read.Load(), failed.Load())
-		}
-	}()
+	go counts.PrintRegularly()
 	writer := &kafka.Writer{
 		Addr: kafka.TCP(seeds...), Topic: topic, RequiredAcks: kafka.RequireAll, Balancer: &kafka.RoundRobin{},
 		BatchTimeout: 5 * time.Millisecond, Transport: &kafka.Transport{ClientID: clientID},
@@ -72,12 +70,12 @@ func bounce(bootstrap, topic, zone string, perSecond int) error {
 	for range writers {
 		writing.Go(func() {
 			tick := time.NewTicker(writers * time.Second / time.Duration(perSecond))
-			for sequence := 0; ctx.Err() == nil; sequence++ {
-				message := kafka.Message{Value: fmt.Appendf(nil, "%d %0100d", sequence, 0)}
+			for ctx.Err() == nil {
+				message := kafka.Message{Value: fmt.Appendf(nil, "%d %0100d", sequence.Add(1), 0)}
 				if err := writer.WriteMessages(context.Background(), message); err != nil {
-					failed.Add(1)
+					counts.Failed()
 				} else {
-					acked.Add(1)
+					counts.Acked(message.Value)
 				}
 				select {
 				case <-tick.C:
@@ -88,9 +86,5 @@ func bounce(bootstrap, topic, zone string, perSecond int) error {
 	}
 	<-ctx.Done()
 	writing.Wait()
-	for deadline := time.Now().Add(time.Minute); read.Load() < acked.Load() && time.Now().Before(deadline); {
-		time.Sleep(50 * time.Millisecond)
-	}
-	fmt.Println(time.Now().UnixMilli(), acked.Load(), read.Load(), failed.Load())
-	return nil
+	return counts.Finish()
 }

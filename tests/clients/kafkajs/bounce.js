@@ -1,4 +1,4 @@
-// Writes until it is stopped by tests/scenarios/rolling_bounce.sh. Prints its progress five times per second.
+// Writes until it is stopped by tests/lib/bounce_clients.sh. Prints its progress five times per second.
 //
 //   node bounce.js BOOTSTRAP TOPIC ZONE RECORDS_PER_SECOND
 //

@@ -1,4 +1,4 @@
-"""Writes and reads with librdkafka until it is stopped by tests/scenarios/rolling_bounce.sh. Prints its progress five times per second.
+"""Writes and reads with librdkafka until it is stopped by tests/lib/bounce_clients.sh. Prints its progress five times per second.
 
 usage: bounce.py BOOTSTRAP TOPIC ZONE RECORDS_PER_SECOND
 
@@ -22,6 +22,7 @@ def main(bootstrap, topic, zone, per_second):
     common = security_settings()
     common |= {"bootstrap.servers": bootstrap, "client.id": f"librdkafka,zone={zone}", "client.rack": zone}
     counts = {"acked": 0, "read": 0, "failed": 0}
+    numbers = {"acked": set(), "read": set()}
     stopping, draining = threading.Event(), threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stopping.set())
     admin = AdminClient(common)
@@ -29,6 +30,11 @@ def main(bootstrap, topic, zone, per_second):
 
     def failed(error):
         counts["failed"] += 1
+
+    def count(kind, error, message):
+        if not error:
+            numbers[kind].add(message.value().split()[0])
+        counts["failed" if error else kind] += 1
 
     def read():
         consumer = Consumer(
@@ -39,7 +45,7 @@ def main(bootstrap, topic, zone, per_second):
         consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
         while not draining.is_set():
             for message in consumer.consume(500, 0.2):
-                counts["failed" if message.error() else "read"] += 1
+                count("read", message.error(), message)
         consumer.close()
 
     def print_progress():
@@ -54,8 +60,8 @@ def main(bootstrap, topic, zone, per_second):
         thread.start()
     producer = Producer(common | {"enable.idempotence": True, "linger.ms": 5, "error_cb": failed})
 
-    def delivered(error, _):
-        counts["failed" if error else "acked"] += 1
+    def delivered(error, message):
+        count("acked", error, message)
 
     sequence, started = 0, time.monotonic()
     while not stopping.is_set():
@@ -68,12 +74,14 @@ def main(bootstrap, topic, zone, per_second):
         producer.poll(0.02)
     producer.flush(PATIENCE_SECONDS)
     deadline = time.monotonic() + PATIENCE_SECONDS
-    while counts["read"] < counts["acked"] and time.monotonic() < deadline:
+    while not numbers["acked"] <= numbers["read"] and time.monotonic() < deadline:
         time.sleep(0.05)
     draining.set()
     for thread in threads:
         thread.join()
     print_progress()
+    if lost := numbers["acked"] - numbers["read"]:
+        sys.exit(f"{len(lost)} acknowledged records were never read")
 
 
 if __name__ == "__main__":

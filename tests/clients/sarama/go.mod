@@ -24,4 +24,7 @@ require (
 	golang.org/x/net v0.65.0 // indirect
 	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/text v0.45.0 // indirect
+	milepost.test/tally v0.0.0
 )
+
+replace milepost.test/tally => ../tally

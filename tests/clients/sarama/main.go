@@ -2,6 +2,7 @@
 // version, a middle one and the newest that it supports.
 //
 //	sarama BOOTSTRAP
+//	sarama bounce BOOTSTRAP TOPIC ZONE RECORDS_PER_SECOND
 //	sarama keys BOOTSTRAP TOPIC COUNT
 //	sarama timed BOOTSTRAP TOPIC RECORDS_PER_SECOND SECONDS
 package main
@@ -29,6 +30,13 @@ func main() {
 	}
 	if len(os.Args) == 6 && os.Args[1] == "timed" {
 		produceTimed(os.Args[2], os.Args[3], parseNumber(os.Args[4]), parseNumber(os.Args[5]))
+		return
+	}
+	if len(os.Args) == 6 && os.Args[1] == "bounce" {
+		if err := bounce(os.Args[2], os.Args[3], os.Args[4], parseNumber(os.Args[5])); err != nil {
+			fmt.Fprintln(os.Stderr, "sarama:", err)
+			os.Exit(1)
+		}
 		return
 	}
 	if len(os.Args) != 2 {

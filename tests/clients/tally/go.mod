@@ -1,0 +1,3 @@
+module milepost.test/tally
+
+go 1.27.0
