@@ -143,6 +143,7 @@ impl FencedStore {
         } else {
             let mut leased = self.leased.lock().expect("no holder panics");
             *leased = (*leased).max(Some(started));
+            self.windows.saturation.record_response();
         }
         self.expect_no_fence()
     }

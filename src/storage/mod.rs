@@ -41,6 +41,7 @@ mod hedger;
 mod http;
 mod inspect;
 pub mod layout;
+mod link_rate;
 mod location;
 pub mod marker;
 mod memory;

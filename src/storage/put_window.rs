@@ -13,6 +13,9 @@
 //! each success restores the room for the usual load.
 //!
 //! While an upload takes much longer than the last one, few bytes are admitted or sent. That limits a burst until a PUT has measured the new latency.
+//!
+//! On a link that is too slow for one object, no window helps. There the oldest upload gets the time that the [`LinkRate`] requires. It
+//! keeps within its deadline plus [`BACKLOG_GRACE`], because shards wait only so long for a missing batch.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -24,6 +27,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::simulated::{has_mutant, limit};
 use crate::storage::http::{patience, transfer_timeout};
+use crate::storage::link_rate::LinkRate;
 use crate::storage::saturation::{RecentBytes, Saturation, USUAL};
 use crate::storage::{StorageError, UploadKind};
 use crate::types::StorageClass;
@@ -82,6 +86,7 @@ struct State {
     /// When a PUT last succeeded in front of a backlog.
     backlog_moved_at: Option<Instant>,
     last_success: Success,
+    link: LinkRate,
     /// Since the last success.
     failures: u32,
 }
@@ -131,6 +136,7 @@ impl PutWindow {
             usual: RecentBytes::new(USUAL),
             backlog_moved_at: None,
             last_success: Success { started: Instant::now(), latency: Duration::ZERO, len: 0 },
+            link: LinkRate::default(),
             failures: 0,
         };
         PutWindow { state: Mutex::new(state), changed: Notify::new(), admission: Default::default(), saturation, kind }
@@ -225,10 +231,12 @@ impl State {
 
     /// Whether the waiting request of `len` bytes may proceed. `admitted` includes it, and must not exceed the limit, because on a
     /// slow link the excess makes requests time out. There are two exceptions: a request that is alone always proceeds, and
-    /// there is room for two requests that are each below the limit, so that the throughput can grow on a slow store.
+    /// there is room for two requests that are each below the limit, so that the throughput can grow on a slow store. That
+    /// ends at a latency at which the second one would miss its deadline.
     fn admits(&self, len: u64) -> bool {
         let bytes_max = self.admitted_max();
-        self.admitted <= if len < bytes_max { bytes_max.max(2 * len) } else { len }
+        let has_room_for_two = len < bytes_max && self.last_success.latency <= ASSURED_TIME_MAX;
+        self.admitted <= bytes_max.max(if has_room_for_two { 2 * len } else { len })
     }
 
     fn sent_max(&self) -> u64 {
@@ -254,11 +262,18 @@ impl State {
             || older.try_fold(len, |sum, len| Some(sum + len).filter(|sum| *sum <= bytes_max)).is_some()
     }
 
+    /// The time for a PUT of the oldest upload, if the link is too slow for the usual limit.
+    fn time_on_slow_link(&self, ticket: u64, len: u64) -> Option<Duration> {
+        let is_oldest = self.uploads.keys().next() == Some(&ticket);
+        Some(self.link.time_for(len)).filter(|time| is_oldest && *time > transfer_timeout(len) && !has_mutant("window"))
+    }
+
     /// Returns whether a backlog waits behind the PUT.
     fn record_success(&mut self, len: u64, started: Instant) -> bool {
         let latency = started.elapsed();
         self.last_success = Success { started, latency, len };
         self.failures = 0;
+        self.link.record_success(len, latency);
         let has_backlog = self.has_backlog();
         self.backlog_moved_at = has_backlog.then(Instant::now).or(self.backlog_moved_at);
         self.stored.add(len);
@@ -334,7 +349,8 @@ impl Turn {
     pub fn extend(&self, deadline: Instant) -> Instant {
         let state = self.window.state();
         let has_moved = state.backlog_moved_at > Some(state.uploads[&self.ticket].entered);
-        if has_moved && !has_mutant("window") { deadline + BACKLOG_GRACE } else { deadline }
+        let is_slow = state.time_on_slow_link(self.ticket, self.len).is_some();
+        if (has_moved || is_slow) && !has_mutant("window") { deadline + BACKLOG_GRACE } else { deadline }
     }
 
     /// Whether a second PUT of the object would only take the link from the first ones. Before the window closes, the sign is that no PUT ends.
@@ -343,7 +359,8 @@ impl Turn {
         let is_behind = state.uploads.range(..self.ticket).next().is_some();
         let is_stuck = is_behind && state.stored.added_at() <= state.uploads[&self.ticket].entered;
         let is_full = state.uploads.len() > 1 && state.queued > state.sent_max();
-        (is_full || is_stuck || state.had_backlog()) && !has_mutant("window")
+        let is_slow = state.time_on_slow_link(self.ticket, self.len).is_some();
+        (is_full || is_stuck || is_slow || state.had_backlog()) && !has_mutant("window")
     }
 
     /// [`Turn::attempt_until`], for an upload without a deadline.
@@ -374,20 +391,35 @@ impl Turn {
         match &result {
             Ok(_) => self.window.change(|state| {
                 let has_backlog = state.record_success(self.len, started);
-                self.window.saturation.record(self.len, has_backlog && !self.window.kind.is_background());
+                self.window.saturation.record(
+                    self.len,
+                    started.elapsed(),
+                    has_backlog && !self.window.kind.is_background(),
+                );
             }),
-            Err(error) if error.is_outage() => self.window.state().record_failure(self.len, is_timeout),
+            Err(error) if error.is_outage() => {
+                let mut state = self.window.state();
+                state.record_failure(self.len, is_timeout);
+                if self.window.saturation.is_store_silent() {
+                    state.link = LinkRate::default();
+                } else if is_timeout {
+                    state.link.record_timeout(self.len, started.elapsed());
+                }
+            }
             Err(_) => {}
         }
         result
     }
 
     /// Whether a PUT is slow because it shares the link with a backlog, or because all are. It hangs instead if a later PUT of similar length has ended,
-    /// or if no upload of any kind has been stored for twice the time limit.
+    /// or if no upload of any kind has been stored for twice the time limit, and the rate of the link does not explain that.
     fn is_merely_slow(&self, started: Instant) -> bool {
         let state = self.window.state();
         let is_overtaken = state.last_success.started > started && 2 * state.last_success.len >= self.len;
         let stall_time = state.oldest_age().min(self.window.saturation.stored_at().elapsed());
+        if state.time_on_slow_link(self.ticket, self.len).is_some_and(|time| started.elapsed() < time) {
+            return !is_overtaken;
+        }
         let hangs = is_overtaken || stall_time >= 2 * transfer_timeout(self.len);
         let is_usual = started.elapsed() < 2 * state.last_success.latency;
         let must_yield = started.elapsed() >= OUTSIDE_TIME_MAX && !state.fits(self.ticket, self.len);

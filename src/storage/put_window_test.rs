@@ -159,6 +159,36 @@ async fn a_link_that_loses_most_of_its_capacity_stays_useful() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_link_that_needs_several_time_limits_for_one_object_stays_useful() {
+    for seconds in [8, 15, 25] {
+        let mut broker = Broker::with_latency(40);
+        broker.offer(MIB, MIB, 30 * SECOND).await;
+        broker.store.bytes_per_second.store(MIB / seconds, Relaxed);
+        let useful = broker.offer(MIB, MIB, 300 * SECOND).await * seconds as f64;
+        assert!(useful > 0.8, "{useful} with {seconds} s for an object");
+        assert!(broker.window.saturation.has_backlog() && broker.window.saturation.is_storing());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_timeout_doubles_the_time_of_the_oldest_put_unless_the_whole_store_is_silent() {
+    for (is_silent, expected) in [(false, [10, 20, 30, 30]), (true, [10, 5, 5, 5])] {
+        let window = Arc::<PutWindow>::default();
+        if is_silent {
+            window.saturation.record_response();
+            sleep(10 * SECOND).await;
+        }
+        let turn = window.enter(MIB as usize);
+        for seconds in expected {
+            let started = Instant::now();
+            let deadline = started + 15 * SECOND;
+            turn.attempt_until::<()>(transfer_timeout(MIB), deadline, std::future::pending()).await.unwrap_err();
+            assert_eq!(started.elapsed().as_secs(), seconds);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_overloaded_link_stays_busy_with_puts_that_succeed() {
     for (len, link, factor) in [(MIB, 5 * MIB, 2), (MIB, 5 * MIB, 10), (7 * MIB, 5 * MIB, 100), (MIB / 8, MIB / 4, 3)] {
         let mut broker = Broker::with_latency(40);
@@ -185,7 +215,7 @@ async fn a_burst_that_is_admitted_at_once_is_stored_in_order() {
     let saturation = broker.window.saturation.clone();
     tokio::spawn(async move {
         loop {
-            saturation.record(100, false);
+            saturation.record(100, STEP, false);
             sleep(SECOND).await;
         }
     });

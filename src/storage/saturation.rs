@@ -7,8 +7,11 @@ use tokio::time::Instant;
 
 const CURRENT: Duration = Duration::from_secs(10);
 pub(super) const USUAL: Duration = Duration::from_secs(300);
-/// Longer than the time between two PUTs on a saturated link.
+/// Longer than the time between two PUTs on a saturated link, unless twice their latency is longer still. Also longer than that
+/// between two renewals of the lease.
 const REMEMBERED: Duration = Duration::from_secs(8);
+/// A compacted object may take minutes.
+const REMEMBERED_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Saturation(Mutex<Stored>);
@@ -17,23 +20,48 @@ pub(crate) struct Saturation(Mutex<Stored>);
 struct Stored {
     current: RecentBytes,
     usual: RecentBytes,
-    /// When a PUT last succeeded in front of a backlog.
-    backlog_moved_at: Option<Instant>,
+    /// After a PUT that has succeeded in front of a backlog.
+    has_backlog_until: Option<Instant>,
+    is_storing_until: Option<Instant>,
+    /// When the lease of the bucket was last renewed.
+    responded_at: Option<Instant>,
 }
 
 impl Default for Saturation {
     fn default() -> Saturation {
         let (current, usual) = (RecentBytes::new(CURRENT), RecentBytes::new(USUAL));
-        Saturation(Mutex::new(Stored { current, usual, backlog_moved_at: None }))
+        Saturation(Mutex::new(Stored {
+            current,
+            usual,
+            has_backlog_until: None,
+            is_storing_until: None,
+            responded_at: None,
+        }))
     }
 }
 
 impl Saturation {
-    pub(super) fn record(&self, len: u64, has_backlog: bool) {
+    pub(super) fn record(&self, len: u64, latency: Duration, has_backlog: bool) {
         let mut stored = self.stored();
         stored.current.add(len);
         stored.usual.add(len);
-        stored.backlog_moved_at = has_backlog.then(Instant::now).or(stored.backlog_moved_at);
+        let until = Instant::now() + (2 * latency).clamp(REMEMBERED, REMEMBERED_MAX);
+        stored.is_storing_until = stored.is_storing_until.max(Some(until));
+        stored.has_backlog_until = stored.has_backlog_until.max(has_backlog.then_some(until));
+    }
+
+    pub(super) fn record_response(&self) {
+        self.stored().responded_at = Some(Instant::now());
+    }
+
+    /// Whether small requests fail too. Then the cause of a timeout is not a slow link.
+    pub(super) fn is_store_silent(&self) -> bool {
+        self.stored().responded_at.is_some_and(|at| at.elapsed() >= REMEMBERED)
+    }
+
+    /// Whether an upload has recently succeeded.
+    pub fn is_storing(&self) -> bool {
+        self.stored().is_storing_until > Some(Instant::now())
     }
 
     pub(super) fn stored_at(&self) -> Instant {
@@ -42,7 +70,7 @@ impl Saturation {
 
     /// Whether uploads wait behind PUTs that succeed.
     pub fn has_backlog(&self) -> bool {
-        self.stored().backlog_moved_at.is_some_and(|at| at.elapsed() < REMEMBERED)
+        self.stored().has_backlog_until > Some(Instant::now())
     }
 
     /// Whether uploads wait, although the broker stores at least half of its usual bytes per second.

@@ -23,7 +23,7 @@ const BYTES_PER_SECOND_MIN: u64 = 2 << 20;
 const PATIENT_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
 /// The slowest rate of one of the many transfers on a saturated link.
-const SATURATED_BYTES_PER_SECOND_MIN: u64 = 8 << 10;
+pub const SATURATED_BYTES_PER_SECOND_MIN: u64 = 8 << 10;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Attempt<'a> {

@@ -24,7 +24,8 @@ use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 pub(super) use self::attempt::{
-    Attempt, check_stored, crc32c_to_store, last_position, patience, read_object, transfer_timeout,
+    Attempt, SATURATED_BYTES_PER_SECOND_MIN, check_stored, crc32c_to_store, last_position, patience, read_object,
+    transfer_timeout,
 };
 use self::body::{UnsentBytes, read_document, request_body};
 pub(super) use self::connect::ConnectOptions;
