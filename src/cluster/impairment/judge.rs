@@ -1,11 +1,16 @@
 //! Decides which brokers are impaired, from their symptoms over time. Pure: the caller passes the time.
+//!
+//! Overload has the symptoms of a fault, and moves with the clients. So each eviction is checked by its result: **if a serving
+//! broker is worse off than the evicted one, the eviction is undone.** The broker is then *reinstated*, and its producers are sent
+//! back to it. While any broker is reinstated, no broker that still works is evicted. The metadata has this state, because the
+//! evicted broker is often the controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::impairment::symptoms::{DISK, Observed, SILENT, Symptom, symptoms};
+use crate::impairment::symptoms::{Observed, SILENT, Severity, Symptom, symptoms};
 use crate::metadata::Impairment;
 use crate::simulated::has_mutant;
 use crate::types::BrokerId;
@@ -18,104 +23,113 @@ const RECOVERY_TIME: Duration = Duration::from_secs(30);
 const RELAPSE_TIME: Duration = Duration::from_secs(300);
 /// A broker that goes silent again within this time is impaired immediately.
 const FLAP_TIME: Duration = Duration::from_secs(60);
-/// For this time, a symptom that has moved with the clients does not take the broker out again.
-const EXCUSE_TIME: Duration = Duration::from_secs(600);
-/// Load can delay a sync for seconds. A longer one hangs.
-const LOADED_SYNC_MS_MAX: u32 = 10_000;
+/// A broker stays reinstated for this time, and then until no broker is saturated.
+const REINSTATED_TIME: Duration = Duration::from_secs(300);
+/// Replaces [`CONFIRM_TIME`] for a stall of a reinstated broker. An overloaded one completes some work in this time.
+const REINSTATED_STALL_TIME: Duration = Duration::from_secs(60);
 
-/// The memory of one controller. The next one starts from the impairments in the metadata.
+/// The memory of one controller. The next one starts from the last [`Decision`], which is in the metadata.
 #[derive(Debug, Default)]
 pub(super) struct Judge(BTreeMap<BrokerId, History>);
 
 #[derive(Debug, Default)]
 struct History {
     sick_since: Option<Instant>,
+    stalled_since: Option<Instant>,
     well_since: Option<Instant>,
     /// The last time at which it was silent, before the current symptoms.
     was_silent_at: Option<Instant>,
     silent_at: Option<Instant>,
     impaired_at: Option<Instant>,
     is_relapse: bool,
-    /// The cause of the last impairment that ended early because other brokers were overloaded, and the time of that end.
-    excuse: Option<(String, Instant)>,
 }
 
-/// Ordered by the strength of the reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
-    Recovering,
-    Slow,
-    Failing,
+#[derive(Debug)]
+pub(super) struct Decision {
+    pub impaired: BTreeMap<BrokerId, Impairment>,
+    pub reinstated: BTreeSet<BrokerId>,
 }
 
-type Judged<'a> = (&'a Observed, Verdict, Impairment);
+/// A reason to keep a broker out of service.
+struct Verdict<'a> {
+    broker: &'a Observed,
+    severity: Severity,
+    impairment: Impairment,
+}
+
+impl Verdict<'_> {
+    /// Whether the broker still serves.
+    fn is_new(&self) -> bool {
+        self.broker.impairment.is_none()
+    }
+}
 
 impl Judge {
-    /// The brokers that are impaired from now on.
-    pub fn impaired(&mut self, brokers: &[Observed], now: Instant) -> BTreeMap<BrokerId, Impairment> {
+    pub fn decide(&mut self, brokers: &[Observed], now: Instant) -> Decision {
         self.0.retain(|id, _| brokers.iter().any(|broker| broker.id == *id));
         let mut symptoms = symptoms(brokers);
-        let mut verdicts = Vec::new();
-        for broker in brokers {
-            let verdict = self.0.entry(broker.id).or_default().update(broker, symptoms.remove(&broker.id), now);
-            verdicts.extend(verdict.map(|(verdict, impairment)| (broker, verdict, impairment)));
-        }
-        self.return_to_overloaded(brokers, &mut verdicts, now);
-        // Overload looks like slowness, and spreads with the moved clients. So slowness takes out no further zone.
-        verdicts.sort_by_key(|(broker, verdict, _)| (broker.impairment.is_none(), *verdict == Verdict::Slow));
-        let first_zone = verdicts.first().map(|(broker, ..)| broker.zone.clone());
-        verdicts.retain(|(broker, verdict, _)| {
-            *verdict != Verdict::Slow || broker.impairment.is_some() || Some(&broker.zone) == first_zone.as_ref()
-        });
+        let judge = |broker| {
+            let &Observed { id, .. } = broker;
+            self.0.entry(id).or_default().update(broker, symptoms.remove(&id), now)
+        };
+        let mut verdicts = Vec::from_iter(brokers.iter().filter_map(judge));
+        let reinstated =
+            if has_mutant("saturation") { BTreeSet::new() } else { check_evictions(brokers, &mut verdicts) };
+        // The clients of one zone can slow down the brokers of the next.
+        verdicts.sort_by_key(|verdict| (verdict.is_new(), verdict.severity == Severity::Slow));
+        let first_zone = verdicts.first().map(|verdict| verdict.broker.zone.clone());
+        verdicts
+            .retain(|of| of.severity != Severity::Slow || !of.is_new() || Some(&of.broker.zone) == first_zone.as_ref());
         // If no broker would serve, those without a symptom return first, then the slow ones, then all.
-        for weakest in [Verdict::Recovering, Verdict::Slow, Verdict::Failing] {
-            let is_out = |id| verdicts.iter().any(|(broker, ..)| broker.id == id);
+        for weakest in [Severity::Recovering, Severity::Slow, Severity::Broken] {
+            let is_out = |id| verdicts.iter().any(|verdict| verdict.broker.id == id);
             if brokers.iter().all(|broker| !broker.is_alive || broker.is_draining || is_out(broker.id)) {
-                verdicts.retain(|(_, verdict, _)| *verdict > weakest);
+                verdicts.retain(|verdict| verdict.severity > weakest);
             }
         }
-        verdicts.into_iter().map(|(broker, _, impairment)| (broker.id, impairment)).collect()
+        let impaired = verdicts.into_iter().map(|verdict| (verdict.broker.id, verdict.impairment)).collect();
+        Decision { impaired, reinstated }
     }
+}
 
-    /// Each eviction is a test. If the symptom ends there and appears at a serving broker, the load has caused it.
-    fn return_to_overloaded(&mut self, brokers: &[Observed], verdicts: &mut Vec<Judged>, now: Instant) {
-        let serving = brokers.iter().filter(|broker| broker.is_alive && broker.impairment.is_none());
-        let is_saturated = serving.filter_map(|broker| broker.vitals.as_ref()).any(|vitals| vitals.is_saturated);
-        let has_symptom = verdicts.iter().any(|(broker, ..)| broker.impairment.is_none());
-        verdicts.retain(|(broker, verdict, impairment)| {
-            let history = self.0.entry(broker.id).or_default();
-            let is_excused = |(cause, at): &(String, Instant)| *cause == impairment.cause && now - *at < EXCUSE_TIME;
-            let is_excused = history.excuse.as_ref().is_some_and(is_excused);
-            let serves = match verdict {
-                Verdict::Recovering => is_saturated || has_symptom,
-                Verdict::Slow => is_saturated || is_excused,
-                Verdict::Failing => {
-                    let is_loaded = broker.vitals.as_ref().is_some_and(|vitals| vitals.sync_ms < LOADED_SYNC_MS_MAX);
-                    is_excused && impairment.cause == DISK && is_loaded
-                }
-            };
-            if serves && *verdict == Verdict::Recovering {
-                history.excuse = Some((impairment.cause.clone(), now));
-            }
-            !serves || has_mutant("saturation")
-        });
-    }
+/// Removes the verdicts that do not help, and returns the reinstated brokers.
+fn check_evictions(brokers: &[Observed], verdicts: &mut Vec<Verdict>) -> BTreeSet<BrokerId> {
+    let serving = brokers.iter().filter(|broker| broker.is_alive && broker.impairment.is_none());
+    let is_saturated = serving.filter_map(|broker| broker.vitals.as_ref()).any(|vitals| vitals.is_saturated);
+    let may_be_overloaded = verdicts.iter().any(|verdict| verdict.is_new() && verdict.severity < Severity::Broken);
+    let is_better_off = |verdict: &mut Verdict| match verdict.severity {
+        Severity::Recovering => is_saturated || may_be_overloaded,
+        Severity::Slow => is_saturated,
+        Severity::Stalled | Severity::Broken => false,
+    };
+    let undone = verdicts.extract_if(.., is_better_off).filter(|verdict| !verdict.is_new());
+    let mut reinstated = BTreeSet::from_iter(undone.map(|verdict| verdict.broker.id));
+    let stays = |broker: &&Observed| {
+        let is_out = verdicts.iter().any(|of| of.broker.id == broker.id && of.severity > Severity::Slow);
+        broker.reinstated_for.is_some_and(|time| time < REINSTATED_TIME || is_saturated) && !is_out
+    };
+    reinstated.extend(brokers.iter().filter(stays).map(|broker| broker.id));
+    verdicts.retain(|verdict| reinstated.is_empty() || !verdict.is_new() || verdict.severity > Severity::Slow);
+    reinstated
 }
 
 impl History {
-    fn update(&mut self, broker: &Observed, symptom: Option<Symptom>, now: Instant) -> Option<(Verdict, Impairment)> {
+    fn update<'a>(&mut self, broker: &'a Observed, symptom: Option<Symptom>, now: Instant) -> Option<Verdict<'a>> {
         let is_within = |at: Option<Instant>, time| at.is_some_and(|at| now - at < time);
         if broker.impairment.is_some() {
             self.impaired_at = Some(now);
         } else {
             self.is_relapse = is_within(self.impaired_at, RELAPSE_TIME);
         }
-        let Some(Symptom { impairment, is_slowness }) = symptom else {
+        let is_stalled = symptom.as_ref().is_some_and(|symptom| symptom.severity == Severity::Stalled);
+        self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or(now));
+        let Some(Symptom { impairment, mut severity }) = symptom else {
             self.sick_since = None;
             self.was_silent_at = self.silent_at;
             let needed = if self.is_relapse { RELAPSE_TIME } else { RECOVERY_TIME };
             let is_recovering = now - *self.well_since.get_or_insert(now) < needed;
-            return broker.impairment.clone().filter(|_| is_recovering).map(|current| (Verdict::Recovering, current));
+            let impairment = broker.impairment.clone().filter(|_| is_recovering)?;
+            return Some(Verdict { broker, severity: Severity::Recovering, impairment });
         };
         self.well_since = None;
         let is_silent = impairment.cause == SILENT;
@@ -129,6 +143,9 @@ impl History {
             !is_confirmed || current.cause == impairment.cause || is_within(self.silent_at, CONFIRM_TIME) && !is_silent
         };
         let impairment = broker.impairment.clone().filter(is_current).or(is_confirmed.then_some(impairment))?;
-        Some((if is_slowness { Verdict::Slow } else { Verdict::Failing }, impairment))
+        if broker.reinstated_for.is_some() && is_within(self.stalled_since, REINSTATED_STALL_TIME) {
+            severity = Severity::Slow;
+        }
+        Some(Verdict { broker, severity, impairment })
     }
 }

@@ -3,7 +3,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use tokio::time::Instant;
 
-use super::judge::Judge;
+use super::judge::{Decision, Judge};
 use super::symptoms::Observed;
 use super::vitals::{DENIED_MS, FAILED_MS, Vitals};
 use crate::types::BrokerId;
@@ -24,6 +24,7 @@ impl Model {
             is_draining: false,
             is_controller: id == 0,
             impairment: None,
+            reinstated_for: None,
             vitals: Some(Vitals { store: Some([40; 5]), ..Vitals::default() }),
         };
         Model { brokers: (0..count).map(broker).collect(), judge: Judge::default(), now: Instant::now() }
@@ -37,8 +38,12 @@ impl Model {
     fn after(&mut self, seconds: u64) -> String {
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
-            let mut impaired = self.judge.impaired(&self.brokers, self.now);
-            self.brokers.iter_mut().for_each(|broker| broker.impairment = impaired.remove(&broker.id));
+            let Decision { mut impaired, reinstated } = self.judge.decide(&self.brokers, self.now);
+            for broker in &mut self.brokers {
+                broker.impairment = impaired.remove(&broker.id);
+                let time = broker.reinstated_for.unwrap_or_default() + Duration::from_secs(1);
+                broker.reinstated_for = reinstated.contains(&broker.id).then_some(time);
+            }
         }
         let describe = |broker: &Observed| Some(format!("{} {}", broker.id, broker.impairment.as_ref()?.cause));
         Vec::from_iter(self.brokers.iter().filter_map(describe)).join(", ")
@@ -103,8 +108,10 @@ fn slowness_does_not_spread_to_a_second_zone() {
     let mut model = Model::new(6);
     model.vitals(2).pause_ms = 900;
     assert_eq!(model.after(6), "2 cpu");
-    [model.vitals(1).pause_ms, model.vitals(2).pause_ms, model.vitals(5).pause_ms] = [900, 0, 900];
-    assert_eq!(model.after(20), "1 cpu");
+    [model.vitals(1).pause_ms, model.vitals(5).pause_ms] = [900, 900];
+    assert_eq!(model.after(20), "2 cpu, 5 cpu");
+    [model.vitals(2).pause_ms, model.vitals(5).pause_ms] = [0, 0];
+    assert_eq!(model.after(20), "", "the symptom has moved with the clients");
 }
 
 #[test]
@@ -138,30 +145,81 @@ fn only_a_failing_broker_stays_out_while_another_one_is_saturated() {
 }
 
 #[test]
-fn a_symptom_that_follows_the_load_takes_each_broker_out_once_in_ten_minutes() {
-    for overloaded_ms in [900, FAILED_MS] {
+fn a_symptom_that_follows_the_load_takes_no_broker_out_twice_whichever_is_the_controller() {
+    let healthy = Vitals { store: Some([40; 5]), ..Vitals::default() };
+    let overloads = [
+        (Vitals { sync_ms: 900, ..healthy.clone() }, 1),
+        (Vitals { pause_ms: 900, ..healthy.clone() }, 1),
+        (Vitals { store: Some([2000, 40, 40, 40, 40]), ..healthy.clone() }, 1),
+        (Vitals { store: Some([FAILED_MS; 5]), is_storing: true, ..healthy.clone() }, 1),
+        (Vitals { store: Some([FAILED_MS; 5]), ..healthy.clone() }, 2),
+        (Vitals { sync_ms: FAILED_MS, ..healthy.clone() }, 2),
+    ];
+    for (overloaded, expected) in overloads {
         let mut model = Model::new(3);
-        let mut seconds_out = 0;
-        for _ in 0..600 {
-            // The clients of broker 1 overload whichever broker serves them.
+        let (mut evictions, mut before) = (0, String::new());
+        for second in 0..290 {
+            // The clients of broker 1 overload whichever broker serves them, which completes some work twice a minute.
             let serving = [1, 2, 0].into_iter().find(|id| model.brokers[*id].impairment.is_none());
-            (0..3).for_each(|id| model.vitals(id).sync_ms = overloaded_ms * u32::from(Some(id) == serving));
-            seconds_out += u32::from(!model.after(1).is_empty());
+            let is_overloaded = |id| Some(id) == serving && second % 30 != 29;
+            (0..3).for_each(|id| *model.vitals(id) = if is_overloaded(id) { &overloaded } else { &healthy }.clone());
+            let impaired = model.after(1);
+            if impaired != before {
+                evictions += usize::from(!impaired.is_empty());
+                (model.judge, before) = (Judge::default(), impaired);
+            }
         }
-        assert!((1..=15).contains(&seconds_out), "{seconds_out} s with syncs of {overloaded_ms} ms");
-        assert_eq!(model.after(1), "");
-        model.vitals(1).sync_ms = 20_000;
-        assert_eq!(model.after(1), "1 disk", "a disk that hangs has no excuse");
+        assert_eq!((evictions, &*before), (expected, ""), "{overloaded:?}");
+    }
+}
+
+/// The eviction of broker 1 is undone, because broker 2 was saturated.
+fn with_reinstated_broker() -> Model {
+    let mut model = Model::new(3);
+    model.vitals(1).sync_ms = 900;
+    assert_eq!(model.after(6), "1 disk");
+    (model.vitals(1).sync_ms, model.vitals(2).is_saturated) = (0, true);
+    assert_eq!(model.after(1), "");
+    model.vitals(2).is_saturated = false;
+    model
+}
+
+#[test]
+fn slowness_takes_a_broker_out_again_after_five_minutes_unless_one_is_saturated() {
+    let mut model = with_reinstated_broker();
+    model.vitals(0).sync_ms = 900;
+    assert_eq!([model.after(299), model.after(1)], ["", "0 disk"]);
+
+    let mut model = with_reinstated_broker();
+    model.vitals(1).is_saturated = true;
+    model.after(600);
+    assert!(model.brokers[1].reinstated_for.is_some());
+}
+
+#[test]
+fn a_failure_takes_a_broker_out_during_an_overload() {
+    let stores = |latencies| Vitals { store: Some(latencies), is_storing: true, ..Vitals::default() };
+    let failures = [
+        (1, Vitals { sync_ms: FAILED_MS, ..Vitals::default() }, 60, "1 disk"),
+        (1, Vitals { is_storing: false, ..stores([FAILED_MS; 5]) }, 60, "1 store"),
+        (1, stores([40, FAILED_MS, 40, 40, 40]), 60, "1 store"),
+        (1, stores([DENIED_MS; 5]), 5, "1 store"),
+        (2, Vitals { sync_ms: FAILED_MS, ..Vitals::default() }, 5, "2 disk"),
+    ];
+    for (broker, vitals, seconds, impaired) in failures {
+        let mut model = with_reinstated_broker();
+        *model.vitals(broker) = vitals;
+        assert_eq!([model.after(seconds), model.after(1), model.after(600)], ["", impaired, impaired]);
     }
 }
 
 #[test]
-fn a_store_that_fails_again_takes_a_broker_out_that_had_to_return() {
+fn a_broker_that_is_slow_without_its_clients_stays_out() {
     let mut model = Model::new(3);
-    for (failing, impaired) in [(1, "1 store"), (2, "2 store"), (1, "1 store")] {
-        (0..3).for_each(|id| model.vitals(id).store = Some([if id == failing { FAILED_MS } else { 40 }; 5]));
-        assert_eq!(model.after(6), impaired);
-    }
+    model.vitals(1).sync_ms = 900;
+    assert_eq!(model.after(6), "1 disk");
+    model.vitals(2).pause_ms = 900;
+    assert_eq!(model.after(600), "1 disk");
 }
 
 #[test]

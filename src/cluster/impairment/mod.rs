@@ -4,7 +4,7 @@
 //! - **Out**: the impaired brokers in the cluster metadata; the [`Standing`](crate::metadata::Standing) of this broker; the
 //!   agreed time.
 //! - **Promises**: a broker is impaired only in favour of one that is not. It keeps its votes and its records. Overload does not
-//!   spread: a saturated broker keeps its clients, and a broker without a symptom returns when the others need it.
+//!   spread: an eviction that leaves a serving broker worse off is undone, and not repeated (`judge.rs`).
 //! - **Never**: stops a process, moves a replica, or probes a store whose requests all succeed quickly.
 //! - **Limits**: nothing is decided while a live broker has a release without vitals.
 //!
@@ -22,7 +22,7 @@ mod symptoms;
 mod vitals;
 mod witness;
 
-pub(crate) use monitor::{ImpairmentMonitor, RUNTIME_DELAYS, Resource};
+pub(crate) use monitor::{ImpairmentMonitor, RUNTIME_DELAYS, Resource, is_store_saturated};
 pub(crate) use vitals::{VITALS_REQUEST, Vitals};
 #[cfg(test)]
 pub(crate) use witness::Witness;

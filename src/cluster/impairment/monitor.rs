@@ -1,6 +1,6 @@
 //! The tasks of each broker: they measure, exchange vitals, and carry out the decisions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use milepost_raft::{LogLimit, NodeId, RaftGroup, StateMachine};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
-use crate::impairment::judge::{CONFIRM_TIME, Judge};
+use crate::impairment::judge::{CONFIRM_TIME, Decision, Judge};
 use crate::impairment::store_probe::{RecentProbes, StoreProbe};
 use crate::impairment::symptoms::Observed;
 use crate::impairment::vitals::{Contact, FAILED_MS, SLOW_MS, VITALS_REQUEST, Vitals, seems_cut_off};
@@ -120,7 +120,7 @@ impl ImpairmentMonitor {
         let has_lasted = |since: Option<Instant>| since.is_some_and(|since| since.elapsed() >= CONFIRM_TIME);
         let state = self.state();
         let resources = [
-            (Resource::Store, self.store.windows.saturation.is_saturated()),
+            (Resource::Store, is_store_saturated(&self.store, &self.cluster.view())),
             (Resource::Disk, has_lasted(state.slow_disk_since)),
             (Resource::Cpu, has_lasted(state.slow_cpu_since)),
         ];
@@ -157,7 +157,8 @@ impl ImpairmentMonitor {
             store: state.probes.best(),
             is_store_erratic: state.probes.are_erratic(),
             lacks_descriptors: state.lacked_descriptors_at.is_some_and(|at| at.elapsed() < ROUND),
-            is_saturated: self.store.windows.saturation.is_saturated(),
+            is_saturated: is_store_saturated(&self.store, &view),
+            is_storing: self.store.windows.saturation.is_storing(),
         }
     }
 
@@ -246,7 +247,8 @@ impl ImpairmentMonitor {
             } else {
                 judge = Judge::default();
                 // A controller of an earlier release would never end an impairment.
-                if let Some(entry) = view.set_impaired(&BTreeMap::new()).filter(|_| self.has_earlier_release()) {
+                let entry = view.set_impaired(&BTreeMap::new(), &BTreeSet::new());
+                if let Some(entry) = entry.filter(|_| self.has_earlier_release()) {
                     let _ = self.cluster.propose(entry, ROUND).await;
                 }
             }
@@ -318,8 +320,8 @@ impl ImpairmentMonitor {
 
     async fn decide(&self, judge: &mut Judge, term: u64) {
         let view = self.cluster.view();
-        let impaired = judge.impaired(&self.observe(&view), Instant::now());
-        let Some(entry) = view.set_impaired(&impaired) else { return };
+        let Decision { impaired, reinstated } = judge.decide(&self.observe(&view), Instant::now());
+        let Some(entry) = view.set_impaired(&impaired, &reinstated) else { return };
         let proposal = Cluster::propose_in_term(self.cluster.root(), term, &entry);
         if let Ok(RpcResponse::Done(_)) = timeout(ROUND, proposal).await {
             for id in
@@ -327,7 +329,7 @@ impl ImpairmentMonitor {
             {
                 match impaired.get(&id) {
                     Some(found) => warn!(peer = id.0, cause = found.cause, reason = found.text, "broker impaired"),
-                    None => info!(peer = id.0, "broker no longer impaired"),
+                    None => info!(peer = id.0, is_reinstated = reinstated.contains(&id), "broker no longer impaired"),
                 }
             }
         }
@@ -351,12 +353,19 @@ impl ImpairmentMonitor {
                     is_draining: view.is_draining(broker.id),
                     is_controller,
                     impairment: view.impairment(broker.id),
+                    reinstated_for: view.reinstated_for(broker.id),
                     vitals: contact.vitals().cloned(),
                 }),
             }
         }
         observed
     }
+}
+
+/// A backlog with much less throughput than usual counts only after an eviction has shown that other brokers do no better.
+pub(crate) fn is_store_saturated(store: &FencedStore, view: &RootState) -> bool {
+    let saturation = &store.windows.saturation;
+    saturation.is_saturated() || saturation.has_backlog() && view.has_reinstated()
 }
 
 fn lacks_descriptors() -> bool {

@@ -12,7 +12,7 @@ use crate::commit::{Attempt, CommitError, PartitionAttempt, SlotError};
 use crate::dynamic_config::TopicClass;
 use crate::ingest::RELAXED_WAIT_MAX;
 use crate::metadata::Standing;
-use crate::metadata::{Topic, is_internal};
+use crate::metadata::{Topic, is_internal, slice_of};
 use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::failure::ProduceFailure;
 use crate::produce::gaps::{SequencedBatch, starts_new_epoch};
@@ -213,6 +213,12 @@ impl ProduceService {
             return Err(ProduceFailure::read_only(error));
         }
         let shard = topic.placement[index as usize];
+        // With `acks=0`, an error would close the connection and lose records.
+        let can_return = validation.can_move && validation.acks != 0;
+        let zone = validation.zone.as_deref();
+        if can_return && self.cluster.view().sends_back(self.cluster.broker_id(), zone, shard, slice_of(&partition)) {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
         let slot = loop {
             match self.available_slot(shard, partition, config.min_insync_replicas, validation).await {
                 Err(_)

@@ -7,7 +7,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
 use crate::console::metrics::{MetricSources, encode_counter, encode_gauge, encode_gauge_family};
-use crate::impairment::RUNTIME_DELAYS;
+use crate::impairment::{RUNTIME_DELAYS, is_store_saturated};
 
 impl MetricSources {
     pub(super) fn encode_impairment(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -19,7 +19,7 @@ impl MetricSources {
         let help = "1 for each broker that is impaired, according to the cluster metadata";
         encode_gauge_family(encoder, "broker_impaired", help, impaired)?;
         let is_saturated =
-            self.produce.ingest.paths().store.as_ref().is_some_and(|store| store.windows.saturation.is_saturated());
+            self.produce.ingest.paths().store.as_ref().is_some_and(|store| is_store_saturated(store, &view));
         let help = "1 while uploads wait for a link or a store that carries as much as it can";
         encode_gauge(encoder, "store_saturated", help, is_saturated.into())?;
         let (delays, help) = (RUNTIME_DELAYS.snapshot(), "How late a timer runs on the threads of clients and Raft");
