@@ -1,5 +1,5 @@
 //! Simulates a whole cluster in one thread and in simulated time: four to six real brokers, their clients, and faults of
-//! processes, zones, disks, network and object store.
+//! processes, zones, disks, network and object store. Some seeds also have a long [`outage`] of the store.
 //!
 //!     cargo run --features simulation --example simulation -- SEED [--seconds N] [--trace FILE] [--mutant KIND]
 //!     cargo run --features simulation --example simulation -- SEED --growth [--trace FILE]
@@ -54,6 +54,7 @@ mod lasting;
 mod layout;
 mod leaders;
 mod operator;
+mod outage;
 mod overload;
 mod producer;
 mod progress;
@@ -259,7 +260,13 @@ impl Simulation {
     }
 
     fn run(mut self, fault_time: Duration, started: Instant, seed: u64) -> ExitCode {
-        self.advance(fault_time, true);
+        let has_outage = outage::has_outage(seed) && self.cluster.mutant.is_none();
+        if has_outage {
+            self.advance_with_outage(fault_time);
+        } else {
+            self.advance(fault_time, true);
+        }
+        println!("fault {} {}", u8::from(has_outage), outage::NAME);
         self.faults.end_all(&mut self.sim);
         self.wait_for_journal_faults();
         self.advance(FAULT_FREE_TIME, false);

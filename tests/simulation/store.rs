@@ -165,6 +165,10 @@ impl SimulatedStore {
         self.with_state(|state| state.broker_faults.insert(BrokerId(broker), fault));
     }
 
+    pub fn clear_broker_faults(&self) {
+        self.with_state(|state| state.broker_faults.clear());
+    }
+
     pub fn late_segment_at(&self) -> Duration {
         self.with_state(|state| state.late_segment_at)
     }

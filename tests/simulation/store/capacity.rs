@@ -23,6 +23,8 @@ pub enum StoreLimit {
     /// Further PUTs get status 503.
     PutBytes(f64),
     PutRequests(f64),
+    /// The PUTs of a broker pass one after the other. One that would wait for more than this time gets status 503.
+    Queue(f64, Duration),
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +42,10 @@ struct State {
     written_bytes: BTreeMap<ObjectId, u64>,
 }
 
+fn slow_down() -> StorageError {
+    StorageError::Retryable { operation: "put", reason: "503 SlowDown".into() }
+}
+
 impl Capacity {
     pub fn set_limit(&self, limit: StoreLimit) {
         self.state().limit = Some(limit);
@@ -55,6 +61,7 @@ impl Capacity {
             Some(StoreLimit::Uplink(rate)) => self.transfer(broker, len, rate).await,
             Some(StoreLimit::PutBytes(rate)) => self.throttle(broker, len as f64 / rate)?,
             Some(StoreLimit::PutRequests(rate)) => self.throttle(broker, 1.0 / rate)?,
+            Some(StoreLimit::Queue(rate, wait_max)) => sleep(self.enqueue(broker, len as f64 / rate, wait_max)?).await,
             Some(StoreLimit::Downlink(_)) | None => {}
         }
         Ok(())
@@ -99,10 +106,21 @@ impl Capacity {
         let (mut state, now) = (self.state(), trace::now());
         let used_until = state.used_until.entry(broker).or_default();
         if *used_until > now {
-            return Err(StorageError::Retryable { operation: "put", reason: "503 SlowDown".into() });
+            return Err(slow_down());
         }
         *used_until = (*used_until).max(now.saturating_sub(Duration::from_secs(1))) + Duration::from_secs_f64(seconds);
         Ok(())
+    }
+
+    /// Returns the time until the end of the PUT. It keeps its place if it is cancelled.
+    fn enqueue(&self, broker: BrokerId, seconds: f64, wait_max: Duration) -> Result<Duration, StorageError> {
+        let (mut state, now) = (self.state(), trace::now());
+        let used_until = state.used_until.entry(broker).or_default();
+        if *used_until > now + wait_max {
+            return Err(slow_down());
+        }
+        *used_until = (*used_until).max(now) + Duration::from_secs_f64(seconds);
+        Ok(*used_until - now)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
