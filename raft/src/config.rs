@@ -7,6 +7,13 @@ use openraft::SnapshotPolicy;
 use crate::snapshot_transfer::PART_BYTES_MAX;
 use crate::{GroupId, NodeError, NodeId, TransportTls};
 
+/// A group elects and commits as long as the syncs of a majority take at most this long.
+pub const SYNC_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The least that a time limit around one commit must allow. An entry waits for the sync that is running, and then for
+/// its own. The rest is a margin.
+pub const COMMIT_TIME_MAX: Duration = SYNC_TIME_MAX.saturating_mul(3);
+
 /// Identity of this node. Sent in every handshake and written into every log segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
@@ -29,7 +36,6 @@ pub struct RaftConfig {
     pub log_must_exist: bool,
     /// Time between the heartbeats of a leader. All groups of a node send them at the same moment.
     pub heartbeat_interval: Duration,
-    /// Also the longest time for a vote, with the sync of the voter.
     pub election_timeout_min: Duration,
     /// Also the leader lease: a follower starts an election `election_timeout_max +
     /// random(election_timeout_min..election_timeout_max)` after the last heartbeat.
@@ -160,9 +166,9 @@ impl RaftConfig {
             election_timeout_min: election_min,
             election_timeout_max: millis(self.election_timeout_max),
             enable_pre_vote: Some(true),
-            quorum_loss_probe_interval: Some(millis(self.election_timeout_max) * 2),
-            // After a restart a leader must not continue in its old term: the state that belonged to the term was in
-            // memory.
+            // It would also silence a leader whose followers have only paused: see `heartbeat`.
+            quorum_loss_probe_interval: None,
+            // A restarted leader would campaign once, without a pre-vote, perhaps before its peers listen.
             enable_leader_restore: Some(false),
             max_payload_entries: 1_024,
             snapshot_policy: SnapshotPolicy::Never,

@@ -9,8 +9,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const PAUSE_MAX: Duration = Duration::from_secs(20);
-/// The candidate and the voter each sync the vote and its result, and may have to wait for an earlier sync.
-pub(crate) const SYNCS_PER_ELECTION: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pace {
@@ -35,7 +33,7 @@ impl ElectionPacer {
         ElectionPacer { term, failed_terms: 0, pre_votes: 0, since: now }
     }
 
-    /// `election_time` is the expected duration of an election.
+    /// `election_time` is the expected duration of an election after this replica has synced its vote.
     pub(crate) fn pace(&mut self, term: u64, election_time: Duration, now: Instant) -> Pace {
         if term != self.term {
             *self = ElectionPacer { failed_terms: self.failed_terms + 1, ..ElectionPacer::new(term, now) };

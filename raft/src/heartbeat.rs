@@ -1,8 +1,13 @@
 //! Sends the heartbeats of all groups that this node leads at the same moment, so that those for one peer share a
 //! packet. The headers of a packet are three times as large as a heartbeat, and another packet acknowledges it.
 //!
-//! The same timer pauses the election timers of groups that have a leader. Otherwise each group would wake up by
+//! The same timer pauses the election timers of followers that have a leader. Otherwise each group would wake up by
 //! itself. For groups without a leader it runs the [`ElectionPacer`].
+//!
+//! **A leader without a majority** must not keep the others from electing one. If it receives nothing, the transport
+//! closes its connections, and new ones need a handshake. If a minority responds, which takes more than three voters,
+//! its heartbeats would renew the leases of that minority for ever. So it transfers leadership to one of them. A leader
+//! whose followers have only paused does neither, and continues as soon as they do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,51 +17,123 @@ use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::dispatch::RequestDispatcher;
-use crate::election_pacer::{ElectionPacer, Pace, SYNCS_PER_ELECTION};
+use crate::election_pacer::{ElectionPacer, Pace};
+use crate::replica::RaftReplica;
+use crate::{NodeId, RaftConfig};
+
+/// Longer than a failover with healthy disks.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until it is aborted. openraft skips followers that have just acknowledged entries.
-pub(crate) async fn send_heartbeats(dispatcher: Arc<RequestDispatcher>, period: Duration) {
-    let mut timer = interval(period);
+pub(crate) async fn send_heartbeats(dispatcher: Arc<RequestDispatcher>, config: Arc<RaftConfig>) {
+    let mut timer = interval(config.heartbeat_interval);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut pacers = BTreeMap::new();
+    let mut groups = BTreeMap::<_, GroupTimers>::new();
+    let mut next_warning = Instant::now();
     loop {
         timer.tick().await;
-        let mut earlier_pacers = std::mem::take(&mut pacers);
-        let mut triggered = Vec::new();
+        let mut earlier = std::mem::take(&mut groups);
+        let mut triggers = Vec::new();
         for replica in dispatcher.replicas() {
-            let (leadership, now) = (*replica.leadership().borrow(), Instant::now());
-            let pace = if leadership.leader.is_none() && replica.voters().len() > 1 && replica.may_campaign() {
-                let pacer = earlier_pacers.remove(&replica.group()).unwrap_or(ElectionPacer::new(leadership.term, now));
-                let election_time = period + replica.log().latest_sync_time() * SYNCS_PER_ELECTION;
-                let randomized = election_time.mul_f64(rand::random_range(0.6..1.2));
-                pacers.entry(replica.group()).or_insert(pacer).pace(leadership.term, randomized, now)
-            } else if replica.has_active_leader(period * 3 / 2) {
-                // An election timer resumes 2.5 periods after the last contact. An election is due after more than 4:
-                // the lease and the election timeout.
-                Pace::Hold
-            } else {
-                Pace::Wait
-            };
-            let (switches, timer_runs) =
-                (replica.raft().runtime_config(), pace == Pace::Wait && replica.may_campaign());
-            // Setting a switch wakes the group.
-            if switches.is_elect_enabled() != timer_runs {
-                switches.elect(timer_runs);
-            }
-            if pace == Pace::Campaign || replica.is_leader() {
-                triggered.push((replica, pace));
+            let timers = groups.entry(replica.group()).or_insert(earlier.remove(&replica.group()).unwrap_or_default());
+            triggers.extend(timers.tick(&replica, &config).map(|trigger| trigger.send(replica)));
+        }
+        let is_leaderless = |timers: &GroupTimers| has_lasted(timers.leaderless_since, WARNING_INTERVAL);
+        let shards = Vec::from_iter(groups.iter().filter(|(_, timers)| is_leaderless(timers)).map(|(id, _)| id.0));
+        if !shards.is_empty() && Instant::now() >= next_warning {
+            next_warning = Instant::now() + WARNING_INTERVAL;
+            tracing::warn!(?shards, "no leader: a majority of the voters must be reachable and able to sync");
+        }
+        // A group that is too busy to accept the trigger does not delay the others. It needs no heartbeats.
+        let _ = timeout(config.heartbeat_interval, join_all(triggers)).await;
+    }
+}
+
+enum Trigger {
+    Heartbeat,
+    Campaign,
+    Transfer(NodeId),
+}
+
+impl Trigger {
+    /// An error means that the replica has stopped. The task that watches the replica reports it.
+    async fn send(self, replica: Arc<RaftReplica>) {
+        let trigger = replica.raft().trigger();
+        match self {
+            Trigger::Heartbeat => drop(replica.unless_stopped(trigger.heartbeat()).await),
+            Trigger::Campaign => drop(replica.unless_stopped(trigger.elect(true)).await),
+            Trigger::Transfer(to) => {
+                tracing::warn!(
+                    shard = replica.group().0,
+                    to = to.0,
+                    "transferring leadership: only a minority responds"
+                );
+                drop(replica.begin_transfer(to).await);
             }
         }
-        let triggers = triggered.into_iter().map(|(replica, pace)| async move {
-            let trigger = replica.raft().trigger();
-            // An error means that the replica has stopped. The task that watches the replica reports it.
-            let call =
-                async { if pace == Pace::Campaign { trigger.elect(true).await } else { trigger.heartbeat().await } };
-            let _ = replica.unless_stopped(call).await;
-        });
-        // A group that is too busy to accept the trigger does not delay the others. It needs no heartbeats.
-        let _ = timeout(period, join_all(triggers)).await;
     }
+}
+
+#[derive(Default)]
+struct GroupTimers {
+    has_ticked: bool,
+    pacer: Option<ElectionPacer>,
+    /// Since when this voter has had no contact to a leader, or as the leader none to a majority.
+    leaderless_since: Option<Instant>,
+    /// Since when some voters respond to this leader, but too few.
+    minority_since: Option<Instant>,
+}
+
+impl GroupTimers {
+    fn tick(&mut self, replica: &RaftReplica, config: &RaftConfig) -> Option<Trigger> {
+        let pace = self.pace(replica, config.heartbeat_interval);
+        let switches = replica.raft().runtime_config();
+        let timer_runs = pace == Pace::Wait && replica.may_campaign();
+        // Setting a switch wakes the group.
+        if switches.is_elect_enabled() != timer_runs {
+            switches.elect(timer_runs);
+        }
+        let lease = config.election_timeout_max;
+        let is_leaderless = !replica.has_active_leader(lease) && replica.is_voter();
+        track(&mut self.leaderless_since, is_leaderless);
+        let successor = is_leaderless.then(|| replica.successor()).flatten();
+        track(&mut self.minority_since, successor.is_some());
+        // The voters that do not respond may be syncing the vote for a new leader.
+        if has_lasted(self.minority_since, lease + replica.log().sync_allowance()) {
+            self.minority_since = None;
+            return successor.map(Trigger::Transfer);
+        }
+        if pace == Pace::Campaign { Some(Trigger::Campaign) } else { replica.is_leader().then_some(Trigger::Heartbeat) }
+    }
+
+    fn pace(&mut self, replica: &RaftReplica, period: Duration) -> Pace {
+        let leadership = *replica.leadership().borrow();
+        let was_just_opened = !std::mem::replace(&mut self.has_ticked, true);
+        // openraft's timer would be overdue at the end of the sync.
+        if replica.waits_for_sync() {
+            return Pace::Hold;
+        }
+        if leadership.leader.is_none() && replica.voters().len() > 1 && replica.may_campaign() {
+            let now = Instant::now();
+            let election_time = (period + replica.log().sync_allowance()).mul_f64(rand::random_range(0.6..1.2));
+            let pacer = self.pacer.get_or_insert(ElectionPacer::new(leadership.term, now));
+            // A restarted leader has no election to wait for.
+            return if was_just_opened { Pace::Campaign } else { pacer.pace(leadership.term, election_time, now) };
+        }
+        self.pacer = None;
+        // An election timer resumes 2.5 periods after the last contact. An election is due after more than 4: the lease
+        // and the election timeout. The timer of a leader is only due after a transfer that has failed.
+        if !replica.is_leader() && replica.has_active_leader(period * 3 / 2) { Pace::Hold } else { Pace::Wait }
+    }
+}
+
+/// Keeps the time since which a condition has held without a break.
+fn track(since: &mut Option<Instant>, holds: bool) {
+    *since = holds.then(|| since.unwrap_or_else(Instant::now));
+}
+
+fn has_lasted(since: Option<Instant>, time: Duration) -> bool {
+    since.is_some_and(|since| since.elapsed() >= time)
 }
 
 #[cfg(test)]

@@ -87,7 +87,7 @@ mod testing;
 
 pub use address_shares::{AddressShare, AddressShares, client_address};
 pub use checksum::Divergence;
-pub use config::{NodeIdentity, RaftConfig};
+pub use config::{COMMIT_TIME_MAX, NodeIdentity, RaftConfig, SYNC_TIME_MAX};
 pub use data_dir::DataDirUsage;
 pub use error::{CallError, NodeError, ProposeError, ReadError, StateMachineError, WaitError};
 pub use group::{Leadership, MemberProgress, Proposal, RaftGroup, ReplicationProgress, StateCopy};

@@ -23,7 +23,7 @@ use crate::snapshot::SnapshotData;
 use crate::snapshot_transfer::SnapshotTransfer;
 use crate::transport::{ConnectionClass, PeerConnections, SentRequest, kind};
 use crate::types::{AppendRequest, LogId, TypeConfig, Vote};
-use crate::{CallError, GroupId, NodeId};
+use crate::{COMMIT_TIME_MAX, CallError, GroupId, NodeId};
 
 type RpcError = RPCError<TypeConfig>;
 type AppendResult = openraft::raft::AppendResult<TypeConfig>;
@@ -31,6 +31,10 @@ type AppendResults<'s> = BoxStream<'s, Result<AppendResult, RpcError>>;
 
 /// Append requests in flight to one follower.
 const IN_FLIGHT_MAX: usize = 64;
+
+/// Limit for a response that follows syncs of the peer: an append can need those of a vote and a truncation before its
+/// own. A late vote is safe, because it belongs to its term. The transport detects a dead connection earlier.
+const RESPONSE_TIMEOUT: Duration = COMMIT_TIME_MAX.saturating_mul(2);
 
 /// Pause after the connection to a follower was lost while it installs a snapshot.
 const INSTALL_RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -47,8 +51,6 @@ pub(crate) struct GroupNetwork {
     pub(crate) is_stopping: Arc<AtomicBool>,
     /// Number of the next append stream. All groups of the node share it.
     pub(crate) next_session: Arc<AtomicU32>,
-    /// Limit for the response to an append. The transport detects a dead connection earlier.
-    pub(crate) append_timeout: Duration,
     pub(crate) install_timeout: Duration,
 }
 
@@ -57,7 +59,7 @@ impl GroupNetwork {
     pub(crate) async fn fetch_checksum(&self, target: NodeId, request: ChecksumRequest) -> Option<u32> {
         let client = PeerClient { network: self.clone(), target, is_heartbeat: false };
         let body = messages::encode_checksum_request(self.group, &request);
-        let response = client.call(kind::CHECKSUM, body, self.append_timeout).await.ok()?;
+        let response = client.call(kind::CHECKSUM, body, RESPONSE_TIMEOUT).await.ok()?;
         messages::decode_checksum_response(response).ok()?
     }
 }
@@ -230,19 +232,19 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let body = messages::encode_vote_request(self.network.group, &request);
-        Ok(messages::decode_vote_response(self.call(kind::VOTE, body, option.hard_ttl()).await?)?)
+        Ok(messages::decode_vote_response(self.call(kind::VOTE, body, RESPONSE_TIMEOUT).await?)?)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let body = messages::encode_vote_request(self.network.group, &request);
-        Ok(messages::decode_vote_response(self.call(kind::PRE_VOTE, body, option.hard_ttl()).await?)?)
+        Ok(messages::decode_vote_response(self.call(kind::PRE_VOTE, body, RESPONSE_TIMEOUT).await?)?)
     }
 
     async fn full_snapshot(
@@ -269,10 +271,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let body = messages::encode_transfer_leader_request(self.network.group, &request);
-        Ok(messages::decode_transfer_leader_response(self.call(kind::TRANSFER_LEADER, body, option.hard_ttl()).await?)?)
+        Ok(messages::decode_transfer_leader_response(self.call(kind::TRANSFER_LEADER, body, RESPONSE_TIMEOUT).await?)?)
     }
 }
 
@@ -301,19 +303,18 @@ impl<S: Stream<Item = AppendRequest> + Unpin> AppendPipeline<'_, S> {
     /// The next result, in request order.
     async fn next(&mut self) -> Option<Result<AppendResult, RpcError>> {
         loop {
-            let within = self.client.network.append_timeout;
             let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
             let event = match (&mut self.input, self.in_flight.front_mut()) {
                 (None, None) => return None,
                 (Some(input), None) => PipelineEvent::Input(input.next().await),
                 (Some(input), Some(oldest)) if has_room => {
-                    let response = std::pin::pin!(oldest.request.response(within));
+                    let response = std::pin::pin!(oldest.request.response(RESPONSE_TIMEOUT));
                     match futures::future::select(input.next(), response).await {
                         Either::Left((request, _)) => PipelineEvent::Input(request),
                         Either::Right((response, _)) => PipelineEvent::Response(response),
                     }
                 }
-                (_, Some(oldest)) => PipelineEvent::Response(oldest.request.response(within).await),
+                (_, Some(oldest)) => PipelineEvent::Response(oldest.request.response(RESPONSE_TIMEOUT).await),
             };
             match event {
                 PipelineEvent::Input(None) => self.input = None,

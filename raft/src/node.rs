@@ -108,7 +108,7 @@ impl RaftNode {
         let (listen_addr, accepting) = listener.listen(config.listen).await.map_err(NodeError::io(operation))?;
         let listener_task = tokio::spawn(accepting).abort_handle();
         let heartbeat_task =
-            tokio::spawn(heartbeat::send_heartbeats(dispatcher.clone(), config.heartbeat_interval)).abort_handle();
+            tokio::spawn(heartbeat::send_heartbeats(dispatcher.clone(), config.clone())).abort_handle();
         let comparison_task =
             tokio::spawn(compare_replicas(dispatcher.clone(), config.checksum_interval)).abort_handle();
         let peers = PeerConnections::new(identity.clone(), config.tls.clone(), limits, traffic.clone());
@@ -247,7 +247,6 @@ impl RaftNode {
             pending_reads: pending_reads.clone(),
             is_stopping: is_stopping.clone(),
             next_session: inner.next_session.clone(),
-            append_timeout: inner.config.progress_timeout * 5,
             install_timeout: inner.config.install_timeout,
         };
         let raft_config = Arc::new(inner.config.openraft_config(group)?);
@@ -256,6 +255,7 @@ impl RaftNode {
         if !log.may_campaign() {
             raft.runtime_config().elect(false);
         }
+        failover::end_stored_lease(&raft, log.vote()).await;
         let parts = ReplicaParts {
             group,
             node: inner.identity.node_id,

@@ -1,4 +1,4 @@
-//! Nodes that shut down cleanly log no warnings or errors.
+//! Nodes that shut down cleanly log no warnings or errors. A node without a leader does.
 
 use std::fmt::{self, Write as _};
 use std::sync::{Arc, Mutex};
@@ -7,7 +7,8 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-use crate::testing::RaftTestCluster;
+use crate::NodeId;
+use crate::testing::{RaftTestCluster, eventually};
 
 /// Collects the messages above "info" that the broker's own log filter passes: our warnings and errors of openraft.
 #[derive(Clone, Default)]
@@ -59,4 +60,14 @@ fn a_clean_shutdown_logs_no_warnings() {
         node.run(stopping).expect("no panic");
     }
     assert_eq!(*warnings.0.lock().unwrap(), Vec::<String>::new());
+}
+
+#[test]
+fn a_voter_warns_while_its_group_has_no_leader() {
+    let warnings = CollectedWarnings::default();
+    let mut cluster = RaftTestCluster::start_with_subscriber(3, 1, |_| {}, warnings.clone());
+    [1, 2].into_iter().for_each(|id| cluster.take(NodeId(id)).kill());
+    eventually(|| {
+        warnings.0.lock().unwrap().iter().any(|line| line.contains("no leader") && line.contains("shards=[1]"))
+    });
 }

@@ -63,7 +63,14 @@ pub fn machine() -> Arc<Machine> {
 }
 
 pub(crate) fn sync_time() -> Duration {
-    SYNC_TIME + machine().disk_delay()
+    SYNC_TIME + Duration::from_millis(SYNC_DELAY_MS.load(Ordering::Relaxed)) + machine().disk_delay()
+}
+
+static SYNC_DELAY_MS: AtomicU64 = AtomicU64::new(0);
+
+/// From now on, delays each sync of all logs.
+pub fn set_sync_delay(delay: Duration) {
+    SYNC_DELAY_MS.store(delay.as_millis() as u64, Ordering::Relaxed);
 }
 
 static DISK_DELAY_MS: AtomicU64 = AtomicU64::new(0);
@@ -71,6 +78,12 @@ static DISK_DELAY_MS: AtomicU64 = AtomicU64::new(0);
 /// From now on, delays all work on blocking threads, such as writing a snapshot.
 pub fn set_disk_delay(delay: Duration) {
     DISK_DELAY_MS.store(delay.as_millis() as u64, Ordering::Relaxed);
+}
+
+/// Ends the delays of [`set_sync_delay`] and [`set_disk_delay`].
+pub fn reset_delays() {
+    set_sync_delay(Duration::ZERO);
+    set_disk_delay(Duration::ZERO);
 }
 
 pub(crate) async fn wait_for_disk_delay() {

@@ -16,13 +16,12 @@ use tokio::sync::oneshot;
 use super::record::LogRecord;
 use super::recovery::GroupLogState;
 use super::writer::{LogChange, LogWrite, SharedLog};
-use crate::GroupId;
-use crate::LogPosition;
 use crate::apply::ErasedStateMachine;
 use crate::codec::payload_bytes;
 use crate::sync::lock;
 use crate::types::position;
 use crate::types::{EntryPayload, LogEntry, LogId, TypeConfig, Vote};
+use crate::{GroupId, LogPosition};
 
 /// An append request to a follower contains about this many payload bytes, or a single larger entry.
 const READ_BYTES_MAX: u64 = 1 << 20;
@@ -53,6 +52,8 @@ struct GroupLogInner {
     vote_floor: Option<LogId>,
     /// See [`crate::RaftNode::expect_committed`]. Not stored.
     known_commit: Option<u64>,
+    /// See [`GroupLog::blocks_replica`].
+    blocks_replica: bool,
     entries: VecDeque<LogEntry>,
 }
 
@@ -67,6 +68,7 @@ impl GroupLog {
             queued_commit: recovered.committed,
             vote_floor: recovered.vote_floor,
             known_commit: None,
+            blocks_replica: false,
             entries,
         };
         let state = Arc::new(Mutex::new(state));
@@ -82,9 +84,14 @@ impl GroupLog {
         }
     }
 
-    /// At most a second, because an idle log keeps the time of a single stall.
-    pub(crate) fn latest_sync_time(&self) -> Duration {
-        self.log.stats().sync_timer.latest().min(Duration::from_secs(1))
+    /// See [`crate::RaftNode::sync_allowance`].
+    pub(crate) fn sync_allowance(&self) -> Duration {
+        self.log.stats().sync_timer.allowance()
+    }
+
+    /// Whether openraft waits for the sync of a vote or a truncation. It processes no message in this time.
+    pub(crate) fn blocks_replica(&self) -> bool {
+        self.state().blocks_replica
     }
 
     /// Notifies `machine` of every appended entry.
@@ -220,6 +227,20 @@ impl GroupLog {
         self.submit_and_wait(change, None, encoded).await
     }
 
+    async fn write_blocking_replica(&self, change: LogChange, record: LogRecord) -> io::Result<()> {
+        self.state().blocks_replica = true;
+        let result = self.write_and_wait(change, record).await;
+        self.state().blocks_replica = false;
+        result
+    }
+
+    /// The record becomes durable with the next sync, and before all later records.
+    fn write_without_sync(&self, change: LogChange, record: LogRecord) {
+        let mut encoded = Vec::new();
+        record.encode(self.group, &mut encoded);
+        self.log.submit_now(LogWrite { group: self.group, change, commit_bytes: None, encoded, on_synced: None });
+    }
+
     async fn submit_and_wait(&self, change: LogChange, commit_bytes: Option<u64>, encoded: Vec<u8>) -> io::Result<()> {
         let (sender, synced) = oneshot::channel();
         // The record is durable even if the caller no longer waits.
@@ -312,9 +333,15 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         self.clone()
     }
 
+    /// That the candidate of the stored vote has won needs no sync: Raft requires only the term and the candidate to be
+    /// durable. With a sync, a new leader on a slow disk would be silent for longer than its voters wait.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.state().vote = Some(*vote);
-        self.write_and_wait(LogChange::Vote, LogRecord::Vote(*vote)).await
+        let stored = self.state().vote.replace(*vote);
+        if stored.is_some_and(|stored| stored.leader_id == vote.leader_id) {
+            self.write_without_sync(LogChange::Vote, LogRecord::Vote(*vote));
+            return Ok(());
+        }
+        self.write_blocking_replica(LogChange::Vote, LogRecord::Vote(*vote)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -384,7 +411,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             let keep = state.offset(from);
             state.entries.truncate(keep);
         }
-        self.write_and_wait(LogChange::TruncateFrom(from), LogRecord::TruncateAfter(last)).await
+        self.write_blocking_replica(LogChange::TruncateFrom(from), LogRecord::TruncateAfter(last)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
@@ -394,15 +421,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             state.entries.drain(..drop);
             state.purged = Some(upto);
         }
-        let mut encoded = Vec::new();
-        LogRecord::Purge(upto).encode(self.group, &mut encoded);
-        self.log.submit_now(LogWrite {
-            group: self.group,
-            change: LogChange::Purge(upto.index),
-            commit_bytes: None,
-            encoded,
-            on_synced: None,
-        });
+        self.write_without_sync(LogChange::Purge(upto.index), LogRecord::Purge(upto));
         Ok(())
     }
 }

@@ -9,8 +9,8 @@
 //! records. When most bytes are dead, the live records of the oldest segment are copied forward to the newest
 //! ([`segments`]), so that groups with little traffic do not keep old segments alive.
 //!
-//! **Promises:** a vote or an append is only reported as done after its sync. After a failed write or sync, nothing is
-//! reported as done again. Recovery removes only data that a crash can have left incomplete at the end of the last
+//! **Promises:** a vote for a new candidate or an append is only reported as done after its sync. After a failed write or
+//! sync, neither is reported as done again. Recovery removes only data that a crash can have left incomplete at the end of the last
 //! segment, and rejects all other damage.
 //!
 //! **Never:** reads a segment while running, except to copy it forward, or preallocates file space. File sizes

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::COMMIT_TIME_MAX;
 use crate::sync::lock;
 
 /// After this time without a sync, nothing is known about the disk.
@@ -35,12 +36,13 @@ impl SyncTimer {
         }
     }
 
-    /// The duration of the last write with its sync.
-    pub(crate) fn latest(&self) -> Duration {
-        lock(&self.0).latest
+    /// What [`COMMIT_TIME_MAX`] is for a disk that is as fast as this one was at its last sync. Limited, because an idle
+    /// log keeps the time of a single stall.
+    pub(crate) fn allowance(&self) -> Duration {
+        (lock(&self.0).latest * 3).min(COMMIT_TIME_MAX)
     }
 
-    /// The same if it was recent, or the age of the running write if that is longer.
+    /// The duration of the last write with its sync if it was recent, or the age of the running write if that is longer.
     pub(crate) fn current(&self) -> Duration {
         let times = lock(&self.0);
         let recent = times.latest_end.filter(|end| end.elapsed() < RECENT).map(|_| times.latest);
@@ -69,6 +71,6 @@ mod tests {
         timer.end_write(false);
         assert_eq!(timer.current(), slow);
         advance(RECENT).await;
-        assert_eq!([timer.current(), timer.latest(), timer.total()], [Duration::ZERO, slow, slow]);
+        assert_eq!([timer.current(), timer.allowance(), timer.total()], [Duration::ZERO, COMMIT_TIME_MAX, slow]);
     }
 }

@@ -224,7 +224,9 @@ fn start_writer(
         {
             let batch = WriteBatch::collect(first, &mut inbox);
             writer.append(&batch);
-            tokio::time::sleep(crate::simulation::sync_time()).await;
+            if writer.must_sync(&batch) {
+                tokio::time::sleep(crate::simulation::sync_time()).await;
+            }
             closed = writer.complete(batch);
         }
         drop(dir_lock);
@@ -285,10 +287,14 @@ impl LogWriter {
         self.run_step(|writer| writer.write(batch));
     }
 
+    fn must_sync(&self, batch: &WriteBatch) -> bool {
+        self.unsynced && batch.writes.iter().any(|write| write.on_synced.is_some())
+    }
+
     /// Syncs if an operation requires it and completes all operations. Only then deletes and copies segments, because
     /// that can take long. Returns the sender of a close request.
     fn complete(&mut self, batch: WriteBatch) -> Option<oneshot::Sender<()>> {
-        let syncs = self.unsynced && batch.writes.iter().any(|write| write.on_synced.is_some());
+        let syncs = self.must_sync(&batch);
         if syncs {
             self.run_step(LogWriter::sync);
         }

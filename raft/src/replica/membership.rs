@@ -7,16 +7,16 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::raft::TransferLeaderRequest;
 use openraft::{ChangeMembers, EmptyNode, RaftMetrics, ServerState};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::RaftReplica;
 use crate::codec::CONFIGS_MAX;
-use crate::election_pacer::SYNCS_PER_ELECTION;
+use crate::sync::lock;
 use crate::types::TypeConfig;
-use crate::{NodeError, NodeId};
+use crate::{COMMIT_TIME_MAX, NodeError, NodeId};
 
-/// Limit for the commit of a membership change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limit for a membership change, which has up to two entries.
+const CHANGE_TIMEOUT: Duration = COMMIT_TIME_MAX.saturating_mul(2);
 const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 impl RaftReplica {
@@ -101,7 +101,8 @@ impl RaftReplica {
         if !self.voters().contains(&to) {
             return Err(NodeError::Refused(format!("node {to} is not a voter")));
         }
-        let catch_up_timeout = (self.parts.config.election_timeout_max / 2).max(CATCH_UP_TIMEOUT_MIN);
+        let catch_up_timeout =
+            (self.parts.config.election_timeout_max / 2).max(CATCH_UP_TIMEOUT_MIN) + self.parts.log.sync_allowance();
         let equal = |metrics: &RaftMetrics<TypeConfig>| {
             let matched = metrics.replication.as_ref().and_then(|progress| progress.get(&to).copied().flatten());
             metrics.state != ServerState::Leader || matched.map(|id| id.index) == metrics.last_log_index
@@ -112,9 +113,7 @@ impl RaftReplica {
             Ok(Err(_)) => return Err(NodeError::Stopped("replica has stopped".into())),
             Err(_) => return Err(NodeError::Refused(format!("the log of node {to} is not equal"))),
         }
-        self.unless_stopped(self.parts.raft.trigger().transfer_leader(to))
-            .await?
-            .map_err(|error| self.fatal(&error))?;
+        self.begin_transfer(to).await?;
         let mut leading = self.leadership.subscribe();
         let transferred = leading.wait_for(|now| now.term > leadership.term && now.leader.is_some());
         match timeout(catch_up_timeout * 2, transferred).await {
@@ -125,8 +124,23 @@ impl RaftReplica {
         }
     }
 
+    /// This leader accepts no proposal and sends no heartbeat from now on. If the successor does not win, it campaigns again.
+    pub(crate) async fn begin_transfer(&self, to: NodeId) -> Result<(), NodeError> {
+        self.expect_successor();
+        self.unless_stopped(self.parts.raft.trigger().transfer_leader(to)).await?.map_err(|error| self.fatal(&error))
+    }
+
+    pub(super) fn expect_successor(&self) {
+        *lock(&self.transfer_until) = Some(Instant::now() + self.parts.log.sync_allowance());
+    }
+
+    /// Whether a campaign of this replica would interrupt an election that only waits for a disk.
+    pub(crate) fn waits_for_sync(&self) -> bool {
+        self.parts.log.blocks_replica() || lock(&self.transfer_until).is_some_and(|until| Instant::now() < until)
+    }
+
     /// The voter that should lead after this node: one that responded recently, with the longest log.
-    fn successor(&self) -> Option<NodeId> {
+    pub(crate) fn successor(&self) -> Option<NodeId> {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {
             return None;
@@ -140,7 +154,7 @@ impl RaftReplica {
     }
 
     /// Called when the process of the leader has exited. Starts an election without waiting for the end of the lease.
-    /// The voters do this one after the other, `campaign_time` and the syncs of an election apart.
+    /// The voters do this one after the other, `campaign_time` and the sync of a vote apart.
     pub(crate) async fn replace_leader(&self, exited_leader: NodeId, campaign_time: Duration) {
         let metrics = self.metrics();
         let candidates: Vec<NodeId> =
@@ -148,7 +162,7 @@ impl RaftReplica {
         let Some(position) = candidates.iter().position(|node| *node == self.parts.node) else { return };
         // The groups of one failed node start with different candidates.
         let turn = (position + self.parts.group.0 as usize) % candidates.len();
-        let campaign_time = campaign_time + self.parts.log.latest_sync_time() * SYNCS_PER_ELECTION;
+        let campaign_time = campaign_time + self.parts.log.sync_allowance();
         tokio::time::sleep(campaign_time * turn as u32).await;
         if !self.is_led_by(exited_leader) || !self.may_campaign() {
             return;

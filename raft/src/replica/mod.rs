@@ -43,6 +43,8 @@ pub(crate) struct RaftReplica {
     leadership: watch::Sender<Leadership>,
     stopped: watch::Sender<Option<String>>,
     last_contact: Mutex<Option<Instant>>,
+    /// Until then, the successor of a transfer may be syncing its vote.
+    transfer_until: Mutex<Option<Instant>>,
     writing_snapshot: tokio::sync::Mutex<()>,
     installing_snapshot: tokio::sync::Mutex<()>,
     /// The installation of the last snapshot that a leader has sent.
@@ -95,6 +97,7 @@ impl RaftReplica {
             leadership: watch::Sender::default(),
             stopped: watch::Sender::default(),
             last_contact: Mutex::default(),
+            transfer_until: Mutex::default(),
             writing_snapshot: tokio::sync::Mutex::default(),
             installing_snapshot: tokio::sync::Mutex::default(),
             installation: Mutex::default(),
@@ -248,6 +251,7 @@ impl RaftReplica {
             kind::TRANSFER_LEADER if !self.may_campaign() => Err("the log is not complete yet".into()),
             kind::TRANSFER_LEADER => {
                 let request = messages::decode_transfer_leader_request(body).map_err(error_text)?;
+                self.expect_successor();
                 let response = self.parts.raft.handle_transfer_leader(request).await.map_err(error_text)?;
                 Ok(messages::encode_transfer_leader_response(&response))
             }

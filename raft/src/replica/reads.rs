@@ -19,11 +19,14 @@ impl RaftReplica {
         *lock(&self.last_contact) = Some(Instant::now());
     }
 
-    /// Whether this replica is the leader, or has a leader and has accepted a message within this time.
+    /// Whether there is a leader, and within this time it has reached this replica, or a majority if it is this replica.
     pub(crate) fn has_active_leader(&self, window: Duration) -> bool {
-        let leader = self.leadership.borrow().leader;
-        let has_contact = || lock(&self.last_contact).is_some_and(|at| at.elapsed() < window);
-        leader.is_some_and(|leader| leader == self.parts.node || has_contact())
+        let has_leader = self.leadership.borrow().leader.is_some();
+        has_leader && self.last_contact().is_some_and(|at| at.elapsed() < window)
+    }
+
+    pub(crate) fn is_voter(&self) -> bool {
+        self.parts.raft.voter_ids().any(|voter| voter == self.parts.node)
     }
 
     pub(crate) fn last_contact(&self) -> Option<Instant> {
