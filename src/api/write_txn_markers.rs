@@ -8,6 +8,7 @@ use kafka_latest::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_latest::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use milepost_raft::COMMIT_TIME_MAX;
 
 use crate::api::{ApiResult, RequestContext};
 use crate::commit::TxnMarker;
@@ -21,7 +22,7 @@ use crate::shard::ANY_TRANSACTION;
 use crate::types::{LeaderEpoch, Partition, Producer, ShardId};
 
 /// How long to search for the shard's leader and to wait until it has written the markers.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = COMMIT_TIME_MAX;
 
 /// WriteTxnMarkers (API 27, KIP-664). Administrators use it to end a transaction that no coordinator has any more.
 /// The request has no transaction number, so it ends the producer's open transaction, if there is one. After an unknown

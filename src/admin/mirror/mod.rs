@@ -63,6 +63,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
+use milepost_raft::COMMIT_TIME_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
@@ -90,7 +91,7 @@ use source::Source;
 
 const MIRRORS_MAX: usize = 16;
 /// For a request to another broker of this cluster.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = COMMIT_TIME_MAX;
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 /// Each has the offsets and ACLs of both clusters in memory.
 const CONCURRENT_COMPARISONS: usize = 4;

@@ -123,7 +123,8 @@ impl GroupService {
     /// REQUEST_TIMED_OUT, which clients retry.
     pub(in crate::api) async fn wait_for_archive(&self, group_id: &str) -> Result<(), ErrorCode> {
         let (shard, _) = self.locate(group_id)?;
-        let archived = self.admin.wait_for_archive(&[shard], Instant::now() + ARCHIVE_TIMEOUT).await;
+        let deadline = Instant::now() + ARCHIVE_TIMEOUT + self.cluster.node().sync_allowance();
+        let archived = self.admin.wait_for_archive(&[shard], deadline).await;
         archived.map_err(|e| e.code())
     }
 

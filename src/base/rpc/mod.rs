@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use milepost_raft::{CallError, NodeId, PeerIdentity, RaftNode};
+use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId, PeerIdentity, RaftNode};
 use tokio::time::{Instant, sleep};
 
-use crate::types::FormatLevel;
 use crate::types::varint::{self, MalformedBytes, VarintReader};
+use crate::types::{FormatLevel, ShardId};
 
 /// Who may send a kind of request, if callers have certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -241,7 +241,48 @@ pub enum LeaderError {
 
 /// Pause before the next attempt if the leader is not known.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than nearly all commits, so that few calls need a check.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(4);
+const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Sends one request to the leader of a shard. A leader that has lost its majority does not respond, and neither does one
+/// that waits for slow disks. A repetition helps only in the first case. So the call ends early if the node can no
+/// longer confirm that it leads, which needs no sync.
+///
+/// # Errors
+/// See [`CallError`].
+pub(crate) async fn call_while_leading(
+    node: &RaftNode,
+    shard: ShardId,
+    leader: NodeId,
+    kind: u8,
+    body: Bytes,
+    within: Duration,
+) -> Result<Bytes, CallError> {
+    let leadership_ends = async {
+        sleep(LEADER_CHECK_INTERVAL).await;
+        // Boxed, because the future of each call would have its size.
+        while Box::pin(is_leading(node, shard, leader)).await {
+            sleep(LEADER_CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        response = node.call(leader, kind, body, within) => response,
+        () = leadership_ends => Err(CallError::OutcomeUnknown("the node no longer leads".into())),
+    }
+}
+
+/// Every broker has a replica of the root shard, for which there is no [`READ_INDEX`].
+async fn is_leading(node: &RaftNode, shard: ShardId, leader: NodeId) -> bool {
+    if node.active_leader(shard) == Some(leader) {
+        return true;
+    }
+    let mut body = BytesMut::new();
+    varint::put(&mut body, shard.into());
+    let response = node.call(leader, READ_INDEX, body.freeze(), LEADER_CHECK_TIMEOUT).await;
+    matches!(response.map(RpcResponse::decode), Ok(Ok(RpcResponse::Done(_))))
+}
 
 /// Sends a request to the leader and repeats it until it succeeds or `timeout` has passed. The request must be
 /// idempotent. `next_candidate` returns the node for the next attempt if no response contained the leader.
@@ -250,17 +291,19 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// See [`LeaderError`].
 pub async fn call_leader(
     node: &RaftNode,
+    shard: ShardId,
     next_candidate: impl FnMut() -> Option<NodeId>,
     kind: u8,
     body: Bytes,
     timeout: Duration,
 ) -> Result<Bytes, LeaderError> {
-    call_leader_with(node, next_candidate, || (kind, body.clone()), timeout).await
+    call_leader_with(node, shard, next_candidate, || (kind, body.clone()), timeout).await
 }
 
 /// As [`call_leader`]. `request` returns the kind and the body for each attempt.
 pub(crate) async fn call_leader_with(
     node: &RaftNode,
+    shard: ShardId,
     mut next_candidate: impl FnMut() -> Option<NodeId>,
     request: impl Fn() -> (u8, Bytes),
     timeout: Duration,
@@ -269,7 +312,7 @@ pub(crate) async fn call_leader_with(
     let mut is_outcome_unknown = false;
     loop {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        match call_until_received(node, &mut next_candidate, &request, remaining).await {
+        match call_until_received(node, shard, &mut next_candidate, &request, remaining).await {
             Err(LeaderError::OutcomeUnknown) => is_outcome_unknown = true,
             Err(LeaderError::NoLeader) if is_outcome_unknown => return Err(LeaderError::OutcomeUnknown),
             result => return result,
@@ -285,16 +328,18 @@ pub(crate) async fn call_leader_with(
 /// See [`LeaderError`].
 pub async fn call_leader_once(
     node: &RaftNode,
+    shard: ShardId,
     next_candidate: impl FnMut() -> Option<NodeId>,
     kind: u8,
     body: Bytes,
     timeout: Duration,
 ) -> Result<Bytes, LeaderError> {
-    call_until_received(node, next_candidate, || (kind, body.clone()), timeout).await
+    call_until_received(node, shard, next_candidate, || (kind, body.clone()), timeout).await
 }
 
 async fn call_until_received(
     node: &RaftNode,
+    shard: ShardId,
     mut next_candidate: impl FnMut() -> Option<NodeId>,
     request: impl Fn() -> (u8, Bytes),
     timeout: Duration,
@@ -304,10 +349,9 @@ async fn call_until_received(
     while Instant::now() < deadline {
         if let Some(target) = leader_hint.take().or_else(&mut next_candidate) {
             let (kind, body) = request();
-            // The references of a large shard take seconds.
-            let attempt_timeout = if kind == REFERENCED_OBJECTS { timeout / 2 } else { ATTEMPT_TIMEOUT };
-            let attempt_timeout = attempt_timeout.min(deadline - Instant::now());
-            match node.call(target, kind, body, attempt_timeout).await.map(RpcResponse::decode) {
+            // A response can be lost, so a long timeout is enough for two attempts.
+            let within = COMMIT_TIME_MAX.max(timeout / 2).min(deadline - Instant::now());
+            match call_while_leading(node, shard, target, kind, body, within).await.map(RpcResponse::decode) {
                 Ok(Ok(RpcResponse::Done(body))) => return Ok(body),
                 Ok(Ok(RpcResponse::NotLeader { leader })) => leader_hint = leader.filter(|leader| *leader != target),
                 Ok(Ok(RpcResponse::Rejected(reason))) => return Err(LeaderError::Rejected(reason)),

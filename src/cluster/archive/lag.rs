@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::archive::{Archive, ArchiveStatus, READ_INDEX_TIMEOUT};
 use crate::rpc;
+use crate::types::ROOT_SHARD;
 
 /// Until its first complete round, the lag of a new controller can be too high by this time.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,7 +38,9 @@ impl Archive {
             return Some(sent_at);
         }
         let (node, leader) = (self.cluster.node(), || self.cluster.root().leadership().borrow().leader);
-        let body = rpc::call_leader(node, leader, rpc::ARCHIVE_STATUS, Bytes::new(), READ_INDEX_TIMEOUT).await.ok()?;
+        let body = rpc::call_leader(node, ROOT_SHARD, leader, rpc::ARCHIVE_STATUS, Bytes::new(), READ_INDEX_TIMEOUT)
+            .await
+            .ok()?;
         let status = rmp_serde::from_slice::<ArchiveStatus>(&body).ok().filter(|status| status.is_controller)?;
         if let Some(rehearsal) = status.rehearsal {
             self.set_rehearsal(rehearsal);

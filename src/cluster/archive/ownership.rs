@@ -17,6 +17,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::join_all;
+use milepost_raft::COMMIT_TIME_MAX;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
@@ -30,7 +31,7 @@ use crate::storage::{FencedStore, ObjectPaths, ObjectStore, StorageError, bucket
 use crate::types::{BrokerEpoch, FormatLevel, with_causes};
 
 const CLAIM_INTERVAL_MAX: Duration = Duration::from_secs(60);
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = COMMIT_TIME_MAX;
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The other copy may still start brokers.

@@ -117,6 +117,7 @@ impl Archive {
         let mut replicas = self.nearest_replicas(request.shard).into_iter().cycle();
         let call = rpc::call_leader(
             self.cluster.node(),
+            request.shard,
             || replicas.next(),
             rpc::ARCHIVE_ENTRIES,
             encode(&request),

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use milepost_raft::NodeId;
-use tokio::time::timeout;
 use tracing::{debug, info};
 
 use crate::metadata::{Cluster, RootState};
@@ -16,8 +15,6 @@ use crate::types::{ShardId, varint};
 
 /// A node that has not acknowledged a heartbeat for this long is not elected.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// Shorter than the caller's timeout for one attempt.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -89,8 +86,8 @@ pub async fn handle_elect_leader(cluster: &Cluster, shard: &LocalShard, request:
     match request {
         [TRANSFER] if preferred == cluster.node_id() => respond(ElectionResult::NotNeeded),
         [TRANSFER] if !can_lead(&view, shard, preferred) => respond(ElectionResult::Unavailable),
-        [TRANSFER] => match timeout(TRANSFER_TIMEOUT, shard.group.transfer_leader(preferred)).await {
-            Ok(Ok(())) => {
+        [TRANSFER] => match shard.group.transfer_leader(preferred).await {
+            Ok(()) => {
                 info!(
                     shard = shard.id.0,
                     to = preferred.0,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milepost_raft::{ClosedGroup, NodeError, NodeId};
+use milepost_raft::{COMMIT_TIME_MAX, ClosedGroup, NodeError, NodeId};
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
@@ -10,7 +10,7 @@ use crate::metadata::{Cluster, RootEntry, RootState};
 use crate::types::ROOT_SHARD;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = COMMIT_TIME_MAX;
 
 /// Action for the data of a shard that is not open on this broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

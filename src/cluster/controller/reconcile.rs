@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milepost_raft::NodeId;
+use milepost_raft::{COMMIT_TIME_MAX, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -17,7 +17,7 @@ use crate::replica::{LocalShard, LocalShards, ShardReplica, catch_up_replica};
 use crate::types::ShardId;
 
 const TICK: Duration = Duration::from_millis(500);
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = COMMIT_TIME_MAX;
 /// The preferred leader initializes the Raft group. The other voters do so only after this delay.
 const INITIALIZE_DELAY: Duration = Duration::from_secs(3);
 /// A leader transfers leadership to the preferred replica only after leading for this long. Each transfer interrupts

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milepost_raft::COMMIT_TIME_MAX;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -13,7 +14,7 @@ use crate::types::{BrokerId, NodeId, ShardId};
 /// Other brokers replace the former ones when none has joined for this time.
 const JOIN_WAIT: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(100);
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+const PROPOSE_TIMEOUT: Duration = COMMIT_TIME_MAX;
 
 /// Runs on every broker at its start. Returns when all shards have voters.
 pub(crate) async fn place_restored_shards(cluster: &Cluster, report_wait: ReportWait<'_>) {

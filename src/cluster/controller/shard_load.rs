@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::join_all;
+use milepost_raft::COMMIT_TIME_MAX;
 use tokio::time::{Instant, interval};
 use tracing::{debug, info};
 
@@ -32,7 +33,7 @@ const PUTS_PER_SECOND_MAX: f64 = 1e6;
 /// More than a broker can serve, in KB.
 const LOAD_MAX: f64 = 1e9;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+const PROPOSE_TIMEOUT: Duration = COMMIT_TIME_MAX;
 
 /// Bytes that clients have produced and consumed through this broker, by shard.
 #[derive(Debug, Default)]

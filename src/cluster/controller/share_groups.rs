@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use futures::future::try_join_all;
-use milepost_raft::RaftNode;
+use milepost_raft::{COMMIT_TIME_MAX, RaftNode};
 
 use crate::metadata::{Cluster, Topic};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards, read_index};
@@ -15,7 +15,7 @@ use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::shard::AddedEntry;
 use crate::types::{FormatLevel, ShardId, TopicId, varint};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = COMMIT_TIME_MAX;
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 /// Groups in one entry. Each gets state in all added partitions of the shard.
 const ENTRY_GROUPS_MAX: usize = 64;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use futures::future::join_all;
-use milepost_raft::NodeId;
+use milepost_raft::{COMMIT_TIME_MAX, NodeId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
@@ -32,7 +32,9 @@ const TICK: Duration = Duration::from_millis(250);
 /// A broker that returns within this time serves the same partitions as before. Until then, the others of its zone replace
 /// it.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = COMMIT_TIME_MAX;
+/// The round that is running and the next one each end with a commit.
+const ARCHIVE_TIMEOUT: Duration = COMMIT_TIME_MAX.saturating_mul(2);
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 const TOPIC_RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const TOPIC_RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -64,7 +66,9 @@ async fn run_rounds(cluster: Cluster, shards: Arc<LocalShards>) {
             }
             controller.resume_topics(&view, &in_progress);
             controller.end_drains(&view).await;
-            controller.update_broker_liveness(&view, since.elapsed() > SILENCE_MAX).await;
+            // A broker responds to a new leader only after it has synced the term.
+            let can_judge_silence = since.elapsed() > SILENCE_MAX + cluster.node().sync_allowance();
+            controller.update_broker_liveness(&view, can_judge_silence).await;
             controller.update_root_voters().await;
             controller.update_shards(&view).await;
             if next_purge <= Instant::now() {
@@ -369,7 +373,7 @@ impl ControllerTerm {
         }
         // A restore finds records only for partitions that the archive has.
         let shards = Vec::from_iter(BTreeSet::from_iter(topic.placement.iter().copied()));
-        timeout(STEP_TIMEOUT, self.cluster.wait_for_archive(&shards))
+        timeout(ARCHIVE_TIMEOUT, self.cluster.wait_for_archive(&shards))
             .await
             .map_err(|_| LeaderError::Rejected("the log archive is behind".into()))?;
         let partitions = topic.placement.len() as i32;

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::metadata::{ArchivePhase, Cluster, RoundId};
 use crate::rpc;
-use crate::types::ShardId;
+use crate::types::{ROOT_SHARD, ShardId};
 
 /// A round is requested again after this time, because its controller may have failed.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,11 +38,16 @@ impl Cluster {
     /// it has ended. A transaction that was prepared by then is in the commit list, if its shards and that of its coordinator
     /// are among these. Has no timeout.
     pub(crate) async fn wait_for_archive(&self, shards: &[ShardId]) {
+        let mut awaited = None;
         while self.waits_for_archive() {
-            if let Some(round) = self.request_round().await
-                && timeout(ROUND_TIMEOUT, self.has_archived(round, shards)).await == Ok(true)
-            {
-                return;
+            // A round that is only slow still counts. The next one would be as slow.
+            awaited = awaited.or(self.request_round().await);
+            if let Some(round) = awaited {
+                match timeout(ROUND_TIMEOUT, self.has_archived(round, shards)).await {
+                    Ok(true) => return,
+                    Ok(false) => awaited = None,
+                    Err(_) => {}
+                }
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -57,7 +62,8 @@ impl Cluster {
             let number = requests.sent.fetch_add(1, SeqCst) + 1;
             let leader = || self.root().leadership().borrow().leader;
             let response =
-                rpc::call_leader(self.node(), leader, rpc::ARCHIVE_ROUND, Bytes::new(), REQUEST_TIMEOUT).await;
+                rpc::call_leader(self.node(), ROOT_SHARD, leader, rpc::ARCHIVE_ROUND, Bytes::new(), REQUEST_TIMEOUT)
+                    .await;
             *latest = (number, response.ok().and_then(|body| rmp_serde::from_slice(&body).ok()));
         }
         latest.1

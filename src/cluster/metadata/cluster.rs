@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use milepost_raft::{NodeId, PeerIdentity, ProposeError, RaftGroup, RaftNode};
+use milepost_raft::{COMMIT_TIME_MAX, NodeId, PeerIdentity, ProposeError, RaftGroup, RaftNode};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -18,7 +18,7 @@ use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::runtime::Pauses;
 use crate::storage::layout::Seal;
 use crate::types::varint::{self, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel};
+use crate::types::{BrokerEpoch, BrokerId, FormatLevel, ROOT_SHARD};
 
 /// Producer ids are allocated in blocks (Kafka: `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -258,7 +258,7 @@ impl Cluster {
         let known_leader = || root.leadership().borrow().leader;
         let entry = entry.encode();
         let request = || Stamp::add(self.stamp(), rpc::PROPOSE_ROOT_ENTRY, entry.clone());
-        let body = rpc::call_leader_with(&self.inner.node, known_leader, request, timeout).await;
+        let body = rpc::call_leader_with(&self.inner.node, ROOT_SHARD, known_leader, request, timeout).await;
         let body = body.map_err(|e| match e {
             LeaderError::NoLeader => MetadataError::Unavailable,
             LeaderError::OutcomeUnknown | LeaderError::Rejected(_) => MetadataError::OutcomeUnknown,
@@ -344,7 +344,7 @@ impl Cluster {
                 return Ok(id);
             }
             let entry = RootEntry::AllocateProducerIds { count: PRODUCER_ID_BLOCK };
-            if let RootResponse::FirstProducerId(first) = self.propose(entry, Duration::from_secs(5)).await? {
+            if let RootResponse::FirstProducerId(first) = self.propose(entry, COMMIT_TIME_MAX).await? {
                 *self.inner.producer_ids.lock().expect("no holder panics") = first..first + PRODUCER_ID_BLOCK;
             }
         }

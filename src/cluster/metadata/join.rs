@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{join_all, ready};
-use milepost_raft::{CallError, NodeId, PeerClient, TransportTls};
+use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId, PeerClient, TransportTls};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -32,7 +32,8 @@ use crate::types::FormatLevel;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 const LIST_ATTEMPTS_MAX: u32 = 8;
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The leader commits the node id, the registration and the learner, one after the other.
+const CALL_TIMEOUT: Duration = COMMIT_TIME_MAX.saturating_mul(3);
 const SEED_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Some rejections are temporary: until the broker's previous process is considered dead, or until shards have replaced

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::{Cluster, MetadataError};
 use crate::rpc::{self, LeaderError, RpcResponse};
+use crate::types::ROOT_SHARD;
 
 /// The members of the root shard and their replication progress, according to its leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +53,8 @@ impl Cluster {
     /// [`MetadataError::Unavailable`] if the leader was not reached in time.
     pub async fn quorum(&self, timeout: Duration) -> Result<Quorum, MetadataError> {
         let known_leader = || self.root().leadership().borrow().leader;
-        let response = rpc::call_leader(self.node(), known_leader, rpc::DESCRIBE_QUORUM, Bytes::new(), timeout).await;
+        let response =
+            rpc::call_leader(self.node(), ROOT_SHARD, known_leader, rpc::DESCRIBE_QUORUM, Bytes::new(), timeout).await;
         let response = response.map_err(|_: LeaderError| MetadataError::Unavailable)?;
         rmp_serde::from_slice(&response).map_err(|_| MetadataError::OutcomeUnknown)
     }

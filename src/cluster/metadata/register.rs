@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use milepost_raft::{CallError, NodeId, PeerClient, PeerIdentity, RaftGroup, RaftNode};
+use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId, PeerClient, PeerIdentity, RaftGroup, RaftNode};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -25,7 +25,7 @@ use crate::rpc::{self, RpcResponse};
 use crate::security::ClusterSecret;
 use crate::types::{BrokerEpoch, BrokerId, ROOT_SHARD};
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -333,7 +333,7 @@ impl RegistrationAttempt<'_> {
         };
         let voters: Vec<String> = self.root.voters().into_iter().map(address).collect();
         // After a restart, the leader is the one that this node knew when it stopped.
-        match leader.filter(|_| self.root.last_contact().is_some_and(|at| at.elapsed() < CALL_TIMEOUT)) {
+        match leader.filter(|_| self.root.last_contact().is_some_and(|at| at.elapsed() < SILENCE_MAX)) {
             Some(leader) => format!("the leader of the root shard ({}) has not responded yet", address(leader)),
             None if voters.is_empty() => {
                 format!("no seed knows a leader of the root shard ({})", self.seeds.join(", "))
@@ -382,8 +382,9 @@ impl RegistrationAttempt<'_> {
                 Some(Cluster::propose_as_leader(self.root, entry.clone()).await)
             }
             Some(leader) => {
-                let call = self.node.call(leader, rpc::PROPOSE_ROOT_ENTRY, entry.clone(), CALL_TIMEOUT).await;
-                call.ok().and_then(|body| RpcResponse::decode(body).ok())
+                let (kind, body) = (rpc::PROPOSE_ROOT_ENTRY, entry.clone());
+                let call = rpc::call_while_leading(self.node, ROOT_SHARD, leader, kind, body, COMMIT_TIME_MAX);
+                call.await.ok().and_then(|body| RpcResponse::decode(body).ok())
             }
             None => None,
         };
@@ -395,7 +396,7 @@ impl RegistrationAttempt<'_> {
         let known_addresses: BTreeSet<&String> =
             view.brokers().map(|b| &b.internal_address).chain(self.seeds).collect();
         for address in known_addresses.into_iter().filter(|address| **address != self.registration.internal_address) {
-            let call = call_root_leader(&client, address, rpc::PROPOSE_ROOT_ENTRY, entry.clone(), CALL_TIMEOUT);
+            let call = call_root_leader(&client, address, rpc::PROPOSE_ROOT_ENTRY, entry.clone(), COMMIT_TIME_MAX);
             if let Ok(RpcResponse::Done(body)) = call.await {
                 return decode_response(&body);
             }

@@ -49,7 +49,7 @@ impl LeaderCandidates {
     pub async fn call(mut self, kind: u8, body: Bytes, timeout: Duration) -> Result<Bytes, LeaderError> {
         let cluster = self.cluster.clone();
         let request = || Stamp::add(cluster.stamp(), kind, body.clone());
-        rpc::call_leader_with(cluster.node(), || self.next_candidate(), request, timeout).await
+        rpc::call_leader_with(cluster.node(), self.shard, || self.next_candidate(), request, timeout).await
     }
 
     /// As [`LeaderCandidates::call`], for a request that must not take effect twice.
@@ -58,7 +58,7 @@ impl LeaderCandidates {
     /// See [`call_leader_once`](crate::rpc::call_leader_once).
     pub async fn call_once(mut self, kind: u8, body: Bytes, timeout: Duration) -> Result<Bytes, LeaderError> {
         let cluster = self.cluster.clone();
-        rpc::call_leader_once(cluster.node(), || self.next_candidate(), kind, body, timeout).await
+        rpc::call_leader_once(cluster.node(), self.shard, || self.next_candidate(), kind, body, timeout).await
     }
 
     /// The node for the next attempt. Called again only after a failed attempt.

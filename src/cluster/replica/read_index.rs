@@ -45,7 +45,7 @@ async fn request_read_index(
 ) -> Result<u64, LeaderError> {
     let mut body = BytesMut::new();
     varint::put(&mut body, shard.id().into());
-    let index = rpc::call_leader(node, || shard.leader(), rpc::READ_INDEX, body.freeze(), timeout).await?;
+    let index = rpc::call_leader(node, shard.id(), || shard.leader(), rpc::READ_INDEX, body.freeze(), timeout).await?;
     VarintReader::new(&index).u64().map_err(|_| LeaderError::NoLeader)
 }
 

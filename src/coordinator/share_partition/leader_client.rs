@@ -21,7 +21,8 @@ use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc;
 use crate::types::{Offset, Partition, ShardId};
 
-/// A leader election takes about a second. After this timeout the client gets a retriable error.
+/// A leader election takes about a second. After this timeout, and the time for a sync, the client gets a retriable error.
+/// Short, because a fetch waits for one shard after another.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest time that one request waits for records. Then it is repeated, so that a failed leader is detected.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -48,10 +49,11 @@ pub(crate) async fn send_to_leader(
 ) -> Result<ShareLeaderResponse, ErrorCode> {
     let body = with_shard(shard, &pack(&ShareLeaderRequest { group_id: group_id.to_owned(), operation }));
     let leader = LeaderCandidates::new(cluster.clone(), shards.clone(), shard);
-    let response = leader.call(rpc::SHARE_GROUP, body, TIMEOUT).await.map_err(|e| {
-        tracing::debug!(shard = shard.0, %group_id, error = %e, "request to share partition leader failed");
-        ErrorCode::NotLeaderOrFollower
-    })?;
+    let response =
+        leader.call(rpc::SHARE_GROUP, body, TIMEOUT + cluster.node().sync_allowance()).await.map_err(|e| {
+            tracing::debug!(shard = shard.0, %group_id, error = %e, "request to share partition leader failed");
+            ErrorCode::NotLeaderOrFollower
+        })?;
     unpack(&response).map_err(|e| {
         tracing::warn!(shard = shard.0, %group_id, error = %e, "invalid response from share partition leader");
         ErrorCode::UnknownServerError
@@ -169,7 +171,8 @@ impl SharePartitionManager {
             results.iter_mut().filter(|(partition, error)| *error == ErrorCode::None && self.is_strict(partition));
         let (shards, errors): (Vec<ShardId>, Vec<&mut ErrorCode>) =
             strict.filter_map(|(partition, error)| Some((self.shard_of(partition).ok()?, error))).unzip();
-        if !shards.is_empty() && timeout(TIMEOUT, self.cluster.wait_for_archive(&shards)).await.is_err() {
+        let within = TIMEOUT + self.cluster.node().sync_allowance();
+        if !shards.is_empty() && timeout(within, self.cluster.wait_for_archive(&shards)).await.is_err() {
             for error in errors {
                 *error = ErrorCode::RequestTimedOut;
             }

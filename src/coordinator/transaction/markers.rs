@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use milepost_raft::COMMIT_TIME_MAX;
 use tokio::time::sleep;
 
 use crate::commit::{TxnMarker, TxnMarkerClient};
@@ -11,7 +12,7 @@ use crate::shard::transaction::input_shard;
 use crate::types::{LeaderEpoch, Partition, ShardId};
 
 /// The timeout of one request to the leader of a shard.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = COMMIT_TIME_MAX;
 /// The pause before the first retry. It doubles with each retry, because thousands of transactions may have markers for
 /// one shard that has lost its quorum.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use milepost_raft::{CallError, NodeId};
+use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, warn};
@@ -18,18 +18,19 @@ use crate::commit::wire::{decode_commit_response, decode_outcome, with_shard};
 use crate::metadata::{Cluster, Stamp};
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, RpcResponse};
-use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, Rejection};
+use crate::shard::{CommitResult, EntryOutcome, OBJECTS_REMEMBERED_MAX, ObjectAppend, PartitionBatches, Rejection};
 use crate::simulated;
 use crate::storage::Durable;
 use crate::types::{ObjectId, ShardId, Slot, Stream};
 
-/// Requests of one lane that are in flight. Must be less than
-/// [`OBJECTS_REMEMBERED_MAX`](crate::shard::OBJECTS_REMEMBERED_MAX).
-pub const IN_FLIGHT_MAX: usize = 32;
+/// Requests of one lane that are in flight: as many as the shard remembers. With fewer, slow commits would leave a queue in
+/// the lane, in which every object reaches its deadline.
+pub const IN_FLIGHT_MAX: usize = OBJECTS_REMEMBERED_MAX as usize - 1;
+/// The same from a failure until the next result, because each further failure repeats all of them.
+const RETRIES_IN_FLIGHT_MAX: usize = 32;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A failover takes up to four seconds. If the leader is unreachable for longer, the shard gets no new batches.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(5);
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Batches that no producer would repeat get this much longer. It is limited, because an unsettled object holds up compaction
 /// in all shards.
 const ONLY_COPY_GRACE: Duration = Duration::from_secs(600);
@@ -227,7 +228,10 @@ impl CommitLane {
                 self.pause();
             }
         }
-        while self.calls.len() < simulated::limit("lane_requests", IN_FLIGHT_MAX, 1..=4).min(self.queue.len()) {
+        let limit = if self.unreachable_since.is_some() { RETRIES_IN_FLIGHT_MAX } else { IN_FLIGHT_MAX };
+        while self.calls.len()
+            < simulated::limit("lane_requests", IN_FLIGHT_MAX, 1..=4).min(limit).min(self.queue.len())
+        {
             let next = self.calls.len();
             let previous_sequence = match next.checked_sub(1) {
                 Some(previous) => self.queue[previous].object.id().position(),
@@ -243,8 +247,9 @@ impl CommitLane {
             let body = object.encode_request(self.route.shard, previous_sequence);
             let (kind, body) = Stamp::add(stamp, rpc::COMMIT, body);
             let node = self.route.cluster.node().clone();
+            let shard = self.route.shard;
             self.calls.push_back(Box::pin(async move {
-                let response = node.call(leader, kind, body, CALL_TIMEOUT).await?;
+                let response = rpc::call_while_leading(&node, shard, leader, kind, body, COMMIT_TIME_MAX).await?;
                 RpcResponse::decode(response).map_err(|e| CallError::OutcomeUnknown(e.to_string()))
             }));
         }

@@ -40,6 +40,63 @@ async fn throttled_producers_do_not_delay_the_objects_of_their_broker() {
     cluster.node().shutdown().await;
 }
 
+/// Needs as long for each commit as two syncs of the slowest disk.
+struct SlowLeader {
+    has_majority: bool,
+    commit_requests: std::sync::atomic::AtomicUsize,
+}
+
+impl Service for SlowLeader {
+    fn call(&self, _: Caller, kind: u8, _: Bytes) -> BoxFuture<'static, Bytes> {
+        if kind == rpc::READ_INDEX {
+            let response = if self.has_majority {
+                RpcResponse::Done(Bytes::new())
+            } else {
+                RpcResponse::NotLeader { leader: None }
+            };
+            return Box::pin(async move { response.encode() });
+        }
+        self.commit_requests.fetch_add(1, Ordering::Relaxed);
+        Box::pin(async move {
+            sleep(2 * milepost_raft::SYNC_TIME_MAX).await;
+            RpcResponse::Done(encode_commit_response(Duration::ZERO, &EntryOutcome::Applied(vec![APPENDED]))).encode()
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lane_waits_for_a_slow_leader_only_while_that_has_a_majority() {
+    for (has_majority, expected, requests) in [(true, Some(Ok(APPENDED)), 1), (false, None, 3)] {
+        let dir = tempfile::tempdir().unwrap();
+        let leader = Arc::new(SlowLeader { has_majority, commit_requests: 0.into() });
+        let (cluster, shard) = sample::start_node(dir.path(), leader.clone()).await;
+        register_leader(&cluster);
+        let lanes = CommitLanes::new(cluster.clone(), Arc::default());
+        let (_, result) = submit(&lanes, shard).await;
+        assert_eq!(timeout(Duration::from_secs(11), result).await.ok().map(Result::unwrap), expected);
+        assert_eq!(leader.commit_requests.load(Ordering::Relaxed), requests);
+        cluster.node().shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_object_waits_in_the_lane_of_a_slow_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let leader = Arc::new(SlowLeader { has_majority: true, commit_requests: 0.into() });
+    let (cluster, shard) = sample::start_node(dir.path(), leader).await;
+    register_leader(&cluster);
+    let lanes = CommitLanes::new(cluster.clone(), Arc::default());
+    let mut results = Vec::new();
+    for sequence in 1..=crate::upload::OBJECTS_IN_FLIGHT_MAX as u64 {
+        let (submission, _, result) = submission(sequence).await;
+        lanes.submit(shard, submission);
+        results.push(result);
+    }
+    let results = timeout(COMMIT_TIME_MAX, futures::future::try_join_all(results)).await.unwrap().unwrap();
+    assert!(results.iter().all(|result| *result == Ok(APPENDED)));
+    cluster.node().shutdown().await;
+}
+
 fn register_leader(cluster: &Cluster) {
     let registration = RegistrationRequest { node: NodeId(1), internal_address: "h:1".into(), ..Default::default() };
     for entry in [RootEntry::AllocateNodeId { directory: "d".into() }, RootEntry::RegisterBroker(registration)] {
@@ -96,7 +153,7 @@ async fn a_lane_stalls_without_a_leader_and_then_commits_its_backlog_with_limite
     let stalled = Arc::new(AtomicBool::new(false));
     let mut lane = CommitLane::new(route, stalled.clone(), Arc::default());
     let mut results = Vec::new();
-    for sequence in 1..=2 * IN_FLIGHT_MAX as u64 + 1 {
+    for sequence in 1..=2 * RETRIES_IN_FLIGHT_MAX as u64 + 1 {
         let (submission, _, result) = submission(sequence).await;
         lane.queue.push_back(submission.into());
         results.push(result);
@@ -109,7 +166,7 @@ async fn a_lane_stalls_without_a_leader_and_then_commits_its_backlog_with_limite
 
     sleep_until(lane.resume_at).await;
     lane.send_requests();
-    assert_eq!(lane.calls.len(), IN_FLIGHT_MAX);
+    assert_eq!(lane.calls.len(), RETRIES_IN_FLIGHT_MAX);
     let (_queue, objects) = mpsc::unbounded_channel();
     tokio::spawn(lane.run(objects));
     for result in results {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_raft::COMMIT_TIME_MAX;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::task::yield_now;
@@ -29,7 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const VISITED_MAX: usize = 4096;
 /// Producers in the partitions of one entry, unless a single partition has more. Limits the time to apply the entry.
 const ENTRY_PRODUCERS_MAX: usize = 4096;
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+const PROPOSAL_TIMEOUT: Duration = COMMIT_TIME_MAX;
 const MINUTE_MS: Timestamp = 60_000;
 
 /// When producers expire, and the memory for their state.

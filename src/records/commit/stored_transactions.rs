@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use milepost_raft::COMMIT_TIME_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tracing::warn;
@@ -20,7 +21,7 @@ use crate::shard::ShardState;
 use crate::simulated::has_mutant;
 use crate::types::{FormatLevel, Partition, ShardId};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = COMMIT_TIME_MAX;
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 

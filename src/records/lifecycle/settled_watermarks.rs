@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
+use milepost_raft::COMMIT_TIME_MAX;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, warn};
 
@@ -21,7 +22,7 @@ use crate::types::{BrokerEpoch, BrokerId, ShardId};
 /// Short, because the watermarks of the other brokers wait for it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
+const ENTRY_TIMEOUT: Duration = COMMIT_TIME_MAX;
 
 /// A broker that was unreachable for this long is fenced, so that its objects do not stay unsettled for ever. It exits,
 /// and registers with a new epoch when it is restarted.
