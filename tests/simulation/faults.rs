@@ -255,7 +255,7 @@ impl FaultInjector {
             }
         }
         self.cluster.store.clear_faults();
-        milepost_raft::simulation::set_disk_delay(Duration::ZERO);
+        milepost_raft::simulation::reset_delays();
         self.scheduled_ends.retain(|(_, end)| {
             matches!(end, FaultEnd::StartBroker(_) | FaultEnd::CancelDrain | FaultEnd::RemoveBroker(_))
         });
@@ -338,10 +338,12 @@ impl FaultInjector {
             | ClusterFault::OrderlyRestart
             | ClusterFault::EmptyDirectory => return self.start_process_fault(sim, now, fault, broker),
             // Snapshots are written and read late: the replica may be closed by then, or have installed a newer one.
+            // The syncs of all logs are slow too, so other faults meet slow commits and elections.
             ClusterFault::SlowDisks => {
                 let delay_ms = self.rng.random_range(10..10_000);
                 milepost_raft::simulation::set_disk_delay(Duration::from_millis(delay_ms));
-                let end = self.random_end(now, 8_000);
+                milepost_raft::simulation::set_sync_delay(milepost_raft::SYNC_TIME_MAX.mul_f64(self.rng.random()));
+                let end = self.random_end(now, 15_000);
                 self.scheduled_ends.push((end, FaultEnd::ResetDisks));
             }
             ClusterFault::PartitionPair
@@ -512,7 +514,7 @@ impl FaultInjector {
                 sim.repair(a, b);
             }
             FaultEnd::StopStoreFault(fault) => self.cluster.store.set_fault_rate(fault, 0.0),
-            FaultEnd::ResetDisks => milepost_raft::simulation::set_disk_delay(Duration::ZERO),
+            FaultEnd::ResetDisks => milepost_raft::simulation::reset_delays(),
         }
     }
 }
