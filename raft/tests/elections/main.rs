@@ -45,10 +45,10 @@ fn assert_stable(cluster: &mut Cluster, groups: u32) {
 }
 
 /// Up to four operations follow each other: the votes of candidate and voter, the first entry, and the proposal. Each
-/// can wait for two syncs, and a split vote repeats the first two.
+/// can wait for two syncs, and a split vote repeats the first two after a pause of up to eight.
 fn check_with_slow_syncs(voters: u64, fault: impl Fn(&mut Cluster) + Sync) {
     for sync_time in SLOW_SYNCS {
-        check(5 * SECOND + 14 * sync_time, voters, 4, |cluster| {
+        check(5 * SECOND + 20 * sync_time, voters, 4, |cluster| {
             for node in 1..=voters {
                 cluster.set_sync_time([node], sync_time);
                 cluster.advance(sync_time.mul_f64(rand::random()));
