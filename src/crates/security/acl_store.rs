@@ -35,6 +35,11 @@ impl AclStore {
         self.by_resource.values().flat_map(|names| names.values()).flat_map(|acls| acls.iter())
     }
 
+    pub fn contains(&self, acl: &AclBinding) -> bool {
+        let names = self.by_resource.get(&(acl.resource_type, acl.pattern_type));
+        names.and_then(|names| names.get(&acl.resource_name)).is_some_and(|acls| acls.binary_search(acl).is_ok())
+    }
+
     /// Does nothing if the ACL exists.
     pub fn insert(&mut self, acl: AclBinding) {
         let names = self.by_resource.entry((acl.resource_type, acl.pattern_type)).or_default();

@@ -31,6 +31,10 @@ impl Principal {
     }
 
     /// The name without the type, as used by quotas.
+    pub fn kind(&self) -> &str {
+        &self.kind
+    }
+
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -65,6 +65,11 @@ impl ScramStore {
         self.credentials.get(&(user.to_owned(), mechanism))
     }
 
+    /// All credentials, with the names of their users.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &ScramCredential)> {
+        self.credentials.iter().map(|((user, _), credential)| (user.as_str(), credential))
+    }
+
     /// The names of all users, in order.
     pub fn users(&self) -> impl Iterator<Item = &str> {
         let mut previous = None;

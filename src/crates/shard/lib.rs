@@ -23,6 +23,7 @@ mod erasure;
 pub mod group;
 pub mod invariants;
 mod log_start;
+pub mod memory;
 mod mirror_entry;
 mod object_append;
 mod object_chain;
@@ -78,7 +79,7 @@ pub use partition::PartitionState;
 pub use pointer::{BatchPointer, CONTROL_BATCH_BYTES, TxnEndMarker};
 pub use pointer_log::PointerLog;
 pub use pointer_page::{put_pointers, read_pointers};
-pub use producer::{OpenTransaction, ProducerMemory, ProducerState};
+pub use producer::{OpenTransaction, PRODUCER_BYTES, ProducerMemory, ProducerState};
 pub use snapshot::SnapshotError;
 #[doc(hidden)]
 pub use state::restore::{OffsetGap, RestoredPartition, ShardRestore, TailBatch};

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::cleaning::CleaningProgress;
 use crate::commit_result::{CommitResult, Rejection, ReleasedBatch};
+use crate::memory::{ShardMemory, allocation_bytes, first_node_bytes};
 use crate::mirror_entry::Writer;
 use crate::object_append::{BatchMetadata, ProducerSequence};
 use crate::pointer::{BatchPointer, CONTROL_BATCH_BYTES, TxnEndMarker};
 use crate::pointer_log::PointerLog;
-use crate::producer::{AppendedBatch, HeldBatch, ProducerState, SequenceCheck};
+use crate::producer::{AppendedBatch, HeldBatch, PRODUCER_BYTES, ProducerState, SequenceCheck};
 use crate::transaction_index::TransactionIndex;
 use crate::txn_markers::WriteTxnMarkers;
 use milepost_types::{LeaderEpoch, ObjectId, Offset, Partition, Slot, Timestamp, arc_map};
@@ -134,6 +135,14 @@ impl PartitionState {
 
     pub fn producers(&self) -> impl Iterator<Item = (&i64, &ProducerState)> {
         self.producers.iter().map(|(id, state)| (id, &**state))
+    }
+
+    pub(super) fn add_memory(&self, memory: &mut ShardMemory) {
+        let epochs = allocation_bytes(self.leader_epochs.capacity() * size_of::<(LeaderEpoch, Offset)>());
+        memory.pointers += self.pointers.memory() + self.transactions.memory() + epochs;
+        if !self.producers.is_empty() {
+            memory.producers += first_node_bytes::<i64>() + self.producers.len() * PRODUCER_BYTES;
+        }
     }
 
     /// Appends `batch` if its sequence is the next one of its producer. Held batches that follow it are appended as

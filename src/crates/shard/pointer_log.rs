@@ -4,6 +4,7 @@ use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_bytes::{ByteBuf, Bytes};
 
+use crate::memory::{allocation_bytes, shared_entry_bytes};
 use crate::pointer::BatchPointer;
 use crate::pointer_page::{PAGE_POINTERS_MAX, PointerPage, PreviousPointer};
 use milepost_types::varint::MalformedBytes;
@@ -167,6 +168,13 @@ impl PointerLog {
 
     pub fn len(&self) -> usize {
         self.pages.iter().map(|page| usize::from(page.count)).sum::<usize>() + usize::from(self.newest.is_some())
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.pages
+            .iter()
+            .map(|page| shared_entry_bytes::<(), PointerPage>() + allocation_bytes(page.encoded().2.len()))
+            .sum()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::commit_result::CommitResult;
+use crate::memory::{allocation_bytes, shared_entry_bytes};
 use crate::object_append::{BatchTransaction, ProducerSequence};
 use crate::txn_markers::{EndedTransactions, WriteTxnMarkers};
 use milepost_types::{
@@ -40,10 +41,9 @@ pub struct ProducerMemory {
     pub is_in_transaction: bool,
 }
 
-/// Memory of a map entry with these sizes: the nodes of a `BTreeMap` are half full if its keys were inserted in order.
-pub(super) const fn map_entry_bytes(key: usize, value: usize) -> usize {
-    (key + value) * 2
-}
+/// The memory of a producer in one partition, with all of its recent batches. Held batches stay only for seconds.
+pub const PRODUCER_BYTES: usize =
+    shared_entry_bytes::<i64, ProducerState>() + allocation_bytes(RECENT_BATCHES_MAX * size_of::<AppendedBatch>());
 
 /// The open transaction of a producer. Its next batch must be part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,11 +169,8 @@ impl ProducerState {
     }
 
     pub fn memory(&self) -> ProducerMemory {
-        let bytes = map_entry_bytes(size_of::<i64>(), size_of::<ProducerState>())
-            + self.recent_batches.capacity() * size_of::<AppendedBatch>()
-            + self.held_batches.capacity() * size_of::<HeldBatch>();
         let is_in_transaction = self.open_transaction.is_some();
-        ProducerMemory { bytes, last_timestamp: self.last_timestamp, is_in_transaction }
+        ProducerMemory { bytes: PRODUCER_BYTES, last_timestamp: self.last_timestamp, is_in_transaction }
     }
 
     /// Whether the producer has been idle since `before`. A producer with an open transaction is not idle.
@@ -213,6 +210,8 @@ impl ProducerState {
         if self.recent_batches.len() == RECENT_BATCHES_MAX {
             self.recent_batches.pop_front();
         }
+        // The queue would otherwise double its capacity.
+        self.recent_batches.reserve_exact(RECENT_BATCHES_MAX.saturating_sub(self.recent_batches.len()));
         self.recent_batches.push_back(appended);
         self.last_timestamp = self.last_timestamp.max(time);
         if let (Some(BatchTransaction { number, .. }), None) = (sequence.transaction, self.open_transaction) {

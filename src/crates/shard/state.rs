@@ -16,6 +16,7 @@ use crate::entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry
 use crate::erasure::ErasureProgress;
 use crate::group::StoredGroups;
 use crate::invariants;
+use crate::memory::ShardMemory;
 use crate::mirror_entry::Writer;
 use crate::object_append::{BatchMetadata, ObjectAppend, PartitionBatches, ProducerSequence};
 use crate::object_chain::{ChainPosition, ObjectChain};
@@ -218,6 +219,18 @@ impl ShardState {
     /// The number of batch pointers of all partitions.
     pub fn pointer_count(&self) -> usize {
         self.partitions().map(|partition| partition.pointers.len()).sum()
+    }
+
+    /// Visits all partitions, groups and transactional ids, so call it on a copy.
+    pub fn memory(&self) -> ShardMemory {
+        let mut memory = ShardMemory {
+            transactional_ids: self.transactions.memory(),
+            share_partitions: self.share_partitions.memory(),
+            ..ShardMemory::default()
+        };
+        self.partitions().for_each(|partition| partition.add_memory(&mut memory));
+        self.groups.add_memory(&mut memory);
+        memory
     }
 
     /// Passes each object that this state needs to `add`, most of them several times: those of the pointers, and those of

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::memory::tree_bytes;
 use milepost_types::Offset;
 
 /// An aborted transaction: readers with `read_committed` skip its records.
@@ -52,6 +53,10 @@ impl TransactionIndex {
             let aborted = AbortedTxn { producer_id, first_offset, last_offset: marker_offset };
             self.aborted.push(IndexEntry { aborted, last_stable_offset });
         }
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        tree_bytes::<Offset, i64>(self.open.len()) + self.aborted.capacity() * size_of::<IndexEntry>()
     }
 
     pub(super) fn has_aborted(&self) -> bool {

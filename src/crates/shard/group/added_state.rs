@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use milepost_types::{Partition, Slot, Timestamp, TopicId, arc_map};
 use serde::{Deserialize, Serialize};
 
 use super::{GroupKind, SlotGroups, StoredGroups};
 use crate::group::records::{GroupLog, RecordOffsets};
 use crate::group::streams::{StoredStreamsGroup, StreamsChange};
+use crate::memory::{HeapBytes, ShardMemory, key_bytes};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AddedState {
     #[serde(with = "arc_map")]
-    streams: BTreeMap<String, Arc<StoredStreamsGroup>>,
+    streams: OrdMap<String, Arc<StoredStreamsGroup>>,
     records: Option<RecordOffsets>,
 }
 
@@ -24,6 +26,15 @@ impl AddedState {
 
     pub fn has_members(&self, id: &str) -> bool {
         self.streams.get(id).is_some_and(|group| !group.members.is_empty())
+    }
+
+    pub fn add_memory(&self, memory: &mut ShardMemory) {
+        memory.groups += self.records.as_ref().map_or(0, RecordOffsets::tombstone_memory);
+        for (id, group) in &self.streams {
+            let kind = if group.members.is_empty() { &mut memory.groups } else { &mut memory.members };
+            // The coordinator has a second copy.
+            *kind += 2 * (key_bytes(id) + group.heap_bytes());
+        }
     }
 
     /// Call for each committed offset, and with `None` for the members of a classic group.

@@ -41,7 +41,7 @@ impl StoredGroups {
         let partitions = || Partition { topic, index: 0 }..=Partition { topic, index: i32::MAX };
         let has_offsets = |group: &Arc<StoredGroup>| group.offsets.range(partitions()).next().is_some();
         for groups in self.slots.values_mut().filter(|groups| groups.by_id.values().any(has_offsets)) {
-            for group in Arc::make_mut(groups).by_id.values_mut().filter(|group| has_offsets(group)) {
+            for (_, group) in Arc::make_mut(groups).by_id.iter_mut().filter(|(_, group)| has_offsets(group)) {
                 Arc::make_mut(group).offsets.range_mut(partitions()).for_each(|(_, offset)| offset.commit_number = 0);
             }
         }

@@ -14,6 +14,7 @@ mod consumer;
 mod consumer_entry;
 mod entry;
 mod expiration;
+mod memory;
 mod modern;
 mod owned_partitions;
 mod pending_offsets;
@@ -35,6 +36,7 @@ pub use consumer::{
 };
 pub use entry::{GroupChange, GroupEntry, GroupOffsetCommit, OffsetCommitBatch};
 pub use expiration::{GroupExpiration, GroupExpirationBatch};
+pub use memory::group_bytes;
 pub use modern::{Assignment, ModernGroupChange, StoredModernGroup};
 pub use owned_partitions::OwnedPartitions;
 #[doc(hidden)]

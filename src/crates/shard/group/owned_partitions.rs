@@ -15,6 +15,8 @@ use milepost_types::{Partition, TopicId};
 #[serde(transparent)]
 pub struct OwnedPartitions(BTreeMap<TopicId, BTreeMap<i32, i32>>);
 
+crate::memory::heap_bytes!(OwnedPartitions: 0);
+
 impl OwnedPartitions {
     /// All partitions of `assignment`, assigned in `epoch`.
     pub fn from_assignment(epoch: i32, assignment: &Assignment) -> OwnedPartitions {

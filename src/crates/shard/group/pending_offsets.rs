@@ -1,19 +1,25 @@
 //! Offsets that were committed in transactions that have not ended yet.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::commit_result::Rejection;
 use crate::group::{CommittedOffset, PartitionOffsets};
-use crate::producer::{ProducerMemory, map_entry_bytes};
+use crate::memory::{HeapBytes, ShardMemory, shared_entry_bytes};
+use crate::producer::ProducerMemory;
 use crate::txn_markers::{EndedTransactions, WriteTxnMarkers};
-use milepost_types::{LeaderEpoch, Partition, Producer, Timestamp, TopicId};
+use milepost_types::{LeaderEpoch, Partition, Producer, Timestamp, TopicId, arc_map};
+
+const PRODUCER_BYTES: usize = shared_entry_bytes::<i64, PendingTransaction>();
 
 /// The pending offsets of one slot, by producer id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PendingOffsets {
-    producers: BTreeMap<i64, PendingTransaction>,
+    #[serde(with = "arc_map")]
+    producers: OrdMap<i64, Arc<PendingTransaction>>,
 }
 
 /// A group id, and a partition for which the group has an offset.
@@ -78,7 +84,7 @@ impl PendingOffsets {
         if txn_no <= last_ended || txn_no != open {
             return Err(Rejection::InvalidTxnState);
         }
-        let state = self.producers.entry(producer.id).or_default();
+        let state = Arc::make_mut(self.producers.entry(producer.id).or_default());
         state.epoch = producer.epoch;
         state.open = Some(txn_no);
         state.ended_transactions.last_ended = txn_no - 1;
@@ -98,12 +104,12 @@ impl PendingOffsets {
     /// See [`EndedTransactions::check_marker`].
     pub fn end(&mut self, marker: &WriteTxnMarkers) -> Result<Vec<(GroupPartition, CommittedOffset)>, Rejection> {
         let state = self.producers.get(&marker.producer.id);
-        let check = |state: &PendingTransaction| state.ended_transactions.check_marker(Some(state.epoch), marker);
+        let check = |state: &Arc<PendingTransaction>| state.ended_transactions.check_marker(Some(state.epoch), marker);
         let ends_transaction = state.map_or(Ok(true), check)?;
         if !ends_transaction {
             return Ok(Vec::new());
         }
-        let state = self.producers.entry(marker.producer.id).or_default();
+        let state = Arc::make_mut(self.producers.entry(marker.producer.id).or_default());
         let open = state.open.take();
         state.ended_transactions.record_marker(marker, open);
         state.epoch = marker.producer.epoch;
@@ -133,14 +139,19 @@ impl PendingOffsets {
     }
 
     fn retain(&mut self, keep: impl Fn(&GroupPartition) -> bool) {
-        for state in self.producers.values_mut() {
-            state.offsets.retain(|(group_partition, _)| keep(group_partition));
+        for (_, state) in self.producers.iter_mut().filter(|(_, state)| !state.offsets.is_empty()) {
+            Arc::make_mut(state).offsets.retain(|(group_partition, _)| keep(group_partition));
         }
+    }
+
+    pub fn add_memory(&self, memory: &mut ShardMemory) {
+        memory.producers += self.producers.len() * PRODUCER_BYTES;
+        memory.groups += self.producers.values().map(|state| state.offsets.heap_bytes()).sum::<usize>();
     }
 
     pub fn producers(&self) -> impl Iterator<Item = ProducerMemory> {
         self.producers.values().map(|state| ProducerMemory {
-            bytes: map_entry_bytes(size_of::<i64>(), size_of::<PendingTransaction>()),
+            bytes: PRODUCER_BYTES,
             last_timestamp: state.last_timestamp,
             is_in_transaction: state.open.is_some(),
         })
@@ -148,6 +159,9 @@ impl PendingOffsets {
 
     /// Removes producers that have no open transaction and whose last one ended before that time.
     pub fn expire_producers(&mut self, before: Timestamp) {
-        self.producers.retain(|_, state| !state.is_idle(before));
+        let idle = self.producers.iter().filter(|(_, state)| state.is_idle(before));
+        for id in Vec::from_iter(idle.map(|(id, _)| *id)) {
+            self.producers.remove(&id);
+        }
     }
 }

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milepost_types::{Offset, Partition, Timestamp, TopicId};
+use imbl::OrdMap;
+use milepost_types::{Offset, Partition, Timestamp, TopicId, arc_map};
 use serde::{Deserialize, Serialize};
 
 use crate::group::tombstones::{Tombstone, Tombstones};
@@ -15,7 +16,7 @@ use crate::group::{CommittedOffset, StoredClassicGroup, StoredGroup};
 /// More than a partition can get. The time of a restore, multiplied by this, is above all earlier offsets.
 const RECORDS_PER_MS_MAX: i64 = 1000;
 
-type Groups = BTreeMap<String, Arc<StoredGroup>>;
+type Groups = OrdMap<String, Arc<StoredGroup>>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RecordOffsets {
@@ -24,7 +25,8 @@ pub(super) struct RecordOffsets {
     end: Offset,
     /// The topics with committed offsets. Only those with a name have records: the others are new or deleted.
     topics: BTreeMap<TopicId, Option<String>>,
-    groups: BTreeMap<String, GroupRecords>,
+    #[serde(with = "arc_map")]
+    groups: OrdMap<String, Arc<GroupRecords>>,
     tombstones: Tombstones,
     /// Set by the first [`AddedEntry::LimitTombstones`](crate::AddedEntry::LimitTombstones).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,10 +80,10 @@ impl RecordOffsets {
         let has_name =
             |key: &Option<Partition>| key.is_none_or(|of| self.topics.entry(of.topic).or_default().is_some());
         for key in keys.into_iter().filter(has_name) {
-            let group = match self.groups.get_mut(id) {
+            let group = Arc::make_mut(match self.groups.get_mut(id) {
                 Some(group) => group,
                 None => self.groups.entry(id.to_owned()).or_default(),
-            };
+            });
             group.offsets.insert(key, self.next);
             group.latest = self.next;
             self.next += 1;
@@ -98,7 +100,7 @@ impl RecordOffsets {
     }
 
     fn remove_where(&mut self, id: &str, clock_ms: u64, is_removed: impl Fn(&Option<Partition>) -> bool) {
-        let Some(group) = self.groups.get_mut(id) else { return };
+        let Some(group) = self.groups.get_mut(id).map(Arc::make_mut) else { return };
         let mut added = Vec::new();
         // As in Kafka, the tombstone of the group follows those of its offsets.
         for key in Vec::from_iter(group.offsets.keys().rev().copied().filter(is_removed)) {
@@ -112,6 +114,10 @@ impl RecordOffsets {
             self.groups.remove(id);
         }
         self.tombstones.extend(id, added.into_iter(), &mut self.tombstone_bytes);
+    }
+
+    pub fn tombstone_memory(&self) -> usize {
+        self.tombstones.memory()
     }
 
     pub fn has_unlimited_tombstones(&self, clock_ms: u64) -> bool {

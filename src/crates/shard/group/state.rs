@@ -9,14 +9,16 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::commit_result::{EntryOutcome, Rejection};
 use crate::group::pending_offsets::PendingOffsets;
 use crate::group::{
     GroupChange, GroupEntry, GroupExpiration, GroupExpirationBatch, GroupOffsetCommit, OffsetCommitBatch,
-    StoredConsumerGroup, StoredShareGroup,
+    StoredConsumerGroup, StoredShareGroup, group_bytes,
 };
+use crate::memory::{HeapBytes, ShardMemory};
 use crate::producer::ProducerMemory;
 use crate::txn_markers::WriteTxnMarkers;
 use milepost_types::{LeaderEpoch, Offset, Partition, Producer, Slot, Timestamp, TopicId, arc_map};
@@ -43,7 +45,7 @@ pub struct StoredGroups {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct SlotGroups {
     #[serde(with = "arc_map")]
-    by_id: BTreeMap<String, Arc<StoredGroup>>,
+    by_id: OrdMap<String, Arc<StoredGroup>>,
     pending: PendingOffsets,
     /// Number of the latest commit, see [`CommittedOffset::commit_number`].
     commits: u64,
@@ -264,6 +266,23 @@ impl StoredGroups {
         self.len() == 0
     }
 
+    pub(crate) fn add_memory(&self, memory: &mut ShardMemory) {
+        for groups in self.slots.values() {
+            for (id, group) in &groups.by_id {
+                let metadata: usize = group.offsets.values().map(HeapBytes::heap_bytes).sum();
+                memory.groups += group_bytes(id, group.offsets.len()) + metadata;
+                match &group.kind {
+                    kind if !group.has_members() => memory.groups += kind.heap_bytes(),
+                    GroupKind::Classic(classic) => memory.members += classic.heap_bytes(),
+                    // The coordinator has a second copy. It reports that of classic members itself.
+                    kind => memory.members += 2 * kind.heap_bytes(),
+                }
+            }
+            groups.pending.add_memory(memory);
+            groups.added.add_memory(memory);
+        }
+    }
+
     /// The next groups after this one, or the first ones, ordered by slot and id. At most `count_max`.
     pub fn next_groups(&self, after: Option<(Slot, &str)>, count_max: usize) -> Vec<(Slot, String, Arc<StoredGroup>)> {
         let first_slot = after.map_or(Slot(0), |(slot, _)| slot);
@@ -272,7 +291,7 @@ impl StoredGroups {
                 Some((after_slot, id)) if after_slot == *slot => Bound::Excluded(id),
                 _ => Bound::Unbounded,
             };
-            let groups = groups.by_id.range::<str, _>((start, Bound::Unbounded));
+            let groups = groups.by_id.range::<_, str>((start, Bound::Unbounded));
             groups.map(|(id, group)| (*slot, id.clone(), group.clone()))
         });
         groups.take(count_max).collect()
@@ -382,7 +401,7 @@ impl StoredGroups {
         }
         let has_offsets = |group: &Arc<StoredGroup>| group.offsets.keys().any(|partition| partition.topic == topic);
         for groups in self.slots.values_mut().filter(|groups| groups.by_id.values().any(has_offsets)) {
-            for group in Arc::make_mut(groups).by_id.values_mut().filter(|group| has_offsets(group)) {
+            for (_, group) in Arc::make_mut(groups).by_id.iter_mut().filter(|(_, group)| has_offsets(group)) {
                 Arc::make_mut(group).offsets.retain(|partition, _| partition.topic != topic);
             }
         }
@@ -398,8 +417,8 @@ impl StoredGroups {
     pub(crate) fn remove_members(&mut self) {
         // Raft terms restart too.
         self.copy_rounds.clear();
-        let groups = self.slots.values_mut().flat_map(|groups| Arc::make_mut(groups).by_id.values_mut());
-        for group in groups.filter(|group| group.has_members()).map(Arc::make_mut) {
+        let groups = self.slots.values_mut().flat_map(|groups| Arc::make_mut(groups).by_id.iter_mut());
+        for group in groups.filter(|(_, group)| group.has_members()).map(|(_, group)| Arc::make_mut(group)) {
             // Otherwise old offsets, which only the members have kept, could expire before these return.
             group.offsets.values_mut().for_each(|committed| committed.committed_at_ms = self.clock_ms);
             match &mut group.kind {

@@ -103,9 +103,9 @@ pub struct StoredStreamsGroup {
 pub struct StreamsChange {
     pub(super) follows: u64,
     header: StreamsHeader,
-    topology: Option<Topology>,
+    pub(super) topology: Option<Topology>,
     /// `None` removes the member.
-    members: Vec<(String, Option<StreamsMember>)>,
+    pub(super) members: Vec<(String, Option<StreamsMember>)>,
 }
 
 impl Subtopology {

@@ -45,6 +45,10 @@ impl Tombstones {
         }
     }
 
+    pub fn memory(&self) -> usize {
+        self.0.capacity() * size_of::<Tombstone>() + self.0.iter().map(Tombstone::bytes).sum::<usize>()
+    }
+
     pub fn has_expired(&self, clock_ms: u64) -> bool {
         self.0.front().is_some_and(|oldest| oldest.clock_ms.saturating_add(RETENTION_MS) <= clock_ms)
     }

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use milepost_types::{Offset, Slot, arc_map};
 use serde::{Deserialize, Serialize};
 
+use crate::memory::{key_bytes, shared_entry_bytes, tree_bytes};
 use crate::share::DeliveryRange;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +22,7 @@ pub type DeadRanges = BTreeMap<Offset, DeadRange>;
 
 /// By partition and group. They outlast a reset or deletion of the group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeadLetters(#[serde(with = "arc_map")] BTreeMap<(Slot, String), Arc<DeadRanges>>);
+pub struct DeadLetters(#[serde(with = "arc_map")] OrdMap<(Slot, String), Arc<DeadRanges>>);
 
 impl DeadLetters {
     pub fn is_empty(&self) -> bool {
@@ -57,7 +59,17 @@ impl DeadLetters {
     }
 
     pub(super) fn remove_slot(&mut self, slot: Slot) {
-        self.0.retain(|key, _| key.0 != slot);
+        let of_slot = self.0.range((slot, String::new())..).take_while(|(key, _)| key.0 == slot);
+        for key in Vec::from_iter(of_slot.map(|(key, _)| key.clone())) {
+            self.0.remove(&key);
+        }
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        let entry = shared_entry_bytes::<(Slot, String), DeadRanges>();
+        self.all()
+            .map(|(_, group, ranges)| entry + key_bytes(group) + tree_bytes::<Offset, DeadRange>(ranges.len()))
+            .sum()
     }
 }
 

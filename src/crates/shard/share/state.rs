@@ -1,9 +1,11 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::commit_result::Rejection;
+use crate::memory::{allocation_bytes, first_node_bytes, key_bytes, shared_entry_bytes};
 use crate::share::DeadLetters;
 use crate::share::{SharePartitionChange, SharePartitionUpdate};
 use milepost_types::{Offset, Slot, arc_map};
@@ -12,10 +14,23 @@ use milepost_types::{Offset, Slot, arc_map};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharePartitionStates {
     #[serde(with = "arc_map")]
-    slots: BTreeMap<Slot, Arc<BTreeMap<String, SharePartitionState>>>,
+    slots: OrdMap<Slot, Arc<SlotStates>>,
     /// Not in snapshots below the third level.
     #[serde(default, skip_serializing_if = "DeadLetters::is_empty")]
     pub(crate) dead_letters: DeadLetters,
+}
+
+/// The delivery state of the share groups in one partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+struct SlotStates {
+    #[serde(with = "arc_map")]
+    by_group: OrdMap<String, Arc<SharePartitionState>>,
+}
+
+/// The memory of a group in one partition, without ranges. The leader has a second copy.
+pub fn share_partition_bytes(group_id: &str) -> usize {
+    2 * (key_bytes(group_id) + shared_entry_bytes::<String, SharePartitionState>())
 }
 
 /// The delivery state of one share group in one partition.
@@ -46,29 +61,38 @@ impl SharePartitionStates {
     }
 
     pub fn get(&self, slot: Slot, group_id: &str) -> Option<&SharePartitionState> {
-        self.slots.get(&slot)?.get(group_id)
+        self.slots.get(&slot)?.by_group.get(group_id).map(Arc::as_ref)
     }
 
     pub fn all(&self) -> impl Iterator<Item = (Slot, &SharePartitionState)> {
-        self.slots.iter().flat_map(|(slot, groups)| groups.values().map(|state| (*slot, state)))
+        self.slots.iter().flat_map(|(slot, groups)| groups.by_group.values().map(|state| (*slot, &**state)))
     }
 
     /// The partitions for which the group has a delivery state.
     pub fn of_group<'a>(&'a self, group_id: &'a str) -> impl Iterator<Item = (Slot, &'a SharePartitionState)> {
-        self.slots.iter().filter_map(move |(slot, groups)| Some((*slot, groups.get(group_id)?)))
+        self.slots.iter().filter_map(move |(slot, groups)| Some((*slot, &**groups.by_group.get(group_id)?)))
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        let states = self.slots.values().flat_map(|groups| &groups.by_group).map(|(id, state)| {
+            share_partition_bytes(id) + allocation_bytes(state.ranges.capacity() * size_of::<DeliveryRange>())
+        });
+        self.slots.len() * first_node_bytes::<String>() + states.sum::<usize>() + self.dead_letters.memory()
     }
 
     /// The groups that have a delivery state for any of these partitions.
     pub(crate) fn groups_in_slots(&self, slots: impl Iterator<Item = Slot>) -> BTreeSet<String> {
-        slots.filter_map(|slot| self.slots.get(&slot)).flat_map(|groups| groups.keys().cloned()).collect()
+        slots.filter_map(|slot| self.slots.get(&slot)).flat_map(|groups| groups.by_group.keys().cloned()).collect()
     }
 
     /// Initializes a partition that was added to a topic of these groups. They read it from offset 0 and ignore their
     /// `share.auto.offset.reset`, as in Kafka (`GroupMetadataManager`). Existing state stays.
     pub(crate) fn initialize_at_zero(&mut self, slot: Slot, groups: &[String]) {
         for group_id in groups {
-            let states = Arc::make_mut(self.slots.entry(slot).or_default());
-            states.entry(group_id.clone()).or_insert(SharePartitionState { state_epoch: 1, ..Default::default() });
+            let states = &mut Arc::make_mut(self.slots.entry(slot).or_default()).by_group;
+            states
+                .entry(group_id.clone())
+                .or_insert(Arc::new(SharePartitionState { state_epoch: 1, ..Default::default() }));
         }
     }
 
@@ -87,14 +111,15 @@ impl SharePartitionStates {
         if !is_epoch_valid {
             return Err(Rejection::StaleCoordinatorEpoch);
         }
-        let groups = Arc::make_mut(self.slots.entry(slot).or_default());
+        let groups = &mut Arc::make_mut(self.slots.entry(slot).or_default()).by_group;
         match change {
             SharePartitionChange::Initialize { state_epoch, start_offset } => {
                 let start_offset = start_offset.max(log_start);
-                groups.insert(group_id, SharePartitionState { state_epoch, start_offset, ranges: Vec::new() });
+                groups
+                    .insert(group_id, Arc::new(SharePartitionState { state_epoch, start_offset, ranges: Vec::new() }));
             }
             SharePartitionChange::Update { start_offset, ranges, .. } => {
-                if let Some(state) = groups.get_mut(&group_id) {
+                if let Some(state) = groups.get_mut(&group_id).map(Arc::make_mut) {
                     ranges.into_iter().for_each(|range| state.replace(range));
                     state.advance_start(start_offset.max(log_start));
                 }
@@ -111,7 +136,10 @@ impl SharePartitionStates {
 
     pub(crate) fn advance_log_start(&mut self, slot: Slot, log_start: Offset) {
         if let Some(groups) = self.slots.get_mut(&slot) {
-            Arc::make_mut(groups).values_mut().for_each(|state| state.advance_start(log_start));
+            Arc::make_mut(groups)
+                .by_group
+                .iter_mut()
+                .for_each(|(_, state)| Arc::make_mut(state).advance_start(log_start));
         }
     }
 

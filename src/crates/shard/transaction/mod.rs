@@ -27,4 +27,7 @@ mod transaction_test;
 
 pub use entry::{TransactionChange, TransactionEntry};
 pub use entry::{put_partitions, read_partitions};
-pub use state::{SearchResult, TransactionMetadata, TransactionState, TransactionalIds, input_partition, input_shard};
+pub use state::{
+    SearchResult, TransactionMetadata, TransactionState, TransactionalIds, input_partition, input_shard,
+    transactional_id_bytes,
+};

@@ -2,8 +2,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::memory::{key_bytes, shared_entry_bytes, tree_bytes};
 use crate::transaction::{TransactionChange, TransactionEntry};
 use milepost_types::{Partition, Producer, ShardId, Slot, Timestamp, TopicId, arc_map};
 
@@ -23,6 +25,11 @@ pub fn input_shard(partition: &Partition) -> Option<ShardId> {
     (partition.topic == INPUT_TOPIC).then_some(ShardId(partition.index as _))
 }
 
+/// The memory of a transactional id without an open transaction.
+pub fn transactional_id_bytes(id: &str) -> usize {
+    key_bytes(id) + shared_entry_bytes::<String, TransactionMetadata>()
+}
+
 /// All transactional ids of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionalIds {
@@ -34,7 +41,7 @@ pub struct TransactionalIds {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct SlotTransactions {
     #[serde(with = "arc_map")]
-    by_id: BTreeMap<String, Arc<TransactionMetadata>>,
+    by_id: OrdMap<String, Arc<TransactionMetadata>>,
 }
 
 /// See [`TransactionalIds::search`].
@@ -258,7 +265,7 @@ impl TransactionalIds {
                 Some((after_slot, id)) if after_slot == *slot => Bound::Excluded(id),
                 _ => Bound::Unbounded,
             };
-            ids.by_id.range::<str, _>((start, Bound::Unbounded)).map(|(id, metadata)| (*slot, id, metadata))
+            ids.by_id.range::<_, str>((start, Bound::Unbounded)).map(|(id, metadata)| (*slot, id, metadata))
         });
         let mut found = Vec::new();
         let mut last = None;
@@ -273,6 +280,11 @@ impl TransactionalIds {
 
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        let all = self.all();
+        all.map(|(_, id, of)| transactional_id_bytes(id) + tree_bytes::<Partition, ShardId>(of.partitions.len())).sum()
     }
 
     /// Returns false, and changes nothing, if the entry is for another revision of its id.
@@ -311,7 +323,7 @@ impl TransactionalIds {
         commits: &BTreeSet<(i64, u64)>,
         mut new_producer_id: impl FnMut() -> i64,
     ) {
-        for metadata in self.slots.values_mut().flat_map(|ids| Arc::make_mut(ids).by_id.values_mut()) {
+        for (_, metadata) in self.slots.values_mut().flat_map(|ids| Arc::make_mut(ids).by_id.iter_mut()) {
             let mut new = TransactionMetadata::new(Producer { id: new_producer_id(), epoch: RESTORED_EPOCH });
             let settled = metadata.settled_producer(commits);
             new.previous_producer_id = settled.id;
@@ -348,7 +360,7 @@ mod tests {
         ] {
             let new = TransactionMetadata::new(Producer { id: 7, epoch });
             let metadata = TransactionMetadata { state, txn_no, last_epoch, previous_producer_id: 7, ..new };
-            let by_id = [("x".to_owned(), Arc::new(metadata))].into();
+            let by_id = OrdMap::unit("x".to_owned(), Arc::new(metadata));
             let mut ids = TransactionalIds { slots: [(Slot(0), Arc::new(SlotTransactions { by_id }))].into() };
             for next_id in [8, 9] {
                 ids.replace_producers(0, &[(7, 1)].into(), || next_id);
@@ -372,7 +384,7 @@ mod tests {
         ] {
             let new = TransactionMetadata::new(Producer { id: 7, epoch });
             let metadata = TransactionMetadata { state, txn_no, last_epoch, previous_producer_id: 7, ..new };
-            let by_id = [("x".to_owned(), Arc::new(metadata))].into();
+            let by_id = OrdMap::unit("x".to_owned(), Arc::new(metadata));
             let mut ids = TransactionalIds { slots: [(Slot(0), Arc::new(SlotTransactions { by_id }))].into() };
             for next_id in [8, 9] {
                 ids.replace_producers(0, &[(7, 1)].into(), || next_id);
