@@ -26,8 +26,7 @@ use crate::security::Operation;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Only one lookup at a time, because each takes a thread that the object store may need.
 static LOOKUPS: Semaphore = Semaphore::const_new(1);
-/// Limits for the quotas in the cluster metadata: entities with quotas, and bytes of an entity's name.
-const ENTITIES_MAX: usize = 100_000;
+/// Of the name of an entity.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The quota keys of users and client ids.
@@ -90,13 +89,6 @@ async fn alter(
         *host = resolve_host(host).await?;
     }
     let changes = parse_changes(&entity, &entry.ops)?;
-    let view = context.services.admin.cluster.view();
-    let quotas = view.quotas();
-    if !quotas.contains_key(&entity) && quotas.len() >= ENTITIES_MAX {
-        return Err(AdminError::InvalidRequest(format!(
-            "The cluster has quotas for {ENTITIES_MAX} entities, which is the maximum."
-        )));
-    }
     if validate_only || changes.is_empty() {
         return Ok(());
     }

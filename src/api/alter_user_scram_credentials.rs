@@ -16,8 +16,6 @@ use crate::metadata::RootEntry;
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::{ClusterSecret, Operation, ScramChange, ScramCredential, ScramMechanism, ScramStore};
 
-/// Limits for the credentials in the cluster metadata: their number, and the bytes of a name and of a salt.
-const CREDENTIALS_MAX: usize = 100_000;
 const NAME_BYTES_MAX: usize = 1024;
 const SALT_BYTES_MAX: usize = 1024;
 
@@ -75,7 +73,7 @@ fn validate(request: AlterUserScramCredentialsRequest, credentials: &ScramStore)
         (deletion.name, change)
     });
     let upsertions = request.upsertions.into_iter().map(|upsertion| {
-        let change = validate_upsertion(&upsertion, credentials);
+        let change = validate_upsertion(&upsertion);
         (upsertion.name, change)
     });
     let mut validated = Results::new();
@@ -99,10 +97,7 @@ fn validate_deletion(deletion: &ScramCredentialDeletion, credentials: &ScramStor
     Ok(ScramChange { user, mechanism, credential: None })
 }
 
-fn validate_upsertion(
-    upsertion: &ScramCredentialUpsertion,
-    credentials: &ScramStore,
-) -> Result<ScramChange, AdminError> {
+fn validate_upsertion(upsertion: &ScramCredentialUpsertion) -> Result<ScramChange, AdminError> {
     let (user, mechanism) = validate_user_and_mechanism(&upsertion.name, upsertion.mechanism)?;
     let unacceptable = |message| Err(AdminError::UnacceptableCredential(message));
     let iterations = u32::try_from(upsertion.iterations).unwrap_or(0);
@@ -114,9 +109,6 @@ fn validate_upsertion(
     }
     if user.len() > NAME_BYTES_MAX || upsertion.salt.len() > SALT_BYTES_MAX {
         return unacceptable("The name or the salt is too long");
-    }
-    if credentials.len() >= CREDENTIALS_MAX && credentials.get(&user, mechanism).is_none() {
-        return unacceptable("The cluster has the maximum number of credentials");
     }
     let credential = ScramCredential::new(mechanism, &upsertion.salted_password, upsertion.salt.to_vec(), iterations);
     Ok(ScramChange { user, mechanism, credential: Some(credential) })
@@ -157,7 +149,7 @@ mod tests {
     #[test]
     fn invalid_changes_get_kafkas_error_codes() {
         let mut credentials = ScramStore::default();
-        let created = validate_upsertion(&upsertion("a", 1, 4096), &credentials).unwrap();
+        let created = validate_upsertion(&upsertion("a", 1, 4096)).unwrap();
         credentials.alter(vec![created], None);
         let code = |upsertion| codes(&credentials, vec![], vec![upsertion])[0].1;
         assert_eq!(code(upsertion("b", 2, 16_384)), 0);
@@ -175,7 +167,7 @@ mod tests {
     #[test]
     fn a_user_changes_once_per_request() {
         let mut credentials = ScramStore::default();
-        credentials.alter(vec![validate_upsertion(&upsertion("a", 1, 4096), &credentials).unwrap()], None);
+        credentials.alter(vec![validate_upsertion(&upsertion("a", 1, 4096)).unwrap()], None);
         let twice = codes(&credentials, vec![deletion("a", 1)], vec![upsertion("a", 2, 4096)]);
         assert_eq!(twice, [("a".to_owned(), 92)]);
         // The first error counts.

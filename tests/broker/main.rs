@@ -59,6 +59,7 @@ mod share_group_offsets;
 mod share_groups;
 mod shutdown;
 mod slow_consumers;
+mod state_budget;
 mod statements;
 mod status_commands;
 mod storage_classes;

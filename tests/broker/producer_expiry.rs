@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use milepost::commit::{ProducerLimits, ProducerMetrics, Sequencers, expire_producers};
+use milepost::commit::{ProducerLimits, Sequencers, expire_producers};
 use milepost::types::Partition;
 
 use crate::configs::{BROKER_RESOURCE, SET, alter};
@@ -30,10 +30,9 @@ async fn only_producers_that_are_idle_since_the_given_time_expire() {
     let producer_count = || shard.replica().read(|state| state.partition(&partition).unwrap().producers().count());
     let applied = *shard.group.applied().borrow();
     let limits = ProducerLimits::default();
-    let metrics = ProducerMetrics::default();
     let expire = async |before| {
         let now = before + limits.idle_ms_max;
-        expire_producers(std::slice::from_ref(&shard), &sequencers, &metrics, limits, now).await;
+        expire_producers(std::slice::from_ref(&shard), &sequencers, limits, now).await;
     };
     expire(start).await;
     assert_eq!((producer_count(), *shard.group.applied().borrow()), (2, applied), "no entry without idle producers");

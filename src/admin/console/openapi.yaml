@@ -439,6 +439,9 @@ components:
                   uptime_seconds: *integer
                   disk_free_bytes: *integer
                   disk_bytes: *integer
+                  state_bytes: *integer
+                  state_limit_bytes: *integer
+                  largest_state: *string
                   reads: *integer
                   store_reads: *integer
                   uploads_fail: *boolean

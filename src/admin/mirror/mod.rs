@@ -78,7 +78,7 @@ use crate::cache::Cache;
 use crate::commit::{Sequencers, with_shard};
 use crate::config::Config;
 use crate::controller::run_while_leading;
-use crate::coordinator::group::{GroupConfig, GroupCoordinators};
+use crate::coordinator::group::GroupCoordinators;
 use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
 use crate::metadata::{Cluster, Mirror, MirrorChange, MirrorTopic, RootEntry, RootState};
 use crate::replica::{LeaderCandidates, LocalShards, ReplicaReader};
@@ -109,7 +109,6 @@ pub(crate) struct Mirrors {
     coordinators: Arc<GroupCoordinators>,
     static_configs: StaticBrokerConfigs,
     sources_dir: Option<PathBuf>,
-    stored_groups_max: usize,
     /// Bytes between the request of a fetch and the commit of its records.
     memory: Arc<Semaphore>,
     memory_bytes: usize,
@@ -148,7 +147,6 @@ impl Mirrors {
             coordinators,
             static_configs: StaticBrokerConfigs::from(config),
             sources_dir: config.mirror_sources_dir.clone(),
-            stored_groups_max: GroupConfig::from(config).stored_groups_max,
             memory: Arc::new(Semaphore::new(memory_bytes)),
             memory_bytes,
             object_bytes: config.object_bytes.min(memory_bytes / 2),

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::{CALL_TIMEOUT, MALFORMED, Mirrors};
 use crate::commit::{decode_outcome, split_shard};
 use crate::coordinator::coordinator_partition;
+use crate::coordinator::group::admit_offsets;
 use crate::rpc::{self, RpcResponse};
 use crate::shard::group::{CommittedOffset, GroupOffsetCommit};
 use crate::shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
@@ -95,10 +96,11 @@ impl Mirrors {
         };
         let state = shard.replica().read(ShardState::clone);
         let (groups, local) = changes(&state, &request, clock_ms);
-        let new_groups =
-            groups.iter().filter(|group| state.groups().get(group.slot, &group.group_id).is_none()).count();
-        if new_groups > 0 && state.groups().len() + new_groups > self.stored_groups_max {
-            return RpcResponse::Rejected(format!("a shard stores at most {} groups", self.stored_groups_max));
+        for GroupOffsetCommit { slot, group_id, offsets, .. } in &groups {
+            let stored = state.groups().get(*slot, group_id).map(|group| &**group);
+            if let Err(full) = admit_offsets(self.cluster.state_budget(), group_id, stored, stored.is_some(), offsets) {
+                return RpcResponse::Rejected(full.to_string());
+            }
         }
         if request.is_last || !groups.is_empty() {
             let copy = CopyOffsets { mirror: request.mirror, round: request.round, clock_ms, groups };

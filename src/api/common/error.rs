@@ -107,6 +107,7 @@ impl AdminError {
         match self {
             AdminError::Cluster(e) => match e {
                 MetadataError::Rejected(rejection) => rejection_error_code(*rejection),
+                MetadataError::StateFull(_) => ErrorCode::PolicyViolation,
                 // The change was not applied. Admin clients look up the controller and retry.
                 MetadataError::Unavailable => ErrorCode::NotController,
                 MetadataError::OutcomeUnknown => ErrorCode::RequestTimedOut,

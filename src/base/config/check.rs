@@ -83,6 +83,7 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         memory_bytes_max: buffers.memory_bytes_max,
         socket_buffer_bytes: buffers.socket_buffer_bytes,
         cache_bytes: buffers.cache_bytes,
+        state_bytes: buffers.state_bytes,
         cache_disk: cache_disk(settings.cache_disk_dir, settings.cache_disk_bytes)?,
         cluster_id: settings.cluster_id,
         num_partitions: settings.num_partitions.unwrap_or(1),
@@ -172,6 +173,7 @@ struct BufferSizes {
     request_bytes_max: usize,
     memory_bytes_max: usize,
     cache_bytes: usize,
+    state_bytes: usize,
     socket_buffer_bytes: usize,
 }
 
@@ -181,7 +183,8 @@ fn buffer_sizes(settings: &PartialConfig, memory_limit: Option<usize>) -> Buffer
     let object_bytes = size(settings.object_bytes, OBJECT_BYTES_DEFAULT);
     let message_max_bytes = size(settings.message_max_bytes, MIB + 12);
     let memory = settings.memory.map(|memory| memory.0).or(memory_limit);
-    let shares = memory::divide(memory, settings.cache_bytes.map(|cache| cache.0));
+    let shares =
+        memory::divide(memory, settings.cache_bytes.map(|cache| cache.0), settings.state_bytes.map(|state| state.0));
     let largest_request = size(settings.request_bytes_max, message_max_bytes.saturating_add(REQUEST_OVERHEAD_BYTES));
     let memory_bytes_max =
         size(settings.memory_bytes_max, shares.memory_bytes_max.max(largest_request.saturating_mul(2)));
@@ -191,6 +194,7 @@ fn buffer_sizes(settings: &PartialConfig, memory_limit: Option<usize>) -> Buffer
         request_bytes_max: size(settings.request_bytes_max, (memory_bytes_max / 2).min(100 * MIB)),
         memory_bytes_max,
         cache_bytes: size(settings.cache_bytes, shares.cache_bytes.max(object_bytes)),
+        state_bytes: shares.state_bytes,
         socket_buffer_bytes: size(settings.socket_buffer_bytes, memory::socket_buffer_bytes(memory)),
     }
 }

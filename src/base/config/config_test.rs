@@ -120,6 +120,7 @@ pub(super) const VALUES: &[SettingValue] = &[
     ("socket_buffer_bytes", "1MiB", "\"1MiB\""),
     ("memory_bytes_max", "300MiB", "\"300MiB\""),
     ("cache_bytes", "20MiB", "\"20MiB\""),
+    ("state_bytes", "200MiB", "\"200MiB\""),
     ("cache_disk_dir", "/cache", "\"/cache\""),
     ("cache_disk_bytes", "1GiB", "\"1GiB\""),
     ("cluster_id", "abc", "\"abc\""),

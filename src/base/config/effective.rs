@@ -160,6 +160,7 @@ fn computed_defaults(config: &Config, has_named_listeners: bool, machine: Machin
         memory: machine.memory.map(ByteSize),
         memory_bytes_max: Some(ByteSize(config.memory_bytes_max)),
         cache_bytes: Some(ByteSize(config.cache_bytes)),
+        state_bytes: Some(ByteSize(config.state_bytes)),
         journal_dir: Some(config.journal_dir.clone()),
         journal_bytes: Some(ByteSize(config.journal_bytes)),
         request_bytes_max: Some(ByteSize(config.request_bytes_max)),

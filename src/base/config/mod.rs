@@ -124,6 +124,7 @@ pub struct Config {
     pub object_bytes: usize,
     pub memory_bytes_max: usize,
     pub cache_bytes: usize,
+    pub state_bytes: usize,
     /// 0 if the kernel chooses the size.
     pub socket_buffer_bytes: usize,
     pub cache_disk: Option<CacheDiskConfig>,

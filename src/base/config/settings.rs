@@ -210,14 +210,17 @@ settings! {
     cost_plan_dollars_per_month: f64,
     /// Size at which a write-ahead object is sealed and uploaded [default: 7MiB]
     object_bytes: ByteSize,
-    /// Memory of the whole process, which is divided among the read cache and all buffers [default: the limit of the
-    /// control group; without one 2.9GiB, or 3/4 of a smaller machine]
+    /// Memory of the whole process, which is divided among the read cache, the replicated state and all buffers
+    /// [default: the limit of the control group; without one 2.9GiB, or 3/4 of a smaller machine]
     memory: ByteSize,
     /// Memory for requests in progress. Responses, decoding, rebalances and recompression use up to about twice as
     /// much in addition [default: a share of memory]
     memory_bytes_max: ByteSize,
     /// Memory of the read cache [default: a share of memory]
     cache_bytes: ByteSize,
+    /// Memory for replicated state: topics, producers, groups, transactional ids and the like. New ones are refused when
+    /// it is full [default: an eighth of memory, at least 128MiB; 1GiB without a memory limit]
+    state_bytes: ByteSize,
     /// Size of the send and of the receive buffer of each client connection; 0 lets the kernel choose, up to several MB.
     /// Their memory counts for a control group [default: 1/8192 of memory if that is below 8GiB, else 0]
     socket_buffer_bytes: ByteSize,

@@ -18,7 +18,7 @@ use crate::controller::serving_planner::serving_changes;
 use crate::controller::{placement, share_groups};
 use crate::metadata::{
     AnyRootEntry, BrokerRegistration, CONSUMER_OFFSETS, Cluster, ConfigResourceId, DRAIN_CONFIG, RootEntry, RootState,
-    Topic,
+    StateKind, Topic,
 };
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
@@ -257,7 +257,9 @@ impl ControllerTerm {
 
     async fn purge_topics(&self) {
         let (view, now) = (self.cluster.view(), now_ms());
-        let topics = view.topics_to_purge(if self.cluster.doubts_clock() { i64::MIN } else { now });
+        let usage = self.cluster.state_budget().usage();
+        let bytes_max = usage.is_nearly_full().then(|| usage.room_for(StateKind::DeletedTopics));
+        let topics = view.topics_to_purge(if self.cluster.doubts_clock() { i64::MIN } else { now }, bytes_max);
         if !topics.is_empty() && self.propose(RootEntry::PurgeTopics { topics: topics.clone() }).await {
             for (id, deletion) in topics {
                 let topic = view.topic(id).map(|topic| topic.name.as_str());

@@ -13,7 +13,9 @@ use crate::metadata::addresses::AddressBook;
 use crate::metadata::archive_wait::RoundRequests;
 use crate::metadata::register::check_broker_id;
 use crate::metadata::seal_clock::SealClock;
-use crate::metadata::{AnyRootEntry, RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, Stamp};
+use crate::metadata::{
+    AnyRootEntry, RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, Stamp, StateBudget, StateFull,
+};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::runtime::Pauses;
 use crate::storage::layout::Seal;
@@ -34,6 +36,9 @@ const SKIPPED_PRODUCER_IDS: Range<i64> = 1 << 36..1 << 38;
 pub enum MetadataError {
     #[error(transparent)]
     Rejected(#[from] RootRejection),
+    /// Nothing was proposed.
+    #[error(transparent)]
+    StateFull(#[from] StateFull),
     /// The root shard has no reachable leader. Nothing changed; safe to retry.
     #[error("the root shard cannot be reached")]
     Unavailable,
@@ -74,6 +79,7 @@ struct Inner {
     /// Held while a new block of producer ids is allocated.
     refill: tokio::sync::Mutex<()>,
     round_requests: RoundRequests,
+    state_budget: Arc<StateBudget>,
 }
 
 impl Cluster {
@@ -99,6 +105,7 @@ impl Cluster {
             producer_ids: Mutex::new(0..0),
             refill: tokio::sync::Mutex::new(()),
             round_requests: RoundRequests::default(),
+            state_budget: Arc::default(),
         };
         Cluster { inner: Arc::new(inner) }
     }
@@ -111,6 +118,10 @@ impl Cluster {
     /// The format level as applied on this broker. Nothing of a higher level may be written.
     pub fn format_level(&self) -> FormatLevel {
         self.view().format_level()
+    }
+
+    pub fn state_budget(&self) -> &Arc<StateBudget> {
+        &self.inner.state_budget
     }
 
     pub fn broker_id(&self) -> BrokerId {
@@ -254,6 +265,10 @@ impl Cluster {
         entry: AnyRootEntry,
         timeout: Duration,
     ) -> Result<RootResponse, MetadataError> {
+        // Every broker has the whole metadata, so the sender can decide. A refusal by the leader would need a format level.
+        if let Some(entry) = entry.released() {
+            self.view().admit(entry, self.state_budget())?;
+        }
         let root = &self.inner.root;
         let known_leader = || root.leadership().borrow().leader;
         let entry = entry.encode();

@@ -8,7 +8,8 @@
 //!   level is written.
 //! - **Never**: carries records or batch pointers; handles Kafka requests; chooses voters or leaders, which is the
 //!   controller's task.
-//! - **Limits**: one root shard with at most three voters. All other brokers are its learners.
+//! - **Limits**: one root shard with at most three voters. All other brokers are its learners. The state of all shards
+//!   shares the [`StateBudget`] of a broker.
 //!
 //! ```text
 //! data directory ──join──▶ node id ──register──▶ broker epoch ──caught up──▶ ready, listed for clients
@@ -17,6 +18,7 @@
 mod added_entry;
 mod addresses;
 mod archive_wait;
+mod budget;
 mod cluster;
 pub mod entry;
 mod features;
@@ -37,6 +39,7 @@ mod state;
 mod state_machine;
 
 pub(crate) use added_entry::{AddedRootEntry, AnyRootEntry};
+pub use budget::{Admission, StateBudget, StateFull, StateKind, StateSize, StateUsage};
 pub(crate) use cluster::Standing;
 pub use cluster::{Cluster, MetadataError};
 pub use entry::{
@@ -58,6 +61,7 @@ pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
 pub(crate) use service_epoch::Stamp;
+pub(crate) use state::StoredQuotas;
 pub(crate) use state::deleted::Deletion;
 pub(crate) use state::impaired::{AVOID_IMPAIRED_CONFIG, Impairment};
 pub(crate) use state::mirrors::{

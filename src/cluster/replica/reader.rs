@@ -88,6 +88,12 @@ impl ReplicaReader {
         }
     }
 
+    /// Copies of the states that this broker has in memory: those of its replicas and of its subscriptions.
+    pub(crate) fn states(&self) -> Vec<crate::shard::ShardState> {
+        let replicas = self.shards.all().into_iter().map(|shard| shard.replica().applied().1);
+        replicas.chain(self.subscriptions.all().into_iter().map(|copy| copy.replica().applied().1)).collect()
+    }
+
     pub(crate) fn leader(&self, shard: ShardId) -> LeaderCandidates {
         LeaderCandidates::new(self.cluster.clone(), self.shards.clone(), shard)
     }

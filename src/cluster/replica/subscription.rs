@@ -207,6 +207,10 @@ impl Subscriptions {
         self.by_shard.lock().expect("no holder panics").get(&shard).cloned()
     }
 
+    pub fn all(&self) -> Vec<Arc<Subscription>> {
+        self.by_shard.lock().expect("no holder panics").values().cloned().collect()
+    }
+
     /// Starts a subscription unless there is one, and keeps it from expiring.
     pub fn start_or_renew(&self, shard: ShardId) {
         let mut by_shard = self.by_shard.lock().expect("no holder panics");

@@ -9,15 +9,16 @@ use tokio::time::Instant;
 use crate::coordinator::group::coordinators::{GroupCoordinatorRequest, GroupCoordinatorService};
 use crate::coordinator::group::manager::{GroupCommand, GroupManager, GroupProposal};
 use crate::coordinator::group::streams::StreamsGroups;
-use crate::coordinator::group::{GroupMetrics, GroupRef, GroupRequestContext, GroupResponse, MetadataView};
+use crate::coordinator::group::{GroupMetrics, GroupRef, GroupRequestContext, GroupResponse, MetadataView, growth};
 use crate::coordinator::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
-use crate::metadata::{Cluster, ConfigResourceId, RootState, Topic};
+use crate::metadata::{Cluster, ConfigResourceId, RootState, StateKind, Topic};
 use crate::protocol::ErrorCode;
 use crate::replica::LocalShard;
 use crate::runtime::now_ms;
 use crate::shard::group::{
     GroupChange, GroupEntry, GroupExpiration, GroupExpirationBatch, GroupOffsetCommit, OffsetCommitBatch,
 };
+use crate::shard::memory::HeapBytes;
 use crate::shard::{AddedEntry, EntryOutcome, Rejection, ShardEntry};
 use crate::types::{FormatLevel, Slot, TopicId};
 
@@ -45,7 +46,6 @@ pub struct GroupCoordinator {
     term: u64,
     manager: GroupManager,
     streams: StreamsGroups,
-    stored_groups_max: usize,
     metadata: ClusterMetadata,
     clock: ShardClock,
     /// The shard has groups, or may get some.
@@ -84,7 +84,6 @@ impl GroupCoordinator {
             term,
             manager,
             streams: StreamsGroups::default(),
-            stored_groups_max: service.config.stored_groups_max,
             metadata,
             clock: ShardClock::start(shard),
             needs_wall_time: !groups.is_empty(),
@@ -114,6 +113,7 @@ impl GroupCoordinator {
             self.commits.push((GroupOffsetCommit { slot, group_id, retention_ms, offsets }, proposal));
             return;
         }
+        self.cluster.state_budget().charge(StateKind::Members, change.member_bytes());
         // Earlier commits must stay before this change, which may delete the group.
         while !self.commits.is_empty() {
             self.propose_commits(proposals);
@@ -159,9 +159,11 @@ impl Coordinator for GroupCoordinator {
     const SWEEP_INTERVAL: Option<Duration> = Some(SWEEP_INTERVAL);
 
     fn handle_request(&mut self, request: GroupCoordinatorRequest) {
-        self.needs_wall_time |= !matches!(request, GroupCoordinatorRequest::List { .. });
+        self.needs_wall_time |=
+            !matches!(request, GroupCoordinatorRequest::List { .. } | GroupCoordinatorRequest::Memory { .. });
         match request {
             GroupCoordinatorRequest::Clock { respond_to } => drop(respond_to.send(Some(self.clock.now_ms()))),
+            GroupCoordinatorRequest::Memory { respond_to } => drop(respond_to.send(self.manager.classic_memory())),
             GroupCoordinatorRequest::List { respond_to } => {
                 let groups = self.shard.replica().read(|state| state.groups().clone());
                 let mut listings = self.manager.list(&groups);
@@ -175,25 +177,22 @@ impl Coordinator for GroupCoordinator {
             GroupCoordinatorRequest::Group { partition, group_id, request, respond_to } => {
                 let found = self.shard.replica().read(|state| {
                     let slot = state.partition(&partition)?.slot;
-                    let stored = state.groups().get(slot, &group_id).cloned();
-                    let exceeds_limit = stored.is_none() && state.groups().len() >= self.stored_groups_max;
-                    Some((slot, stored, exceeds_limit))
+                    Some((slot, state.groups().get(slot, &group_id).cloned()))
                 });
-                let (slot, stored) = match found {
-                    Some((slot, stored, false)) => (slot, stored),
-                    Some(_) => {
-                        let _ = respond_to.send(GroupResponse::failed(ErrorCode::CoordinatorNotAvailable));
-                        return;
-                    }
-                    None => {
-                        let _ = respond_to.send(GroupResponse::failed(ErrorCode::NotCoordinator));
-                        return;
-                    }
+                let Some((slot, stored)) = found else {
+                    let _ = respond_to.send(GroupResponse::failed(ErrorCode::NotCoordinator));
+                    return;
                 };
+                let group = GroupRef { slot, id: &group_id, stored: stored.as_deref() };
+                let exists =
+                    stored.is_some() || self.manager.contains(&group_id) || self.streams.get(&group_id).is_some();
+                if let Err(full) = growth::admit_request(self.cluster.state_budget(), group, exists, &request) {
+                    let _ = respond_to.send(GroupResponse::Failed(growth::refusal(full)));
+                    return;
+                }
                 let request_id = self.responses.add(respond_to, ());
                 self.metadata.refresh(self.cluster.view());
                 let is_streams = self.load_streams_group(slot, &group_id);
-                let group = GroupRef { slot, id: &group_id, stored: stored.as_deref() };
                 let context = GroupRequestContext { now: Instant::now(), view: &self.metadata, group, request_id };
                 if is_streams {
                     let topic_name = |id| self.metadata.root.topic(id).map(|topic| topic.name.as_str());
@@ -238,6 +237,7 @@ impl Coordinator for GroupCoordinator {
             }
         }
         for (slot, group, change) in self.streams.take_changes() {
+            self.cluster.state_budget().charge(StateKind::Members, change.heap_bytes());
             // The next owner of a task must find the commits of the previous one.
             while !self.commits.is_empty() {
                 self.propose_commits(proposals);

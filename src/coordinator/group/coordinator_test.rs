@@ -2,9 +2,8 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::commit::Sequencers;
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
+use crate::coordinator::group::GroupCoordinators;
 use crate::coordinator::group::test_harness::test_config;
-use crate::coordinator::group::{GroupConfig, GroupCoordinators};
 use crate::metadata::{Deletion, NewTopic, RootEntry, sample};
 use crate::replica::ShardReplica;
 use crate::shard::CreatePartitions;
@@ -67,18 +66,8 @@ async fn one_sweep_removes_any_number_of_expired_groups() {
     let count = || shard.replica().read(|state| state.groups().all().count());
     assert_eq!(count(), GROUPS);
 
-    let config = GroupConfig { stored_groups_max: GROUPS, ..test_config() };
-    let coordinators = GroupCoordinators::new(cluster.clone(), sequencers.clone(), config);
+    let coordinators = GroupCoordinators::new(cluster.clone(), sequencers.clone(), test_config());
     let mut coordinator = GroupCoordinator::start(coordinators.service(), &shard, term);
-    // No further group can be created.
-    let (respond_to, mut response) = tokio::sync::oneshot::channel();
-    let describe = ClassicGroupRequest::Describe.into();
-    let partition = Partition { topic: TopicId::ZERO, index: 0 };
-    let request = Box::new(describe);
-    let group_id = "new".to_owned();
-    coordinator.handle_request(GroupCoordinatorRequest::Group { partition, group_id, request, respond_to });
-    let failed = ClassicGroupResponse::Failed(ErrorCode::CoordinatorNotAvailable);
-    assert_eq!(response.try_recv().unwrap().into_classic(), failed);
 
     let mut proposals = Proposals::new(id, sequencers);
     let started = Instant::now();

@@ -1,7 +1,10 @@
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
 use milepost_raft::NodeId;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::commit::Sequencers;
 use crate::coordinator::group::GroupError;
@@ -25,6 +28,10 @@ pub struct GroupCoordinatorService {
 }
 
 pub enum GroupCoordinatorRequest {
+    /// Of the classic groups.
+    Memory {
+        respond_to: oneshot::Sender<usize>,
+    },
     Group {
         /// The group's partition of `__consumer_offsets`.
         partition: Partition,
@@ -63,6 +70,7 @@ impl CoordinatorService for GroupCoordinatorService {
             GroupCoordinatorRequest::Streams { request, .. } => request.fail((error, String::new())),
             GroupCoordinatorRequest::List { respond_to } => drop(respond_to.send(Err(error))),
             GroupCoordinatorRequest::Clock { respond_to } => drop(respond_to.send(None)),
+            GroupCoordinatorRequest::Memory { respond_to } => drop(respond_to.send(0)),
         }
     }
 }
@@ -129,6 +137,13 @@ impl GroupCoordinators {
     /// The time on the shard's clock, if this broker is its coordinator. That in the state may be days behind.
     pub(crate) async fn clock_ms(&self, shard: ShardId) -> Option<u64> {
         self.send(shard, |respond_to| GroupCoordinatorRequest::Clock { respond_to }).await?
+    }
+
+    /// The memory of the classic groups in all coordinators of this broker. `None` if one does not respond in time.
+    pub(crate) async fn classic_memory(&self, wait_max: Duration) -> Option<usize> {
+        let request = |shard| self.send(shard, |respond_to| GroupCoordinatorRequest::Memory { respond_to });
+        let responses = timeout(wait_max, join_all(self.open_shards().into_iter().map(request))).await.ok()?;
+        Some(responses.into_iter().flatten().sum())
     }
 
     pub fn metrics(&self) -> &GroupMetrics {

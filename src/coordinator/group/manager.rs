@@ -64,6 +64,11 @@ impl GroupManager {
         self.classic.contains(id) || self.consumer.contains(id) || self.share.contains(id)
     }
 
+    /// See [`classic::ClassicGroups::memory`].
+    pub(super) fn classic_memory(&self) -> usize {
+        self.classic.memory()
+    }
+
     /// Whether a classic group is only in memory for a pending join or an uncommitted change.
     pub(super) fn is_becoming_empty(&self, id: &str) -> bool {
         self.classic.contains(id) && self.classic.has_no_members(id)

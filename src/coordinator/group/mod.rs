@@ -8,7 +8,8 @@
 //!   gives every member a full session.
 //! - **Never**: reads records, or assigns the partitions of classic groups (one of their members does).
 //! - **Limits**: see [`classic::ClassicGroupConfig`], [`consumer::ConsumerGroupConfig`] and
-//!   [`share::ShareGroupConfig`]; [`OFFSET_METADATA_BYTES_MAX`] of metadata in an offset commit.
+//!   [`share::ShareGroupConfig`]; [`OFFSET_METADATA_BYTES_MAX`] of metadata in an offset commit. New groups, members and
+//!   offsets need room in the [`StateBudget`](crate::metadata::StateBudget).
 //!
 //! ```text
 //! GroupCoordinators   routes requests to the coordinator of a shard
@@ -31,6 +32,7 @@ mod command;
 pub mod consumer;
 mod coordinator;
 mod coordinators;
+mod growth;
 mod manager;
 mod messages;
 mod metadata_view;
@@ -50,6 +52,7 @@ mod test_harness;
 use std::time::Duration;
 
 pub use coordinators::GroupCoordinators;
+pub(crate) use growth::admit_offsets;
 pub use messages::{
     GroupError, GroupListing, GroupRef, GroupRequest, GroupRequestContext, GroupResponse, HeartbeatResult, RequestId,
 };
@@ -62,10 +65,6 @@ use crate::config::{Config, GroupMigrationPolicy};
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 /// Total metadata of one group's members.
 const GROUP_METADATA_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Groups with members, per shard.
-const GROUPS_MAX: usize = 100_000;
-/// All groups, per shard. Share groups stay until they are deleted, as in Kafka.
-const STORED_GROUPS_MAX: usize = 1_000_000;
 
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
@@ -73,8 +72,6 @@ pub struct GroupConfig {
     /// `group.max.session.timeout.ms`).
     pub session_timeout_min: Duration,
     pub session_timeout_max: Duration,
-    /// Groups in one shard, with or without members. Above it, requests to new groups get COORDINATOR_NOT_AVAILABLE.
-    pub stored_groups_max: usize,
     pub classic: classic::ClassicGroupConfig,
     pub consumer: consumer::ConsumerGroupConfig,
     pub share: share::ShareGroupConfig,
@@ -86,19 +83,16 @@ impl From<&Config> for GroupConfig {
         GroupConfig {
             session_timeout_min: config.group_min_session_timeout,
             session_timeout_max: config.group_max_session_timeout,
-            stored_groups_max: STORED_GROUPS_MAX,
             classic: classic::ClassicGroupConfig {
                 initial_rebalance_delay: config.group_initial_rebalance_delay,
                 members_max: config.group_max_size,
                 metadata_bytes_max: GROUP_METADATA_BYTES_MAX,
-                groups_max: GROUPS_MAX,
                 offsets_retention: config.offsets_retention,
             },
             consumer: consumer::ConsumerGroupConfig {
                 session_timeout: config.group_consumer_session_timeout,
                 heartbeat_interval: config.group_consumer_heartbeat_interval,
                 members_max: config.group_consumer_max_size,
-                groups_max: GROUPS_MAX,
                 assignors: config.group_consumer_assignors.iter().map(|assignor| (*assignor).into()).collect(),
                 allows_upgrade: matches!(policy, GroupMigrationPolicy::Bidirectional | GroupMigrationPolicy::Upgrade),
                 allows_downgrade: matches!(
@@ -113,7 +107,6 @@ impl From<&Config> for GroupConfig {
                 session_timeout: config.group_share_session_timeout,
                 heartbeat_interval: config.group_share_heartbeat_interval,
                 members_max: config.group_share_max_size,
-                groups_max: GROUPS_MAX,
             },
         }
     }

@@ -3,10 +3,11 @@
 use tokio::time::Instant;
 
 use super::{ClusterMetadata, GroupCoordinator};
-use crate::coordinator::group::GROUPS_MAX;
+use crate::coordinator::group::growth;
 use crate::coordinator::group::streams::{Inputs, StreamsRequest};
 use crate::dynamic_config::StreamsConfig;
 use crate::protocol::ErrorCode;
+use crate::shard::memory::HeapBytes;
 use crate::types::{Partition, Slot};
 
 fn inputs<'a>(metadata: &'a ClusterMetadata, id: &str) -> Inputs<'a> {
@@ -31,6 +32,19 @@ impl GroupCoordinator {
     pub(super) fn handle_streams_request(&mut self, partition: Partition, id: &str, request: StreamsRequest) {
         self.metadata.refresh(self.cluster.view());
         let inputs = inputs(&self.metadata, id);
+        if let StreamsRequest::Heartbeat(join, _) = &request
+            && join.epoch == 0
+        {
+            let is_stored = self
+                .shard
+                .replica()
+                .read(|of| of.slot_of(&partition).and_then(|slot| of.groups().get(slot, id)).is_some());
+            let exists = is_stored || self.streams.get(id).is_some();
+            let bytes = join.topology.heap_bytes() + join.tags.heap_bytes();
+            if let Err(full) = growth::admit_member(self.cluster.state_budget(), id, exists, bytes) {
+                return request.fail(growth::refusal(full));
+            }
+        }
         if self.streams.get(id).is_none() {
             let (slot, groups) = self.shard.replica().read(|state| (state.slot_of(&partition), state.groups().clone()));
             let Some(slot) = slot else { return request.fail((ErrorCode::NotCoordinator, String::new())) };
@@ -44,9 +58,6 @@ impl GroupCoordinator {
             if is_taken || (stored.is_none() && !is_join) {
                 let problem = if exists { "is not a streams group" } else { "not found" };
                 return request.fail((ErrorCode::GroupIdNotFound, format!("Group {id} {problem}.")));
-            }
-            if !exists && (groups.len() >= self.stored_groups_max || self.streams.count() >= GROUPS_MAX) {
-                return request.fail((ErrorCode::CoordinatorNotAvailable, "There are too many groups.".into()));
             }
             self.streams.load(slot, id, &stored.unwrap_or_default(), &inputs);
         }

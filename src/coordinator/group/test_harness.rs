@@ -74,19 +74,16 @@ pub fn test_config() -> GroupConfig {
     GroupConfig {
         session_timeout_min: Duration::ZERO,
         session_timeout_max: Duration::MAX,
-        stored_groups_max: 20_000,
         classic: classic::ClassicGroupConfig {
             initial_rebalance_delay: Duration::ZERO,
             members_max: 100,
             metadata_bytes_max: 1 << 20,
-            groups_max: 10,
             offsets_retention: Duration::from_secs(1000),
         },
         consumer: ConsumerGroupConfig {
             session_timeout: SESSION_TIMEOUT,
             heartbeat_interval: Duration::from_secs(5),
             members_max: 100,
-            groups_max: 10,
             assignors: ConsumerAssignor::ALL.to_vec(),
             allows_upgrade: true,
             allows_downgrade: true,
@@ -98,7 +95,6 @@ pub fn test_config() -> GroupConfig {
             session_timeout: SESSION_TIMEOUT,
             heartbeat_interval: Duration::from_secs(5),
             members_max: 100,
-            groups_max: 10,
         },
     }
 }

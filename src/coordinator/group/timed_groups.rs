@@ -40,10 +40,6 @@ impl<G: TimedGroup> TimedGroups<G> {
         TimedGroups { groups: HashMap::new(), timers: BinaryHeap::new(), timers_max: TIMER_SLACK }
     }
 
-    pub fn len(&self) -> usize {
-        self.groups.len()
-    }
-
     pub fn contains(&self, id: &str) -> bool {
         self.groups.contains_key(id)
     }

@@ -17,11 +17,13 @@ use crate::coordinator::transaction::state_machine::{
     TransactionRequest, TransactionResponse, TransactionStateManager,
 };
 use crate::coordinator::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
-use crate::metadata::{Cluster, Incarnation};
+use crate::metadata::{Admission, Cluster, Incarnation, StateKind};
 use crate::protocol::ErrorCode;
 use crate::replica::LocalShard;
 use crate::runtime::now_ms;
-use crate::shard::transaction::{TransactionChange, TransactionEntry, TransactionMetadata, TransactionState};
+use crate::shard::transaction::{
+    TransactionChange, TransactionEntry, TransactionMetadata, TransactionState, transactional_id_bytes,
+};
 use crate::shard::{ShardEntry, Slot};
 use crate::simulated::has_mutant;
 use crate::types::LeaderEpoch;
@@ -216,6 +218,15 @@ impl Coordinator for TransactionCoordinator {
             let _ = respond_to.send(TransactionResponse::Failed(ErrorCode::NotCoordinator));
             return;
         };
+        // A new id needs a producer id, so the request is sent twice.
+        let is_init = matches!(&request, TransactionRequest::Init(init) if init.new_producer_id.is_some());
+        if is_init && self.shard.get(slot, &id).is_none() {
+            let bytes = transactional_id_bytes(&id);
+            if self.cluster.state_budget().admit(StateKind::TransactionalIds, bytes, Admission::New).is_err() {
+                let _ = respond_to.send(TransactionResponse::Failed(ErrorCode::CoordinatorNotAvailable));
+                return;
+            }
+        }
         let commit = request.is_commit().then(|| (slot, id.clone()));
         let is_fenced = self.is_fenced_by_restore(slot, &id, &request);
         let request_id = self.responses.add(respond_to, PendingRequest { commit, is_fenced });

@@ -26,7 +26,7 @@ pub(super) async fn store_first_configs(cluster: &Cluster, config: &Config) {
         let mut after = before.clone();
         after.entry(RESTORE_WINDOW_CONFIG.to_owned()).or_insert_with(|| RESTORE_WINDOW.as_millis().to_string());
         match cluster.propose(RootEntry::AlterConfigs { resource, before, after }, TIMEOUT).await {
-            Ok(_) | Err(MetadataError::Rejected(RootRejection::TooManyConfigs)) => return,
+            Ok(_) | Err(MetadataError::Rejected(RootRejection::TooManyConfigs) | MetadataError::StateFull(_)) => return,
             Err(error) => warn!(%error, "{RESTORE_WINDOW_CONFIG} of the new cluster was not stored, retrying"),
         }
         sleep(RETRY_PAUSE).await;

@@ -42,6 +42,7 @@ mod seeding;
 mod service;
 mod shard_services;
 mod snapshots;
+mod state_count;
 mod systemd;
 #[cfg(feature = "test-format-level")]
 mod test_format_level;

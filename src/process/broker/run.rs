@@ -24,6 +24,7 @@ use crate::broker::recovery::Recovery;
 use crate::broker::seed_check::check_seeds;
 use crate::broker::service::{RpcHandlers, RpcService};
 use crate::broker::shard_services::ShardServices;
+use crate::broker::state_count::count_state;
 use crate::broker::write_path::{PUT_TIMEOUT, WritePath};
 use crate::cache::{Cache, CacheConfig, CacheMetrics, ClusterZonePeers};
 use crate::commit::{CommitLanes, InFlightBarrier, SettledTracker, expire_idle_producers};
@@ -43,7 +44,7 @@ use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
 use crate::mirror::Mirrors;
 use crate::produce::ProduceService;
 use crate::quota::Quotas;
-use crate::replica::{IncomingEntry, LocalShard, LocalShards, ReplicaReader, ShardReplica, StateCopies};
+use crate::replica::{IncomingEntry, LocalShard, LocalShards, ShardReplica, StateCopies};
 use crate::server::{KafkaServer, ServerLimits};
 use crate::storage::{self, ObjectPaths, ObjectStore};
 use crate::tls::CertificateExpiry;
@@ -232,7 +233,6 @@ impl BrokerServer {
             server: server.clone(),
             certificates: clients.certificates.clone(),
             groups: shard_services.groups.clone(),
-            producers: shard_services.producer_metrics.clone(),
             lifecycle: shard_services.lifecycle_metrics.clone(),
             cost: cost.clone(),
             admin,
@@ -386,8 +386,8 @@ fn start_shard_tasks(
             cluster.clone(),
             shards.clone(),
             services.sequencers.clone(),
-            services.producer_metrics.clone(),
         )),
+        tokio::spawn(count_state(cluster.clone(), services.replicas.clone(), services.groups.clone())),
         tokio::spawn(crate::controller::reconcile_shards(cluster.clone(), shards.clone(), replica, opened, closed)),
     ]
 }
@@ -436,7 +436,7 @@ fn api_services(
     repairer: Repairer,
 ) -> (ApiServices, Arc<Mirrors>) {
     let BrokerContext { config, cluster, shards, served_bytes, .. } = context;
-    let replicas = Arc::new(ReplicaReader::new(cluster.clone(), shards.clone()));
+    let replicas = shard_services.replicas.clone();
     let zones = ZoneMapping::from(config);
     let object_access = context.cost.object_access().clone();
     let mut fetch = FetchService::new(

@@ -1,20 +1,20 @@
 use std::sync::Arc;
 
 use crate::broker::run::BrokerContext;
-use crate::commit::{ProducerMetrics, Sequencers, TxnMarkerClient};
+use crate::commit::{Sequencers, TxnMarkerClient};
 use crate::coordinator::group::{GroupConfig, GroupCoordinators};
 use crate::coordinator::share_partition::{LateFetchService, SharePartitionLeaders};
 use crate::coordinator::transaction::{TransactionConfig, TransactionCoordinators};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::lifecycle::{LifecycleMetrics, UnpublishedObjects};
-use crate::replica::LocalShard;
+use crate::replica::{LocalShard, ReplicaReader};
 use crate::types::ShardId;
 
 /// The services that run for every open shard while this broker leads it.
 #[derive(Clone)]
 pub(super) struct ShardServices {
     pub sequencers: Arc<Sequencers>,
-    pub producer_metrics: Arc<ProducerMetrics>,
+    pub replicas: Arc<ReplicaReader>,
     pub groups: Arc<GroupCoordinators>,
     pub transactions: Arc<TransactionCoordinators>,
     pub share_partitions: Arc<SharePartitionLeaders>,
@@ -26,7 +26,9 @@ pub(super) struct ShardServices {
 impl ShardServices {
     pub fn new(context: &BrokerContext) -> ShardServices {
         let BrokerContext { config, cluster, shards, .. } = context;
-        let sequencers = Arc::new(Sequencers::new(cluster.root().state_machine().clone()));
+        let budget = cluster.state_budget().clone();
+        budget.set_limit(config.state_bytes);
+        let sequencers = Arc::new(Sequencers::new(cluster.root().state_machine().clone(), budget));
         let groups = GroupCoordinators::new(cluster.clone(), sequencers.clone(), GroupConfig::from(config));
         let txn_markers = Arc::new(TxnMarkerClient::new(cluster.clone(), shards.clone()));
         let transaction_config = TransactionConfig::from(config);
@@ -37,7 +39,7 @@ impl ShardServices {
             SharePartitionLeaders::with_fetch(cluster.clone(), sequencers.clone(), defaults, fetch.clone());
         ShardServices {
             sequencers,
-            producer_metrics: Arc::default(),
+            replicas: Arc::new(ReplicaReader::new(cluster.clone(), shards.clone())),
             groups: Arc::new(groups),
             transactions: Arc::new(transactions),
             share_partitions: Arc::new(share_partitions),

@@ -9,7 +9,7 @@
 //!   failure. A batch without a sequence is left out if its producer may have retried it ([`Attempt`]).
 //! - **Never**: reads record bytes; assigns offsets. Applying an entry does.
 //! - **Limits**: [`IN_FLIGHT_MAX`] requests in flight per shard. A submission fails (outcome unknown) after its
-//!   deadline. The state of producers takes at most 64 MB per broker ([`ProducerLimits`]).
+//!   deadline. New producers need room in the [`StateBudget`](crate::metadata::StateBudget).
 //!
 //! ```text
 //! upload ─▶ CommitLane ══RPC══▶ Sequencer ─▶ Raft ─▶ apply
@@ -43,7 +43,7 @@ pub(crate) use delete_records::{decode_delete_request, decode_delete_response};
 pub use gap_detector::PREDECESSOR_WAIT_MAX;
 pub use in_flight::{CommitResultReceiver, CommitResultSender, InFlightBarrier, InFlightGuard};
 pub use lane::{CommitError, CommitLanes, IN_FLIGHT_MAX, Submission};
-pub use producer_expiry::{ProducerLimits, ProducerMetrics, expire_idle_producers, expire_producers};
+pub use producer_expiry::{ProducerLimits, expire_idle_producers, expire_producers};
 pub use sequencer::{Sequencer, Sequencers};
 pub use settled_watermark::{ObjectInFlight, SettledTracker};
 #[cfg(test)]

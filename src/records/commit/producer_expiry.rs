@@ -1,5 +1,5 @@
-//! Removes the state of idle producers from the partitions of the shards that this broker leads, and limits the memory
-//! for this state on a broker.
+//! Removes the state of idle producers from the partitions of the shards that this broker leads. It does so early if
+//! the memory for replicated state is short.
 //!
 //! The state is needed to detect retries and late batches of ended transactions. Both arrive within minutes. Without
 //! expiry, the snapshots would contain every producer that ever wrote.
@@ -9,15 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milepost_raft::COMMIT_TIME_MAX;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use tokio::task::yield_now;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use crate::commit::Sequencers;
 use crate::dynamic_config::StaticBrokerConfigs;
-use crate::metadata::Cluster;
+use crate::metadata::{Cluster, StateKind};
 use crate::replica::{LocalShard, LocalShards};
 use crate::runtime::now_ms;
 use crate::shard::{ProducerMemory, ShardEntry};
@@ -40,39 +38,24 @@ pub struct ProducerLimits {
     pub idle_ms_max: Timestamp,
     /// Above `bytes_max` the longest idle ones expire earlier, but not before this time.
     pub idle_ms_min: Timestamp,
-    /// State of the producers in all replicas of a broker. If it is still larger without the idle producers, partitions
-    /// reject new ones with a retriable error.
+    /// For the producers in all replicas of a broker.
     pub bytes_max: usize,
 }
 
 impl Default for ProducerLimits {
     fn default() -> Self {
-        ProducerLimits { idle_ms_max: 24 * 60 * MINUTE_MS, idle_ms_min: 10 * MINUTE_MS, bytes_max: 64 << 20 }
+        ProducerLimits { idle_ms_max: 24 * 60 * MINUTE_MS, idle_ms_min: 10 * MINUTE_MS, bytes_max: usize::MAX }
     }
 }
 
 impl ProducerLimits {
-    /// With the current configs of this broker.
+    /// With the current configs and the free memory of this broker.
     pub fn of(cluster: &Cluster) -> ProducerLimits {
         let limits = ProducerLimits::default();
         let set =
             StaticBrokerConfigs::default().resolver(&cluster.view(), cluster.broker_id()).producer_expiration_ms();
-        ProducerLimits { idle_ms_max: set.unwrap_or(limits.idle_ms_max).max(limits.idle_ms_min), ..limits }
-    }
-}
-
-#[derive(Debug, Default)]
-pub struct ProducerMetrics {
-    state_bytes: Gauge,
-    rejects_new_producers: Gauge,
-}
-
-impl ProducerMetrics {
-    pub fn register(&self, registry: &mut Registry) {
-        let help = "Memory for the state of idempotent producers, in all replicas";
-        registry.register("producer_state_bytes", help, self.state_bytes.clone());
-        let help = "1 while there is no memory for the state of more producers, so that new ones are rejected";
-        registry.register("rejects_new_producers", help, self.rejects_new_producers.clone());
+        let bytes_max = cluster.state_budget().usage().room_for(StateKind::Producers);
+        ProducerLimits { idle_ms_max: set.unwrap_or(limits.idle_ms_max).max(limits.idle_ms_min), bytes_max, ..limits }
     }
 }
 
@@ -83,14 +66,6 @@ struct ProducerUsage {
     idle_bytes: BTreeMap<Timestamp, usize>,
     /// Of producers with an open transaction, which do not expire.
     busy_bytes: usize,
-}
-
-/// The decision of one pass.
-#[derive(Debug, PartialEq, Eq)]
-struct ExpiryPlan {
-    /// Producers that have been idle since then expire.
-    before: Timestamp,
-    rejects_new_producers: bool,
 }
 
 impl ProducerUsage {
@@ -106,7 +81,8 @@ impl ProducerUsage {
         self.busy_bytes + self.idle_bytes.values().sum::<usize>()
     }
 
-    fn plan(&self, now: Timestamp, limits: ProducerLimits) -> ExpiryPlan {
+    /// Producers that have been idle since this time expire.
+    fn expired_before(&self, now: Timestamp, limits: ProducerLimits) -> Timestamp {
         let mut before = now - limits.idle_ms_max;
         let mut left = self.total_bytes();
         for (minute, bytes) in &self.idle_bytes {
@@ -118,7 +94,7 @@ impl ProducerUsage {
             before = before.max(end_of_minute);
             left -= bytes;
         }
-        ExpiryPlan { before, rejects_new_producers: left > limits.bytes_max }
+        before
     }
 }
 
@@ -130,17 +106,12 @@ struct IdleProducers {
 }
 
 /// Expires idle producers until the task is aborted.
-pub async fn expire_idle_producers(
-    cluster: Cluster,
-    shards: Arc<LocalShards>,
-    sequencers: Arc<Sequencers>,
-    metrics: Arc<ProducerMetrics>,
-) {
+pub async fn expire_idle_producers(cluster: Cluster, shards: Arc<LocalShards>, sequencers: Arc<Sequencers>) {
     let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        expire_producers(&shards.all(), &sequencers, &metrics, ProducerLimits::of(&cluster), now_ms()).await;
+        expire_producers(&shards.all(), &sequencers, ProducerLimits::of(&cluster), now_ms()).await;
     }
 }
 
@@ -149,7 +120,6 @@ pub async fn expire_idle_producers(
 pub async fn expire_producers(
     shards: &[Arc<LocalShard>],
     sequencers: &Sequencers,
-    metrics: &ProducerMetrics,
     limits: ProducerLimits,
     now: Timestamp,
 ) {
@@ -158,22 +128,14 @@ pub async fn expire_producers(
     for shard in shards {
         idle.push((shard, read_producers(shard, &mut usage).await));
     }
-    let ExpiryPlan { before, rejects_new_producers } = usage.plan(now, limits);
-    let bytes = usage.total_bytes();
-    metrics.state_bytes.set(bytes as i64);
-    let did_reject = metrics.rejects_new_producers.set(rejects_new_producers.into()) != 0;
-    if rejects_new_producers && !did_reject {
-        warn!(bytes, bytes_max = limits.bytes_max, "too many active producers: new ones are rejected");
-    } else if before > now - limits.idle_ms_max {
-        info!(bytes, idle_ms = now - before, "too many producers: idle ones expire early");
+    let before = usage.expired_before(now, limits);
+    if before > now - limits.idle_ms_max {
+        info!(bytes = usage.total_bytes(), idle_ms = now - before, "too many producers: idle ones expire early");
     }
     for (shard, idle) in idle.into_iter().filter(|(shard, _)| shard.group.leadership().borrow().is_ready) {
         let expired: Vec<IdleProducers> = idle.into_iter().filter(|producers| producers.oldest < before).collect();
         for slots in group_slots(expired) {
             propose(shard, sequencers, &ShardEntry::ExpireProducers { before, slots }).await;
-        }
-        if shard.replica().read(|state| state.rejects_new_producers()) != rejects_new_producers {
-            propose(shard, sequencers, &ShardEntry::RejectNewProducers(rejects_new_producers)).await;
         }
     }
 }
@@ -233,30 +195,31 @@ mod tests {
     const NOW: Timestamp = 100_000 * MINUTE_MS;
     const DAY: Timestamp = 24 * 60;
 
-    /// The plan for producers that were last active this many minutes ago, each with 100 bytes. The limit is 300 bytes.
-    fn plan(minutes_ago: &[Timestamp], busy_bytes: usize) -> (Timestamp, bool) {
+    /// The idle minutes after which producers expire, if they were last active this many minutes ago, each with 100 bytes.
+    /// The limit is 300 bytes.
+    fn plan(minutes_ago: &[Timestamp], busy_bytes: usize) -> Timestamp {
         let mut usage = ProducerUsage { busy_bytes, ..ProducerUsage::default() };
         for minutes in minutes_ago {
             let last_timestamp = NOW - minutes * MINUTE_MS;
             usage.add(ProducerMemory { bytes: 100, last_timestamp, is_in_transaction: false });
         }
-        let plan = usage.plan(NOW, ProducerLimits { bytes_max: 300, ..ProducerLimits::default() });
-        ((NOW - plan.before) / MINUTE_MS, plan.rejects_new_producers)
+        let before = usage.expired_before(NOW, ProducerLimits { bytes_max: 300, ..ProducerLimits::default() });
+        (NOW - before) / MINUTE_MS
     }
 
     #[test]
     fn the_longest_idle_producers_expire_early_if_there_are_too_many() {
-        assert_eq!(plan(&[], 0), (DAY, false));
-        assert_eq!(plan(&[2000, 1000, 20, 0], 0), (DAY, false), "one has expired, the others fit");
-        assert_eq!(plan(&[1000, 900, 20, 5, 0], 0), (899, false));
-        assert_eq!(plan(&[1000, 900, 20, 5, 0], 100), (19, false));
+        assert_eq!(plan(&[], 0), DAY);
+        assert_eq!(plan(&[2000, 1000, 20, 0], 0), DAY, "one has expired, the others fit");
+        assert_eq!(plan(&[1000, 900, 20, 5, 0], 0), 899);
+        assert_eq!(plan(&[1000, 900, 20, 5, 0], 100), 19);
     }
 
     #[test]
-    fn new_producers_are_rejected_if_the_active_ones_need_all_memory() {
-        assert_eq!(plan(&[1000, 9, 5, 4, 3], 0), (999, true));
-        assert_eq!(plan(&[1000, 9], 300), (999, true));
-        assert_eq!(plan(&[9, 5, 4], 0), (DAY, false));
+    fn active_producers_stay_even_if_they_need_all_memory() {
+        assert_eq!(plan(&[1000, 9, 5, 4, 3], 0), 999);
+        assert_eq!(plan(&[1000, 9], 300), 999);
+        assert_eq!(plan(&[9, 5, 4], 0), DAY);
     }
 
     #[test]

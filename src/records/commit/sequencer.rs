@@ -12,12 +12,12 @@ use tokio::sync::{mpsc, oneshot};
 use crate::commit::gap_detector::GapDetector;
 use crate::commit::reused_sequences::{has_transactional_batch, reject_reused_sequences};
 use crate::commit::wire::{encode_commit_response, encode_outcome};
-use crate::metadata::{RootStateMachine, Stamp};
+use crate::metadata::{Admission, RootStateMachine, Stamp, StateBudget, StateKind};
 use crate::replica::LocalShard;
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
 use crate::shard::entry::encode_append_entry;
-use crate::shard::{AddedEntry, EntryOutcome, MirrorEntry, ObjectAppend, ShardEntry};
+use crate::shard::{AddedEntry, EntryOutcome, MirrorEntry, ObjectAppend, PRODUCER_BYTES, ShardEntry, ShardState};
 use crate::simulated::{self, has_mutant};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel, ShardId, Stream};
 
@@ -34,12 +34,15 @@ const OBJECTS_PER_SEGMENT: u64 = 10;
 /// all proposals in flight have finished, and continues from the applied state.
 pub struct Sequencer {
     root: Arc<RootStateMachine>,
+    budget: Arc<StateBudget>,
     shard: Arc<LocalShard>,
     term: u64,
     /// For each stream the epoch and position of the latest proposed object, which may not be applied yet.
     proposed: HashMap<(BrokerId, Stream), (BrokerEpoch, u64)>,
     /// The stamp fence of the latest such proposal, which may not be applied yet either.
     proposed_fence: u64,
+    /// The same for [`ShardEntry::RejectNewProducers`].
+    proposed_rejection: Option<bool>,
     /// Proposals that are not applied yet. They return whether they were applied.
     in_flight: FuturesUnordered<BoxFuture<'static, bool>>,
     failed: bool,
@@ -72,14 +75,15 @@ struct SequencerHandle {
 pub struct Sequencers {
     /// Has the format level.
     root: Arc<RootStateMachine>,
+    budget: Arc<StateBudget>,
     handles: RwLock<HashMap<ShardId, SequencerHandle>>,
     pub(super) gap_detector: Arc<GapDetector>,
     committed_objects: Arc<AtomicU64>,
 }
 
 impl Sequencers {
-    pub fn new(root: Arc<RootStateMachine>) -> Sequencers {
-        Sequencers { root, ..Sequencers::default() }
+    pub fn new(root: Arc<RootStateMachine>, budget: Arc<StateBudget>) -> Sequencers {
+        Sequencers { root, budget, ..Sequencers::default() }
     }
 
     /// Starts the sequencer of a shard.
@@ -90,10 +94,12 @@ impl Sequencers {
         self.handles.write().expect("no writer panics").insert(shard.id, handle);
         let sequencer = Sequencer {
             root: self.root.clone(),
+            budget: self.budget.clone(),
             shard,
             term: 0,
             proposed: HashMap::new(),
             proposed_fence: 0,
+            proposed_rejection: None,
             in_flight: FuturesUnordered::new(),
             failed: false,
             committed_objects: self.committed_objects.clone(),
@@ -189,18 +195,23 @@ impl Sequencer {
             }
             if self.failed && self.in_flight.is_empty() {
                 self.failed = false;
-                self.proposed.clear();
-                self.proposed_fence = 0;
+                self.forget_proposals();
             }
         }
+    }
+
+    /// Continues from the applied state.
+    fn forget_proposals(&mut self) {
+        self.proposed.clear();
+        self.proposed_fence = 0;
+        self.proposed_rejection = None;
     }
 
     async fn handle_request(&mut self, request: SequencerRequest) {
         let leadership = *self.shard.group.leadership().borrow();
         if leadership.term != self.term {
             self.term = leadership.term;
-            self.proposed.clear();
-            self.proposed_fence = 0;
+            self.forget_proposals();
         }
         if !leadership.is_ready {
             request.reject(leadership.leader);
@@ -220,6 +231,7 @@ impl Sequencer {
                     let _ = respond_to.send(RpcResponse::Done(encode_outcome(&outcome)));
                     return;
                 }
+                self.admit_producers(&append).await;
                 let throttle_time = Duration::from_millis(self.throttle_ms.load(Ordering::Relaxed));
                 let is_first = append.previous_sequence < object.stored().position();
                 let payload = encode_append_entry(now_ms(), &encoded_append);
@@ -252,6 +264,24 @@ impl Sequencer {
         }
         self.proposed_fence = below;
         self.propose(AddedEntry::FenceStamps { below }.encode(), None, Duration::ZERO, oneshot::channel().0).await
+    }
+
+    /// Makes the shard reject the new producers of the following append if they have no memory, or else accept them.
+    async fn admit_producers(&mut self, append: &ObjectAppend) {
+        let is_nearly_full = self.budget.usage().is_nearly_full();
+        let (rejects, count) = self.shard.replica().read(|state| {
+            let rejects = self.proposed_rejection.unwrap_or(state.rejects_new_producers());
+            (rejects, count_new_producers(state, append, rejects || is_nearly_full))
+        });
+        if count == 0 {
+            return;
+        }
+        let is_full = self.budget.admit(StateKind::Producers, count * PRODUCER_BYTES, Admission::New).is_err();
+        if is_full != rejects {
+            self.proposed_rejection = Some(is_full);
+            let entry = ShardEntry::RejectNewProducers(is_full).encode();
+            self.propose(entry, None, Duration::ZERO, oneshot::channel().0).await;
+        }
     }
 
     /// Two kinds of objects are accepted although they are not the next one: when they are applied, an object that was
@@ -316,6 +346,19 @@ impl Sequencer {
             }
         }
     }
+}
+
+/// The batches whose producer is unknown to their partition. Unless `checks_all`, only those with sequence 0, which saves a
+/// lookup for all others. These have an unknown producer only after it has expired.
+fn count_new_producers(state: &ShardState, append: &ObjectAppend, checks_all: bool) -> usize {
+    let sequences =
+        append.parts.iter().flat_map(|part| part.batches.iter().filter_map(|of| Some((part.slot, of.sequence?))));
+    let checked = sequences.filter(|(_, sequence)| checks_all || sequence.base_sequence == 0);
+    checked
+        .filter(|(slot, sequence)| {
+            state.partition_in_slot(*slot).is_some_and(|of| of.producer(sequence.producer.id).is_none())
+        })
+        .count()
 }
 
 fn error_response(e: ProposeError) -> RpcResponse {

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::commit::held_batches::RELEASES_MAX;
 use crate::commit::producer_expiry::VISITED_MAX;
-use crate::commit::{ProducerLimits, ProducerMetrics, decode_outcome, expire_producers};
+use crate::commit::{ProducerLimits, decode_outcome, expire_producers};
 use crate::metadata::{Cluster, sample};
 use crate::replica::ShardReplica;
 use crate::shard::{
@@ -80,10 +80,12 @@ async fn requests_stay_queued_while_too_many_proposals_are_in_flight() {
     let sequencer = Sequencer {
         committed_objects: Arc::default(),
         root: Arc::default(),
+        budget: Arc::default(),
         shard,
         term: 0,
         proposed: HashMap::new(),
         proposed_fence: 0,
+        proposed_rejection: None,
         in_flight: stuck.chain([applied.map(Result::unwrap).boxed()]).collect(),
         failed: false,
         throttle_ms: Arc::default(),
@@ -181,7 +183,7 @@ async fn one_pass_expires_more_producers_than_are_visited_at_once() {
     assert_eq!([0, 1, 2].map(count), [per_partition; 3]);
     let limits = ProducerLimits::default();
     let later = now_ms() + 2 * limits.idle_ms_max;
-    expire_producers(std::slice::from_ref(&shard), &sequencers, &ProducerMetrics::default(), limits, later).await;
+    expire_producers(std::slice::from_ref(&shard), &sequencers, limits, later).await;
     assert_eq!([0, 1, 2].map(count), [0; 3]);
     cluster.node().shutdown().await;
 }

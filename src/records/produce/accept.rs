@@ -395,8 +395,9 @@ async fn partition_result(
             CommitResult::Rejected(rejection) => {
                 let sequenced = sequenced.filter(|_| first.is_none());
                 let ending = sequenced.and_then(|batch| batch.end_gap(rejection, failed_sequences));
-                let error = ending.unwrap_or(error_codes::rejection_error_code(rejection, unverified));
-                return PartitionProduceResult::failed(index, error);
+                let failure =
+                    ending.map_or_else(|| ProduceFailure::rejected(rejection, unverified), ProduceFailure::from);
+                return PartitionProduceResult::from_failure(index, failure);
             }
             CommitResult::Held => return outcome_unknown(),
         };

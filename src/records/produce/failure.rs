@@ -1,7 +1,9 @@
 use crate::batch::{BatchError, BatchRules};
 use crate::commit::CommitError;
+use crate::metadata::{StateFull, StateKind};
 use crate::produce::error_codes;
 use crate::protocol::ErrorCode;
+use crate::shard::Rejection;
 use crate::types::Timestamp;
 
 /// The error of a partition, from validation or commit.
@@ -34,6 +36,13 @@ impl From<CommitError> for ProduceFailure {
 }
 
 impl ProduceFailure {
+    /// See [`error_codes::rejection_error_code`].
+    pub fn rejected(rejection: Rejection, unverified: bool) -> ProduceFailure {
+        let message = (rejection == Rejection::TooManyProducers).then(|| StateFull(StateKind::Producers).to_string());
+        let record_errors = message.map(|message| Box::new(RecordErrors { message, records: Vec::new() }));
+        ProduceFailure { error: error_codes::rejection_error_code(rejection, unverified), record_errors }
+    }
+
     pub fn read_only(error: ErrorCode) -> ProduceFailure {
         let message = "The topic is read-only until it is promoted. See `milepost mirror describe`.".to_owned();
         ProduceFailure { error, record_errors: Some(Box::new(RecordErrors { message, records: Vec::new() })) }

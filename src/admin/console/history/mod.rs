@@ -124,6 +124,11 @@ pub struct BrokerHealth {
     pub bucket_conflict: bool,
     /// Until the first certificate expires, if that is soon. Negative if it has expired.
     pub certificate_seconds_left: Option<i64>,
+    /// The replicated state, and the memory for it. Both are 0 from releases without a budget.
+    pub state_bytes: usize,
+    pub state_limit_bytes: usize,
+    /// The kind that takes the most, as in the metric.
+    pub largest_state: String,
 }
 
 /// Keeps the history of this broker. It outlives the client listeners, so it must not hold the write path.
@@ -297,6 +302,7 @@ impl HistoryRecorder {
         let buckets = self.zonal.iter().flat_map(ZonalStore::availability);
         let cache = &self.cache;
         let last_failed_upload = self.state().last_failed_upload;
+        let usage = self.cluster.state_budget().usage();
         BrokerHealth {
             version: version_and_commit().to_owned(),
             uptime_seconds: self.started.elapsed().as_secs(),
@@ -311,6 +317,9 @@ impl HistoryRecorder {
             damaged_objects: self.damaged.objects().len() as u64,
             bucket_conflict: self.lifecycle.garbage_collection.has_conflict.load(Relaxed),
             certificate_seconds_left: self.certificates.seconds_left_if_soon(now_ms() / 1000),
+            state_bytes: usage.size.total(),
+            state_limit_bytes: usage.limit,
+            largest_state: usage.size.largest().label().to_owned(),
         }
     }
 

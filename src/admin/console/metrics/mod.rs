@@ -41,7 +41,6 @@ pub use response::encode_response;
 use crate::api::AdminService;
 use crate::archive::Archive;
 use crate::cache::Cache;
-use crate::commit::ProducerMetrics;
 use crate::config::Config;
 use crate::console::shared_result::SharedResult;
 use crate::console::{Readiness, SelfChecker};
@@ -74,7 +73,6 @@ pub struct MetricSources {
     pub server: Arc<KafkaServer>,
     pub certificates: CertificateExpiry,
     pub groups: Arc<GroupCoordinators>,
-    pub producers: Arc<ProducerMetrics>,
     pub cost: Arc<CostLedger>,
     pub admin: Arc<AdminService>,
     pub lifecycle: LifecycleMetrics,
@@ -115,7 +113,6 @@ fn registry(
     let mut all = process_registry(sources.readiness.clone());
     let registry = all.sub_registry_with_prefix("milepost");
     sources.groups.metrics().register(registry);
-    sources.producers.register(registry);
     sources.cost.register(registry);
     sources.zonal.iter().for_each(|zonal| zonal.metrics().register(registry));
     registry.register_collector(Box::new(stored_records::StoredRecordMetrics::new(&sources)));
@@ -144,6 +141,7 @@ impl Collector for MetricSources {
         self.encode_requests(&mut encoder)?;
         self.encode_stages(&mut encoder)?;
         self.encode_memory(&mut encoder)?;
+        self.encode_state(&mut encoder)?;
         self.encode_disks(&mut encoder)?;
         self.encode_buckets(&mut encoder)?;
         self.encode_cluster(&mut encoder)?;

@@ -6,9 +6,10 @@ use milepost_raft::DataDirUsage;
 use nix::sys::statvfs::statvfs;
 use prometheus_client::encoding::DescriptorEncoder;
 
-use crate::console::metrics::{MetricSources, encode_gauge, encode_gauge_family};
-use crate::metadata::raft_dir;
+use crate::console::metrics::{MetricSources, encode_counter_family, encode_gauge, encode_gauge_family};
+use crate::metadata::{Admission, StateKind, raft_dir};
 use crate::runtime;
+use crate::shard::PRODUCER_BYTES;
 
 impl MetricSources {
     pub(super) fn encode_memory(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -22,6 +23,26 @@ impl MetricSources {
         encode_gauge_family(encoder, "memory_bytes", "Memory that is charged to a budget", used)?;
         let limits = budgets.iter().map(|usage| ([("budget", usage.budget)], usage.limit_bytes as f64));
         encode_gauge_family(encoder, "memory_limit_bytes", "Size of a memory budget", limits)
+    }
+
+    pub(super) fn encode_state(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let budget = self.cluster.state_budget();
+        let usage = budget.usage();
+        let sizes = StateKind::ALL.map(|kind| ([("kind", kind.label())], usage.size[kind] as f64));
+        encode_gauge_family(encoder, "state_bytes", "Estimated memory of replicated state", sizes)?;
+        encode_gauge(encoder, "state_limit_bytes", "Memory for replicated state", usage.limit as f64)?;
+        let refusals = StateKind::ALL.map(|kind| ([("kind", kind.label())], budget.refusals(kind)));
+        encode_counter_family(
+            encoder,
+            "state_refusals",
+            "Changes that were refused for lack of that memory",
+            &refusals,
+        )?;
+        let help = "Memory for the state of idempotent producers, in all replicas";
+        encode_gauge(encoder, "producer_state_bytes", help, usage.size[StateKind::Producers] as f64)?;
+        let help = "1 while there is no memory for the state of more producers, so that new ones are rejected";
+        let rejects = !usage.has_room(StateKind::Producers, PRODUCER_BYTES, Admission::New);
+        encode_gauge(encoder, "rejects_new_producers", help, rejects.into())
     }
 
     /// Blocks. Omits the metrics of a directory that cannot be read.

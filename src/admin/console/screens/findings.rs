@@ -90,6 +90,7 @@ impl Problems {
     ) {
         self.check_impaired(&snapshot.root, histories);
         self.check_health(histories);
+        self.check_state(histories);
         self.check_journals(histories);
         for Finding { severity, title, mut advice, topics, risk } in findings(snapshot, histories) {
             let visible: Vec<String> = topics.iter().filter(|name| sees_topic(name)).map(|name| quoted(name)).collect();

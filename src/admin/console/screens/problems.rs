@@ -11,8 +11,8 @@ use super::{Severity, capitalized, query, verb};
 use crate::console::access::VisibleGroup;
 use crate::console::collector::{BEHIND_SECONDS, Histories};
 use crate::console::history::BrokerHealth;
-use crate::console::html::units::{count, duration, list, named, quoted, round_dollars};
-use crate::metadata::{RootState, SAFE_REPLICAS};
+use crate::console::html::units::{bytes, count, duration, list, named, quoted, round_dollars};
+use crate::metadata::{RootState, SAFE_REPLICAS, StateUsage};
 use crate::status::{BrokerReport, ClusterReport, GroupReport};
 use crate::types::{BrokerId, ROOT_SHARD};
 
@@ -221,6 +221,22 @@ impl Problems {
             let title = format!("Brokers run different versions: {}.", list(&versions));
             self.add(Info, title, "This is normal during an upgrade.", None).link = Some("brokers".to_owned());
         }
+    }
+
+    pub fn check_state(&mut self, histories: &Histories) {
+        let all = histories.0.iter().map(|(id, history)| (id, &history.health));
+        let full = Vec::from_iter(all.filter(|(_, of)| StateUsage::is_near(of.state_bytes, of.state_limit_bytes)));
+        let Some((_, fullest)) = full.iter().max_by_key(|(_, of)| of.state_bytes) else { return };
+        let brokers = named("broker", &Vec::from_iter(full.iter().map(|(id, _)| id)));
+        let advice = format!(
+            "It takes {} of {}, above all for {}. Deleted topics are purged early, and new topics, producers, groups and the \
+             like are refused when it is full. Remove what is unused, or raise `memory` or `state_bytes`. See the runbook \
+             MilepostStateNearlyFull.",
+            bytes(fullest.state_bytes as f64),
+            bytes(fullest.state_limit_bytes as f64),
+            fullest.largest_state.replace('_', " "),
+        );
+        self.add(Warning, format!("The memory for replicated state is nearly full on {brokers}."), &advice, None);
     }
 
     /// `behind` is the result of [`groups_behind`]. `transactions` are those of the first.

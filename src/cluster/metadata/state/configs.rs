@@ -1,4 +1,4 @@
-//! Root entries for configs, quotas and ACLs. Every broker keeps all of them in memory, so their totals are limited.
+//! Root entries for configs, quotas and ACLs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::metadata::state::uses_append_time_by_default;
 use crate::security::AclBinding;
 use crate::types::BrokerId;
 
-/// Enough for 100,000 topics with ten configs each.
+/// See [`RootState::has_fixed_limits`].
 pub(super) const CONFIG_BYTES_MAX: usize = 128 << 20;
 /// Memory of a config in addition to its name and value.
 const CONFIG_OVERHEAD_BYTES: usize = 64;
@@ -33,7 +33,7 @@ impl RootState {
 
     /// Configs can always become smaller.
     pub(super) fn has_room_for_configs(&self, added_bytes: usize) -> bool {
-        added_bytes == 0 || self.config_bytes + added_bytes <= CONFIG_BYTES_MAX
+        !self.has_fixed_limits() || added_bytes == 0 || self.config_bytes + added_bytes <= CONFIG_BYTES_MAX
     }
 
     pub(super) fn alter_configs(
@@ -93,7 +93,7 @@ impl RootState {
         entity: QuotaEntity,
         changes: BTreeMap<String, Option<QuotaLimit>>,
     ) -> RootResponse {
-        let limits = self.quotas.entry(entity.clone()).or_default();
+        let limits = Arc::make_mut(self.quotas.entry(entity.clone()).or_default());
         for (key, limit) in changes {
             match limit {
                 Some(limit) => limits.insert(key, limit),
@@ -108,7 +108,7 @@ impl RootState {
     }
 
     pub(super) fn change_acls(&mut self, created: Vec<AclBinding>, deleted: &[AclBinding]) -> RootResponse {
-        if !created.is_empty() && self.acls.len() + created.len() > ACLS_MAX {
+        if self.has_fixed_limits() && !created.is_empty() && self.acls.len() + created.len() > ACLS_MAX {
             return RootResponse::Rejected(RootRejection::TooManyAcls);
         }
         deleted.iter().for_each(|acl| self.acls.remove(acl));

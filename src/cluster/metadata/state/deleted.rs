@@ -13,12 +13,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::configs::{CONFIG_BYTES_MAX, bytes_of};
+use super::memory::topic_bytes;
 use super::topics::{CLUSTER_PARTITIONS_MAX, SHARDS_MAX, TOPICS_MAX};
 use super::{RootState, Topic, without_dots};
 use crate::metadata::{RootRejection, RootResponse};
 use crate::types::{LeaderEpoch, ShardId, Timestamp, TopicId};
 
-/// Retained topics are purged early above this part of a limit of the cluster, so that there is room for new topics.
+/// Retained topics are purged early above this part of a limit in `apply`, so that there is room for new topics.
 const LIMIT_PERCENT: usize = 90;
 /// Topics in one entry.
 const PURGED_TOPICS_MAX: usize = 10_000;
@@ -50,7 +51,8 @@ impl RootState {
     }
 
     /// The retained topics whose time has ended or that have a lost shard, and the oldest ones near a limit.
-    pub(crate) fn topics_to_purge(&self, now: Timestamp) -> Vec<(TopicId, Deletion)> {
+    /// The others take at most `bytes_max` of memory.
+    pub(crate) fn topics_to_purge(&self, now: Timestamp, bytes_max: Option<usize>) -> Vec<(TopicId, Deletion)> {
         let Some(recovery) = self.recovery.as_ref().filter(|recovery| !recovery.retained.is_empty()) else {
             return Vec::new();
         };
@@ -58,15 +60,21 @@ impl RootState {
         let lost: BTreeSet<ShardId> = self.shards.keys().copied().filter(|id| self.is_shard_lost(*id)).collect();
         let droppable = self.droppable_shards();
         let mut excess = self.excess(&droppable);
-        if lost.is_empty() && excess == [0; 4] && recovery.retained.values().all(|deletion| now < deletion.purge_time) {
+        let retained = recovery.retained.keys().filter_map(|id| self.topic(*id));
+        let mut excess_bytes =
+            bytes_max.map_or(0, |max| retained.map(|topic| topic_bytes(topic)).sum::<usize>().saturating_sub(max));
+        let has_room = excess == [0; 4] && excess_bytes == 0;
+        if lost.is_empty() && has_room && recovery.retained.values().all(|deletion| now < deletion.purge_time) {
             return Vec::new();
         }
         let mut purged = Vec::new();
         for (topic, deletion) in self.retained_topics() {
             let remaining = excess_without(excess, topic, &droppable);
-            if deletion.purge_time <= now || remaining != excess || topic.placement.iter().any(|id| lost.contains(id)) {
+            let makes_room = remaining != excess || excess_bytes > 0;
+            if deletion.purge_time <= now || makes_room || topic.placement.iter().any(|id| lost.contains(id)) {
                 purged.push((topic.id, deletion));
                 excess = remaining;
+                excess_bytes = excess_bytes.saturating_sub(topic_bytes(topic));
             }
         }
         purged.truncate(PURGED_TOPICS_MAX);
@@ -76,10 +84,11 @@ impl RootState {
     /// The topics, partitions, bytes of configs and shards above [`LIMIT_PERCENT`], once the purged topics are removed.
     fn excess(&self, droppable: &BTreeSet<ShardId>) -> [usize; 4] {
         let partitions = self.shards().map(|shard| shard.partition_count as usize).sum();
+        let fixed = |max| if self.has_fixed_limits() { max } else { usize::MAX };
         let limits = [
-            (self.topics.len(), TOPICS_MAX),
-            (partitions, CLUSTER_PARTITIONS_MAX as usize),
-            (self.config_bytes, CONFIG_BYTES_MAX),
+            (self.topics.len(), fixed(TOPICS_MAX)),
+            (partitions, fixed(CLUSTER_PARTITIONS_MAX as usize)),
+            (self.config_bytes, fixed(CONFIG_BYTES_MAX)),
             (self.shards.len(), SHARDS_MAX),
         ];
         let excess = limits.map(|(used, max)| used.saturating_sub(max / 100 * LIMIT_PERCENT));

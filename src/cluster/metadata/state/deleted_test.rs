@@ -33,7 +33,7 @@ fn the_controller_has_no_work_for_a_retained_topic_until_its_time_ends() {
     let before = state.clone();
     state.rebuild_indexes();
     assert_eq!(state, before);
-    assert_eq!((state.topics_to_purge(100), state.topics_to_purge(101)), (Vec::new(), deleted));
+    assert_eq!((state.topics_to_purge(100, None), state.topics_to_purge(101, None)), (Vec::new(), deleted));
 }
 
 #[test]
@@ -83,15 +83,15 @@ fn a_lost_shard_ends_the_retention_but_a_stopped_or_restored_one_does_not() {
     let mut restored = state.clone();
     let checkpoint = Checkpoint { index: 1, started: SegmentId::default(), unique: 1, parts: 1, bytes: 1 };
     restored.complete_restore(SegmentId { time: 500, ..SegmentId::default() }, &[(ShardId(1), checkpoint)].into());
-    assert_eq!([599, 600].map(|now| restored.topics_to_purge(now).len()), [0, 1], "the retention begins again");
+    assert_eq!([599, 600].map(|now| restored.topics_to_purge(now, None).len()), [0, 1], "the retention begins again");
     let epoch = sample::stop(&mut state, BrokerId(0));
-    assert_eq!(state.topics_to_purge(2), []);
+    assert_eq!(state.topics_to_purge(2, None), []);
     let removed = state.apply(RootEntry::RemoveBroker { broker: BrokerId(0), epoch });
     assert_eq!(removed, RootResponse::Rejected(RootRejection::MajorityWouldBeLost));
     // The brokers of `sample` support only the first level.
     state.features.clear();
     sample::join_with_directory(&mut state, 0, "a", "empty");
-    assert_eq!(state.topics_to_purge(2), deleted);
+    assert_eq!(state.topics_to_purge(2, None), deleted);
     assert_eq!(undelete(&mut state, topic, "t"), UNKNOWN);
 }
 
@@ -102,11 +102,11 @@ fn near_a_limit_only_the_oldest_topics_that_make_room_are_purged() {
     let topics = delete(&mut state, older, 1);
     delete(&mut state, newer, 2);
     state.config_bytes = CONFIG_BYTES_MAX;
-    assert_eq!(state.topics_to_purge(3), [], "these topics have no configs");
+    assert_eq!(state.topics_to_purge(3, None), [], "these topics have no configs");
     Arc::make_mut(state.shards.get_mut(&ShardId(1)).unwrap()).partition_count = CLUSTER_PARTITIONS_MAX / 10 * 9 + 2;
-    assert_eq!(state.topics_to_purge(3), topics);
+    assert_eq!(state.topics_to_purge(3, None), topics);
     state.apply(RootEntry::PurgeTopics { topics });
-    assert_eq!(state.topics_to_purge(3), []);
+    assert_eq!(state.topics_to_purge(3, None), []);
 }
 
 #[test]
@@ -121,5 +121,19 @@ fn near_the_limit_of_shards_a_topic_stays_if_an_active_one_needs_its_shard() {
     }
     delete(&mut state, sharing, 1);
     let purged = delete(&mut state, alone, 2);
-    assert_eq!(state.topics_to_purge(3), purged);
+    assert_eq!(state.topics_to_purge(3, None), purged);
+}
+
+#[test]
+fn the_oldest_topics_are_purged_until_the_others_fit_into_their_memory() {
+    let (mut state, newer) = cluster_with_topic();
+    let older = sample::topic(&mut state, "u", 2, 2, 2);
+    let oldest = delete(&mut state, older, 1);
+    delete(&mut state, newer, 2);
+    let bytes = state.size()[crate::metadata::StateKind::DeletedTopics];
+    assert_eq!(state.topics_to_purge(3, Some(bytes)), []);
+    assert_eq!(state.topics_to_purge(3, Some(bytes - 1)), oldest);
+    assert_eq!(state.topics_to_purge(3, Some(0)).len(), 2);
+    state.apply(RootEntry::PurgeTopics { topics: oldest });
+    assert_eq!(state.topics_to_purge(3, Some(bytes - 1)), [], "the purged topic is about to be removed");
 }

@@ -20,6 +20,7 @@ pub(super) mod deleted;
 mod features;
 pub(super) mod impaired;
 mod leader_changes;
+mod memory;
 pub(super) mod mirrors;
 mod moves;
 pub(super) mod recovery;
@@ -31,6 +32,9 @@ mod zones;
 
 pub use serving::{ANY_ZONE, SLICES, SliceRange, slice_of, to_ranges};
 pub use topics::Topic;
+
+/// The limits of each entity, by quota key.
+pub type StoredQuotas = OrdMap<QuotaEntity, Arc<BTreeMap<String, QuotaLimit>>>;
 
 /// The replicated cluster metadata: the state machine of the root shard. Pure, like the state of the other shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,8 +79,8 @@ pub struct RootState {
     /// Memory of all configs. Derived from `topics` and `configs`.
     #[serde(skip)]
     config_bytes: usize,
-    #[serde(default)]
-    quotas: BTreeMap<QuotaEntity, BTreeMap<String, QuotaLimit>>,
+    #[serde(default, with = "arc_map")]
+    quotas: StoredQuotas,
     /// Number of quota changes.
     #[serde(default)]
     quotas_version: u64,
@@ -396,7 +400,7 @@ impl RootState {
         self.configs.iter().map(|(resource, configs)| (resource, &**configs))
     }
 
-    pub fn quotas(&self) -> &BTreeMap<QuotaEntity, BTreeMap<String, QuotaLimit>> {
+    pub fn quotas(&self) -> &StoredQuotas {
         &self.quotas
     }
 

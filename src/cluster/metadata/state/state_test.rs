@@ -386,7 +386,7 @@ fn quotas_are_set_and_removed_one_by_one() {
     let mut alter = |key: &str, limit: Option<f64>| {
         let changes = BTreeMap::from([(key.to_owned(), limit.map(QuotaLimit::new))]);
         state.apply(RootEntry::AlterQuotas { entity: entity(), changes });
-        state.quotas().get(&entity()).map_or(0, BTreeMap::len)
+        state.quotas().get(&entity()).map_or(0, |limits| limits.len())
     };
     let left =
         [alter("a", Some(0.5)), alter("b", Some(1.0)), alter("a", Some(2.0)), alter("a", None), alter("b", None)];

@@ -72,7 +72,7 @@ impl Topic {
 pub(super) const CONSECUTIVE_PARTITIONS: usize = 256;
 /// Limits the memory that shards need on a broker.
 pub(super) const SHARDS_MAX: usize = 1000;
-/// Limit the memory of the cluster metadata: twice the sizes that the benchmarks measure.
+/// See [`RootState::has_fixed_limits`].
 pub(super) const TOPICS_MAX: usize = 200_000;
 pub(super) const CLUSTER_PARTITIONS_MAX: u64 = 2_000_000;
 
@@ -115,7 +115,8 @@ impl RootState {
         }
         // Groups and transactions must still work in a full cluster.
         if !is_internal(&new.name) {
-            if self.topics.len() >= TOPICS_MAX || !self.has_room_for_partitions(new.partitions as u64) {
+            let has_all_topics = self.has_fixed_limits() && self.topics.len() >= TOPICS_MAX;
+            if has_all_topics || !self.has_room_for_partitions(new.partitions as u64) {
                 return RootResponse::Rejected(RootRejection::TooManyPartitions);
             }
             if !self.has_room_for_configs(bytes_of(&new.configs)) {
@@ -194,9 +195,15 @@ impl RootState {
         })
     }
 
+    /// Whether `apply` limits topics, partitions, configs and ACLs. From format level 5 on, all brokers have a
+    /// [`StateBudget`](crate::metadata::StateBudget) instead.
+    pub(super) fn has_fixed_limits(&self) -> bool {
+        self.format_level() < FormatLevel::FIFTH
+    }
+
     fn has_room_for_partitions(&self, added: u64) -> bool {
         let existing: u64 = self.shards().map(|shard| shard.partition_count).sum();
-        existing.saturating_add(added) <= CLUSTER_PARTITIONS_MAX
+        !self.has_fixed_limits() || existing.saturating_add(added) <= CLUSTER_PARTITIONS_MAX
     }
 
     /// Places a topic's next partitions in shards of its replication factor: `run` consecutive partitions per shard,
@@ -358,5 +365,16 @@ mod tests {
         let other = sample::topic(&mut state, "other", 2, 1, 0);
         let internal = sample::topic(&mut state, CONSUMER_OFFSETS, 3, 1, 0);
         assert!(state.topic(other).is_none() && state.topic(internal).is_some());
+    }
+
+    #[test]
+    fn the_fifth_level_has_no_fixed_limit_of_partitions() {
+        for (level, is_accepted) in [(FormatLevel::FOURTH, false), (FormatLevel::FIFTH, true)] {
+            let mut state = sample::brokers_at(level, &["a"]);
+            sample::create_shard(&mut state, [1]);
+            state.shards.values_mut().for_each(|shard| Arc::make_mut(shard).partition_count = CLUSTER_PARTITIONS_MAX);
+            let topic = sample::assigned_topic(&mut state, "t", 1, vec![sample::nodes([1])]);
+            assert_eq!(state.topic(topic).is_some(), is_accepted);
+        }
     }
 }

@@ -23,8 +23,6 @@ pub struct ClassicGroupConfig {
     pub members_max: usize,
     /// Total metadata of one group's members.
     pub metadata_bytes_max: usize,
-    /// Groups with members in one shard.
-    pub groups_max: usize,
     /// Committed offsets that are no longer used expire after this time (Kafka: `offsets.retention.minutes`).
     pub offsets_retention: Duration,
 }
@@ -120,7 +118,9 @@ impl ClassicGroups {
             ClassicGroupRequest::Commit(commit) => self.commit(now, group, commit, request_id),
             ClassicGroupRequest::Join(join) => {
                 if !self.groups.contains(id) {
-                    if let Err(error) = self.check_new_group(&join.member_id) {
+                    // Only a new member can create a group.
+                    if !join.member_id.is_empty() {
+                        let error = ErrorCode::UnknownMemberId;
                         let response = ClassicGroupResponse::JoinFailed { error, member_id: join.member_id };
                         return self.respond(request_id, response);
                     }
@@ -282,15 +282,9 @@ impl ClassicGroups {
         self.commands.push(ClassicGroupCommand::Respond(request_id, response));
     }
 
-    /// Checks whether a joining member may create a group. Only a new member can, which has no id yet.
-    fn check_new_group(&self, member_id: &str) -> Result<(), ErrorCode> {
-        if !member_id.is_empty() {
-            return Err(ErrorCode::UnknownMemberId);
-        }
-        if self.groups.len() >= self.config.groups_max {
-            return Err(ErrorCode::CoordinatorNotAvailable);
-        }
-        Ok(())
+    /// The memory of all groups here. The log has only those members that have completed a rebalance.
+    pub fn memory(&self) -> usize {
+        self.groups.iter().map(|(id, group)| 2 * id.len() + group.memory()).sum()
     }
 
     fn describe(&self, id: &str, stored: Option<&StoredGroup>) -> Option<ClassicGroupDescription> {

@@ -13,6 +13,7 @@ use crate::coordinator::group::timed_groups::TimedGroup;
 use crate::coordinator::group::{RequestId, duration_from_ms, duration_to_ms};
 use crate::protocol::ErrorCode;
 use crate::shard::group::{StoredClassicGroup, StoredClassicMember};
+use crate::shard::memory::{HeapBytes, tree_bytes};
 use crate::types::Slot;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,6 +150,20 @@ impl TimedGroup for ClassicGroup {
 }
 
 impl ClassicGroup {
+    pub fn memory(&self) -> usize {
+        let members = self.members.iter().map(|(id, member)| {
+            let protocols: usize = member.protocols.iter().map(protocol_bytes).sum();
+            id.len() + member.client_id.len() + protocols + member.assignment.len()
+        });
+        2 * size_of::<ClassicGroup>()
+            + tree_bytes::<String, ClassicGroupMember>(self.members.len())
+            + members.sum::<usize>()
+            + tree_bytes::<String, Instant>(self.pending_joins.len())
+            + self.pending_joins.keys().map(String::len).sum::<usize>()
+            + self.static_members.heap_bytes()
+            + self.subscribed_topics.heap_bytes()
+    }
+
     pub fn new(slot: Slot) -> ClassicGroup {
         ClassicGroup {
             slot,

@@ -20,8 +20,6 @@ pub struct ConsumerGroupConfig {
     pub heartbeat_interval: Duration,
     /// Members of a group (Kafka: `group.consumer.max.size`).
     pub members_max: usize,
-    /// Groups with members in one shard.
-    pub groups_max: usize,
     /// Assignors that members can select. The first is the default (Kafka: `group.consumer.assignors`).
     pub assignors: Vec<ConsumerAssignor>,
     /// Classic groups with members are upgraded when a member joins with the consumer protocol (Kafka:

@@ -105,8 +105,8 @@ impl ModernMember for ConsumerGroupMember {
     const ALL_PARTS: ChangedConsumerParts = ChangedConsumerParts { metadata: true, target: true, current: true };
 
     fn settings(config: &ConsumerGroupConfig) -> ModernGroupSettings {
-        let ConsumerGroupConfig { session_timeout, heartbeat_interval, members_max, groups_max, .. } = *config;
-        ModernGroupSettings { session_timeout, heartbeat_interval, members_max, groups_max }
+        let ConsumerGroupConfig { session_timeout, heartbeat_interval, members_max, .. } = *config;
+        ModernGroupSettings { session_timeout, heartbeat_interval, members_max }
     }
 
     fn stored_group(group: &StoredGroup) -> Option<&StoredConsumerGroup> {

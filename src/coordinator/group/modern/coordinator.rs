@@ -180,9 +180,6 @@ impl<M: ModernMember> ModernGroups<M> {
             None if epoch != 0 => {
                 return Err((ErrorCode::GroupIdNotFound, format!("{} {id} not found.", M::GROUP_LABEL)));
             }
-            None if self.groups.len() >= M::settings(&self.config).groups_max => {
-                return Err((ErrorCode::CoordinatorNotAvailable, "There are too many groups.".into()));
-            }
             None => {
                 let mut group = ModernGroup::new(slot);
                 (group.epoch, group.assignment_epoch) = (self.initial_epoch, self.initial_epoch);

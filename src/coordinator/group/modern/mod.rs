@@ -33,8 +33,6 @@ pub struct ModernGroupSettings {
     pub heartbeat_interval: Duration,
     /// Members of a group.
     pub members_max: usize,
-    /// Groups with members in one shard.
-    pub groups_max: usize,
 }
 
 /// A member of a consumer group or share group: the difference between the two group types.

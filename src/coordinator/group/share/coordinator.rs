@@ -20,8 +20,6 @@ pub struct ShareGroupConfig {
     pub heartbeat_interval: Duration,
     /// Members of a group (Kafka: `group.share.max.size`).
     pub members_max: usize,
-    /// Groups with members in one shard.
-    pub groups_max: usize,
 }
 
 impl ShareGroups {

@@ -44,8 +44,8 @@ impl ModernMember for ShareGroupMember {
     const ALL_PARTS: ChangedShareParts = ChangedShareParts { metadata: true, epochs: true, assigned: true };
 
     fn settings(config: &ShareGroupConfig) -> ModernGroupSettings {
-        let ShareGroupConfig { session_timeout, heartbeat_interval, members_max, groups_max } = *config;
-        ModernGroupSettings { session_timeout, heartbeat_interval, members_max, groups_max }
+        let ShareGroupConfig { session_timeout, heartbeat_interval, members_max } = *config;
+        ModernGroupSettings { session_timeout, heartbeat_interval, members_max }
     }
 
     fn stored_group(group: &StoredGroup) -> Option<&StoredShareGroup> {

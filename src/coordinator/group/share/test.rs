@@ -8,7 +8,7 @@ use crate::coordinator::group::consumer::ConsumerHeartbeat;
 use crate::coordinator::group::test_harness::{
     GroupHarness, SESSION_TIMEOUT, classic_join, error_of, heartbeat, heartbeat_request, join, t_partitions,
 };
-use crate::coordinator::group::{GroupRef, GroupRequestContext, HeartbeatResult, RequestId};
+use crate::coordinator::group::{HeartbeatResult, RequestId};
 use crate::protocol::ErrorCode;
 use crate::shard::group::StoredShareGroup;
 use crate::types::Slot;
@@ -190,19 +190,13 @@ fn changed_topics_and_subscriptions_update_the_assignment() {
 }
 
 #[test]
-fn members_per_group_and_groups_per_shard_are_limited() {
+fn members_per_group_are_limited() {
     let mut harness = GroupHarness::with_config(2, |config| {
         config.share.members_max = 1;
-        config.share.groups_max = 1;
     });
     harness.send_share_heartbeat(share_join("a")).unwrap();
     assert_eq!(harness.send_share_heartbeat(share_join("b")), Err(ErrorCode::GroupMaxSizeReached));
     assert!(harness.send_share_heartbeat(share_heartbeat("a", 1)).is_ok());
-    let group = GroupRef { slot: Slot(0), id: "h", stored: None };
-    let context = GroupRequestContext { now: harness.now, view: &harness.view, group, request_id: 99 };
-    harness.groups.handle_request(context, share_heartbeat_request(share_join("a")).into());
-    let result = harness.groups.take_commands().pop();
-    assert!(format!("{result:?}").contains("CoordinatorNotAvailable"), "{result:?}");
 }
 
 #[test]

@@ -41,10 +41,6 @@ impl StreamsGroups {
         self.groups.get(id).map(|loaded| &loaded.group)
     }
 
-    pub fn count(&self) -> usize {
-        self.groups.len()
-    }
-
     pub fn load(&mut self, slot: Slot, id: &str, stored: &StoredStreamsGroup, inputs: &Inputs) {
         let group = StreamsGroup::load(stored, inputs);
         self.deadline = self.deadline.into_iter().chain(group.deadline()).min();

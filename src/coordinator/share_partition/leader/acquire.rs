@@ -142,6 +142,7 @@ impl SharePartitionLeader {
             if group_id.len() > GROUP_ID_BYTES_MAX {
                 return Err(ErrorCode::InvalidGroupId);
             }
+            self.admit(&key)?;
             self.initialize(key, config, &state);
             return Ok(None);
         };

@@ -186,11 +186,9 @@ impl SharePartitionLeader {
     fn reset_offsets(&mut self, group_id: &Arc<str>, start_offsets: &[(Partition, Offset)], response_id: u64) {
         for (index, (partition, start_offset)) in start_offsets.iter().enumerate() {
             let code = PendingCode { response_id, index };
-            match self.slot_of(partition) {
-                Ok(slot) => {
-                    let key = SharePartitionKey { slot, group_id: group_id.clone() };
-                    self.reset_partition(&key, *start_offset, Some(code));
-                }
+            let key = self.slot_of(partition).map(|slot| SharePartitionKey { slot, group_id: group_id.clone() });
+            match key.and_then(|key| self.admit(&key).map(|()| key)) {
+                Ok(key) => self.reset_partition(&key, *start_offset, Some(code)),
                 Err(error) => self.set_error(code, error),
             }
         }

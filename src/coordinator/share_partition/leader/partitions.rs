@@ -13,9 +13,12 @@ use crate::coordinator::share_partition::offsets::no_offset;
 use crate::coordinator::share_partition::partition::SharePartition;
 use crate::coordinator::share_partition::wire::SharePartitionOffset;
 use crate::dynamic_config::{ShareDeliveryConfig, dead_letters};
+use crate::metadata::{Admission, StateKind};
 use crate::protocol::ErrorCode;
 use crate::shard::Slot;
-use crate::shard::share::{DeadRange, DeliveryRange, SharePartitionChange, SharePartitionUpdate};
+use crate::shard::share::{
+    DeadRange, DeliveryRange, SharePartitionChange, SharePartitionUpdate, share_partition_bytes,
+};
 use crate::types::{Offset, Partition};
 
 impl SharePartitionLeader {
@@ -60,6 +63,17 @@ impl SharePartitionLeader {
             self.partitions.insert(key.clone(), LoadedPartition { partition, lock_deadline: None });
         }
         Ok(())
+    }
+
+    /// Call before a group may get its first state in a partition.
+    ///
+    /// # Errors
+    /// COORDINATOR_NOT_AVAILABLE if there is no memory for it.
+    pub(super) fn admit(&self, key: &SharePartitionKey) -> Result<(), ErrorCode> {
+        let exists = self.shard.replica().read(|state| state.share_partitions().get(key.slot, &key.group_id).is_some());
+        let bytes = if exists { 0 } else { share_partition_bytes(&key.group_id) };
+        let admitted = self.cluster.state_budget().admit(StateKind::SharePartitions, bytes, Admission::New);
+        admitted.map_err(|_| ErrorCode::CoordinatorNotAvailable)
     }
 
     /// Restarts delivery at an offset. Suspends the partition until the reset is committed.

@@ -258,20 +258,6 @@ fn a_group_at_its_metadata_limit_can_rebalance() {
 }
 
 #[test]
-fn the_number_of_groups_is_limited() {
-    let mut harness = ClassicHarness::with_config(|config| config.groups_max = 1);
-    harness.request_member_id("a");
-    harness.groups.handle_request(
-        harness.now,
-        GroupRef { slot: Slot(0), id: "other", stored: None },
-        join("b", ""),
-        1000,
-    );
-    harness.execute_commands();
-    assert_eq!(error_of(harness.response(1000).unwrap()), ErrorCode::CoordinatorNotAvailable);
-}
-
-#[test]
 fn requests_to_a_missing_group_fail() {
     let mut harness = ClassicHarness::new();
     let requests = [join("a", "a-u"), ClassicGroupRequest::Heartbeat(caller("a", 1)), sync("a", 1, &[]), leave("a")];

@@ -49,7 +49,6 @@ impl ClassicHarness {
             initial_rebalance_delay: INITIAL_DELAY,
             members_max: 100,
             metadata_bytes_max: 1 << 20,
-            groups_max: 10,
             offsets_retention: Duration::from_secs(1000),
         };
         change(&mut config);
