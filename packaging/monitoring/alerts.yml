@@ -209,6 +209,14 @@ groups:
           summary: The broker at {{ $labels.instance }} is running, but not ready.
           runbook: docs/runbooks.md#milepostbrokernotready
 
+      - alert: MilepostStateNearlyFull
+        expr: sum without (kind) (milepost_state_bytes) / milepost_state_limit_bytes > 0.8
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: The replicated state on {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its memory.
+          runbook: docs/runbooks.md#milepoststatenearlyfull
+
       # Waits alone are normal: under load, the budget sets the time between two objects.
       - alert: MilepostRequestBudgetExhausted
         expr: |

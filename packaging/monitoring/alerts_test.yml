@@ -208,6 +208,22 @@ tests:
               summary: Only 5% of the data disk of a is free.
               runbook: docs/runbooks.md#milepostdisknearlyfull
 
+  - name: all kinds of replicated state share one limit
+    interval: 1m
+    input_series:
+      - {series: 'milepost_state_bytes{job="m",instance="a",kind="groups"}', values: 400x10}
+      - {series: 'milepost_state_bytes{job="m",instance="a",kind="producers"}', values: 400x3 450x6}
+      - {series: 'milepost_state_limit_bytes{job="m",instance="a"}', values: 1000x10}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: MilepostStateNearlyFull, exp_alerts: []}
+      - eval_time: 7m
+        alertname: MilepostStateNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: m, instance: a}
+            exp_annotations:
+              summary: The replicated state on a takes 85% of its memory.
+              runbook: docs/runbooks.md#milepoststatenearlyfull
+
   - name: a diverged replica pages at once
     interval: 1m
     input_series:

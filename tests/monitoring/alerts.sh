@@ -15,7 +15,7 @@ set -u
 # The last four need other stores or another start, and get clusters of their own.
 ALL_FAULTS=(disk_and_certificate misbehaving_clients many_small_writes failing_lists failing_puts failing_journal lost_brokers
     frozen_broker reader_and_transaction expiration_rule bucket_conflict undecodable_batch other_version lost_cluster changed_log_entry wrong_zone
-    restore_risks refused_dead_letters failing_mirror small_batches lost_bucket missing_objects taken_keys late_brokers)
+    restore_risks full_state refused_dead_letters failing_mirror small_batches lost_bucket missing_objects taken_keys late_brokers)
 # A client counts as misaligned for a minute after its last request, and returns to a restarted broker only with its next
 # metadata. So the end of MilepostClientsCrossZones is awaited only after these faults.
 WITH_ALIGNED_CLIENTS=" disk_and_certificate failing_puts lost_bucket "
@@ -255,6 +255,17 @@ restore_risks() {
     milepost topics create at-risk --config milepost.storage.class=journal || fail "creating a topic"
     fires MilepostArchiveKeysDiffer
     fires 'MilepostRestoreAtRisk{kind="auto_restore_journal"}'
+    CLUSTER_ARGS[2]=$arguments
+    stop_processes "${CLUSTER_PIDS[2]}"
+    restart_brokers 2
+}
+
+full_state() {
+    local arguments=${CLUSTER_ARGS[2]}
+    CLUSTER_ARGS[2]+=" --state-bytes 32KiB"
+    stop_processes "${CLUSTER_PIDS[2]}"
+    restart_brokers 2
+    fires "MilepostStateNearlyFull$(on_broker 2)"
     CLUSTER_ARGS[2]=$arguments
     stop_processes "${CLUSTER_PIDS[2]}"
     restart_brokers 2

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::metadata::RootState;
 use crate::metadata::entry::{ConfigResourceId, Configs, QuotaEntity, QuotaLimit, RootRejection, RootResponse};
-use crate::metadata::state::uses_append_time_by_default;
-use crate::security::AclBinding;
+use crate::metadata::state::{StoredQuotas, uses_append_time_by_default};
+use crate::security::{AclBinding, AclStore, ScramStore};
 use crate::types::BrokerId;
 
 /// See [`RootState::has_fixed_limits`].
@@ -21,6 +21,23 @@ pub(super) fn bytes_of(configs: &Configs) -> usize {
 }
 
 impl RootState {
+    pub fn quotas(&self) -> &StoredQuotas {
+        &self.quotas
+    }
+
+    pub fn acls(&self) -> &AclStore {
+        &self.acls
+    }
+
+    pub fn scram_credentials(&self) -> &ScramStore {
+        &self.scram_credentials
+    }
+
+    /// Increases with every quota change.
+    pub fn quotas_version(&self) -> u64 {
+        self.quotas_version
+    }
+
     /// The configs of single brokers, also of removed ones. Takes no time for the configs of other resources.
     pub(crate) fn broker_configs(&self) -> Vec<(BrokerId, &Configs)> {
         let from_first = self.configs.range(ConfigResourceId::Broker(BrokerId(0))..);

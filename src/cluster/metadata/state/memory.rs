@@ -9,7 +9,7 @@ use crate::metadata::{
 };
 use crate::security::{AclBinding, ScramCredential};
 use crate::shard::memory::{HeapBytes, PARTITION_BYTES, allocation_bytes, key_bytes, shared_entry_bytes, tree_bytes};
-use crate::types::TopicId;
+use crate::types::{NodeId, TopicId};
 
 /// Its entries in the indexes of the root shard and of another one.
 const TOPIC_INDEX_BYTES: usize = 320;
@@ -20,7 +20,9 @@ fn bare_topic_bytes(name: &str, partitions: usize) -> usize {
 }
 
 pub(super) fn topic_bytes(topic: &Topic) -> usize {
-    bare_topic_bytes(&topic.name, topic.placement.len()) + topic.configs.heap_bytes()
+    let assigned = topic.assigned_replicas.values().map(|nodes| allocation_bytes(size_of_val(&nodes[..])));
+    let assigned = tree_bytes::<i32, Vec<NodeId>>(topic.assigned_replicas.len()) + assigned.sum::<usize>();
+    bare_topic_bytes(&topic.name, topic.placement.len()) + assigned + topic.configs.heap_bytes()
 }
 
 fn resource_bytes(resource: &ConfigResourceId, configs: &Configs) -> usize {
@@ -72,7 +74,7 @@ impl RootState {
             if topic.deleting {
                 size[StateKind::DeletedTopics] += topic_bytes(topic);
             } else {
-                size[StateKind::Topics] += bare_topic_bytes(&topic.name, topic.placement.len());
+                size[StateKind::Topics] += topic_bytes(topic) - topic.configs.heap_bytes();
                 size[StateKind::Configs] += topic.configs.heap_bytes();
             }
         }

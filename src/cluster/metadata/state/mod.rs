@@ -400,18 +400,6 @@ impl RootState {
         self.configs.iter().map(|(resource, configs)| (resource, &**configs))
     }
 
-    pub fn quotas(&self) -> &StoredQuotas {
-        &self.quotas
-    }
-
-    pub fn acls(&self) -> &AclStore {
-        &self.acls
-    }
-
-    pub fn scram_credentials(&self) -> &ScramStore {
-        &self.scram_credentials
-    }
-
     /// A copy without credentials and the secret of the cluster. Of the configs of brokers, it has only those that the
     /// metadata depends on, because others may be passwords, such as `ssl.key.password`.
     pub fn without_secrets(&self) -> RootState {
@@ -423,11 +411,6 @@ impl RootState {
             }
         }
         state
-    }
-
-    /// Increases with every quota change.
-    pub fn quotas_version(&self) -> u64 {
-        self.quotas_version
     }
 
     /// Ignores changes for an older broker epoch.
