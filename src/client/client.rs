@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::connection::Connection;
 use crate::{Call, ClientError, Connector, Login};
@@ -15,6 +16,8 @@ use crate::{Call, ClientError, Connector, Login};
 const IDLE_CONNECTIONS_MAX: usize = 8;
 /// A broker that needs a longer pause throttles the next request again.
 const THROTTLE_TIME_MAX: Duration = Duration::from_secs(300);
+/// After a broker has refused a login because of their rate, which it counts by the second.
+const LOGIN_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(2);
 
 #[non_exhaustive]
 pub struct ClientConfig {
@@ -54,6 +57,13 @@ pub struct Client {
 struct Broker {
     idle: Vec<Connection>,
     throttled_until: Option<Instant>,
+    /// Locked during a login.
+    login_refusal: Arc<tokio::sync::Mutex<Option<Refusal>>>,
+}
+
+struct Refusal {
+    reason: String,
+    retry_at: Instant,
 }
 
 impl Client {
@@ -90,15 +100,42 @@ impl Client {
         Ok(response)
     }
 
+    /// Logins at a broker happen one at a time, so a burst of requests mostly reuses the first connections.
     async fn take_connection(&self, host: &str, port: u16) -> Result<Connection, ClientError> {
-        while let Some(mut connection) = self.with_broker(host, port, |broker| broker.idle.pop()) {
-            if connection.is_usable() {
+        if let Some(connection) = self.take_idle(host, port) {
+            return Ok(connection);
+        }
+        let deadline = Instant::now() + self.config.connect_timeout;
+        let too_late = |_| ClientError::Unreachable(io::Error::new(io::ErrorKind::TimedOut, "no connection in time"));
+        let open = async || {
+            let opening = Connection::open(&self.config, self.response_memory.clone(), host, port);
+            timeout_at(deadline, opening).await.map_err(too_late)?
+        };
+        if self.config.login.is_none() {
+            return open().await;
+        }
+        // The lock is fair, and each holder ends by its own deadline, which is earlier.
+        let mut refusal = self.with_broker(host, port, |broker| broker.login_refusal.clone()).lock_owned().await;
+        loop {
+            if let Some(connection) = self.take_idle(host, port) {
                 return Ok(connection);
             }
+            match refusal.as_ref().filter(|refusal| Instant::now() < refusal.retry_at) {
+                Some(Refusal { retry_at, .. }) if *retry_at < deadline => sleep_until(*retry_at).await,
+                Some(Refusal { reason, .. }) => return Err(ClientError::TooManyLogins(reason.clone())),
+                None => match open().await {
+                    Err(ClientError::TooManyLogins(reason)) => {
+                        *refusal = Some(Refusal { reason, retry_at: Instant::now() + rand::random_range(LOGIN_PAUSE) });
+                    }
+                    result => return result,
+                },
+            }
         }
-        let opening = Connection::open(&self.config, self.response_memory.clone(), host, port);
-        let too_late = |_| ClientError::Unreachable(io::Error::new(io::ErrorKind::TimedOut, "no connection in time"));
-        timeout(self.config.connect_timeout, opening).await.map_err(too_late)?
+    }
+
+    fn take_idle(&self, host: &str, port: u16) -> Option<Connection> {
+        let mut idle = std::iter::from_fn(|| self.with_broker(host, port, |broker| broker.idle.pop()));
+        idle.find_map(|mut connection| connection.is_usable().then_some(connection))
     }
 
     fn with_broker<T>(&self, host: &str, port: u16, access: impl FnOnce(&mut Broker) -> T) -> T {

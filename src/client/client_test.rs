@@ -1,5 +1,6 @@
 //! The client against a broker in memory, in paused time.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes, decode_request_header_from_buffer};
@@ -22,7 +23,11 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Records connections, logins and requests. The key of a FindCoordinator request selects its behaviour, and is
 /// returned as the host. It closes connections that are idle for a minute.
 #[derive(Clone, Default)]
-struct MockBroker(Arc<Mutex<Vec<String>>>);
+struct MockBroker {
+    events: Arc<Mutex<Vec<String>>>,
+    /// For the next logins. An empty one accepts the login.
+    login_errors: Arc<Mutex<VecDeque<&'static str>>>,
+}
 
 impl Connector for MockBroker {
     fn connect<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
@@ -35,11 +40,11 @@ impl Connector for MockBroker {
 
 impl MockBroker {
     fn record(&self, event: String) {
-        self.0.lock().unwrap().push(event);
+        self.events.lock().unwrap().push(event);
     }
 
     fn events(&self) -> String {
-        self.0.lock().unwrap().join(", ")
+        self.events.lock().unwrap().join(", ")
     }
 
     async fn serve(self, mut stream: DuplexStream) -> io::Result<()> {
@@ -66,7 +71,12 @@ impl MockBroker {
             ApiKey::SaslAuthenticate => {
                 let message = SaslAuthenticateRequest::decode(&mut frame, version).unwrap().auth_bytes;
                 self.record(format!("login{}", String::from_utf8_lossy(&message).replace('\0', " ")));
-                SaslAuthenticateResponse::default().with_session_lifetime_ms(10_000).encode(&mut out, version)
+                let error = self.login_errors.lock().unwrap().pop_front().filter(|error| !error.is_empty());
+                SaslAuthenticateResponse::default()
+                    .with_error_code(if error.is_some() { 58 } else { 0 })
+                    .with_error_message(error.map(StrBytes::from_static_str))
+                    .with_session_lifetime_ms(10_000)
+                    .encode(&mut out, version)
             }
             _ => {
                 let key = FindCoordinatorRequest::decode(&mut frame, version).unwrap().key;
@@ -77,6 +87,7 @@ impl MockBroker {
                     "truncate" => return Some(out),
                     "confuse" => out[0] ^= 1,
                     "delay" => sleep(40 * SECOND).await,
+                    "slow" => sleep(SECOND / 2).await,
                     "throttle" => response.throttle_time_ms = 45_000,
                     _ => {}
                 }
@@ -122,6 +133,41 @@ async fn the_client_logs_in_with_the_current_secret_before_the_session_ends() {
         send(&client, key).await.unwrap();
     }
     assert_eq!(broker.events(), "connect, login alice 0, a v2, b v2, connect, login alice 1, c v2");
+}
+
+const TOO_MANY: &str = "[4f1c]: Too many connects";
+
+fn start_with_login_errors(errors: &[&'static str]) -> (Client, MockBroker) {
+    let login = Login::new(SaslMechanism::Plain, "a", || Ok("b".to_owned()));
+    let (client, broker) = start(|config| config.login = Some(login));
+    broker.login_errors.lock().unwrap().extend(errors);
+    (client, broker)
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_share_the_working_connections_while_a_broker_limits_logins() {
+    let (client, broker) = start_with_login_errors(&[&["", ""], &[TOO_MANY; 100][..]].concat());
+    let results = join_all((0..8).map(|_| send(&client, "slow"))).await;
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    assert!(broker.events().matches("login").count() <= 2 + 3, "{}", broker.events());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_login_above_the_rate_is_repeated_after_a_pause_and_until_the_timeout() {
+    let (client, broker) = start_with_login_errors(&["Access denied", TOO_MANY]);
+    let started = Instant::now();
+    assert!(matches!(send(&client, "a").await, Err(ClientError::Authentication(_))));
+    assert_eq!(started.elapsed().as_secs(), 0);
+    send(&client, "a").await.unwrap();
+    assert!((SECOND..=2 * SECOND).contains(&started.elapsed()));
+    assert_eq!(broker.events().matches("login").count(), 3);
+
+    let (client, broker) = start_with_login_errors(&[TOO_MANY; 100]);
+    let started = Instant::now();
+    let results = join_all((0..8).map(|_| send(&client, "a"))).await;
+    assert!(results.iter().all(|result| matches!(result, Err(ClientError::TooManyLogins(_)))), "{results:?}");
+    assert!((8 * SECOND..=10 * SECOND).contains(&started.elapsed()));
+    assert!((5..=10).contains(&broker.events().matches("login").count()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,6 +17,9 @@ pub enum ClientError {
     /// The secret is unreadable or was rejected. The request was not sent.
     #[error("SASL: {0}")]
     Authentication(String),
+    /// The broker has refused all logins within the timeout because of their rate. The request was not sent.
+    #[error("SASL: {0}")]
+    TooManyLogins(String),
     /// The request was not sent.
     #[error("the broker supports no version of {0} that this client has")]
     Unsupported(&'static str),
@@ -42,6 +45,7 @@ impl ClientError {
     pub fn is_retriable(&self) -> bool {
         match self {
             ClientError::Unreachable(_) | ClientError::Disconnected(_) | ClientError::TimedOut => true,
+            ClientError::TooManyLogins(_) => true,
             // rustls reports its own errors as invalid data. The others are those of the socket.
             ClientError::Tls(cause) => cause.kind() != io::ErrorKind::InvalidData,
             _ => false,

@@ -8,12 +8,15 @@ use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse
 use kafka_protocol::protocol::StrBytes;
 use milepost_security::{SaslMechanism, ScramClient};
 
-use crate::ClientError::Authentication;
+use crate::ClientError::{Authentication, TooManyLogins};
 use crate::connection::Connection;
 use crate::{BrokerError, ClientError};
 
 /// The first version with the lifetime of the session.
 const SASL_VERSION: i16 = 1;
+/// Amazon MSK limits the logins with IAM to 100 a second for each broker, and to 4 on small ones. Only this text tells such a
+/// refusal from one of the secret.
+const RATE_EXCEEDED: &str = "Too many connects";
 
 #[derive(Clone)]
 pub struct Login {
@@ -72,5 +75,9 @@ async fn send(connection: &mut Connection, message: Vec<u8>) -> Result<SaslAuthe
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
     let response = connection.exchange(SASL_VERSION, &request).await?;
     let result = BrokerError::check(response.error_code, response.error_message.as_deref());
-    result.map(|()| response).map_err(|e| Authentication(e.to_string()))
+    match result.map_err(|e| e.to_string()) {
+        Ok(()) => Ok(response),
+        Err(reason) if reason.contains(RATE_EXCEEDED) => Err(TooManyLogins(reason)),
+        Err(reason) => Err(Authentication(reason)),
+    }
 }

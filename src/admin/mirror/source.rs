@@ -29,7 +29,8 @@ pub(super) struct Source {
     pub name: String,
     file: Option<PathBuf>,
     cluster_id: Option<String>,
-    /// Dropped when the file may be outdated: after a failed login, or when no address responds.
+    /// Dropped when the file may be outdated: after a rejected secret, or when no address responds. Not after a refusal
+    /// because of the rate of logins, which a new client would only raise.
     client: Mutex<Option<Arc<ClientWithConnection>>>,
     known: Mutex<KnownAddresses>,
 }
@@ -129,7 +130,7 @@ impl Source {
     /// Of these topics, or of all that the user may describe.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> anyhow::Result<SourceMetadata> {
         let request = topics.map_or_else(|| metadata_request(&[]).with_topics(None), metadata_request);
-        let mut errors = Vec::new();
+        let (mut errors, mut limits_logins) = (Vec::new(), false);
         let bootstrap = self.client()?.1.bootstrap.clone();
         for address in &self.addresses(&bootstrap) {
             let response = self.send(address, &request).await.and_then(|response| {
@@ -140,6 +141,8 @@ impl Source {
             });
             // The other addresses vary, and each new text would be logged as a new problem.
             errors.extend(response.as_ref().err().filter(|_| bootstrap.contains(address)).map(text));
+            let error = response.as_ref().err().and_then(anyhow::Error::downcast_ref);
+            limits_logins |= matches!(error, Some(ClientError::TooManyLogins(_)));
             let Ok(response) = response else { continue };
             let brokers = response.brokers.iter().map(|broker| {
                 let address = host_port(&broker.host, broker.port);
@@ -159,7 +162,7 @@ impl Source {
                 topics: response.topics.iter().filter_map(topic).collect(),
             });
         }
-        self.client.lock().expect("no holder panics").take();
+        self.client.lock().expect("no holder panics").take_if(|_| !limits_logins);
         errors.sort();
         bail!("the source is unreachable: {}", errors.join("; "))
     }
