@@ -16,7 +16,7 @@ use crate::coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH, 
 use crate::coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
 use crate::cost::ObjectAccess;
 use crate::dynamic_config::limits;
-use crate::fetch::{LoadError, RESPONSE_BYTES_MAX};
+use crate::fetch::{FailedReads, LoadError, RESPONSE_BYTES_MAX, ReadStart};
 use crate::protocol::{self, ErrorCode, encode};
 use crate::security::Permissions;
 use crate::types::{FormatLevel, Offset, Partition, ResponseMemory, ShardId, TopicId};
@@ -126,8 +126,15 @@ async fn handle(
     };
     // It can be much larger than its frame, and the wait can be long.
     drop(request);
-    let object_access = &context.services.object_access;
-    let fetch = ShareFetch { manager, permissions, key: &key, limits, memory: &context.response_memory, object_access };
+    let fetch = ShareFetch {
+        manager,
+        permissions,
+        key: &key,
+        limits,
+        memory: &context.response_memory,
+        object_access: &context.services.object_access,
+        failed_reads: &context.services.fetch.failed_reads,
+    };
     // First, or a late acknowledgement would apply to records that this request has acquired again.
     acknowledged.extend(manager.acknowledge_partitions(permissions, &key, requested).await);
     let mut results = fetch.run(partitions, deadline).await;
@@ -159,6 +166,7 @@ struct ShareFetch<'a> {
     limits: AcquireLimits,
     memory: &'a ResponseMemory,
     object_access: &'a ObjectAccess,
+    failed_reads: &'a FailedReads,
 }
 
 impl ShareFetch<'_> {
@@ -190,6 +198,8 @@ impl ShareFetch<'_> {
             if results.is_empty() && has_load_error {
                 // The object store does not respond. Waiting keeps the client from retrying in a busy loop.
                 sleep_until(deadline).await;
+            } else if has_load_error && results.iter().all(|(_, of)| of.error == Some(ErrorCode::KafkaStorageError)) {
+                FailedReads::hold(deadline).await;
             }
             let has_no_budget = self.limits.records == 0 || self.limits.bytes == 0;
             if !results.is_empty() || has_load_error || has_no_budget || Instant::now() >= deadline {
@@ -216,13 +226,8 @@ impl ShareFetch<'_> {
         let mut total_bytes = 0;
         for acquired in acquired.into_iter().filter(|acquired| acquired.error_code != 0 || !acquired.ranges.is_empty())
         {
-            let error = (acquired.error_code != 0).then(|| error_from_code(acquired.error_code));
-            let reading = read_acquired(&self.manager.cache, &acquired, bytes_left, total_bytes == 0);
-            let mut data = timeout_at(deadline, reading).await.unwrap_or_else(|_| AcquiredData {
-                acks: acquired.ranges.iter().copied().map(AckBatch::not_delivered).collect(),
-                load_error: Some(LoadError::Unavailable),
-                ..AcquiredData::default()
-            });
+            let error = (acquired.error_code != 0).then(|| fetch_error(acquired.error_code));
+            let mut data = self.read_partition(&acquired, bytes_left, total_bytes == 0, deadline).await;
             if self.manager.cluster.view().format_level().is_first() {
                 data.limit_gaps_to(&acquired.ranges);
             }
@@ -258,6 +263,42 @@ impl ShareFetch<'_> {
         results.retain(|(_, result)| result.error.is_some() || !result.data.ranges.is_empty());
         (results, has_load_error)
     }
+
+    async fn read_partition(
+        &self,
+        acquired: &AcquiredPartition,
+        bytes_max: usize,
+        at_least_one: bool,
+        deadline: Instant,
+    ) -> AcquiredData {
+        let not_delivered = |error| AcquiredData {
+            acks: acquired.ranges.iter().copied().map(AckBatch::not_delivered).collect(),
+            load_error: Some(error),
+            ..AcquiredData::default()
+        };
+        let start = acquired.ranges.first().zip(acquired.pointers.first()).map(|(range, pointer)| ReadStart {
+            partition: acquired.partition,
+            offset: range.first_offset,
+            object: pointer.object,
+        });
+        if let Some(error) = start.and_then(|start| self.failed_reads.recent(&start)) {
+            return not_delivered(error);
+        }
+        let reading = read_acquired(&self.manager.cache, acquired, bytes_max, at_least_one);
+        let data = timeout_at(deadline, reading).await.unwrap_or_else(|_| not_delivered(LoadError::Unavailable));
+        if let Some((start, error)) = start.zip(data.load_error).filter(|_| data.ranges.is_empty()) {
+            self.failed_reads.record(start, error);
+        }
+        data
+    }
+}
+
+/// The code for the client. Java's `poll()` throws for the errors of coordinators (`ShareFetchCollector`), although they pass.
+fn fetch_error(leader_code: i16) -> ErrorCode {
+    match error_from_code(leader_code) {
+        ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress => ErrorCode::NotLeaderOrFollower,
+        error => error,
+    }
 }
 
 fn partition_response(index: i32, result: ShareFetchResult) -> PartitionData {
@@ -280,6 +321,17 @@ fn partition_response(index: i32, result: ShareFetchResult) -> PartitionData {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fetch_gets_an_error_that_clients_retry_while_its_leader_changes_or_is_busy() {
+        use ErrorCode::*;
+        for error in [CoordinatorNotAvailable, CoordinatorLoadInProgress, FencedStateEpoch, NotLeaderOrFollower] {
+            assert_eq!(fetch_error(error.code()), NotLeaderOrFollower);
+        }
+        for error in [UnknownTopicOrPartition, InvalidGroupId] {
+            assert_eq!(fetch_error(error.code()), error);
+        }
+    }
 
     #[test]
     fn acknowledgements_are_added_to_the_results_of_their_partitions() {

@@ -50,6 +50,7 @@ mod quotas;
 mod races;
 mod read_committed;
 mod reassignments;
+mod refused_reads;
 mod replays;
 mod restore;
 mod schema_registry;

@@ -272,7 +272,7 @@ fn group_by_shard(partitions: &[(Partition, ShardId)]) -> Vec<(ShardId, Vec<Part
 
 /// Decodes an error code of a share partition leader.
 pub(crate) fn error_from_code(code: i16) -> ErrorCode {
-    const LEADER_ERRORS: [ErrorCode; 10] = [
+    const LEADER_ERRORS: [ErrorCode; 9] = [
         ErrorCode::None,
         ErrorCode::UnknownTopicOrPartition,
         ErrorCode::NotLeaderOrFollower,
@@ -281,8 +281,11 @@ pub(crate) fn error_from_code(code: i16) -> ErrorCode {
         ErrorCode::InvalidRequest,
         ErrorCode::InvalidGroupId,
         ErrorCode::InvalidRecordState,
-        ErrorCode::FencedStateEpoch,
         ErrorCode::UnknownServerError,
     ];
+    // No client knows this code. Kafka replaces it too (`SharePartition.fetchPersisterError`).
+    if code == ErrorCode::FencedStateEpoch.code() {
+        return ErrorCode::NotLeaderOrFollower;
+    }
     LEADER_ERRORS.into_iter().find(|error| error.code() == code).unwrap_or(ErrorCode::UnknownServerError)
 }

@@ -14,6 +14,7 @@ use crate::cost::ObjectAccess;
 use crate::dynamic_config::limits;
 use crate::fetch::direct::DirectReads;
 use crate::fetch::divergence;
+use crate::fetch::failed_reads::FailedReads;
 use crate::fetch::find::FoundData;
 use crate::fetch::offsets_topic_warning::OffsetsTopicWarning;
 use crate::fetch::read_ahead::ReadAhead;
@@ -40,6 +41,7 @@ pub struct FetchService {
     /// The same cache, with a separate budget for GETs.
     pub(super) catch_up_cache: Cache,
     pub(super) read_ahead: Arc<ReadAhead>,
+    pub(crate) failed_reads: FailedReads,
     zones: ZoneMapping,
     sessions: FetchSessions,
     pub(super) served_bytes: Arc<ServedBytes>,
@@ -68,6 +70,7 @@ impl FetchService {
             cache,
             catch_up_cache,
             read_ahead,
+            failed_reads: FailedReads::default(),
             zones,
             sessions,
             served_bytes,
@@ -116,14 +119,8 @@ impl FetchService {
             memory.resize(0);
         }
         self.record_served(&params, &locations, &partitions, client);
-        let is_empty = |p: &FetchPartition| {
-            p.records.is_empty() && p.error == ErrorCode::None && p.preferred_read_replica.is_none()
-        };
-        let may_wait = Instant::now() < deadline && extents.is_empty();
-        if may_wait && params.bytes_min > 0 && !partitions.is_empty() && partitions.iter().all(is_empty) {
-            // Nothing could be read, for example because the store is unavailable. Do not let the client retry in a
-            // busy loop.
-            RequestTrace::measure_wait(sleep_until(deadline)).await;
+        if Instant::now() < deadline && extents.is_empty() && params.bytes_min > 0 {
+            hold_if_nothing_was_read(&partitions, deadline).await;
         }
         let (mut news, changes) = keep_news(&params, partitions, &is_watched);
         if !last_epochs.is_empty() {
@@ -213,6 +210,22 @@ impl FetchService {
         }
         let zone = self.zones.resolve(rack, &zone::known_zones(&view)).filter(|zone| *zone != local.zone)?;
         Some(zone.to_owned())
+    }
+}
+
+/// Keeps the client from retrying in a busy loop while the store is unavailable or returns errors.
+async fn hold_if_nothing_was_read(partitions: &[FetchPartition], deadline: Instant) {
+    let is_empty = |p: &FetchPartition| {
+        let must_act = !matches!(p.error, ErrorCode::None | ErrorCode::KafkaStorageError);
+        p.records.is_empty() && !must_act && p.preferred_read_replica.is_none()
+    };
+    if partitions.is_empty() || !partitions.iter().all(is_empty) {
+        return;
+    }
+    if partitions.iter().all(|p| p.error == ErrorCode::None) {
+        RequestTrace::measure_wait(sleep_until(deadline)).await;
+    } else {
+        RequestTrace::measure_wait(FailedReads::hold(deadline)).await;
     }
 }
 

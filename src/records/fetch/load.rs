@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::fetch::FetchService;
 use crate::fetch::deferral::Deferrals;
 use crate::fetch::direct::skip_to;
+use crate::fetch::failed_reads::ReadStart;
 use crate::fetch::locate::PartitionLocation;
 use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::read::{FetchedRecords, LoadError, ReadLimits, read_records};
@@ -120,6 +121,10 @@ impl FetchService {
             if fetched.pointers.is_empty() || preferred_read_replica.is_some() {
                 continue;
             }
+            if let Some(error) = self.failed_reads.recent(&read_start(requested, location, &fetched)) {
+                partitions[position].error = error.into();
+                continue;
+            }
             deferrals.add(position, location.partition);
             if bytes_max == 0 && has_records {
                 continue;
@@ -177,6 +182,7 @@ impl FetchService {
         mut fetched: FetchedPointers,
         limits: ReadLimits,
     ) -> (FetchPartition, bool) {
+        let start = read_start(requested, location, &fetched);
         let records = self.read_from_pointers(params, requested, location, &mut fetched, limits).await;
         let partition = without_records(params, requested, &fetched);
         match records {
@@ -190,7 +196,10 @@ impl FetchService {
                 }
                 (FetchPartition { records: batches, aborted_transactions, ..partition }, is_behind)
             }
-            Err(error) => (FetchPartition { error: error.into(), ..partition }, false),
+            Err(error) => {
+                self.failed_reads.record(start, error);
+                (FetchPartition { error: error.into(), ..partition }, false)
+            }
         }
     }
 
@@ -239,6 +248,11 @@ impl FetchService {
             *fetched = current;
         }
     }
+}
+
+/// `fetched` must have a pointer.
+fn read_start(requested: &RequestedPartition, location: &PartitionLocation, fetched: &FetchedPointers) -> ReadStart {
+    ReadStart { partition: location.partition, offset: requested.offset, object: fetched.pointers[0].object }
 }
 
 /// Returns how many record bytes the response may have, and whether the client is far behind the end of a log.

@@ -8,7 +8,8 @@
 //!   waits for it instead of failing as out of range. For `read_committed`, the records and the list of aborted
 //!   transactions come from the same applied state. ListOffsets is linearizable at every broker. The batch that
 //!   contains the requested offset is returned whole. Stored bytes are checked before they are used (`verify.rs`).
-//!   Cached partitions do not starve the others of a request (`deferral.rs`).
+//!   Cached partitions do not starve the others of a request (`deferral.rs`). A storage error causes no
+//!   loop of requests or GETs (`failed_reads.rs`).
 //! - **Never**: decodes records, except to find a timestamp.
 //! - **Limits**: the byte limits of the request, [`RESPONSE_BYTES_MAX`], and the memory that
 //!   [`ResponseMemory`](crate::types::ResponseMemory) grants before records are read.
@@ -22,6 +23,7 @@ mod blocks;
 mod deferral;
 mod direct;
 mod divergence;
+mod failed_reads;
 mod find;
 mod handler;
 mod load;
@@ -50,6 +52,7 @@ pub(crate) use blocks::{
     read_index, split_extent,
 };
 pub(crate) use direct::DirectReads;
+pub(crate) use failed_reads::{FailedReads, ReadStart};
 pub use handler::FetchService;
 pub(crate) use locate::{PartitionLocation, find_topic, locate_partition};
 pub(crate) use partition_lookup::{PartitionLookup, look_up_partitions};
