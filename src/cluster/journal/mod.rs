@@ -6,7 +6,7 @@
 //!          after a second: close the segment ─▶ PUT ─▶ both delete their files
 //! ```
 //! Every failure has one response: close the segment and PUT it, if absent. A closed segment accepts no chunk, so each copy
-//! has all acknowledged ones, and either PUT may win.
+//! has all acknowledged ones, and either PUT may win. A slow sync closes the segment too, but fails only if the PUT ends first.
 //!
 //! - **In**: chunks of this broker, one at a time; chunks of the brokers whose backup it is.
 //! - **Out**: segments in the regional bucket; until then, ranges of them for readers.

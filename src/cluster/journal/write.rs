@@ -84,7 +84,7 @@ impl OpenSegment {
         }
         let id = self.segment.id.chunk(self.chunks);
         self.chunks += 1;
-        let synced = self.sync_twice(id, frame, request).await;
+        let synced = self.sync_twice(id, frame, request, deadline).await;
         let chunks_max = limit("segment_chunks", Stream::CHUNKS_MAX.into(), 2..=20);
         if synced.is_none() || range.end() >= self.bytes_max || usize::from(self.chunks) == chunks_max {
             self.segment.close();

@@ -91,6 +91,19 @@ async fn a_chunk_with_one_copy_waits_for_the_bucket_and_the_next_gets_another_ba
 }
 
 #[tokio::test]
+async fn a_slow_backup_stays_in_use_while_the_bucket_is_slower() {
+    let brokers = Brokers::start(JOURNAL, &[]).await;
+    let (mut puts, mut client) = (brokers.hold_puts("/wal/"), brokers.client(0).await);
+    let frozen = brokers.freeze(1);
+    send(&mut client, -1, 'a').await;
+    let _put = puts[0].request().await;
+    drop(frozen);
+    assert_eq!(receive(&mut client).await, Ok(0));
+    brokers.write(0, "b").await;
+    assert_eq!([0, 1, 2].map(|n| brokers.files(n).len()), [2, 2, 0]);
+}
+
+#[tokio::test]
 async fn a_failed_or_full_disk_falls_back_to_the_bucket() {
     for flag in ["--journal-dir=/dev/null/journal", "--journal-bytes=10"] {
         let brokers = Brokers::start(JOURNAL, &[flag]).await;
