@@ -157,6 +157,20 @@ async fn a_missing_bucket_or_permission_is_no_missing_object() {
     }
 }
 
+#[tokio::test]
+async fn the_store_gets_the_key_after_which_a_listing_starts() {
+    for (url, parameter) in [(S3, "start-after"), (GCS, "start-after"), (AZURE, "startFrom")] {
+        let (server, store) = start(url).await;
+        server.fail(503, &[], "ServerBusy");
+        for (start, expected) in [(ListStart::Beginning, None), (ListStart::After(key("a/k")), Some("p/a/k"))] {
+            store.list(&KeyPrefix::all(), start).await.unwrap_err();
+            let uri = server.take_requests().remove(0).head.uri;
+            let mut query = url::form_urlencoded::parse(uri.query().unwrap().as_bytes());
+            assert_eq!(query.find(|(name, _)| name == parameter).unzip().1.as_deref(), expected, "{url}");
+        }
+    }
+}
+
 /// A restore would miss acknowledged records.
 #[tokio::test]
 async fn another_document_is_no_empty_listing() {

@@ -157,7 +157,7 @@ fn last_in_order(page: &ListPage) -> Option<&ObjectKey> {
 }
 
 /// `None` without a key, or if the store cannot begin there. A store then refuses, ignores the key, or returns an empty page for each
-/// one before the key, as GCS and Azure do.
+/// one before the key, as Azurite does.
 async fn page_after(
     store: &dyn ObjectStore,
     prefix: &KeyPrefix,

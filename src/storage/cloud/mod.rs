@@ -189,7 +189,7 @@ impl ObjectStore for CloudStore {
         Ok(ObjectMetadata { len: meta.size, last_modified: meta.last_modified.into(), crc32c })
     }
 
-    /// Not every version of Azure's API can start after a key. So the cursor keeps that key, and earlier ones are skipped.
+    /// Some servers, such as Azurite, ignore the key to start after. So the cursor keeps that key, and earlier ones are skipped.
     async fn list(&self, prefix: &KeyPrefix, start: ListStart) -> Result<ListPage, StorageError> {
         let (after, page_token) = match &start {
             ListStart::Beginning => ("", None),
@@ -199,7 +199,9 @@ impl ObjectStore for CloudStore {
                 None => return Err(StorageError::refused("list", "the cursor is of another store")),
             },
         };
-        let mut options = PaginatedListOptions { page_token, max_keys: Some(PAGE_KEYS_MAX), ..Default::default() };
+        let offset = matches!(start, ListStart::After(_)).then(|| format!("{}{after}", self.prefix));
+        let mut options =
+            PaginatedListOptions { offset, page_token, max_keys: Some(PAGE_KEYS_MAX), ..Default::default() };
         if let Provider::Gcs = self.provider {
             options.extensions.insert(Handling::CheckGcsListing);
         }
