@@ -126,7 +126,9 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         transaction_topic_partitions: settings.transaction_topic_partitions.unwrap_or(50),
         message_max_bytes: buffers.message_max_bytes,
         request_bytes_max: buffers.request_bytes_max,
-        connections_max: settings.connections_max.unwrap_or_else(|| connections_max(machine)),
+        connections_max: settings
+            .connections_max
+            .unwrap_or_else(|| connections_max(machine, settings.cache_disk_bytes)),
         connections_max_idle: duration(settings.connections_max_idle, Duration::from_secs(600)),
         exit_delay: duration(settings.exit_delay, Duration::ZERO),
         metrics_listen: settings.metrics_listen,
@@ -160,11 +162,11 @@ fn authorizer(settings: &PartialConfig) -> Authorizer {
     }
 }
 
-/// Leaves a thousand files, or half of them, for the Raft log, other brokers and the object store.
-fn connections_max(machine: MachineLimits) -> usize {
-    machine
-        .open_files
-        .map_or(CONNECTIONS_MAX, |files| files.saturating_sub(1000).max(files / 2).clamp(1, CONNECTIONS_MAX))
+/// Leaves the files of the disk tier, and a thousand or half of the others for the Raft log, other brokers and the object store.
+fn connections_max(machine: MachineLimits, cache_disk_bytes: Option<ByteSize>) -> usize {
+    let cache_files = cache_disk_bytes.map_or(0, |ByteSize(bytes)| bytes / CacheDiskConfig::block_bytes(bytes));
+    let files = machine.open_files.map(|files| files.saturating_sub(cache_files));
+    files.map_or(CONNECTIONS_MAX, |files| files.saturating_sub(1000).max(files / 2).clamp(1, CONNECTIONS_MAX))
 }
 
 struct BufferSizes {
@@ -472,4 +474,17 @@ fn check_zones(config: &Config) -> Result<(), ConfigError> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_cannot_take_the_files_of_the_disk_tier() {
+        let machine = MachineLimits { memory: None, open_files: Some(4096) };
+        let of_gib = |gib: usize| connections_max(machine, Some(ByteSize(gib << 30)));
+        assert_eq!(connections_max(machine, None), 3096);
+        assert_eq!([1, 4, 5, 100, 1024, 2048].map(|gib| 3096 - of_gib(gib)), [64, 256, 160, 200, 256, 512]);
+    }
 }

@@ -84,6 +84,13 @@ fn an_empty_value_neither_turns_a_protection_off_nor_selects_other_data() {
 }
 
 #[test]
+fn an_empty_zone_has_a_warning_only_as_a_variable() {
+    let warnings_with = |zone| warnings::find(&load(&[], &[("MILEPOST_ZONE", zone)], None).unwrap(), &[]);
+    assert_eq!(warnings_with(""), ["zone: MILEPOST_ZONE is empty, so the broker has no zone"]);
+    assert_eq!([warnings_with("az1"), warnings_of("zone = ''")].concat(), [""; 0]);
+}
+
+#[test]
 fn any_other_empty_variable_is_not_set() {
     let names = VALUES.iter().chain(LISTENER_VALUES).map(|(name, ..)| *name);
     let names = names.filter(|name| !PROTECTIONS_AND_DATA.split(' ').any(|refused| refused == *name));

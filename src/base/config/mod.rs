@@ -215,6 +215,14 @@ pub struct CacheDiskConfig {
     pub bytes: usize,
 }
 
+impl CacheDiskConfig {
+    /// The disk tier evicts whole blocks, and keeps a file open for each. So a larger tier has larger blocks: there are at most
+    /// 256 up to 1 TiB, where they reach the largest size that foyer can address. A part of an object must fit into one.
+    pub(crate) fn block_bytes(capacity_bytes: usize) -> usize {
+        capacity_bytes.div_ceil(256).next_power_of_two().clamp(16 << 20, 4 << 30)
+    }
+}
+
 impl Config {
     /// Loads the configuration of this process.
     ///

@@ -283,7 +283,7 @@ settings! {
     message_max_bytes: ByteSize,
     /// Maximum size of a Produce request [default: 100MiB, or half of memory_bytes_max if that is less]
     request_bytes_max: ByteSize,
-    /// Maximum number of client connections [default: 100000, or the limit of open files less 1000, but at least half of it]
+    /// Maximum number of client connections [default: 100000, or the limit of open files less 1000, but at least half of it; the files of the disk tier are subtracted first]
     connections_max: usize,
     /// Time after which idle client connections are closed [default: 10min]
     connections_max_idle: HumanDuration,

@@ -36,6 +36,7 @@ pub(super) fn find(config: &Config, environment: &[(String, String)]) -> Vec<Str
     warnings.extend(config.store.all().filter_map(bucket_name));
     warnings.extend(config.store.all().filter_map(region));
     warnings.extend(zone_case(config));
+    warnings.extend(empty_zone(config));
     warnings.extend(few_files(config));
     warnings
 }
@@ -123,6 +124,13 @@ fn region(url: &url::Url) -> Option<String> {
         _ => return None,
     };
     Some(format!("{place}: {}", mistakes::of_region(input::trim(&region))?))
+}
+
+/// Kubernetes sets an empty variable if the pod lacks the label.
+fn empty_zone(config: &Config) -> Option<String> {
+    let setting = config.settings.iter().find(|setting| setting.name == "zone")?;
+    (config.zone.is_none() && setting.source == SettingSource::Variable)
+        .then(|| format!("zone: {ENVIRONMENT_PREFIX}ZONE is empty, so the broker has no zone"))
 }
 
 fn zone_case(config: &Config) -> Option<String> {

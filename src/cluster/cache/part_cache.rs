@@ -1,7 +1,7 @@
-use std::fs::{DirBuilder, File};
-use std::io::{Read, Write};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,13 +14,14 @@ use crate::cache::CacheOpenError;
 use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
+use crate::config::CacheDiskConfig;
 use crate::storage::ChunkedBytes;
 
 /// Memory per entry in addition to its bytes.
 const ENTRY_BYTES: usize = 128;
 
-/// The disk tier writes and evicts blocks of this size; a part must fit into one.
-const BLOCK_BYTES: usize = 16 << 20;
+/// Room for at least two of the largest parts. Parts that arrive faster than the disk writes are not kept there.
+const WRITE_BUFFER_BYTES: usize = 64 << 20;
 
 /// Config of the disk tier, which keeps the parts evicted from memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,14 +72,16 @@ impl PartCache {
         DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(|e| failed(e.to_string()))?;
         let lock = File::create(dir.join("lock")).map_err(|e| failed(e.to_string()))?;
         lock.try_lock().map_err(|e| failed(format!("another broker uses it: {e}")))?;
+        let block_bytes = CacheDiskConfig::block_bytes(disk.capacity_bytes);
+        remove_unused_blocks(&dir, block_bytes, disk.capacity_bytes / block_bytes)
+            .map_err(|e| failed(e.to_string()))?;
+        // foyer's device with a single file prints to stdout, and is meant for raw disks.
         let device = FsDeviceBuilder::new(&dir).with_capacity(disk.capacity_bytes).build();
         let device = device.map_err(|e| failed(e.to_string()))?;
         let engine = BlockEngineConfig::<PartKey, CachedBytes, HybridCacheProperties>::new(device)
-            .with_block_size(BLOCK_BYTES)
-            // Room for at least two of the largest parts. Parts that arrive faster than the disk writes are not kept
-            // there.
-            .with_buffer_pool_size(4 * BLOCK_BYTES)
-            .with_submit_queue_size_threshold(4 * BLOCK_BYTES);
+            .with_block_size(block_bytes)
+            .with_buffer_pool_size(WRITE_BUFFER_BYTES)
+            .with_submit_queue_size_threshold(WRITE_BUFFER_BYTES);
         let cache = builder
             .with_io_engine_config(PsyncIoEngineConfig::new())
             .with_engine_config(engine)
@@ -88,6 +91,22 @@ impl PartCache {
             .map_err(|e| failed(e.to_string()))?;
         Ok(PartCache { cache, _lock: Some(Arc::new(lock)) })
     }
+}
+
+/// After a change of the capacity, foyer would leave these files on the disk.
+fn remove_unused_blocks(dir: &Path, block_bytes: usize, blocks: usize) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let Some(number) = entry.file_name().to_str().and_then(block_number) else { continue };
+        if number >= blocks || entry.metadata()?.len() != block_bytes as u64 {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn block_number(file_name: &str) -> Option<usize> {
+    file_name.strip_prefix("foyer-")?.rsplit('-').next()?.parse().ok()
 }
 
 /// Format on disk: that of [`Bytes`].
@@ -103,5 +122,29 @@ impl foyer::Code for ChunkedBytes {
 
     fn estimated_size(&self) -> usize {
         size_of::<usize>() + self.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cache::DEFAULT_LAYOUT;
+    use crate::types::ObjectId;
+
+    #[tokio::test]
+    async fn a_large_disk_tier_has_few_files_and_none_remain_after_a_change_of_its_size() {
+        let dir = tempfile::tempdir().unwrap();
+        for (capacity_bytes, blocks) in [(4 << 30, 256), (1 << 30, 64), (100 << 30, 200), (1 << 40, 256)] {
+            let disk = DiskCacheConfig { dir: dir.path().into(), capacity_bytes };
+            let parts = PartCache::open(1000, &DEFAULT_LAYOUT, "cluster", Some(&disk)).await.unwrap();
+            let key = |sequence| PartKey { name: ObjectId { sequence, ..ObjectId::default() }.into(), part: 0 };
+            (0..3).for_each(|sequence| drop(parts.cache.insert(key(sequence), Bytes::from(vec![7; 800]).into())));
+            parts.cache.storage().wait().await;
+            assert!(parts.cache.get(&key(0)).await.unwrap().unwrap().value().bytes == vec![7; 800]);
+            parts.cache.close().await.unwrap();
+            let own = fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
+            let sizes = fs::read_dir(own).unwrap().map(|entry| entry.unwrap().metadata().unwrap().len() as usize);
+            assert_eq!(Vec::from_iter(sizes.filter(|len| *len > 0)), vec![capacity_bytes / blocks; blocks]);
+        }
     }
 }
