@@ -38,7 +38,7 @@ zoneProtocol: PLAINTEXT
 # From Kubernetes 1.35 on, pods have the zone as a label. Before, an init container reads it from the node, with a
 # ClusterRole and this image, which needs sh, sed and curl.
 zoneImage: curlimages/curl:8.11.1
-# Set this to need neither, if an older Kubernetes has the feature gate PodTopologyLabelsAdmission.
+# Set this to need neither, if Kubernetes 1.34 has the feature gate PodTopologyLabelsAdmission.
 podTopologyLabels: false
 
 # Ports for clients by protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. All but the first need `tls` or `users`.
@@ -114,6 +114,7 @@ resources:
     memory: 2Gi
 
 # Pause between two restarts of an upgrade. Clients return to the restarted broker in this time.
+# Kubernetes before 1.34 ignores it.
 minReadySeconds: 30
 
 # An upgrade is refused while a broker is not ready, because it could stop a second one. Set this for an upgrade that

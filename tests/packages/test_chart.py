@@ -46,7 +46,8 @@ def pod(objects):
 
 
 @pytest.mark.parametrize(("version", "has_gate", "reads_node"), [
-    ("1.30.4-eks-a737599", False, True), ("1.34.0", False, True), ("1.34.0", True, False), ("1.35.0-gke.1", False, False)])
+    ("1.30.4-eks-a737599", False, True), ("1.33.5", True, True),
+    ("1.34.0", False, True), ("1.34.0", True, False), ("1.35.0-gke.1", False, False)])
 def test_the_node_is_only_read_if_the_pod_has_no_zone(version, has_gate, reads_node):
     objects = render(version, podTopologyLabels=has_gate)
     assert ("initContainers" in pod(objects)) == any(kind == "ClusterRole" for kind, _ in objects) == reads_node

@@ -7,9 +7,9 @@
 {{ (.Values.pod).serviceAccountName | default (.Values.serviceAccount).name | default (include "milepost.name" .) }}
 {{- end }}
 
-{{- /* Not empty if pods lack the label with their zone. */}}
+{{- /* Not empty if pods lack the label with their zone. In 1.33, the feature gate sets a label with another name. */}}
 {{- define "milepost.readsNode" -}}
-{{ if and (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) (not .Values.podTopologyLabels) }}true{{ end }}
+{{ if semverCompare (.Values.podTopologyLabels | default false | ternary "<1.34.0-0" "<1.35.0-0") .Capabilities.KubeVersion.Version }}true{{ end }}
 {{- end }}
 
 {{- define "milepost.ipFamilies" }}
