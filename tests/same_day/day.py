@@ -27,6 +27,12 @@ KILLED_SECONDS = 15
 BURST_SECONDS = 20
 # The load of a burst, as a multiple of the capacity.
 BURST_FACTOR = 3
+# Longer than the election timeouts of both systems.
+SLOW_SYNC_MS = 2000
+SLOW_BEFORE_CRASH_SECONDS = 10
+SLOW_AFTER_CRASH_SECONDS = 60
+# Longer than Java's delivery.timeout.ms.
+OUTAGE_SECONDS = 150
 RECOVERY_SECONDS_MAX = 180
 
 # The cells of the table, by fault and client, and then by column.
@@ -68,7 +74,23 @@ def burst(cluster: Milepost, _victim: int, clients: list[Client]) -> None:
         client.pipelined_padding = PADDING_BYTES
 
 
-FAULTS = {fault.__name__: fault for fault in (frozen, cut_off, killed, rolling_restart, burst)}
+def slow_disk_and_crash(cluster: Milepost, victim: int, _: list[Client]) -> None:
+    """After the crash, each commit and each election needs the slow disk."""
+    slow = cluster.others(victim, cluster.controller())[0]
+    cluster.shim(slow, sync_ms=SLOW_SYNC_MS)
+    sleep(SLOW_BEFORE_CRASH_SECONDS)
+    cluster.stop_brokers(victim)
+    sleep(SLOW_AFTER_CRASH_SECONDS)
+    cluster.shim(slow)
+    cluster.start_broker(victim)
+    cluster.wait_for_ready(victim)
+
+
+def outage(cluster: Milepost, _victim: int, _: list[Client]) -> None:
+    cluster.stop_storage_for(OUTAGE_SECONDS)
+
+
+FAULTS = {fault.__name__: fault for fault in (frozen, cut_off, killed, rolling_restart, burst, slow_disk_and_crash, outage)}
 
 
 def note(text: str) -> None:

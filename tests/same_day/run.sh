@@ -3,7 +3,7 @@
 # Milepost must lose no acknowledged record, and no attempt may follow a record that was sent after its record's acknowledgement.
 # docs/tested-faults.md describes the method and the columns. Needs root, nft and tc.
 #
-#   tests/same_day/run.sh [FAULT…]      frozen, cut_off, killed, rolling_restart, burst; by default all
+#   tests/same_day/run.sh [FAULT…]      frozen, cut_off, killed, rolling_restart, burst, slow_disk_and_crash, outage; by default all
 #
 # Settings: SYSTEMS="Milepost Kafka".
 set -u

@@ -2,13 +2,14 @@
 
 import json
 import subprocess
+import time
 from pathlib import Path
 from typing import Any
 
 from broker_process import BrokerProcess
 from cases import Case
 from clients import HERE, JAVA_OPTIONS
-from cluster import BIN, HTTP, KAFKA, PEER, STORE, Cluster, host, zone_of
+from cluster import BIN, HTTP, KAFKA, PEER, STORE, Cluster, host, http, zone_of
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
@@ -50,6 +51,11 @@ class Milepost(Cluster):
     def wait_until_healthy(self) -> None:
         wait_until(self.is_healthy, "a healthy cluster", 400, pause=1, retry_on=KafkaException)
 
+    def stop_storage_for(self, seconds: int) -> None:
+        """No record can be stored in this time."""
+        http(0, STORE, "/_milepost/outage", 1000 * seconds, "POST")
+        time.sleep(seconds)
+
     def limit_links(self) -> None:
         """Each broker gets a link to the store and one to each other broker. A link queues the bytes of half a second."""
         tc("qdisc add dev lo root handle 1: htb")
@@ -84,6 +90,14 @@ class Kafka(Milepost):
 
     def wait_for_ready(self, *_: int) -> None:
         self.wait_until_healthy()
+
+    def stop_storage_for(self, seconds: int) -> None:
+        """Returns before the brokers are ready, so that their start counts as recovery."""
+        victims = self.others(self.controller())
+        self.stop_brokers(*victims)
+        time.sleep(seconds)
+        for n in victims:
+            self.start_broker(n)
 
     def controller(self) -> int:
         return int(json.loads((self.directory / "broker-1/__cluster_metadata-0/quorum-state").read_text())["leaderId"])
