@@ -48,7 +48,7 @@ async fn the_backup_serves_and_uploads_the_segment_of_a_dead_writer() {
 async fn a_writer_continues_after_its_backup_has_uploaded_the_segment() {
     let brokers = Brokers::start(JOURNAL, &[]).await;
     let mut client = brokers.client(0).await;
-    brokers.write(0, "a").await;
+    brokers.on_two_disks(brokers.write(0, "a")).await;
     let frozen = brokers.freeze(0);
     send(&mut client, -1, 'b').await;
     wait_until("the upload by the backup", async || brokers.files(1).is_empty()).await;

@@ -129,6 +129,13 @@ impl Brokers {
         self.stores.iter().map(|store| store.hold(Put, part)).collect()
     }
 
+    /// For a write after which the same journals must stay in use. On a busy machine a PUT can overtake a sync, and the writer then
+    /// avoids that journal for seconds.
+    pub async fn on_two_disks<T>(&self, write: impl Future<Output = T>) -> T {
+        let _puts = self.hold_puts(SEGMENT);
+        write.await
+    }
+
     pub async fn keys(&self, part: &str) -> Vec<ObjectKey> {
         keys(&*self.stores[0].objects, part).await
     }

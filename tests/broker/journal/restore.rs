@@ -29,7 +29,7 @@ pub async fn lose_all_and_restore(brokers: &mut Brokers, gates: impl Sized) -> R
 #[tokio::test]
 async fn a_restore_lists_the_offsets_of_lost_segments_and_keeps_all_others() {
     let mut brokers = Brokers::start(JOURNAL, &["--archive-interval=100ms"]).await;
-    brokers.write(0, "a").await;
+    brokers.on_two_disks(brokers.write(0, "a")).await;
     brokers.wait_for_uploads().await;
     // The keys of the objects of broker 0.
     let lost = brokers.hold_puts("/0-");

@@ -59,7 +59,7 @@ async fn a_restore_after_only_one_of_the_puts_aborts_the_commit() {
     for held in [SEGMENT, "/archive/"] {
         let mut brokers = Brokers::start(JOURNAL, &[]).await;
         let (producer, coordinator, mut client) = init(&brokers).await;
-        client.produce(12, "x", producer, 0).await.unwrap();
+        brokers.on_two_disks(client.produce(12, "x", producer, 0)).await.unwrap();
         brokers.wait_for_uploads().await;
         // A change of a config waits for a round of the archive.
         brokers.set_class("auto").await;
@@ -96,11 +96,11 @@ async fn the_next_coordinator_waits_for_the_segments_too() {
 async fn neither_a_compacted_segment_nor_a_later_one_of_another_producer_aborts_a_commit() {
     let brokers = Brokers::start(JOURNAL, FAST).await;
     let (producer, _, mut client) = init(&brokers).await;
-    client.produce(12, "x", producer, 0).await.unwrap();
+    brokers.on_two_disks(client.produce(12, "x", producer, 0)).await.unwrap();
     let producer = client.end(5, "x", producer, true).await.unwrap();
     // Compaction waits for the end of a transaction.
     wait_until("the collection", async || brokers.keys(SEGMENT).await.is_empty()).await;
-    client.produce(12, "x", producer, 0).await.unwrap();
+    brokers.on_two_disks(client.produce(12, "x", producer, 0)).await.unwrap();
     brokers.wait_for_uploads().await;
     let _segments = brokers.hold_puts(SEGMENT);
     brokers.write(0, "a").await;
