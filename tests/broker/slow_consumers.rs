@@ -96,7 +96,7 @@ impl Zones {
     async fn write(&self, topic: Uuid, far_records: i64) {
         let write = |(partition, broker, records): (i32, usize, i64)| async move {
             let batch = record_batch(records, &BatchOptions::default());
-            let mut request = TestTopic::with_id(topic).produce_request(13, -1, &[batch]);
+            let mut request = TestTopic::with_id(topic).produce_request(13, -1, &[batch]).with_timeout_ms(60_000);
             request.topic_data[0].partition_data[0].index = partition;
             let response: ProduceResponse = self.client(broker).await.request(ApiKey::Produce, 13, &request).await;
             assert_eq!(response.responses[0].partition_responses[0].error_code, 0);

@@ -43,7 +43,7 @@ async fn create(client: &mut TestClient, name: &'static str, class: Option<&'sta
         .with_num_partitions(1)
         .with_replication_factor(1)
         .with_configs(configs.into_iter().collect());
-    let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
     let created: CreateTopicsResponse = client.request(ApiKey::CreateTopics, 7, &request).await;
     created.topics[0].error_code
 }

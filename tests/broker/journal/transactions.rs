@@ -31,6 +31,11 @@ async fn init(brokers: &Brokers) -> (Producer, usize, TestClient) {
     (producer.unwrap(), coordinator, client)
 }
 
+/// With a new connection. On a busy machine a broker can be marked as down during a long wait, and then closes the old ones.
+async fn stable_offset(brokers: &Brokers, n: usize) -> i64 {
+    brokers.client(n).await.end_offset(READ_COMMITTED).await
+}
+
 /// Returns when the commit is prepared.
 async fn begin_commit(brokers: &Brokers, coordinator: usize, producer: Producer) -> tokio::task::JoinHandle<bool> {
     let (mut committer, mut observer) = (brokers.client(coordinator).await, brokers.client(coordinator).await);
@@ -86,20 +91,21 @@ async fn the_next_coordinator_waits_for_the_segments_too() {
     brokers.kill(coordinator);
     brokers.wait_for_alive().await;
     sleep(Duration::from_secs(5)).await;
-    let mut reader = brokers.client((coordinator + 1) % 3).await;
-    assert_eq!(reader.end_offset(READ_COMMITTED).await, 0);
+    let reader = (coordinator + 1) % 3;
+    assert_eq!(stable_offset(&brokers, reader).await, 0);
     drop(puts);
-    wait_until("the marker", async || reader.end_offset(READ_COMMITTED).await == 3).await;
+    wait_until("the marker", async || stable_offset(&brokers, reader).await == 3).await;
 }
 
 #[tokio::test]
 async fn neither_a_compacted_segment_nor_a_later_one_of_another_producer_aborts_a_commit() {
     let brokers = Brokers::start(JOURNAL, FAST).await;
-    let (producer, _, mut client) = init(&brokers).await;
+    let (producer, coordinator, mut client) = init(&brokers).await;
     brokers.on_two_disks(client.produce(12, "x", producer, 0)).await.unwrap();
     let producer = client.end(5, "x", producer, true).await.unwrap();
     // Compaction waits for the end of a transaction.
     wait_until("the collection", async || brokers.keys(SEGMENT).await.is_empty()).await;
+    let mut client = brokers.client(coordinator).await;
     brokers.on_two_disks(client.produce(12, "x", producer, 0)).await.unwrap();
     brokers.wait_for_uploads().await;
     let _segments = brokers.hold_puts(SEGMENT);
@@ -124,13 +130,13 @@ async fn a_commit_also_waits_for_a_batch_that_arrives_after_its_request() {
     first.release();
     assert!(!commit.await.unwrap());
     drop((puts, backup));
-    wait_until("the marker", async || client.end_offset(READ_COMMITTED).await == 5).await;
+    wait_until("the marker", async || stable_offset(&brokers, coordinator).await == 5).await;
 }
 
 #[tokio::test]
 async fn repair_ends_a_prepared_commit_whose_segment_is_lost() {
     let mut brokers = Brokers::start(JOURNAL, FAST).await;
-    let (producer, coordinator, mut client) = init(&brokers).await;
+    let (producer, coordinator, _) = init(&brokers).await;
     brokers.launch(&[3, 4]).await;
     let puts = brokers.hold_puts(SEGMENT);
     brokers.client(3).await.produce(12, "x", producer, 0).await.unwrap();
@@ -140,9 +146,9 @@ async fn repair_ends_a_prepared_commit_whose_segment_is_lost() {
     brokers.wait_for_alive().await;
     (3..5).for_each(|n| drop(brokers.replace_disk(n)));
     brokers.launch(&[3, 4]).await;
-    assert_eq!(client.end_offset(READ_COMMITTED).await, 0);
+    assert_eq!(stable_offset(&brokers, coordinator).await, 0);
     wait_until("the repair", async || repair(&brokers, &["--topic=t", "--accept-loss"]).await.0).await;
-    wait_until("the marker", async || client.end_offset(READ_COMMITTED).await == 3).await;
+    wait_until("the marker", async || stable_offset(&brokers, coordinator).await == 3).await;
 }
 
 #[tokio::test]
@@ -150,7 +156,7 @@ async fn a_lost_segment_is_given_up_only_with_all_its_topics() {
     let mut brokers = Brokers::start(JOURNAL, FAST).await;
     let shell = Shell::new(Path::new("."), &[("MILEPOST_BOOTSTRAP", &brokers.server(0).address().to_string())]);
     shell.ok("topics create other --partitions 1 --config milepost.storage.class=journal").await;
-    let (producer, coordinator, mut client) = init(&brokers).await;
+    let (producer, coordinator, _) = init(&brokers).await;
     brokers.launch(&[3, 4]).await;
     let puts = brokers.hold_puts(SEGMENT);
     // One request is one chunk, so one segment has both topics.
@@ -171,5 +177,5 @@ async fn a_lost_segment_is_given_up_only_with_all_its_topics() {
     wait_until("the refusal", async || repair(&brokers, &only_one).await.1.contains("names them all")).await;
     assert!(brokers.keys(SEGMENT).await.is_empty());
     wait_until("the repair", async || repair(&brokers, &["--topic=t,other", "--accept-loss"]).await.0).await;
-    wait_until("the marker", async || client.end_offset(READ_COMMITTED).await == 3).await;
+    wait_until("the marker", async || stable_offset(&brokers, coordinator).await == 3).await;
 }

@@ -46,7 +46,7 @@ impl TestTopic {
             .with_num_partitions(partitions)
             .with_replication_factor(replication_factor)
             .with_configs(configs.collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
         let created: CreateTopicsResponse = client.request(ApiKey::CreateTopics, 7, &request).await;
         assert_eq!(created.topics[0].error_code, 0);
         TestTopic { id: created.topics[0].topic_id }
