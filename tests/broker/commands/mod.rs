@@ -1,5 +1,6 @@
 //! The commands for the daily work, as processes against running brokers.
 
+mod aws_profiles;
 mod connecting;
 mod copy_acls;
 mod diagnosis;
