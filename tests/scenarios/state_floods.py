@@ -118,21 +118,29 @@ ADD, REFUSAL, NAME = {
 MESSAGE = f"no memory for more {NAME}"
 
 
-def metric(name):
-    """The sum of all series, for each broker."""
-    texts = [urlopen(f"http://{address}/metrics", timeout=60).read().decode() for address in METRICS]
-    return [sum(map(float, re.findall(rf"(?m)^milepost_{name}(?:{{.*}})? (\S+)", text))) for text in texts]
+def scrape():
+    return [urlopen(f"http://{address}/metrics", timeout=60).read().decode() for address in METRICS]
+
+
+def metric(text, name):
+    """The sum of all series."""
+    return sum(map(float, re.findall(rf"(?m)^milepost_{name}(?:{{.*}})? (\S+)", text)))
 
 
 def used_percent():
-    return round(100 * max(metric("state_bytes")) / metric("state_limit_bytes")[0])
+    return round(100 * max(metric(text, "state_bytes") / metric(text, "state_limit_bytes") for text in scrape()))
 
 
-def flood_round(pool):
-    """Returns the number of refusals."""
-    codes = list(pool.map(lambda client: ADD(client, next(NUMBERS)), CLIENTS))
+def flood(pool, count):
+    """Each client sends this many requests. Returns the number of refusals."""
+    shares = pool.map(lambda client: [ADD(client, next(NUMBERS)) for _ in range(count)], CLIENTS)
+    codes = list(itertools.chain.from_iterable(shares))
     assert set(codes) <= {0, REFUSAL, NOT_LEADER, TIMED_OUT, LOADING, NOT_COORDINATOR}, codes
     return codes.count(REFUSAL)
+
+
+def find_coordinators(client):
+    return max(Reader(client.call(10, 1, string("x") + key_type)).take("ih")[1] for key_type in (b"\0", b"\1"))
 
 
 def succeeds(what, request):
@@ -151,30 +159,30 @@ def health():
 
 def main():
     assert CLIENTS[0].create("t", [], PARTITIONS, 3) == 0
-    for key_type in b"\0", b"\1":
-        succeeds("a coordinator", lambda client, key=string("x") + key_type: Reader(client.call(10, 1, key)).take("ih")[1])
+    succeeds("the coordinators", find_coordinators)
     use_existing_clients(0)
     assert "replicated state" not in health().stdout
     with ThreadPoolExecutor(len(CLIENTS)) as pool:
-        # A round adds up to 5 %.
-        rounds = 1
-        while (percent := used_percent()) <= 82:
-            assert sum(flood_round(pool) for _ in range(rounds)) == 0, f"refused from {percent} % on"
-            rounds = 2 * rounds if used_percent() - percent < 2 and rounds < 16 else rounds
+        # A step adds up to 6 %.
+        count, percent = 1, 0
+        while percent <= 82:
+            assert flood(pool, count) == 0, f"refused from {percent} % on"
+            before, percent = percent, used_percent()
+            count *= 2 if percent - before < 2 and percent < 40 else 1
         warned = wait_until(health, "a warning", 30, accept=lambda result: "replicated state is nearly full" in result.stdout)
         assert warned.returncode == 1 and KIND.replace("_", " ") in warned.stdout, warned.stdout
-        assert sum(metric("state_refusals_total")) == 0
+        assert not any(metric(text, "state_refusals_total") for text in scrape())
         refusals = 0
         while refusals < REFUSALS_MIN:
-            refusals += flood_round(pool)
-            assert (requests := next(NUMBERS)) < 100_000, "the flood is not refused"
+            refusals += flood(pool, count)
+            assert used_percent() < 125, "the flood is not refused"
     assert any(MESSAGE in log.read_text() for log in Path(LOGS).glob("broker*")), "no log names the kind"
     use_existing_clients(1)
     if KIND == "groups":
         succeeds("a new transactional id", lambda client: init_id(client, 1, 1))
     else:
         succeeds("a new group", lambda client: commit(client, -1, 1))
-    print(f"health warned at {percent} %; after {requests} requests the state takes {used_percent()} % of its memory")
+    print(f"health warned at {percent} %; after {next(NUMBERS)} requests the state takes {used_percent()} % of its memory")
 
 
 main()
