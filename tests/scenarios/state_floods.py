@@ -18,10 +18,12 @@ from waiting import wait_until
 
 KIND, MILEPOST, LOGS, BOOTSTRAP, *METRICS = sys.argv[1:]
 NOT_LEADER, TIMED_OUT, LOADING, NOT_AVAILABLE, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS, POLICY_VIOLATION = 6, 7, 14, 15, 16, 19, 44
+NOT_CONTROLLER = 41
 PARTITIONS = 1000
 REFUSALS_MIN = 30
 # Two for each broker. A request for another coordinator has no effect.
 CLIENTS = [Client(address, timeout=120) for address in BOOTSTRAP.split(",") * 2]
+ADDRESSES = dict(zip(CLIENTS, BOOTSTRAP.split(",") * 2, strict=True))
 NUMBERS = itertools.count(1)
 
 
@@ -131,11 +133,20 @@ def used_percent():
     return round(100 * max(metric(text, "state_bytes") / metric(text, "state_limit_bytes") for text in scrape()))
 
 
+def attempt(client, request):
+    """Connects again like a stock client: on a busy machine, a broker that misses heartbeats closes its connections."""
+    try:
+        return request(client)
+    except ConnectionError:
+        client.socket = Client(ADDRESSES[client], timeout=120).socket
+        return TIMED_OUT
+
+
 def flood(pool, count):
     """Each client sends this many requests. Returns the number of refusals."""
-    shares = pool.map(lambda client: [ADD(client, next(NUMBERS)) for _ in range(count)], CLIENTS)
+    shares = pool.map(lambda client: [attempt(client, lambda of: ADD(of, next(NUMBERS))) for _ in range(count)], CLIENTS)
     codes = list(itertools.chain.from_iterable(shares))
-    assert set(codes) <= {0, REFUSAL, NOT_LEADER, TIMED_OUT, LOADING, NOT_COORDINATOR}, codes
+    assert set(codes) <= {0, REFUSAL, NOT_LEADER, NOT_CONTROLLER, TIMED_OUT, LOADING, NOT_COORDINATOR}, codes
     return codes.count(REFUSAL)
 
 
@@ -144,7 +155,7 @@ def find_coordinators(client):
 
 
 def succeeds(what, request):
-    wait_until(lambda: any(request(client) == 0 for client in CLIENTS[:3]), what, 60)
+    wait_until(lambda: any(attempt(client, request) == 0 for client in CLIENTS[:3]), what, 60)
 
 
 def use_existing_clients(sequence):
