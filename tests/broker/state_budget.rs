@@ -158,6 +158,7 @@ async fn members_that_never_sync_count_too() {
         let request = JoinGroupRequest::default()
             .with_group_id(StrBytes::from_string(format!("g{n}")).into())
             .with_session_timeout_ms(600_000)
+            .with_rebalance_timeout_ms(600_000)
             .with_protocol_type(str_bytes("other"))
             .with_protocols(vec![protocol.with_metadata(Bytes::from(vec![0; 8000]))]);
         client.request::<JoinGroupResponse>(ApiKey::JoinGroup, 3, &request).await.error_code
@@ -182,7 +183,7 @@ async fn share_groups_get_no_state_in_further_partitions() {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         partitions.map(|partition| partition.error_code).max().unwrap_or(response.error_code)
     };
-    flood(&broker, StateKind::SharePartitions, ErrorCode::CoordinatorNotAvailable, fetch).await;
+    flood(&broker, StateKind::SharePartitions, ErrorCode::NotLeaderOrFollower, fetch).await;
     assert_full(&broker, StateKind::SharePartitions);
     broker.shut_down().await;
 }

@@ -66,7 +66,7 @@ def commit(client, n, partitions=500):
 
 def join(client, n):
     protocols = array([string("p") + struct.pack(">i", 200_000) + bytes(200_000)])
-    body = string(f"g{n}") + struct.pack(">ii", 1_800_000, 60_000) + string("") + string("other") + protocols
+    body = string(f"g{n}") + struct.pack(">ii", 1_800_000, 1_800_000) + string("") + string("other") + protocols
     return Reader(client.call(11, 3, body)).take("ih")[1]
 
 
