@@ -14,8 +14,8 @@ use crate::archive::{
     Archive, ArchiveWriter, ArchivedEntry, Manifest, Owner, Segment, commit_list, confirm_leadership,
 };
 use crate::metadata::{
-    AnyRootEntry, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, IMPAIRED, RootEntry,
-    RootState, RoundId, SegmentId,
+    AnyRootEntry, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState,
+    RoundId, SegmentId,
 };
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
@@ -262,10 +262,9 @@ impl Archiver {
             || self.manifest.key_id != self.archive.keys.id();
         for entry in entries {
             match AnyRootEntry::decode(&entry.1).as_ref().map(AnyRootEntry::released) {
-                Ok(Some(
-                    RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS | IMPAIRED, .. },
-                )) => {}
-                // Entries that may have secrets are never archived.
+                Ok(Some(RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS, .. })) => {}
+                // Entries that may have secrets are never archived. Impairments are among them, and cannot be left out: they raise
+                // leader epochs, on which later entries depend.
                 Ok(Some(
                     RootEntry::AlterConfigs {
                         resource: ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers,
