@@ -3,7 +3,7 @@ use kafka_latest::messages::offset_commit_response::{OffsetCommitResponsePartiti
 use kafka_latest::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use crate::api::common::groups::error_of;
-use crate::api::common::leader_epochs::LeaderEpochs;
+use crate::api::common::leader_epochs::local_term;
 use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
 use crate::api::{AdminService, ApiResult, RequestContext};
 use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit};
@@ -57,8 +57,8 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
             context.audit.log_change(Operation::Read, Resource::Group(&request.group_id));
         }
         let mut offsets = validated.take_offsets();
-        if request.member_id.is_empty() {
-            Box::pin(forget_advertised_epochs(&context.services.admin, &view, &mut offsets)).await;
+        if request.member_id.is_empty() && !context.client.is_java() {
+            forget_advertised_epochs(&context.services.admin, &view, &mut offsets);
         }
         let caller = MemberIdentity {
             member_id: request.member_id.to_string(),
@@ -95,26 +95,20 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
 
 /// librdkafka's consumer without a membership, as in `kcat -o stored`, commits the epoch from Metadata if it has read nothing
 /// (`rd_kafka_offset_store_stop`). Later batches can have a lower one, and librdkafka commits no offset with a lower epoch.
-async fn forget_advertised_epochs(
-    admin: &AdminService,
-    view: &RootState,
-    offsets: &mut [(Partition, CommittedOffset)],
-) {
-    let doubtful = offsets.iter_mut().filter_map(|(partition, committed)| {
-        let topic = view.topic(partition.topic)?;
-        let index = partition.index as usize;
-        let is_doubtful =
-            committed.leader_epoch > topic.epoch_base && view.leader_changes(topic, topic.placement[index]) > 0;
-        is_doubtful.then_some((topic, index, &mut committed.leader_epoch))
-    });
-    let doubtful: Vec<_> = doubtful.collect();
-    let partitions: Vec<_> = doubtful.iter().map(|(topic, index, _)| (*topic, *index..index + 1)).collect();
-    let epochs = LeaderEpochs::collect(admin, partitions.into_iter()).await;
-    for (topic, index, epoch) in doubtful {
-        let shard = topic.placement[index];
-        let current = epochs.of_log(shard, topic).zip(epochs.advertised(view, shard, topic));
-        if current.is_none_or(|(of_log, advertised)| of_log < *epoch && *epoch <= advertised) {
-            *epoch = LeaderEpoch(-1);
+///
+/// Must not wait for another broker: commits keep their order only if they reach the coordinator at once. So without a replica
+/// here, every doubtful epoch is forgotten.
+fn forget_advertised_epochs(admin: &AdminService, view: &RootState, offsets: &mut [(Partition, CommittedOffset)]) {
+    for (partition, committed) in offsets {
+        let Some(topic) = view.topic(partition.topic) else { continue };
+        let shard = topic.placement[partition.index as usize];
+        let (epoch, changes) = (committed.leader_epoch, view.leader_changes(topic, shard));
+        let is_advertised = |term| {
+            let of_log = topic.epoch_base.in_term(term);
+            of_log < epoch && epoch <= of_log.plus(changes)
+        };
+        if epoch > topic.epoch_base && changes > 0 && local_term(admin, view, shard).is_none_or(is_advertised) {
+            committed.leader_epoch = LeaderEpoch(-1);
         }
     }
 }

@@ -19,7 +19,7 @@ pub async fn produce(context: &RequestContext, version: i16, body: Bytes) -> Api
         meter: &context.connection.meter,
         zone: &zone,
         can_move: true,
-        software: context.client.software.as_deref().map(|(name, _)| name.as_str()),
+        is_java: context.client.is_java(),
     };
     let results = context.services.produce.start_for(client, version, body, frame).await?;
     let outcome = results.map(|outcome| match outcome {

@@ -66,6 +66,10 @@ pub struct ClientInfo {
 }
 
 impl ClientInfo {
+    pub(in crate::api) fn is_java(&self) -> bool {
+        self.software.as_deref().is_some_and(|(name, _)| name == "apache-kafka-java")
+    }
+
     /// The client's zone, if it is a zone of this cluster.
     pub(in crate::api) fn zone<'v>(&self, view: &'v RootState, zones: &ZoneMapping) -> Option<&'v str> {
         let client_id = self.client_id.as_deref().unwrap_or("");

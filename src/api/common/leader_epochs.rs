@@ -39,20 +39,14 @@ impl LeaderEpochs {
         admin: &AdminService,
         partitions: impl Iterator<Item = (&Arc<Topic>, Range<usize>)>,
     ) -> LeaderEpochs {
-        // A replica that is being removed from its shard does not receive new terms.
         let view = admin.cluster.view();
-        let node = admin.cluster.node_id();
-        let is_voter = |id: ShardId| view.shard(id).is_some_and(|shard| shard.voters.contains(&node));
         let mut shards = HashMap::new();
         let mut queries: BTreeMap<ShardId, Vec<(&Topic, PartitionQuery)>> = BTreeMap::new();
         for (topic, range) in partitions {
             for (id, partition) in first_partitions(topic, range) {
                 let of_shard = shards.entry(id).or_insert_with(|| {
-                    let local = admin.shards.get(id).filter(|_| is_voter(id));
-                    local.map_or_else(ShardLeadership::default, |shard| ShardLeadership {
-                        leader: shard.leader(),
-                        term: Some(shard.group.leadership().borrow().term),
-                    })
+                    let term = local_term(admin, &view, id);
+                    ShardLeadership { leader: term.and_then(|_| admin.shards.get(id)?.leader()), term }
                 });
                 if of_shard.term.is_none() {
                     let queries = queries.entry(id).or_default();
@@ -92,7 +86,7 @@ impl LeaderEpochs {
     }
 
     /// The leader epoch of the next batches of the topic's partitions in this shard, if known.
-    pub fn of_log(&self, shard: ShardId, topic: &Topic) -> Option<LeaderEpoch> {
+    fn of_log(&self, shard: ShardId, topic: &Topic) -> Option<LeaderEpoch> {
         Some(topic.epoch_base.in_term(self.shards.get(&shard)?.term?))
     }
 
@@ -100,6 +94,12 @@ impl LeaderEpochs {
     pub fn advertised(&self, view: &RootState, shard: ShardId, topic: &Topic) -> Option<LeaderEpoch> {
         Some(self.of_log(shard, topic)?.plus(view.leader_changes(topic, shard)))
     }
+}
+
+/// The Raft term of a voter on this broker. A replica that is being removed from its shard does not receive new terms.
+pub(crate) fn local_term(admin: &AdminService, view: &RootState, shard: ShardId) -> Option<u64> {
+    let is_voter = view.shard(shard)?.voters.contains(&admin.cluster.node_id());
+    admin.shards.get(shard).filter(|_| is_voter).map(|local| local.group.leadership().borrow().term)
 }
 
 /// The adoption of a topic by a mirror raises its base. The shard and this broker may apply that in any order.

@@ -94,7 +94,7 @@ impl ProduceService {
             attempt,
             zone: (client.zone)(&self.cluster.view()),
             can_move: client.can_move,
-            starts_new_epoch: starts_new_epoch(client.software, version, request.transactional_id.is_some()),
+            starts_new_epoch: starts_new_epoch(client.is_java, version, request.transactional_id.is_some()),
             unavailable_shards: HashSet::new(),
             recompressed: RecompressionMemory::default(),
         };

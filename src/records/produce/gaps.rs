@@ -19,9 +19,9 @@ use crate::upload::FailedSequences;
 /// Produce version 9 came with Java 2.8. Only since 2.5 does it start a new epoch by itself (KIP-360).
 const NEW_EPOCH_SINCE: i16 = 9;
 
-/// Whether a producer starts a new epoch after UNKNOWN_PRODUCER_ID. `software` is the name from ApiVersions (KIP-511).
-pub(super) fn starts_new_epoch(software: Option<&str>, version: i16, is_transactional: bool) -> bool {
-    software == Some("apache-kafka-java") && version >= NEW_EPOCH_SINCE && !is_transactional
+/// Whether a producer starts a new epoch after UNKNOWN_PRODUCER_ID.
+pub(super) fn starts_new_epoch(is_java: bool, version: i16, is_transactional: bool) -> bool {
+    is_java && version >= NEW_EPOCH_SINCE && !is_transactional
 }
 
 /// The first batch of a partition in a request, if it has a sequence.

@@ -80,8 +80,7 @@ pub(crate) struct ProducingClient<'a> {
     pub zone: &'a (dyn Fn(&RootState) -> Option<String> + Sync),
     /// False for the broker's own writes, which always come to this broker.
     pub can_move: bool,
-    /// The name from ApiVersions.
-    pub software: Option<&'a str>,
+    pub is_java: bool,
 }
 
 /// The outcome of a Produce request.
@@ -121,7 +120,7 @@ impl ProduceService {
         client: &ClientMeter,
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         self.start_for(
-            ProducingClient { permissions, meter: client, zone: &|_| None, can_move: false, software: None },
+            ProducingClient { permissions, meter: client, zone: &|_| None, can_move: false, is_java: false },
             version,
             body,
             frame,
