@@ -112,6 +112,7 @@ async fn new_producers_are_refused_until_there_is_memory_again() {
         message.is_some_and(|message| *message == StateFull(StateKind::Producers).to_string())
     })
     .await;
+    assert_eq!(client.init(4, long_name(0), None).await.err(), Some(NOT_AVAILABLE), "its markers would add producers");
     client.delete_topic("ballast").await;
     wait_until("memory", async || topic.produce_idempotent(&mut client, id, 0, 1).await.error_code == 0).await;
     broker.shut_down().await;
@@ -183,7 +184,7 @@ async fn share_groups_get_no_state_in_further_partitions() {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         partitions.map(|partition| partition.error_code).max().unwrap_or(response.error_code)
     };
-    flood(&broker, StateKind::SharePartitions, ErrorCode::NotLeaderOrFollower, fetch).await;
+    flood(&broker, StateKind::SharePartitions, ErrorCode::None, fetch).await;
     assert_full(&broker, StateKind::SharePartitions);
     broker.shut_down().await;
 }

@@ -95,13 +95,13 @@ impl Mirrors {
             return RpcResponse::NotLeader { leader: None };
         };
         let state = shard.replica().read(ShardState::clone);
-        let (groups, local) = changes(&state, &request, clock_ms);
-        for GroupOffsetCommit { slot, group_id, offsets, .. } in &groups {
+        let (mut groups, local) = changes(&state, &request, clock_ms);
+        // A promotion must lose no offsets. Until then, groups without memory are left out, which the budget logs.
+        groups.retain(|GroupOffsetCommit { slot, group_id, offsets, .. }| {
             let stored = state.groups().get(*slot, group_id).map(|group| &**group);
-            if let Err(full) = admit_offsets(self.cluster.state_budget(), group_id, stored, stored.is_some(), offsets) {
-                return RpcResponse::Rejected(full.to_string());
-            }
-        }
+            request.is_last
+                || admit_offsets(self.cluster.state_budget(), group_id, stored, stored.is_some(), offsets).is_ok()
+        });
         if request.is_last || !groups.is_empty() {
             let copy = CopyOffsets { mirror: request.mirror, round: request.round, clock_ms, groups };
             match self

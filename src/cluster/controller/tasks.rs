@@ -257,7 +257,7 @@ impl ControllerTerm {
 
     async fn purge_topics(&self) {
         let (view, now) = (self.cluster.view(), now_ms());
-        let usage = self.cluster.state_budget().usage();
+        let usage = self.cluster.state_budget().counted();
         let bytes_max = usage.is_nearly_full().then(|| usage.room_for(StateKind::DeletedTopics));
         let topics = view.topics_to_purge(if self.cluster.doubts_clock() { i64::MIN } else { now }, bytes_max);
         if !topics.is_empty() && self.propose(RootEntry::PurgeTopics { topics: topics.clone() }).await {

@@ -208,6 +208,12 @@ impl StateBudget {
         self.lock().usage()
     }
 
+    /// Without the bytes that were only admitted, which are an upper bound. For decisions that cannot be undone.
+    pub(crate) fn counted(&self) -> StateUsage {
+        let inner = self.lock();
+        StateUsage { size: inner.counted, ..inner.usage() }
+    }
+
     /// Since the start.
     pub fn refusals(&self, kind: StateKind) -> u64 {
         self.lock().refusals[kind as usize]

@@ -222,7 +222,11 @@ impl Coordinator for TransactionCoordinator {
         let is_init = matches!(&request, TransactionRequest::Init(init) if init.new_producer_id.is_some());
         if is_init && self.shard.get(slot, &id).is_none() {
             let bytes = transactional_id_bytes(&id);
-            if self.cluster.state_budget().admit(StateKind::TransactionalIds, bytes, Admission::New).is_err() {
+            let budget = self.cluster.state_budget();
+            // Its markers would create the state of a producer, even where its batches are refused.
+            let has_room = budget.usage().has_room(StateKind::Producers, bytes, Admission::New);
+            let kind = if has_room { StateKind::TransactionalIds } else { StateKind::Producers };
+            if budget.admit(kind, bytes, Admission::New).is_err() {
                 let _ = respond_to.send(TransactionResponse::Failed(ErrorCode::CoordinatorNotAvailable));
                 return;
             }

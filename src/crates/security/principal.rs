@@ -30,11 +30,11 @@ impl Principal {
         Principal::user("ANONYMOUS")
     }
 
-    /// The name without the type, as used by quotas.
     pub fn kind(&self) -> &str {
         &self.kind
     }
 
+    /// The name without the type, as used by quotas.
     pub fn name(&self) -> &str {
         &self.name
     }

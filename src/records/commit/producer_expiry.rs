@@ -38,13 +38,20 @@ pub struct ProducerLimits {
     pub idle_ms_max: Timestamp,
     /// Above `bytes_max` the longest idle ones expire earlier, but not before this time.
     pub idle_ms_min: Timestamp,
-    /// For the producers in all replicas of a broker.
+    /// For the producers on a broker.
     pub bytes_max: usize,
+    /// What the budget has counted for them. That includes subscriptions and the nodes of maps.
+    pub counted_bytes: usize,
 }
 
 impl Default for ProducerLimits {
     fn default() -> Self {
-        ProducerLimits { idle_ms_max: 24 * 60 * MINUTE_MS, idle_ms_min: 10 * MINUTE_MS, bytes_max: usize::MAX }
+        ProducerLimits {
+            idle_ms_max: 24 * 60 * MINUTE_MS,
+            idle_ms_min: 10 * MINUTE_MS,
+            bytes_max: usize::MAX,
+            counted_bytes: 0,
+        }
     }
 }
 
@@ -54,8 +61,13 @@ impl ProducerLimits {
         let limits = ProducerLimits::default();
         let set =
             StaticBrokerConfigs::default().resolver(&cluster.view(), cluster.broker_id()).producer_expiration_ms();
-        let bytes_max = cluster.state_budget().usage().room_for(StateKind::Producers);
-        ProducerLimits { idle_ms_max: set.unwrap_or(limits.idle_ms_max).max(limits.idle_ms_min), bytes_max, ..limits }
+        let usage = cluster.state_budget().usage();
+        ProducerLimits {
+            idle_ms_max: set.unwrap_or(limits.idle_ms_max).max(limits.idle_ms_min),
+            bytes_max: usage.room_for(StateKind::Producers),
+            counted_bytes: usage.size[StateKind::Producers],
+            ..limits
+        }
     }
 }
 
@@ -85,9 +97,11 @@ impl ProducerUsage {
     fn expired_before(&self, now: Timestamp, limits: ProducerLimits) -> Timestamp {
         let mut before = now - limits.idle_ms_max;
         let mut left = self.total_bytes();
+        // The replicas get their part of the room.
+        let bytes_max = limits.bytes_max as u128 * left as u128 / limits.counted_bytes.max(left).max(1) as u128;
         for (minute, bytes) in &self.idle_bytes {
             let end_of_minute = (minute + 1) * MINUTE_MS;
-            let may_expire_early = left > limits.bytes_max && end_of_minute <= now - limits.idle_ms_min;
+            let may_expire_early = left as u128 > bytes_max && end_of_minute <= now - limits.idle_ms_min;
             if end_of_minute > before && !may_expire_early {
                 break;
             }
@@ -205,6 +219,23 @@ mod tests {
         }
         let before = usage.expired_before(NOW, ProducerLimits { bytes_max: 300, ..ProducerLimits::default() });
         (NOW - before) / MINUTE_MS
+    }
+
+    #[test]
+    fn producers_in_subscriptions_let_those_in_replicas_expire_early_too() {
+        let mut usage = ProducerUsage::default();
+        for minutes in [900, 20] {
+            usage.add(ProducerMemory {
+                bytes: 100,
+                last_timestamp: NOW - minutes * MINUTE_MS,
+                is_in_transaction: false,
+            });
+        }
+        let idle_minutes = |counted_bytes| {
+            let limits = ProducerLimits { bytes_max: 300, counted_bytes, ..ProducerLimits::default() };
+            (NOW - usage.expired_before(NOW, limits)) / MINUTE_MS
+        };
+        assert_eq!([300, 400, 700].map(idle_minutes), [DAY, 899, 19]);
     }
 
     #[test]

@@ -141,7 +141,8 @@ impl ShardCompactor {
         windows.unpublished.iter().for_each(|job| running.add(job));
         let capacity = self.runner.workers().capacity(&view);
         let mut planned = Vec::new();
-        while has_room(windows.unpublished.iter(), capacity) && (budget.allows_jobs(pointers) || is_awaited) {
+        let ignores_cost = is_awaited || cluster.state_budget().usage().is_nearly_full();
+        while has_room(windows.unpublished.iter(), capacity) && (budget.allows_jobs(pointers) || ignores_cost) {
             let jobs = next_window(&state, &input, size, &running);
             if jobs.is_empty() {
                 break;

@@ -118,12 +118,18 @@ impl RootState {
                     ConfigResourceId::Broker(id) if id.0 < 0 => return Ok(()),
                     // A drain relieves a broker whose memory is full.
                     ConfigResourceId::Broker(_) if before.get(DRAIN_CONFIG) != after.get(DRAIN_CONFIG) => return Ok(()),
+                    ConfigResourceId::AllBrokers => return Ok(()),
                     ConfigResourceId::Group(_) | ConfigResourceId::ClientMetrics(_) if before.is_empty() => {
                         Admission::New
                     }
                     _ => Admission::Existing,
                 };
-                let added = resource_bytes(resource, after).saturating_sub(resource_bytes(resource, before));
+                // A retention frees memory.
+                let is_counted = |key: &String| !matches!(key.as_str(), "retention.ms" | "retention.bytes");
+                let bytes = |configs: &Configs| {
+                    resource_bytes(resource, &configs.clone().into_iter().filter(|(key, _)| is_counted(key)).collect())
+                };
+                let added = bytes(after).saturating_sub(bytes(before));
                 budget.admit(StateKind::Configs, added, admission)
             }
             RootEntry::AlterQuotas { entity, changes } => {
@@ -137,6 +143,8 @@ impl RootState {
                     new.filter_map(|of| Some(credential_bytes(&of.user, of.credential.as_ref()?))).sum(),
                 )
             }
+            // A revocation must not wait for memory.
+            RootEntry::Mirror(MirrorChange::ChangeAcls { deleted, .. }) if !deleted.is_empty() => Ok(()),
             RootEntry::ChangeAcls { created, .. } | RootEntry::Mirror(MirrorChange::ChangeAcls { created, .. }) => {
                 admit_new(StateKind::Acls, created.iter().filter(|acl| !self.acls.contains(acl)).map(acl_bytes).sum())
             }

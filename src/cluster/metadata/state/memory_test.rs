@@ -112,7 +112,13 @@ fn the_entries_that_the_cluster_needs_are_never_refused() {
     size[StateKind::Topics] = LIMIT;
     budget.recount(async { size }).now_or_never().unwrap();
     assert_eq!(state.admit(&configs(broker(), "a"), &budget), Err(StateFull(StateKind::Configs)));
-    for entry in [configs(broker(), DRAIN_CONFIG), configs(CLAIMS, "a"), topic(1, CONSUMER_OFFSETS.into())] {
+    for entry in [
+        configs(broker(), DRAIN_CONFIG),
+        configs(CLAIMS, "a"),
+        configs(ConfigResourceId::AllBrokers, "a"),
+        configs(ConfigResourceId::Topic(TopicId::ZERO), "retention.ms"),
+        topic(1, CONSUMER_OFFSETS.into()),
+    ] {
         assert_eq!(state.admit(&entry, &budget), Ok(()), "{entry:?}");
     }
 }

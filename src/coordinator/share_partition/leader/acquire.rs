@@ -142,8 +142,10 @@ impl SharePartitionLeader {
             if group_id.len() > GROUP_ID_BYTES_MAX {
                 return Err(ErrorCode::InvalidGroupId);
             }
-            self.admit(&key)?;
-            self.initialize(key, config, &state);
+            // Java's `poll()` would throw for the error. The budget logs the refusal.
+            if self.admit(&key).is_ok() {
+                self.initialize(key, config, &state);
+            }
             return Ok(None);
         };
         let Some(loaded) = &mut loaded.partition else { return Ok(None) };
