@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use openraft::raft::TransferLeaderRequest;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -18,7 +17,6 @@ use tokio::time::sleep;
 use crate::NodeId;
 use crate::dispatch::RequestDispatcher;
 use crate::transport::PeerConnections;
-use crate::types::{Raft, Vote};
 
 /// How long one candidate may campaign before the next one starts: a round of votes, without their syncs.
 const CAMPAIGN_TIME: Duration = Duration::from_millis(100);
@@ -26,15 +24,6 @@ const CAMPAIGN_TIME: Duration = Duration::from_millis(100);
 /// Delays before the attempts to connect to a node that closed a connection. More than one, because a process that exits
 /// may close its connections a moment before its listener.
 const PROBE_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(100)];
-
-/// openraft gives a restarted follower a full lease, to protect reads that depend on it. After a crash of all nodes,
-/// that would only delay the election. A transfer to no node ends the lease, and has no other effect.
-pub(crate) async fn end_stored_lease(raft: &Raft, stored: Option<Vote>) {
-    if let Some(vote) = stored.filter(|vote| vote.committed) {
-        // The task that watches the replica reports a failure.
-        let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, NodeId(0), None)).await;
-    }
-}
 
 /// Runs until it is aborted.
 pub(crate) async fn replace_exited_leaders(

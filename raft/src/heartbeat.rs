@@ -118,7 +118,12 @@ impl GroupTimers {
             let election_time = (period + replica.log().sync_allowance()).mul_f64(rand::random_range(0.6..1.2));
             let pacer = self.pacer.get_or_insert(ElectionPacer::new(leadership.term, now));
             // A restarted leader has no election to wait for.
-            return if was_just_opened { Pace::Campaign } else { pacer.pace(leadership.term, election_time, now) };
+            let has_led = || replica.log().vote().is_some_and(|vote| vote.leader_id.voted_for == replica.node());
+            return if was_just_opened && has_led() {
+                Pace::Campaign
+            } else {
+                pacer.pace(leadership.term, election_time, now)
+            };
         }
         self.pacer = None;
         // An election timer resumes 2.5 periods after the last contact. An election is due after more than 4: the lease

@@ -200,7 +200,10 @@ impl RaftNode {
         }
         let mut opening = OpeningGroup { node: &self.inner, id, is_open: false };
         let erased_machine = Arc::new(StateMachineAdapter(machine.clone()));
-        let state = lock(&self.inner.unopened).get(&id).cloned().unwrap_or_default();
+        let mut state = lock(&self.inner.unopened).get(&id).cloned().unwrap_or_default();
+        // openraft gives a committed vote a full lease, to protect reads that depend on it. After a crash of all nodes, that
+        // would only delay the election. The next heartbeat commits the vote again.
+        state.vote.iter_mut().for_each(|vote| vote.committed = false);
         let log = GroupLog::new(id, self.inner.log.clone(), state).with_state_machine(erased_machine.clone());
         log.set_known_commit(lock(&self.inner.known_commits).get(&id).copied());
         let replica = self.start_replica(id, log, erased_machine).await?;
@@ -255,7 +258,6 @@ impl RaftNode {
         if !log.may_campaign() {
             raft.runtime_config().elect(false);
         }
-        failover::end_stored_lease(&raft, log.vote()).await;
         let parts = ReplicaParts {
             group,
             node: inner.identity.node_id,

@@ -113,6 +113,10 @@ impl RaftReplica {
         replica
     }
 
+    pub(crate) fn node(&self) -> NodeId {
+        self.parts.node
+    }
+
     pub(crate) fn group(&self) -> GroupId {
         self.parts.group
     }

@@ -126,6 +126,24 @@ fn a_restarted_follower_does_not_replace_its_leader() {
 }
 
 #[test]
+fn a_restarted_follower_refuses_votes_while_it_hears_its_leader() {
+    check(SECOND, 3, 4, |cluster| {
+        let before = cluster.last_commit(0);
+        cluster.set_proposing(false);
+        cluster.advance(SECOND);
+        cluster.crash(2);
+        cluster.sim.bounce(host(2));
+        cluster.advance(3 * SECOND);
+        cluster.sim.hold(host(1), host(3));
+        cluster.advance(10 * SECOND);
+        cluster.set_proposing(true);
+        let time = cluster.time_until_commits();
+        assert_eq!(cluster.last_commit(0).term, before.term);
+        time
+    });
+}
+
+#[test]
 fn commits_continue_soon_after_a_pause_of_two_followers() {
     for seconds in [3, 4, 11] {
         check(2 * SECOND, 3, 4, |cluster| {

@@ -332,7 +332,6 @@ impl RegistrationAttempt<'_> {
             None => format!("node {node}"),
         };
         let voters: Vec<String> = self.root.voters().into_iter().map(address).collect();
-        // After a restart, the leader is the one that this node knew when it stopped.
         match leader.filter(|_| self.root.last_contact().is_some_and(|at| at.elapsed() < SILENCE_MAX)) {
             Some(leader) => format!("the leader of the root shard ({}) has not responded yet", address(leader)),
             None if voters.is_empty() => {
