@@ -168,6 +168,8 @@ struct CommitLane {
     resume_at: Instant,
     /// When the leader became unreachable; `None` while it responds.
     unreachable_since: Option<Instant>,
+    /// When the oldest call in flight was sent, or the latest result arrived if that is later.
+    waiting_since: Instant,
     stalled: Arc<AtomicBool>,
     fenced: Arc<watch::Sender<bool>>,
 }
@@ -184,6 +186,7 @@ impl CommitLane {
             failed: false,
             resume_at: Instant::now(),
             unreachable_since: None,
+            waiting_since: Instant::now(),
             stalled,
             fenced,
         }
@@ -227,6 +230,9 @@ impl CommitLane {
             } else if self.unreachable_since.is_some() {
                 self.pause();
             }
+        }
+        if self.calls.is_empty() {
+            self.waiting_since = Instant::now();
         }
         let limit = if self.unreachable_since.is_some() { RETRIES_IN_FLIGHT_MAX } else { IN_FLIGHT_MAX };
         while self.calls.len()
@@ -293,6 +299,8 @@ impl CommitLane {
                 self.fail_first(CommitError::OutcomeUnknown);
             }
             Ok(RpcResponse::OutcomeUnknown) | Err(_) => {
+                // A call to a leader whose disk hangs fails late.
+                self.unreachable_since.get_or_insert(self.waiting_since);
                 self.leader_hint = None;
                 self.candidates.advance();
                 self.restart();
@@ -302,6 +310,7 @@ impl CommitLane {
 
     fn complete_first(&mut self, results: Vec<CommitResult>, throttle_time: Duration) {
         self.mark_reachable();
+        self.waiting_since = Instant::now();
         self.candidates.reset();
         let Some(first) = self.queue.pop_front() else { return };
         let previous_sequence = std::mem::replace(&mut self.last_sequence, first.object.id().position());
