@@ -102,7 +102,9 @@ fn check_evictions(brokers: &[Observed], verdicts: &mut Vec<Verdict>) -> BTreeSe
         Severity::Slow => is_saturated,
         Severity::Stalled | Severity::Broken => false,
     };
-    let undone = verdicts.extract_if(.., is_better_off).filter(|verdict| !verdict.is_new());
+    // The end of a fault that no load can cause says nothing about the symptoms of other brokers.
+    let may_be_load = |of: &Verdict| ![SILENT, Impairment::LINK, "clock"].contains(&of.impairment.cause.as_str());
+    let undone = verdicts.extract_if(.., is_better_off).filter(|verdict| !verdict.is_new() && may_be_load(verdict));
     let mut reinstated = BTreeSet::from_iter(undone.map(|verdict| verdict.broker.id));
     let stays = |broker: &&Observed| {
         let is_out = verdicts.iter().any(|of| of.broker.id == broker.id && of.severity > Severity::Slow);

@@ -197,6 +197,16 @@ fn slowness_takes_a_broker_out_again_after_five_minutes_unless_one_is_saturated(
 }
 
 #[test]
+fn a_broker_that_recovers_from_a_fault_without_load_keeps_no_slow_one_in_service() {
+    let mut model = Model::new(3);
+    model.vitals(1).clock_error_ms = Some(60_000);
+    assert_eq!(model.after(6), "1 clock");
+    (model.vitals(1).clock_error_ms, model.vitals(2).sync_ms) = (None, 900);
+    assert_eq!(model.after(7), "2 disk");
+    assert!(model.brokers[1].reinstated_for.is_none());
+}
+
+#[test]
 fn a_failure_takes_a_broker_out_during_an_overload() {
     let stores = |latencies| Vitals { store: Some(latencies), is_storing: true, ..Vitals::default() };
     let failures = [

@@ -55,7 +55,9 @@ impl RootState {
 
     /// Whether a producer in this zone must leave `broker` for one that has just been reinstated.
     pub(crate) fn sends_back(&self, broker: BrokerId, zone: Option<&str>, shard: ShardId, slice: usize) -> bool {
-        let Some(shard) = self.shard(shard).filter(|_| self.has_reinstated()) else { return false };
+        let Some(shard) = self.shard(shard).filter(|_| self.has_reinstated() && self.avoids_impaired()) else {
+            return false;
+        };
         let serving = self.serving_brokers(zone)(shard, slice).filter(|serving| *serving != broker);
         serving.and_then(|serving| self.reinstated_for(serving)).is_some_and(|time| time < SEND_BACK_TIME)
     }
