@@ -116,13 +116,18 @@ impl GroupTimers {
         if leadership.leader.is_none() && replica.voters().len() > 1 && replica.may_campaign() {
             let now = Instant::now();
             let election_time = (period + replica.log().sync_allowance()).mul_f64(rand::random_range(0.6..1.2));
+            let voters = replica.voters();
+            let position = voters.iter().position(|voter| *voter == replica.node()).unwrap_or(0) as u64;
+            // The groups of one log start with different candidates.
+            let turn = (position + u64::from(replica.group().0) + leadership.term) % voters.len() as u64;
+            let turn = replica.log().sync_allowance() * turn as u32;
             let pacer = self.pacer.get_or_insert(ElectionPacer::new(leadership.term, now));
             // A restarted leader has no election to wait for.
             let has_led = || replica.log().vote().is_some_and(|vote| vote.leader_id.voted_for == replica.node());
             return if was_just_opened && has_led() {
                 Pace::Campaign
             } else {
-                pacer.pace(leadership.term, election_time, now)
+                pacer.pace(leadership.term, election_time, turn, now)
             };
         }
         self.pacer = None;
