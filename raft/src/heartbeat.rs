@@ -96,6 +96,7 @@ impl GroupTimers {
         let lease = config.election_timeout_max;
         let is_leaderless = !replica.has_active_leader(lease) && replica.is_voter();
         track(&mut self.leaderless_since, is_leaderless);
+        replica.send_heartbeats_only_to_voters(is_leaderless && replica.is_leader());
         let successor = is_leaderless.then(|| replica.successor()).flatten();
         track(&mut self.minority_since, successor.is_some());
         // The voters that do not respond may be syncing the vote for a new leader.

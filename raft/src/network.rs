@@ -1,8 +1,8 @@
 //! Implements openraft's network with [`crate::transport`].
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use crate::apply::OpenraftSnapshot;
 use crate::messages::{self, AppendResponse, ChecksumRequest, InstallSnapshotResponse, ResponseError};
 use crate::snapshot::SnapshotData;
 use crate::snapshot_transfer::SnapshotTransfer;
+use crate::sync::lock;
 use crate::transport::{ConnectionClass, PeerConnections, SentRequest, kind};
 use crate::types::{AppendRequest, LogId, TypeConfig, Vote};
 use crate::{COMMIT_TIME_MAX, CallError, GroupId, NodeId};
@@ -49,6 +50,9 @@ pub(crate) struct GroupNetwork {
     pub(crate) pending_reads: Arc<AtomicUsize>,
     /// This replica is stopping and can no longer process responses.
     pub(crate) is_stopping: Arc<AtomicBool>,
+    /// Set while this replica leads without a majority: only these nodes get heartbeats. A learner would take them for a sign
+    /// that its group works.
+    pub(crate) only_voters: Arc<Mutex<Option<BTreeSet<NodeId>>>>,
     /// Number of the next append stream. All groups of the node share it.
     pub(crate) next_session: Arc<AtomicU32>,
     pub(crate) install_timeout: Duration,
@@ -161,6 +165,9 @@ impl PeerClient {
     }
 
     async fn send_heartbeat(&self, request: &AppendRequest, within: Duration) -> Result<AppendResult, RpcError> {
+        if lock(&self.network.only_voters).as_ref().is_some_and(|voters| !voters.contains(&self.target)) {
+            return Err(unreachable("this leader has no majority"));
+        }
         let is_urgent = self.network.pending_reads.load(Ordering::Relaxed) > 0;
         let kind = if is_urgent { kind::URGENT_HEARTBEAT } else { kind::HEARTBEAT };
         let body = self.encode_append(0, request)?;

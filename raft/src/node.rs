@@ -249,6 +249,7 @@ impl RaftNode {
             snapshot_transfer: snapshot_transfer.clone(),
             pending_reads: pending_reads.clone(),
             is_stopping: is_stopping.clone(),
+            only_voters: Arc::default(),
             next_session: inner.next_session.clone(),
             install_timeout: inner.config.install_timeout,
         };

@@ -25,6 +25,10 @@ impl RaftReplica {
         has_leader && self.last_contact().is_some_and(|at| at.elapsed() < window)
     }
 
+    pub(crate) fn send_heartbeats_only_to_voters(&self, is_limited: bool) {
+        *lock(&self.parts.network.only_voters) = is_limited.then(|| self.parts.raft.voter_ids().collect());
+    }
+
     pub(crate) fn is_voter(&self) -> bool {
         self.parts.raft.voter_ids().any(|voter| voter == self.parts.node)
     }

@@ -20,7 +20,7 @@ const CATCH_UP_TICK: Duration = Duration::from_millis(20);
 const TICK: Duration = Duration::from_millis(250);
 /// A longer time without a message from the leader of the root shard interrupts the contact.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// A leader that has lost its majority still sends heartbeats, in phases of 4 s. Only longer contact proves a quorum.
+/// A leader that has lost its majority still sends its new entries, and heartbeats until its lease ends. Only longer contact proves a quorum.
 const CONTACT_MIN: Duration = Duration::from_secs(7);
 /// Elections and short outages do not change the readiness.
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(10);
