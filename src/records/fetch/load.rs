@@ -16,11 +16,11 @@ use crate::fetch::locate::PartitionLocation;
 use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::read::{FetchedRecords, LoadError, ReadLimits, read_records};
 use crate::fetch::read_ahead::PlannedRead;
-use crate::fetch::redirect::preferred_replica;
 use crate::fetch::replay::{Replay, begins_with_extent, keep_few_objects, keep_whole_extents};
 use crate::fetch::request::FetchParams;
 use crate::fetch::response::{aborted_transactions, without_records};
 use crate::fetch::wait_for_data::{LocationResult, LookupResult, build_query};
+use crate::protocol::ErrorCode;
 use crate::protocol::fetch::FetchPartition;
 use crate::replica::{FetchedPointers, QueryKind, QueryResponse};
 use crate::runtime::with_low_priority;
@@ -110,10 +110,10 @@ impl FetchService {
                     continue;
                 }
             };
-            let preferred_read_replica = params.other_zone.as_ref().and_then(|zone| {
-                let follows_redirects = client.record_redirect(location.partition, requested.offset);
-                preferred_replica(&self.cluster.view(), zone, location, follows_redirects)
-            });
+            let Ok(preferred_read_replica) = self.redirect(params, location, requested.offset, client) else {
+                partitions.push(FetchPartition::failed(requested.index, ErrorCode::NotLeaderOrFollower));
+                continue;
+            };
             let empty = without_records(params, requested, &fetched);
             partitions.push(FetchPartition { preferred_read_replica, ..empty });
             let bytes_max = requested.bytes_max.min(remaining_bytes);

@@ -3,13 +3,36 @@
 //! It is the serving broker of that zone, which has the partition in its cache. The Java consumer accepts only a broker that
 //! its metadata lists as a replica (`Cluster.nodeIfOnline`). So Metadata responses on a connection with a rack list the
 //! zone's serving brokers too. A client may get its metadata on another connection. If it keeps returning, it gets a voter.
+//! Java 2.8 does not refresh metadata in which that broker is offline, so an error makes it do that.
 
+use crate::fetch::FetchService;
 use crate::fetch::locate::PartitionLocation;
+use crate::fetch::request::FetchParams;
 use crate::metadata::{RootState, slice_of};
-use crate::types::BrokerId;
+use crate::server::{ClientMeter, RedirectUse};
+use crate::types::{BrokerId, Offset};
 use crate::zone;
 
-pub(super) fn preferred_replica(
+/// The client does not follow its redirect, and must refresh its metadata.
+pub(super) struct OutdatedMetadata;
+
+impl FetchService {
+    /// The preferred read replica, if the reader belongs to another zone.
+    pub(super) fn redirect(
+        &self,
+        params: &FetchParams,
+        location: &PartitionLocation,
+        offset: Offset,
+        client: &ClientMeter,
+    ) -> Result<Option<BrokerId>, OutdatedMetadata> {
+        let Some(zone) = &params.other_zone else { return Ok(None) };
+        let used = client.record_redirect(location.partition, offset);
+        let preferred = preferred_replica(&self.cluster.view(), zone, location, used == RedirectUse::Follows);
+        if preferred.is_some() && used == RedirectUse::IsStuck { Err(OutdatedMetadata) } else { Ok(preferred) }
+    }
+}
+
+fn preferred_replica(
     view: &RootState,
     zone: &str,
     location: &PartitionLocation,

@@ -12,7 +12,7 @@ use crate::server::deferred_reads::DeferredReads;
 use crate::server::fetched_ends::FetchedEnds;
 use crate::server::open_clients::ActivityCounters;
 use crate::server::producer_window::ProducerWindow;
-use crate::server::redirects::Redirects;
+use crate::server::redirects::{RedirectUse, Redirects};
 use crate::types::{Offset, Partition, TopicId};
 
 /// Longer client ids and racks are truncated. A client may send 32 KiB of each.
@@ -91,8 +91,8 @@ impl ClientMeter {
         set_once(&self.rack, rack);
     }
 
-    /// Records a redirect to another broker. Returns whether the client follows them.
-    pub(crate) fn record_redirect(&self, partition: Partition, offset: Offset) -> bool {
+    /// Records a redirect to another broker.
+    pub(crate) fn record_redirect(&self, partition: Partition, offset: Offset) -> RedirectUse {
         self.redirects.lock().expect("no holder panics").record(partition, offset)
     }
 

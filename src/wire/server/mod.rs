@@ -94,6 +94,7 @@ pub use listener::{KafkaServer, ListenerSecurity};
 pub use metrics::ServerMetrics;
 pub(crate) use open_clients::{Activity, OpenClients};
 pub(crate) use producer_window::{ProducerWindow, Verdict, WindowCause, WindowLimit};
+pub(crate) use redirects::RedirectUse;
 pub use sasl_gate::SaslGate;
 pub use sasl_policy::SaslPolicy;
 pub(crate) use time_slice::yield_after_long_poll;

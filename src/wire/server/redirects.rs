@@ -20,32 +20,57 @@ pub(super) struct Redirects {
     are_ignored: bool,
 }
 
+/// What a client does with its redirects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RedirectUse {
+    Follows,
+    /// It has ignored one. Also for partitions beyond the limit.
+    Ignores,
+    /// It has just returned without progress for [`IGNORED_MAX`], perhaps because its metadata is outdated.
+    IsStuck,
+}
+
 impl Redirects {
-    /// Returns false once the client has ignored any, and for partitions beyond the limit.
-    pub fn record(&mut self, partition: Partition, offset: Offset) -> bool {
-        match self.first.get(&partition) {
+    pub fn record(&mut self, partition: Partition, offset: Offset) -> RedirectUse {
+        let is_full = self.first.len() >= PARTITIONS_MAX;
+        match self.first.get_mut(&partition) {
             Some((last, since)) if *last == offset && since.elapsed() < REMEMBERED_FOR => {
-                self.are_ignored |= since.elapsed() >= IGNORED_MAX;
+                if since.elapsed() >= IGNORED_MAX {
+                    *since = Instant::now();
+                    self.are_ignored = true;
+                    return RedirectUse::IsStuck;
+                }
             }
-            None if self.first.len() >= PARTITIONS_MAX => return false,
+            None if is_full => return RedirectUse::Ignores,
             _ => drop(self.first.insert(partition, (offset, Instant::now()))),
         }
-        !self.are_ignored
+        if self.are_ignored { RedirectUse::Ignores } else { RedirectUse::Follows }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::RedirectUse::{Follows, Ignores, IsStuck};
     use super::*;
     use crate::types::TopicId;
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_returns_without_progress_ignores_redirects_from_then_on() {
         let (mut redirects, partition) = (Redirects::default(), |index| Partition { topic: TopicId::ZERO, index });
-        assert_eq!((0..2000).filter(|index| redirects.record(partition(*index), Offset(0))).count(), PARTITIONS_MAX);
-        for (seconds, offset, follows) in [(1, 0, true), (300, 0, true), (9, 1, true), (2, 1, false), (300, 2, false)] {
+        let followed = (0..2000).filter(|index| redirects.record(partition(*index), Offset(0)) == Follows);
+        assert_eq!(followed.count(), PARTITIONS_MAX);
+        let steps = [
+            (1, 0, Follows),
+            (300, 0, Follows),
+            (9, 1, Follows),
+            (2, 1, IsStuck),
+            (1, 1, Ignores),
+            (1, 1, IsStuck),
+            (300, 2, Ignores),
+        ];
+        for (seconds, offset, expected) in steps {
             tokio::time::advance(Duration::from_secs(seconds)).await;
-            assert_eq!(redirects.record(partition(0), Offset(offset)), follows, "{seconds} s later at {offset}");
+            assert_eq!(redirects.record(partition(0), Offset(offset)), expected, "{seconds} s later at {offset}");
         }
     }
 }
