@@ -213,8 +213,9 @@ impl ProduceService {
             return Err(ProduceFailure::read_only(error));
         }
         let shard = topic.placement[index as usize];
-        // With `acks=0`, an error would close the connection and lose records.
-        let can_return = validation.can_move && validation.acks != 0;
+        // Only idempotent producers are sure to retry, and in order. Others move with their next Metadata request.
+        let is_idempotent = batches.iter().any(|batch| producer_sequence(batch).is_some());
+        let can_return = validation.can_move && validation.acks != 0 && is_idempotent;
         let zone = validation.zone.as_deref();
         if can_return && self.cluster.view().sends_back(self.cluster.broker_id(), zone, shard, slice_of(&partition)) {
             return Err(ErrorCode::NotLeaderOrFollower.into());
