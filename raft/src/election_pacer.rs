@@ -4,7 +4,7 @@
 //! vote, and can still be too short for the syncs of one election. So the next campaign follows after a pause that depends on
 //! the disk, and doubles with each failure. It begins with a pre-vote, which disturbs no leader.
 //!
-//! A candidate syncs its vote before it asks for others, so campaigns that begin within a sync split the vote again. The voters
+//! A candidate syncs its vote before it sends RequestVote, so campaigns that begin within a sync split the vote again. The voters
 //! therefore take turns, which are as far apart as their disks require.
 
 use std::time::Duration;

@@ -6,7 +6,7 @@
 //!
 //! **A leader without a majority** must not keep the others from electing one. If it receives nothing, the transport
 //! closes its connections, and new ones need a handshake. If a minority responds, which takes more than three voters,
-//! its heartbeats would renew the leases of that minority for ever. So it transfers leadership to one of them. A leader
+//! its heartbeats would renew the leases of that minority indefinitely. So it transfers leadership to one of them. A leader
 //! whose followers have only paused does neither, and continues as soon as they do.
 
 use std::collections::BTreeMap;

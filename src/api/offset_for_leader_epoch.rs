@@ -17,7 +17,7 @@ const UNDEFINED: EpochEnd = EpochEnd { epoch: LeaderEpoch(-1), end_offset: Offse
 /// The only version that librdkafka sends. Other clients, Kafka's brokers and mirrors use later ones.
 const LIBRDKAFKA_VERSION: i16 = 2;
 
-/// A requested epoch, and what the cluster metadata has about its partition.
+/// A requested epoch, with the cluster metadata of its partition.
 #[derive(Debug, Clone, Copy, Default)]
 struct RequestedEpoch {
     epoch: LeaderEpoch,

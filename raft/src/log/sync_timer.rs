@@ -36,7 +36,7 @@ impl SyncTimer {
         }
     }
 
-    /// What [`COMMIT_TIME_MAX`] is for a disk that is as fast as this one was at its last sync. Limited, because an idle
+    /// [`COMMIT_TIME_MAX`], scaled to the duration of the last sync. Limited, because an idle
     /// log keeps the time of a single stall.
     pub(crate) fn allowance(&self) -> Duration {
         (lock(&self.0).latest * 3).min(COMMIT_TIME_MAX)

@@ -36,7 +36,7 @@ impl RaftNode {
         self.inner.log.stats().sync_timer.total()
     }
 
-    /// What a time limit has to add for an operation that another node syncs, if its disk is like that of this node.
+    /// The extra timeout for an operation that another node syncs, estimated from the syncs of this node.
     /// At most [`crate::COMMIT_TIME_MAX`].
     pub fn sync_allowance(&self) -> Duration {
         self.inner.log.stats().sync_timer.allowance()

@@ -102,7 +102,7 @@ fn check_evictions(brokers: &[Observed], verdicts: &mut Vec<Verdict>) -> BTreeSe
         Severity::Slow => is_saturated,
         Severity::Stalled | Severity::Broken => false,
     };
-    // The end of a fault that no load can cause says nothing about the symptoms of other brokers.
+    // Load causes none of these faults, so their end is no evidence that an overload has moved.
     let may_be_load = |of: &Verdict| ![SILENT, Impairment::LINK, "clock"].contains(&of.impairment.cause.as_str());
     let undone = verdicts.extract_if(.., is_better_off).filter(|verdict| !verdict.is_new() && may_be_load(verdict));
     let mut reinstated = BTreeSet::from_iter(undone.map(|verdict| verdict.broker.id));

@@ -8,10 +8,10 @@
 //! ```
 //! A kind with less than 2 % is never refused or reduced, so a flood of one kind leaves room for small use of the others.
 //!
-//! A broker asks its own budget before it proposes an entry. `apply` never does, so brokers may have different budgets, and the
-//! estimates are no format. The usage is the latest count plus what was admitted since. Nothing is given back: the next count
-//! finds what has expired, and what other leaders have added. So no code that changes state has to keep a total.
-//! That count is due when a 32nd of the budget was admitted, which limits what several leaders exceed it by.
+//! A broker checks its own budget before it proposes an entry. `apply` does not, so brokers may have different budgets, and the
+//! estimates can change without a format level. The usage is the latest count plus the bytes admitted since. Only the next count
+//! includes expired state and the entries of other leaders, so code that changes state keeps no total.
+//! A count is due after a 32nd of the budget was admitted. That bounds the excess when several leaders admit at once.
 
 use std::fmt;
 use std::ops::{Index, IndexMut};
@@ -106,7 +106,7 @@ impl fmt::Display for StateKind {
 #[error("no memory for more {0}: remove unused ones, or raise `memory` or `state_bytes` of the brokers")]
 pub struct StateFull(pub StateKind);
 
-/// What the memory is for.
+/// Whether the bytes are for a new resource, or for the growth of an existing one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
     New,
