@@ -1,7 +1,7 @@
 //! Decides which brokers are impaired, from their symptoms over time. Pure: the caller passes the time.
 //!
 //! Overload has the symptoms of a fault, and moves with the clients. So each eviction is checked by its result: **if a serving
-//! broker is worse off than the evicted one, the eviction is undone.** The broker is then *reinstated*, and its producers are sent
+//! broker is worse off than the evicted one, the eviction is undone.** The broker is then *reinstated*, and its idempotent producers are sent
 //! back to it. While any broker is reinstated, no broker that still works is evicted. The metadata has this state, because the
 //! evicted broker is often the controller.
 
