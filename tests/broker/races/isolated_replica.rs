@@ -15,7 +15,8 @@ use milepost::rpc::{self, RpcResponse};
 
 use crate::races::three_brokers::ThreeBrokers;
 use crate::support::{
-    TEST_TIMEOUT, TestClient, TestTopic, batches, call_shard, idempotent_options, record_batch, wait_until,
+    TEST_TIMEOUT, TestClient, TestTopic, batches, call_shard, idempotent_options, record_batch, wait_for_replicas,
+    wait_until,
 };
 
 const LATEST: i64 = -1;
@@ -72,16 +73,19 @@ async fn a_fetch_that_does_not_wait_has_all_records_that_another_broker_has_ackn
     let topic = create(&three).await;
     let mut producer = three.client(three.leader()).await;
     let mut consumer = three.client((three.leader() + 1) % 3).await;
-    topic.produce_records(&mut producer, 1).await;
-    for _ in 0..60 {
-        let offset = topic.produce_records(&mut producer, 1).await.base_offset;
+    produce(&topic, &mut producer, 0).await;
+    for sequence in 1..=60 {
+        produce(&topic, &mut producer, sequence).await;
+        let offset = i64::from(sequence);
         assert_eq!(topic.fetch_partition(&mut consumer, 12, offset - 1, 1).await.high_watermark, offset + 1);
     }
     three.stop().await;
 }
 
 async fn create(three: &ThreeBrokers) -> TestTopic {
-    TestTopic::create_replicated(&mut three.client(0).await, 1, 3, &[]).await
+    let topic = TestTopic::create_replicated(&mut three.client(0).await, 1, 3, &[]).await;
+    wait_for_replicas(&three.brokers).await;
+    topic
 }
 
 async fn isolate_replica(three: ThreeBrokers, topic: TestTopic, isolated: usize, other: usize) {
@@ -158,13 +162,7 @@ async fn isolate_replica(three: ThreeBrokers, topic: TestTopic, isolated: usize,
 
 /// Retries a sequence until it is acknowledged, like an idempotent client. Its offset equals its sequence.
 async fn produce(topic: &TestTopic, client: &mut TestClient, sequence: i32) {
-    let retriable = [
-        // The broker has not applied the creation of the topic yet.
-        ErrorCode::UnknownTopicOrPartition,
-        ErrorCode::NotLeaderOrFollower,
-        ErrorCode::NotEnoughReplicas,
-        ErrorCode::RequestTimedOut,
-    ];
+    let retriable = [ErrorCode::NotLeaderOrFollower, ErrorCode::NotEnoughReplicas, ErrorCode::RequestTimedOut];
     wait_until("an acknowledgement", async || {
         let response = topic.produce_idempotent(client, 0, sequence, 1).await;
         if retriable.iter().any(|e| e.code() == response.error_code) {
