@@ -200,19 +200,32 @@ impl ObjectPublisher {
         self.store.put_windows().is_some_and(|windows| windows.saturation.has_backlog())
     }
 
-    /// Lets a backlog of producers pass first.
+    /// Lets a backlog of producers pass first, also one that begins during the PUT. The repeated PUT has the same bytes, so it
+    /// succeeds also if the cancelled one has taken effect.
     pub(super) async fn put(&self, id: ObjectId, built: &BuiltObject) -> Result<Durable<ObjectId>, PublishError> {
         let started = Instant::now();
-        while self.has_backlog() && started.elapsed() < YIELD_MAX {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-        let bytes = built.bytes.clone();
+        let until_yielding_is = async |expected: bool| {
+            while (self.has_backlog() && started.elapsed() < YIELD_MAX) != expected {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let stored = loop {
+            until_yielding_is(false).await;
+            tokio::select! {
+                biased;
+                stored = self.put_in_turn(id, built.bytes.clone()) => break stored,
+                () = until_yielding_is(true) => {}
+            }
+        };
+        self.object_access.add_written(id, built.topics.iter().copied());
+        Ok(stored?)
+    }
+
+    async fn put_in_turn(&self, id: ObjectId, bytes: ChunkedBytes) -> Result<Durable<ObjectId>, StorageError> {
         let turn = UploadKind::Compacted.window(&*self.store).enter(bytes.len());
         turn.wait().await;
         let deadline = Instant::now() + self.put_timeout;
-        let stored = Durable::put_in_turn(&*self.store, &self.paths, id, bytes, deadline, Some(&turn)).await;
-        self.object_access.add_written(id, built.topics.iter().copied());
-        Ok(stored?)
+        Durable::put_in_turn(&*self.store, &self.paths, id, bytes, deadline, Some(&turn)).await
     }
 
     /// Replaces the pointers, if the term has not ended. Returns the partitions whose pointers had not changed.

@@ -91,10 +91,9 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Ins
     // Only the journal writes records to a disk.
     let kind = KINDS[seed as usize % (KINDS.len() - usize::from(class.is_none()))];
     let partitions = PRODUCERS as i32 * ZONES;
-    // With throttled bytes or a queue, one compacted object would use the limit of half a minute, whatever the broker does. So would one
-    // that begins before a link falls. And a consumer that
-    // is behind loads records again after their compaction, which the rules do not allow for.
-    let compacts = rand::random_bool(0.3) && !matches!(kind, "throttled bytes" | "queue" | "falling link" | "downlink");
+    // With throttled bytes or a queue, one compacted object would use the limit of half a minute, whatever the broker does. And a
+    // consumer that is behind loads records again after their compaction, which the rules do not allow for.
+    let compacts = rand::random_bool(0.3) && !matches!(kind, "throttled bytes" | "queue" | "downlink");
     let (capacity, burst) = (rand::random_range(300e3..800e3), Burst::random(kind, compacts));
     let limit = store_limit(kind, capacity);
     let setup = Setup {
@@ -103,7 +102,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Ins
         has_fast_lifecycle: false,
         compaction_delay: compacts.then_some(Duration::from_secs(20)),
         // A full object is compacted before its delay has passed.
-        compacted_object_bytes: matches!(kind, "throttled bytes" | "queue" | "falling link").then_some(256 << 20),
+        compacted_object_bytes: matches!(kind, "throttled bytes" | "queue").then_some(256 << 20),
         ..Setup::for_faults(ZONES, class)
     };
     let cluster = SimulatedCluster::new(setup, layout::in_order(&[1, 2, 3], Duration::ZERO), seed, mutant);
