@@ -2,6 +2,7 @@
 //! The kinds in the root shard are tested in `metadata/state/memory_test.rs`.
 
 use bytes::Bytes;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -14,7 +15,7 @@ use milepost::shard::memory::PARTITION_BYTES;
 use tempfile::TempDir;
 
 use crate::support::share_member::{ShareTestMember, topic_id};
-use crate::support::transactional_client::{BROKER_ARGS, TransactionalClient};
+use crate::support::transactional_client::{BROKER_ARGS, TransactionalClient, transactional_id};
 use crate::support::{
     GROUP_KEY, TOPIC, TRANSACTION_KEY, TestClient, TestTopic, start_broker_in, str_bytes, wait_until,
 };
@@ -134,6 +135,32 @@ async fn new_transactional_ids_are_refused_and_existing_ones_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_markers_of_existing_transactional_ids_add_no_producers_without_a_limit() {
+    let (broker, mut client, _topic, _dir) = start().await;
+    wait_until("the first id", async || client.init(4, "t", None).await.is_ok()).await;
+    let mut producers = Vec::new();
+    for n in 0..100 {
+        let id: &'static str = format!("t{n}").leak();
+        producers.push((id, client.init(4, id, None).await.unwrap()));
+    }
+    let abort_in_all_partitions = async |n: usize| {
+        let (id, producer) = producers[n];
+        let topic = AddPartitionsToTxnTopic::default().with_name(str_bytes(TOPIC).into());
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(transactional_id(id))
+            .with_v3_and_below_producer_id(producer.id.into())
+            .with_v3_and_below_producer_epoch(producer.epoch)
+            .with_v3_and_below_topics(vec![topic.with_partitions((0..20).collect())]);
+        let added: AddPartitionsToTxnResponse = client.request(ApiKey::AddPartitionsToTxn, 3, &request).await;
+        let code = added.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code;
+        assert!(code != 0 || client.end(3, id, producer, false).await.is_ok());
+        code
+    };
+    flood(&broker, StateKind::Producers, ErrorCode::CoordinatorNotAvailable, abort_in_all_partitions).await;
+    broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_groups_are_refused_first_and_new_offsets_of_existing_groups_later() {
     let (broker, mut client, _topic, _dir) = start().await;
     wait_until("the first commit", async || commit(&mut client, "g", 1, 0).await == 0).await;
@@ -195,6 +222,8 @@ async fn the_oldest_deleted_topic_makes_room_for_new_ones() {
     let mut deleted = Vec::new();
     for (name, partitions) in [("older", partitions(55)), ("newer", partitions(2))] {
         deleted.push(milepost::types::TopicId::from_bytes(*client.create_topic(name, partitions).await.as_bytes()));
+        // Until the next count, a change during a count can be in the usage twice.
+        wait_until("a count", async || !broker.cluster().state_budget().usage().is_nearly_full()).await;
         client.delete_topic(name).await;
     }
     let is_kept = |position: usize| broker.cluster().view().topic(deleted[position]).is_some();

@@ -163,6 +163,11 @@ impl StateUsage {
         bytes == 0 || self.size.total() + bytes <= limit || self.size[kind] + bytes <= part(self.limit, SMALL_PERCENT)
     }
 
+    /// Whether this kind alone is beyond the limit for existing state.
+    pub fn is_exhausted_by(&self, kind: StateKind) -> bool {
+        self.size[kind] > part(self.limit, EXISTING_PERCENT)
+    }
+
     /// What a kind that can be removed early may keep. It does not depend on the size of that kind, so an outdated count
     /// removes nothing twice.
     pub fn room_for(&self, kind: StateKind) -> usize {
@@ -312,6 +317,12 @@ mod tests {
         assert_eq!(budget.admit(Groups, 64, New), Ok(()));
         assert_eq!(budget.admit(Groups, 1, New), Err(StateFull(Groups)));
         assert_eq!(budget.admit(Producers, 64, New), Ok(()));
+    }
+
+    #[test]
+    fn one_kind_exhausts_the_budget_a_quarter_above_the_limit_whatever_the_others_use() {
+        let is_exhausted = |bytes| budget(&[(Producers, bytes), (Pointers, 9999)]).usage().is_exhausted_by(Producers);
+        assert_eq!([4000, 4001].map(is_exhausted), [false, true]);
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::runtime::now_ms;
 use crate::shard::transaction::{
     TransactionChange, TransactionEntry, TransactionMetadata, TransactionState, transactional_id_bytes,
 };
-use crate::shard::{ShardEntry, Slot};
+use crate::shard::{PRODUCER_BYTES, ShardEntry, Slot};
 use crate::simulated::has_mutant;
 use crate::types::LeaderEpoch;
 
@@ -178,6 +178,26 @@ impl TransactionCoordinator {
         self.marker_writes.push(write.boxed());
     }
 
+    /// Markers cannot be refused, and create the state of a producer even where its batches were refused. So the limit for
+    /// producers applies here too.
+    fn has_memory_for(&self, slot: Slot, id: &str, request: &TransactionRequest) -> bool {
+        let budget = self.cluster.state_budget();
+        match request {
+            // A new id needs a producer id, so the request is sent twice.
+            TransactionRequest::Init(init) if init.new_producer_id.is_some() && self.shard.get(slot, id).is_none() => {
+                let bytes = transactional_id_bytes(id);
+                let has_room = budget.usage().has_room(StateKind::Producers, bytes, Admission::New);
+                let kind = if has_room { StateKind::TransactionalIds } else { StateKind::Producers };
+                budget.admit(kind, bytes, Admission::New).is_ok()
+            }
+            // Only the shards know whether the producer is new there. So other kinds must not stop running transactions.
+            TransactionRequest::Add(_) if budget.usage().is_exhausted_by(StateKind::Producers) => {
+                budget.admit(StateKind::Producers, PRODUCER_BYTES, Admission::Existing).is_ok()
+            }
+            _ => true,
+        }
+    }
+
     /// The leader epoch of a partition of `__transaction_state`.
     fn coordinator_epoch(&self, slot: Slot) -> LeaderEpoch {
         let epoch = self.shard.replica().read(|state| Some(state.partition_in_slot(slot)?.leader_epoch(self.term)));
@@ -218,18 +238,9 @@ impl Coordinator for TransactionCoordinator {
             let _ = respond_to.send(TransactionResponse::Failed(ErrorCode::NotCoordinator));
             return;
         };
-        // A new id needs a producer id, so the request is sent twice.
-        let is_init = matches!(&request, TransactionRequest::Init(init) if init.new_producer_id.is_some());
-        if is_init && self.shard.get(slot, &id).is_none() {
-            let bytes = transactional_id_bytes(&id);
-            let budget = self.cluster.state_budget();
-            // Its markers would create the state of a producer, even where its batches are refused.
-            let has_room = budget.usage().has_room(StateKind::Producers, bytes, Admission::New);
-            let kind = if has_room { StateKind::TransactionalIds } else { StateKind::Producers };
-            if budget.admit(kind, bytes, Admission::New).is_err() {
-                let _ = respond_to.send(TransactionResponse::Failed(ErrorCode::CoordinatorNotAvailable));
-                return;
-            }
+        if !self.has_memory_for(slot, &id, &request) {
+            let _ = respond_to.send(TransactionResponse::Failed(ErrorCode::CoordinatorNotAvailable));
+            return;
         }
         let commit = request.is_commit().then(|| (slot, id.clone()));
         let is_fenced = self.is_fenced_by_restore(slot, &id, &request);

@@ -35,8 +35,8 @@ pub(super) async fn count_state(cluster: Cluster, replicas: Arc<ReplicaReader>, 
             let started = Instant::now();
             let (root, states) = (cluster.view(), replicas.states());
             let Ok(mut size) = spawn_blocking(move || size_of_state(&root, states)).await else {
-                // The runtime is shutting down.
-                return StateSize::default();
+                // After a panic, an empty result would admit anything.
+                return budget.usage().size;
             };
             size[StateKind::Members] += classic_bytes;
             pause = (started.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, INTERVAL);

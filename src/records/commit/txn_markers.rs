@@ -5,11 +5,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::commit::Sequencers;
 use crate::commit::wire::{decode_outcome, encode_outcome, with_shard};
-use crate::metadata::{CONSUMER_OFFSETS, Cluster};
+use crate::metadata::{CONSUMER_OFFSETS, Cluster, StateKind};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::runtime::now_ms;
-use crate::shard::{ANY_TRANSACTION, EntryOutcome, Rejection, ShardEntry, TxnMarkerTarget, WriteTxnMarkers};
+use crate::shard::{
+    ANY_TRANSACTION, EntryOutcome, PRODUCER_BYTES, Rejection, ShardEntry, TxnMarkerTarget, WriteTxnMarkers,
+};
 use crate::types::varint::{self, MalformedBytes, VarintReader};
 use crate::types::{LeaderEpoch, Partition, Producer, ShardId, TopicId};
 
@@ -94,6 +96,14 @@ impl Sequencers {
             partitions.iter().map(target).collect()
         });
         let TxnMarker { producer, txn_no, commit, coordinator_epoch } = marker;
+        let new_producers = shard.replica().read(|state| {
+            partitions
+                .iter()
+                .filter_map(|id| state.partition(id))
+                .filter(|of| of.producer(producer.id).is_none())
+                .count()
+        });
+        cluster.state_budget().charge(StateKind::Producers, new_producers * PRODUCER_BYTES);
         let existing = targets.iter().flatten().copied().collect();
         let append_time = now_ms();
         let markers = WriteTxnMarkers { append_time, producer, txn_no, commit, coordinator_epoch, targets: existing };
