@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, ProduceResponse};
 use milepost::broker::BrokerServer;
+use milepost::metadata::{Configs, IMPAIRED, RootEntry};
 use milepost::protocol::ErrorCode;
+use milepost::runtime::now_ms;
 use milepost::shard::ShardState;
 use milepost::storage::InMemoryStore;
 use milepost::storage::fault::{FaultyStore, StoreFault, StoreOperation};
 
 use crate::support::{
-    TestClient, TestCluster, TestTopic, config, record_batch, shut_down_all, wait_for_replicas, wait_until,
+    TEST_TIMEOUT, TestClient, TestCluster, TestTopic, config, record_batch, shut_down_all, wait_for_replicas,
+    wait_until,
 };
 
 const CLIENT_IDS: [&str; 3] = ["app,zone=z0", "app,zone=z1", "app,zone=z2"];
@@ -120,5 +123,23 @@ async fn the_segments_of_a_writer_without_the_store_are_settled_after_the_upload
     };
     let shards = fixture.brokers[0].shards().all();
     wait_until("a settled pointer", async || shards.iter().any(|shard| shard.replica().read(is_settled))).await;
+    fixture.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_idempotent_producers_are_sent_back_to_a_reinstated_broker() {
+    let fixture = Fixture::start(&[]).await;
+    wait_until("a leader in the zone", async || fixture.leader_for(1).await == 1).await;
+    let (topic, other) = (&fixture.topic, &fixture.brokers[2]);
+    let mut client = TestClient::connect_as(other, CLIENT_IDS[1]).await;
+    wait_until("a write", async || topic.produce_idempotent(&mut client, 7, 0, 1).await.error_code == 0).await;
+
+    let key = format!("milepost.reinstated.1.{}", fixture.brokers[1].cluster().epoch());
+    let after = Configs::from([(key, now_ms().to_string())]);
+    let reinstate = RootEntry::AlterConfigs { resource: IMPAIRED, before: Configs::new(), after };
+    other.cluster().propose(reinstate, TEST_TIMEOUT).await.unwrap();
+    assert_eq!(topic.produce_idempotent(&mut client, 7, 1, 1).await.error_code, ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!(topic.produce_records(&mut client, 1).await.error_code, 0);
+    assert_eq!(topic.produce_idempotent(&mut fixture.client(1).await, 7, 1, 1).await.error_code, 0);
     fixture.stop().await;
 }

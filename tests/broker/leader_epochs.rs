@@ -1,5 +1,6 @@
 //! Leader epochs that no batch has: those that Metadata advertises after a change of serving brokers, and 0.
 
+use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
@@ -9,7 +10,10 @@ use milepost::metadata::{RootEntry, SLICES, to_ranges};
 use milepost::protocol::ErrorCode;
 use milepost::types::BrokerId;
 
-use crate::support::{TEST_TIMEOUT, TOPIC, TestClient, TestTopic, batches, start_broker, str_bytes, wait_until};
+use crate::support::{
+    TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, shut_down_all, start_broker, str_bytes,
+    wait_until,
+};
 
 /// More than the leader epochs that a partition stores.
 const CHANGES: i32 = 20;
@@ -95,20 +99,61 @@ async fn a_committed_epoch_that_is_zero_or_from_metadata_is_unknown() {
     let advertised = advertised_epoch(&mut client).await;
     let later = advertised + 100;
     for (epoch, expected) in [(0, -1), (log_epoch, log_epoch), (log_epoch + 1, -1), (advertised, -1), (later, later)] {
-        let offset =
-            OffsetCommitRequestPartition::default().with_committed_offset(9).with_committed_leader_epoch(epoch);
-        let topic =
-            OffsetCommitRequestTopic::default().with_name(str_bytes(TOPIC).into()).with_partitions(vec![offset]);
-        let commit = OffsetCommitRequest::default().with_group_id(str_bytes("g").into()).with_topics(vec![topic]);
-        wait_until("the commit", async || {
-            let committed: OffsetCommitResponse = client.request(ApiKey::OffsetCommit, 8, &commit).await;
-            committed.topics[0].partitions[0].error_code == 0
-        })
-        .await;
-        let all = OffsetFetchRequest::default().with_group_id(str_bytes("g").into()).with_topics(None);
-        let fetched: OffsetFetchResponse = client.request(ApiKey::OffsetFetch, 7, &all).await;
-        let fetched = &fetched.topics[0].partitions[0];
-        assert_eq!((fetched.committed_offset, fetched.committed_leader_epoch), (9, expected), "{epoch}");
+        wait_until("the commit", async || is_committed(&mut client, &commit_request(9, epoch)).await).await;
+        assert_eq!(committed(&mut client).await, (9, expected), "{epoch}");
     }
     broker.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pipelined_commits_keep_their_order_at_a_coordinator_without_a_replica_of_the_topic() {
+    let cluster = TestCluster::new(2);
+    let brokers = cluster.start_all(&[0]).await;
+    let mut client = TestClient::connect(&brokers[0]).await;
+    wait_until("the coordinator", async || client.find_coordinator(0, "g").await.0 == 0).await;
+    let coordinator = client.find_coordinator(0, "g").await.1;
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(vec![(1 - coordinator).into()]);
+    let topic = CreatableTopic::default().with_name(str_bytes(TOPIC).into()).with_assignments(vec![assignment]);
+    let create = CreateTopicsRequest::default().with_timeout_ms(60_000);
+    let create = create.with_topics(vec![topic.with_num_partitions(-1).with_replication_factor(-1)]);
+    let broker = &brokers[coordinator as usize];
+    let mut client = TestClient::connect(broker).await;
+    assert_eq!(client.request::<CreateTopicsResponse>(ApiKey::CreateTopics, 7, &create).await.topics[0].error_code, 0);
+    let shard = broker.cluster().view().topic_by_name(TOPIC).unwrap().placement[0];
+    for serving in [0, 1] {
+        let shards = vec![(shard, to_ranges(&[BrokerId(serving); SLICES]))];
+        broker.cluster().propose(RootEntry::SetServing { zone: "other".into(), shards }, TEST_TIMEOUT).await.unwrap();
+    }
+    let advertised = advertised_epoch(&mut client).await;
+    wait_until("a commit", async || is_committed(&mut client, &commit_request(0, -1)).await).await;
+    for offset in (1..40).step_by(2) {
+        client.send(ApiKey::OffsetCommit, 8, &commit_request(offset, advertised)).await;
+        client.send(ApiKey::OffsetCommit, 8, &commit_request(offset + 1, -1)).await;
+        for _ in 0..2 {
+            let response: OffsetCommitResponse = client.receive(ApiKey::OffsetCommit, 8).await;
+            assert_eq!(response.topics[0].partitions[0].error_code, 0);
+        }
+        assert_eq!(committed(&mut client).await.0, offset + 1);
+    }
+    shut_down_all(brokers).await;
+}
+
+fn commit_request(offset: i64, epoch: i32) -> OffsetCommitRequest {
+    let offset =
+        OffsetCommitRequestPartition::default().with_committed_offset(offset).with_committed_leader_epoch(epoch);
+    let topic = OffsetCommitRequestTopic::default().with_name(str_bytes(TOPIC).into()).with_partitions(vec![offset]);
+    OffsetCommitRequest::default().with_group_id(str_bytes("g").into()).with_topics(vec![topic])
+}
+
+async fn is_committed(client: &mut TestClient, request: &OffsetCommitRequest) -> bool {
+    let response: OffsetCommitResponse = client.request(ApiKey::OffsetCommit, 8, request).await;
+    response.topics[0].partitions[0].error_code == 0
+}
+
+/// The offset and its leader epoch.
+async fn committed(client: &mut TestClient) -> (i64, i32) {
+    let all = OffsetFetchRequest::default().with_group_id(str_bytes("g").into()).with_topics(None);
+    let fetched: OffsetFetchResponse = client.request(ApiKey::OffsetFetch, 7, &all).await;
+    let fetched = &fetched.topics[0].partitions[0];
+    (fetched.committed_offset, fetched.committed_leader_epoch)
 }

@@ -9,4 +9,4 @@ pub(crate) const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i3
 /// See `mirror/revoked_acls.rs`.
 pub(crate) const REVOKED_ACLS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 1));
 /// See `state/impaired.rs`.
-pub(crate) const IMPAIRED: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 2));
+pub const IMPAIRED: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 2));

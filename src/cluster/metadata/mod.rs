@@ -52,7 +52,8 @@ pub use features::{
     TRANSACTION_VERSION,
 };
 pub use format_level::{FORMAT_LEVELS, RELEASE, record_format_level};
-pub(crate) use hidden_configs::{CLAIMS, IMPAIRED, REVOKED_ACLS};
+pub use hidden_configs::IMPAIRED;
+pub(crate) use hidden_configs::{CLAIMS, REVOKED_ACLS};
 pub use identity::{DirectoryIdentity, IdentityError};
 pub(crate) use incarnation::Incarnation;
 pub use initial_credentials::{InitialCredentialsError, read_initial_credentials};

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use milepost::config::RaftLogConfig;
+use milepost::metadata::{Configs, IMPAIRED, RootEntry};
 use milepost::restore::RestoreOptions;
 use milepost::storage::ObjectStore;
 use milepost::storage::fault::StoreOperation::{Delete, Get};
 
 use super::harness::{ARCHIVE_ENABLE, Bucket, CHECKPOINTS, SEGMENTS, WRITE_AHEAD, execute};
-use crate::support::{FAST, wait_until};
+use crate::support::{FAST, TEST_TIMEOUT, wait_until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_rounds_write_nothing() {
@@ -48,6 +49,22 @@ async fn purged_entries_cause_a_checkpoint() {
     bucket.wait_until_archived().await;
     let records = broker.read(0).await;
     broker.crash().await.restore().await.expect_records_and_stop(&records).await;
+}
+
+/// It raises leader epochs. Without it, a restore would apply the later entries to another state.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_impairment_causes_a_checkpoint_of_the_root_shard() {
+    let bucket = Bucket::new();
+    let broker = bucket.create("a").await;
+    broker.archive().await;
+    let checkpoints = async || bucket.keys(&format!("{CHECKPOINTS}0/")).await;
+    let earlier = checkpoints().await;
+    let after = Configs::from([("milepost.impaired.7.1".to_owned(), "store its PUT requests fail".to_owned())]);
+    let impair = RootEntry::AlterConfigs { resource: IMPAIRED, before: Configs::new(), after };
+    broker.server.cluster().propose(impair, TEST_TIMEOUT).await.unwrap();
+    broker.archive().await;
+    assert!(checkpoints().await.iter().any(|key| !earlier.contains(key)));
+    broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
