@@ -16,8 +16,16 @@ const PARTITIONS_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct Redirects {
     /// The first redirect of each partition at its latest offset.
-    first: BTreeMap<Partition, (Offset, Instant)>,
+    first: BTreeMap<Partition, Redirect>,
     are_ignored: bool,
+}
+
+#[derive(Debug)]
+struct Redirect {
+    offset: Offset,
+    since: Instant,
+    /// The last response was an error. A client may pause for longer than [`IGNORED_MAX`] after it: Sarama does.
+    was_stuck: bool,
 }
 
 /// What a client does with its redirects.
@@ -26,7 +34,7 @@ pub(crate) enum RedirectUse {
     Follows,
     /// It has ignored one. Also for partitions beyond the limit.
     Ignores,
-    /// It has just returned without progress for [`IGNORED_MAX`], perhaps because its metadata is outdated.
+    /// It has just returned without progress for [`IGNORED_MAX`], perhaps because its metadata is outdated. Never twice in a row.
     IsStuck,
 }
 
@@ -34,15 +42,14 @@ impl Redirects {
     pub fn record(&mut self, partition: Partition, offset: Offset) -> RedirectUse {
         let is_full = self.first.len() >= PARTITIONS_MAX;
         match self.first.get_mut(&partition) {
-            Some((last, since)) if *last == offset && since.elapsed() < REMEMBERED_FOR => {
-                if since.elapsed() >= IGNORED_MAX {
-                    *since = Instant::now();
-                    self.are_ignored = true;
+            Some(first) if first.offset == offset && first.since.elapsed() < REMEMBERED_FOR && !first.was_stuck => {
+                if first.since.elapsed() >= IGNORED_MAX {
+                    (first.was_stuck, self.are_ignored) = (true, true);
                     return RedirectUse::IsStuck;
                 }
             }
             None if is_full => return RedirectUse::Ignores,
-            _ => drop(self.first.insert(partition, (offset, Instant::now()))),
+            _ => drop(self.first.insert(partition, Redirect { offset, since: Instant::now(), was_stuck: false })),
         }
         if self.are_ignored { RedirectUse::Ignores } else { RedirectUse::Follows }
     }
@@ -65,7 +72,9 @@ mod tests {
             (9, 1, Follows),
             (2, 1, IsStuck),
             (1, 1, Ignores),
+            (1, 1, Ignores),
             (1, 1, IsStuck),
+            (2, 1, Ignores),
             (300, 2, Ignores),
         ];
         for (seconds, offset, expected) in steps {
