@@ -44,8 +44,8 @@ use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, Shar
 const TICK: Duration = Duration::from_secs(1);
 const REFERENCES_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than the timeout of the upload of a compacted object, and of a job on another broker.
-const UPLOAD_TIME_MAX: Duration = Duration::from_secs(150);
+/// Longer than the wait of a compacted object for a backlog of producers, plus the timeout of its upload.
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(300);
 /// A listing may round the time of an object down by this much, also if the current time of the store is exact.
 const TIME_RESOLUTION: Duration = Duration::from_secs(1);
 /// Missing objects that one cycle confirms and reports.

@@ -158,8 +158,9 @@ impl JobRunner {
 
     async fn work(&self, request: &[u8]) -> Result<Bytes, WorkerError> {
         let Compactor { publisher, catch_up_cache, .. } = &self.compactor;
+        let saturated = || WorkerError::Failed("the link to the store is saturated".to_owned());
         if publisher.has_backlog() {
-            return Err(WorkerError::Failed("the link to the store is saturated".to_owned()));
+            return Err(saturated());
         }
         let _memory = self.acquire_memory().await;
         let JobRequest { shard, object, inputs } = JobRequest::decode(request)?;
@@ -174,7 +175,12 @@ impl JobRunner {
         if built.extents.len() < count {
             return Err(WorkerError::Rejected);
         }
-        publisher.put(object, &built).await?;
+        // The leader publishes jobs in order, so another worker is better than a wait.
+        tokio::select! {
+            biased;
+            stored = publisher.put(object, &built) => stored?,
+            () = publisher.until_backlog() => return Err(saturated()),
+        };
         self.count_written(&built.extents);
         debug!(shard = shard.0, leader = object.broker.0, "compacted object stored by a worker");
         Ok(encode_extents(built.extents))

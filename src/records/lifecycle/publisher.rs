@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::commit::{Sequencers, decode_outcome};
 use crate::cost::ObjectAccess;
@@ -23,6 +23,7 @@ use crate::types::{ObjectId, ObjectKind, ShardId, TopicId};
 
 /// Under a lasting overload, objects are still compacted, because their pointers take memory.
 const YIELD_MAX: Duration = Duration::from_secs(120);
+const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The most extents of one log entry.
 const EXTENTS_PER_ENTRY: usize = 1024;
@@ -200,21 +201,24 @@ impl ObjectPublisher {
         self.store.put_windows().is_some_and(|windows| windows.saturation.has_backlog())
     }
 
+    pub(super) async fn until_backlog(&self) {
+        while !self.has_backlog() {
+            sleep(BACKLOG_CHECK_INTERVAL).await;
+        }
+    }
+
     /// Lets a backlog of producers pass first, also one that begins during the PUT. The repeated PUT has the same bytes, so it
     /// succeeds also if the cancelled one has taken effect.
     pub(super) async fn put(&self, id: ObjectId, built: &BuiltObject) -> Result<Durable<ObjectId>, PublishError> {
         let started = Instant::now();
-        let until_yielding_is = async |expected: bool| {
-            while (self.has_backlog() && started.elapsed() < YIELD_MAX) != expected {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-        };
         let stored = loop {
-            until_yielding_is(false).await;
+            while self.has_backlog() && started.elapsed() < YIELD_MAX {
+                sleep(BACKLOG_CHECK_INTERVAL).await;
+            }
             tokio::select! {
                 biased;
                 stored = self.put_in_turn(id, built.bytes.clone()) => break stored,
-                () = until_yielding_is(true) => {}
+                Ok(()) = timeout_at(started + YIELD_MAX, self.until_backlog()), if started.elapsed() < YIELD_MAX => {}
             }
         };
         self.object_access.add_written(id, built.topics.iter().copied());
