@@ -61,7 +61,7 @@ impl ProducerLimits {
         let limits = ProducerLimits::default();
         let set =
             StaticBrokerConfigs::default().resolver(&cluster.view(), cluster.broker_id()).producer_expiration_ms();
-        let usage = cluster.state_budget().usage();
+        let usage = cluster.state_budget().counted();
         ProducerLimits {
             idle_ms_max: set.unwrap_or(limits.idle_ms_max).max(limits.idle_ms_min),
             bytes_max: usage.room_for(StateKind::Producers),
@@ -123,27 +123,35 @@ struct IdleProducers {
 pub async fn expire_idle_producers(cluster: Cluster, shards: Arc<LocalShards>, sequencers: Arc<Sequencers>) {
     let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut used_count = None;
     loop {
         ticks.tick().await;
-        expire_producers(&shards.all(), &sequencers, ProducerLimits::of(&cluster), now_ms()).await;
+        let limits = ProducerLimits::of(&cluster);
+        // A count from before an early expiry would remove the same part again.
+        if used_count.take() != Some(limits.counted_bytes) {
+            let was_early = expire_producers(&shards.all(), &sequencers, limits, now_ms()).await;
+            used_count = was_early.then_some(limits.counted_bytes);
+        }
     }
 }
 
 /// Expires the idle producers in those of the shards that this broker leads. `shards` are all shards with a replica on
 /// this broker. Proposes entries only if there is something to change. A failed proposal is repeated by the next pass.
+/// Returns whether some have expired early.
 pub async fn expire_producers(
     shards: &[Arc<LocalShard>],
     sequencers: &Sequencers,
     limits: ProducerLimits,
     now: Timestamp,
-) {
+) -> bool {
     let mut usage = ProducerUsage::default();
     let mut idle = Vec::new();
     for shard in shards {
         idle.push((shard, read_producers(shard, &mut usage).await));
     }
     let before = usage.expired_before(now, limits);
-    if before > now - limits.idle_ms_max {
+    let is_early = before > now - limits.idle_ms_max;
+    if is_early {
         info!(bytes = usage.total_bytes(), idle_ms = now - before, "too many producers: idle ones expire early");
     }
     for (shard, idle) in idle.into_iter().filter(|(shard, _)| shard.group.leadership().borrow().is_ready) {
@@ -152,6 +160,7 @@ pub async fn expire_producers(
             propose(shard, sequencers, &ShardEntry::ExpireProducers { before, slots }).await;
         }
     }
+    is_early
 }
 
 /// Adds the producers of a shard to `usage`, and returns the idle ones by slot. Locks the state only for short times.
