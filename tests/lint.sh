@@ -45,11 +45,19 @@ new_files '*.py' ':!tests' | xargs -r "$LINTERS/bin/mypy" --strict --cache-dir /
 # Reports and the names of commands may grow. All other files have formats that every later release must read.
 git diff --no-renames --name-only --diff-filter=MD --exit-code "$RELEASE" -- tests/golden \
     ':!tests/golden/cli' ':!tests/golden/config' ':!tests/golden/console' ':!*/inspection.hex' \
-    ':!*/closed_types.rs' ':!*/rust_api.txt.gz' || fail "golden files of the release have changed"
-# What was recorded from a release stays as it was added.
+    ':!*/closed_types.rs' ':!*/rust_api.txt.gz' ':!tests/golden/releases/*/interface.txt' ||
+    fail "golden files of the release have changed"
+# What was recorded from a release stays as it was added, except for the names that an upgrade step of the changelog removes.
+removed='milepost topic( |$)|metric milepost_(client_bytes_(in|out)|connections_(accepted|refused)|frames_refused'
+removed+='|readers_dropped|store_gets|store_get_bytes|cache_(hits|disk_hits|misses)|neighbour_reads(_failed|_served)?'
+removed+='|neighbour_read_bytes|(put|get|neighbour_read)_hedges_(sent|won|refused))_total '
 for file in tests/golden/releases/*/*; do
     added=$(git log -1 --no-renames --diff-filter=A --format=%H -- "$file")
-    [ -z "$added" ] || git diff --quiet "$added" -- "$file" || fail "$file has changed since it was recorded"
+    [ -n "$added" ] || continue
+    case $file in
+    */interface.txt) git show "$added:$file" | grep -vE "$removed" | cmp -s - "$file" ;;
+    *) git diff --quiet "$added" -- "$file" ;;
+    esac || fail "$file has changed since it was recorded"
 done
 
 while read -r script; do

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Upgrades three brokers in every order and back, while producers, consumers, a group and transactions run. Their history
 # must have no violation, and no client may get an error. Then raises the format level: its formats must be used from
-# then on and not before, and the old binary must refuse to start. The storage class `journal` must be refused at level 1,
-# and becomes the default under load afterwards. See docs/upgrades.md.
+# then on and not before, and the old binary must refuse to start. The storage class `journal` becomes the default
+# under load afterwards. See docs/upgrades.md.
 #
 #   tests/upgrade.sh [COMMIT]      the old release; by default that in tests/release
 #
@@ -107,14 +107,6 @@ wait_for_test_formats() { # N FORMAT…
     echo "  broker $1 has used the formats of level $NEW_LEVEL: ${*:2}"
 }
 
-# The audit of level 1 reports a false fault for each extent that log cleaning replaces while the audit runs.
-audit_with_old_binary() {
-    "$OLD" audit --bootstrap "$CLUSTER_BOOTSTRAP" >"$OUT" 2>&1 && return
-    local replaced
-    replaced=$(grep -cE '^fault: .* replicas differ: (BatchPointer .* level: [1-9] }(, )?){2}$' "$OUT") &&
-        [ "$OLD_LEVEL" = 1 ] && grep -q "^milepost: $replaced fault" "$OUT"
-}
-
 upgrade_and_return() { # ORDER
     local n order=$(fold -w 1 <<<"$1")
     echo "upgrade in order $1"
@@ -131,14 +123,13 @@ upgrade_and_finalize() {
     for n in 1 2 3; do [ "$n" = "$last" ] || switch "$n" "$NEW"; done
     expect_error "broker $last does not support format level" finalize
     # Compares the snapshots of all replicas, written by both versions.
-    audit_with_old_binary && audit >"$OUT" 2>&1 || fail "audit: $(cat "$OUT")"
+    "$OLD" audit --bootstrap "$CLUSTER_BOOTSTRAP" >"$OUT" 2>&1 && audit >"$OUT" 2>&1 || fail "audit: $(cat "$OUT")"
     stop_broker "$last"
     expect_error "broker $last does not support format level" finalize
     CLUSTER_BINARY[last]=$NEW
     cluster_launch_broker "$last"
     wait_until_ready
     NEW_LEVEL=$(report "$NEW" "c['brokers'][0]['format_levels']['max']")
-    [ "$OLD_LEVEL" -gt 1 ] || expect_error "format level" cluster_set_class journal
     finalize --dry-run || fail "the dry run"
     sleep "${PAUSE_SECONDS:-2}"
     expect_report "$OLD" "c['format_level']" "$OLD_LEVEL"
@@ -153,7 +144,7 @@ upgrade_and_finalize() {
     wait_until_ready
     for n in 1 2 3; do wait_for_test_formats "$n" root_entry shard_entry request; done
     expect_error "cannot be lowered" finalize --level "$OLD_LEVEL"
-    # This command reads snapshots in every release. Since 0.2.0, `cluster` gets its report from a broker.
+    # This command reads snapshots, whereas `cluster` gets its report from a broker.
     expect_error "use the release that the brokers run" "$OLD" audit --bootstrap "$CLUSTER_BOOTSTRAP"
     restart_broker 1
 }
@@ -218,8 +209,6 @@ OLD_LEVEL=$(report "$OLD" "c['format_level']") || fail "reading the format level
 history_start
 for order in $ORDERS; do upgrade_and_return "$order"; done
 upgrade_and_finalize
-# Releases up to 0.2.1 can commit an old attempt after newer records.
-UNFENCED_UNTIL=$(date +%s%N)
 switch_to_journal
 history_finish
 restarts=$(wc -l <"$FAULTS")

@@ -132,5 +132,5 @@ fn describe_all(view: &RootState) -> usize {
         leader_epoch: |_: ShardId, _: &_| Some(LeaderEpoch(7)),
     };
     let topics: Vec<TopicMetadata> = view.live_topics().map(|topic| describer.topic(topic)).collect();
-    encode(12, &Default::default(), &topics).expect("valid response").len()
+    encode(12, &Default::default(), &topics, |_, _| false).expect("valid response").len()
 }

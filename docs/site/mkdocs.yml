@@ -49,6 +49,8 @@ nav:
       - docs/from-msk.md
   - Operate:
       - docs/operations.md
+      - docs/cluster-changes.md
+      - docs/failures.md
       - docs/sizing.md
       - docs/storage-classes.md
       - docs/clients.md

@@ -21,7 +21,7 @@ pub mod net {
 
 /// Sets TCP_NODELAY and TCP keepalive. The load balancers of AWS drop an idle connection after 350 s, those of Azure
 /// after 240 s.
-pub(crate) fn prepare_socket(stream: &net::TcpStream) -> std::io::Result<()> {
+pub fn prepare_socket(stream: &net::TcpStream) -> std::io::Result<()> {
     #[cfg(not(feature = "simulation"))]
     socket2::SockRef::from(stream)
         .set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(std::time::Duration::from_secs(120)))?;

@@ -1,10 +1,10 @@
 use bytes::Bytes;
-use kafka_latest::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
 use crate::api::common::authorized_operations::authorize_cluster_operation;
 use crate::api::common::error::code_and_message;
 use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::protocol::latest::{decode, encode, text};
+use crate::protocol::{decode, encode, text};
 use crate::security::Operation;
 use crate::types::BrokerId;
 

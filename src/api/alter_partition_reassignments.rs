@@ -28,7 +28,7 @@ use crate::api::common::topics::{self, map_concurrently};
 use crate::api::{AdminError, ApiResult, RequestContext};
 use crate::controller::resizing_moves;
 use crate::fetch::locate_partition;
-use crate::metadata::{AddedRootEntry, RootEntry, RootRejection, RootState, SAFE_REPLICAS, Shard, Topic, is_internal};
+use crate::metadata::{RootEntry, RootRejection, RootState, SAFE_REPLICAS, Shard, Topic, is_internal};
 use crate::protocol::{StrBytes, decode, encode};
 use crate::security::Operation;
 use crate::types::{BrokerId, FormatLevel, NodeId, Partition, ShardId, TopicId};
@@ -173,7 +173,7 @@ async fn assign_replicas(
             let details = format!("{} partitions", replicas.len());
             context.audit.log_details("AssignReplicas", format!("Topic:{}", topic.name), details);
         }
-        (topic, admin.propose(AddedRootEntry::AssignReplicas { topic, replicas }, deadline).await.map(drop))
+        (topic, admin.propose(RootEntry::AssignReplicas { topic, replicas }, deadline).await.map(drop))
     });
     BTreeMap::from_iter(results.await)
 }
@@ -187,7 +187,7 @@ async fn set_factor(
     if let Some(topic) = admin.cluster.view().topic(topic) {
         context.audit.log_details("SetReplicationFactor", format!("Topic:{}", topic.name), factor.to_string());
     }
-    admin.propose(AddedRootEntry::SetReplicationFactor { topic, factor }, deadline).await.map(drop)
+    admin.propose(RootEntry::SetReplicationFactor { topic, factor }, deadline).await.map(drop)
 }
 
 /// The step for each partition, in the order of `requested`.

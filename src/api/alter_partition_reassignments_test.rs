@@ -1,6 +1,6 @@
 use super::*;
 use crate::api::common::sample::{cluster_with_a_spare_broker, nodes, topic};
-use crate::metadata::{AnyRootEntry, CONSUMER_OFFSETS, sample};
+use crate::metadata::{CONSUMER_OFFSETS, RootEntry, sample};
 use crate::protocol::ErrorCode;
 
 fn requested(all: &[(&str, i32, Option<&[BrokerId]>)]) -> RequestedReplicas {
@@ -138,7 +138,7 @@ fn assigned_replicas_move_to_the_named_brokers_and_a_cancellation_restores_the_f
     let action = ReassignmentAction::Move { shard, from: from.clone(), to: to.clone() };
     assert_eq!(step(&view, NEW_REPLICAS), Step { action, factor: Some((id, 3)), assigned: None });
     view.apply(RootEntry::MoveShard { shard, from, to, by_operator: true });
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: id, factor: 3 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic: id, factor: 3 });
     assert_eq!(
         step(&view, None),
         Step { action: ReassignmentAction::Cancel { shard }, factor: Some((id, 1)), assigned: None }
@@ -161,7 +161,7 @@ fn the_stored_order_can_be_chosen() {
 fn one_partition_of_a_shard_can_be_assigned_to_its_voters_while_they_stay_and_run() {
     let mut view = upgraded_cluster();
     let id = sample::topic_id(1);
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: id, factor: 1 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic: id, factor: 1 });
     let step =
         |view: &RootState, broker| plan(view, true, &requested(&[("t", 1, Some(&[BrokerId(broker)]))])).remove(0);
     let listed = |view: &RootState| {
@@ -171,7 +171,7 @@ fn one_partition_of_a_shard_can_be_assigned_to_its_voters_while_they_stay_and_ru
     assert_eq!(codes(&[step(&view, 3)]), [Some(ErrorCode::InvalidReplicaAssignment)], "it is no voter");
     let (partition, assigned) = step(&view, 2).unwrap().assigned.unwrap();
     let replicas = vec![(partition.index, assigned)];
-    AnyRootEntry::from(AddedRootEntry::AssignReplicas { topic: id, replicas }).apply(&mut view);
+    view.apply(RootEntry::AssignReplicas { topic: id, replicas });
     assert_eq!(listed(&view), [0, 2]);
 
     let mut with_dead_replica = view.clone();
@@ -187,9 +187,9 @@ fn a_request_for_the_whole_shard_removes_the_assignments_of_its_partitions() {
     let mut view = sample::upgraded_brokers(&["a", "b", "c"]);
     sample::create_shard(&mut view, [1, 2, 3]);
     let id = topic(&mut view, "t", 1, 2, 2);
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: id, factor: 1 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic: id, factor: 1 });
     let replicas = vec![(1, nodes([3]))];
-    AnyRootEntry::from(AddedRootEntry::AssignReplicas { topic: id, replicas }).apply(&mut view);
+    view.apply(RootEntry::AssignReplicas { topic: id, replicas });
     let steps = plan(&view, true, &requested(&[0, 1].map(|index| ("t", index, Some(&[BrokerId(0)][..])))));
     let assigned = Vec::from_iter(steps.into_iter().map(|step| step.unwrap().assigned));
     assert_eq!(assigned, [None, Some((Partition { topic: id, index: 1 }, Vec::new()))]);

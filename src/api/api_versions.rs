@@ -1,14 +1,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_latest::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
-use kafka_latest::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tracing::debug;
 
-use crate::api::{Api, ApiResult, RequestContext, all_apis};
+use crate::api::{APIS, Api, ApiResult, RequestContext};
 use crate::metadata::{FeatureLevel, Features};
-use crate::protocol::latest::{StrBytes, decode, encode};
-use crate::protocol::{ApiKey, ErrorCode};
+use crate::protocol::{ApiKey, ErrorCode, StrBytes, decode, encode};
 use crate::server::UNSUPPORTED_VERSION;
 
 /// Requests contain the name and version of the client library since this version (KIP-511).
@@ -50,7 +49,7 @@ pub async fn api_versions(context: &RequestContext, version: i16, body: Bytes) -
         version = %software_version,
         "client software"
     );
-    context.connection.meter.window.set_software(&name);
+    context.connection.state.window.set_software(&name);
     // Only the first value is kept: clients send it once per connection.
     let _ = context.connection.software.set(Arc::new((name, software_version)));
     encode(version, &response(Some(version), &features))
@@ -66,12 +65,12 @@ fn software(request: &ApiVersionsRequest) -> (String, String) {
 fn response(version: Option<i16>, features: &Features) -> ApiVersionsResponse {
     let error = if version.is_some() { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
     // With the error, only the versions of ApiVersions itself: the client needs them to retry.
-    let listed = all_apis().filter(|api| version.is_some() || api.key == ApiKey::ApiVersions);
+    let listed = APIS.iter().filter(|api| version.is_some() || api.key == ApiKey::ApiVersions);
     let is_advertised = |api: &&Api| {
         features.telemetry || !matches!(api.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
     };
     let keys = listed.filter(is_advertised).map(|api| {
-        let key = ApiVersion::default().with_api_key(api.number());
+        let key = ApiVersion::default().with_api_key(api.key as i16);
         key.with_min_version(api.advertised_min).with_max_version(*api.versions.end())
     });
     let response = ApiVersionsResponse::default().with_error_code(error.code()).with_api_keys(keys.collect());
@@ -119,10 +118,7 @@ mod tests {
         assert_eq!(crate::api::find_api(0).unwrap().versions, 3..=13);
         let advertised = |telemetry| encoded(Some(4), &Features { telemetry, ..Features::default() });
         let response = advertised(true);
-        assert_eq!(
-            (response.api_keys.len(), advertised(false).api_keys.len()),
-            (all_apis().count(), all_apis().count() - 2)
-        );
+        assert_eq!((response.api_keys.len(), advertised(false).api_keys.len()), (APIS.len(), APIS.len() - 2));
         assert_eq!((response.api_keys[0].min_version, response.api_keys[0].max_version), (0, 13));
     }
 

@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use kafka_latest::messages::delete_groups_response::DeletableGroupResult;
-use kafka_latest::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use tokio::time::Instant;
 
 use crate::api::common::groups::error_of;
@@ -10,8 +10,7 @@ use crate::api::common::topics::default_deadline;
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::classic::ClassicGroupRequest;
 use crate::coordinator::share_partition::offsets::delete_share_group_state;
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{decode, encode};
+use crate::protocol::{ErrorCode, decode, encode};
 use crate::security::{Operation, Resource};
 
 /// DeleteGroups (API 42, KIP-229). The groups must have no members.

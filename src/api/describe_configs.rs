@@ -109,7 +109,7 @@ fn describe(
     };
     Ok(match &resource {
         ConfigResourceId::Topic(_) => topic::described(own).map(inheriting).collect(),
-        ConfigResourceId::Group(_) => group::all().map(inheriting).collect(),
+        ConfigResourceId::Group(_) => group::GROUP_CONFIGS.iter().map(inheriting).collect(),
         ConfigResourceId::ClientMetrics(_) => CLIENT_METRICS_CONFIGS.iter().map(inheriting).collect(),
         // Only the cluster-wide dynamic configs.
         ConfigResourceId::AllBrokers => {
@@ -302,7 +302,7 @@ mod tests {
         assert_eq!(describe_resource(TOPIC, "a b").err().unwrap().code(), ErrorCode::InvalidTopic);
         assert_eq!(describe_resource(1, "1").err().unwrap().code(), ErrorCode::InvalidRequest);
         // Groups and client metrics subscriptions exist as soon as they are configured.
-        assert_eq!(describe_resource(config_resource::GROUP, "g").unwrap().len(), group::all().count());
+        assert_eq!(describe_resource(config_resource::GROUP, "g").unwrap().len(), group::GROUP_CONFIGS.len());
         assert_eq!(describe_resource(config_resource::CLIENT_METRICS, "m").unwrap().len(), 3);
     }
 }

@@ -1,16 +1,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kafka_latest::messages::describe_log_dirs_response::{
+use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use kafka_latest::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use crate::api::common::topics::partitions_by_topic;
 use crate::api::{ApiResult, RequestContext};
 use crate::metadata::{RootState, Topic};
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{StrBytes, decode, encode, to_released};
+use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::replica::LocalShards;
 use crate::security::{Operation, Resource};
 use crate::types::{NodeId, Partition, ShardId};
@@ -34,7 +33,7 @@ pub async fn describe_log_dirs(context: &RequestContext, version: i16, body: Byt
     }
     let view = admin.cluster.view();
     let requested = request.topics.map(|topics| {
-        let topics = topics.into_iter().map(|topic| (to_released(&topic.topic).into(), topic.partitions));
+        let topics = topics.into_iter().map(|topic| (topic.topic, topic.partitions));
         partitions_by_topic(topics)
     });
     let replicated = replicated_partitions(&view, admin.cluster.node_id(), requested.as_ref());

@@ -1,15 +1,16 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use kafka_latest::messages::describe_share_group_offsets_request::{
+use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
-use kafka_latest::messages::describe_share_group_offsets_response::{
+use kafka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 };
-use kafka_latest::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
+use crate::api::common::error::error_message;
 use crate::api::common::share_groups::{DENIED_TOPIC_MESSAGE, ShareGroupError, ShareGroupSummary};
 use crate::api::common::topic_names::distinct;
 use crate::api::common::topics::map_concurrently;
@@ -18,8 +19,7 @@ use crate::coordinator::share_partition::SharePartitionManager;
 use crate::coordinator::share_partition::offsets::no_offset;
 use crate::coordinator::share_partition::wire::SharePartitionOffset;
 use crate::metadata::RootState;
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{StrBytes, decode, encode, error_message};
+use crate::protocol::{ErrorCode, StrBytes, decode, encode};
 use crate::security::{Operation, Permissions, Resource};
 use crate::types::{Partition, TopicId};
 

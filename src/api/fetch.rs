@@ -19,10 +19,10 @@ pub async fn fetch(context: &RequestContext, version: i16, body: Bytes) -> ApiRe
             &context.response_memory,
             &context.permissions,
             context.poll_time_max,
-            &context.connection.meter,
+            &context.connection.state,
         )
         .await;
-    let (admin, located_bytes) = (&context.services.admin, context.connection.meter.located_bytes.swap(0, Relaxed));
+    let (admin, located_bytes) = (&context.services.admin, context.connection.state.located_bytes.swap(0, Relaxed));
     if located_bytes > 0 && admin.quotas.is_enabled() {
         // The router adds the bytes of the response, and sets the throttle time for both.
         let client = admin.quota_client(&context.connection, context.client.client_id.as_deref());

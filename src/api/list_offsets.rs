@@ -18,8 +18,6 @@ use crate::security::Operation;
 use crate::shard::Writer;
 use crate::types::{LeaderEpoch, Timestamp};
 
-/// Later versions have the same fields.
-const LAST_SCHEMA: i16 = 10;
 /// Kafka's isolation level `read_committed`.
 const READ_COMMITTED: i8 = 1;
 
@@ -35,7 +33,7 @@ const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
 /// The body does not follow the protocol.
 pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let service = &context.services.fetch;
-    let request: ListOffsetsRequest = protocol::decode(version.min(LAST_SCHEMA), body)?;
+    let request: ListOffsetsRequest = protocol::decode(version, body)?;
     let (topics, mut duplicates) = without_duplicates(request.topics);
     let view = service.cluster.view();
     let mut lookups = Vec::new();
@@ -92,7 +90,7 @@ pub async fn list_offsets(context: &RequestContext, version: i16, body: Bytes) -
         }
         ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
     });
-    protocol::encode(version.min(LAST_SCHEMA), &ListOffsetsResponse::default().with_topics(topics.collect()))
+    protocol::encode(version, &ListOffsetsResponse::default().with_topics(topics.collect()))
 }
 
 async fn list_partition(

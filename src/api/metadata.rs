@@ -63,7 +63,7 @@ pub async fn metadata(context: &RequestContext, version: i16, body: Bytes) -> Ap
     let epochs = LeaderEpochs::collect(admin, topics_to_describe.iter().map(|topic| (*topic, all_live(topic)))).await;
     let zone = client.zone(&view, &admin.config.zone_mapping);
     let mut shards = partition_leaders::advertised_replicas(&view, zone, epochs.leaders());
-    let client_rack = Some(context.connection.meter.rack()).filter(|rack| !rack.is_empty());
+    let client_rack = Some(context.connection.state.rack()).filter(|rack| !rack.is_empty());
     if let Some(zone) = client_rack.and_then(|rack| admin.config.zone_mapping.resolve(rack, &known_zones(&view))) {
         partition_leaders::add_read_replicas(&mut shards, &view, zone);
     }
@@ -89,7 +89,7 @@ pub async fn metadata(context: &RequestContext, version: i16, body: Bytes) -> Ap
     } else {
         response.with_cluster_authorized_operations(0)
     };
-    metadata::encode_with_order(version, &response, &topics, |topic, index| {
+    metadata::encode(version, &response, &topics, |topic, index| {
         view.topic(topic.topic_id.into()).is_some_and(|topic| begins_with_leader(&view, topic, index))
     })
 }

@@ -103,8 +103,6 @@ mod write_txn_markers;
 
 use std::time::Duration;
 
-use kafka_latest::messages::ApiKey as AddedKey;
-
 pub(crate) use common::acls::ACLS_PER_REQUEST_MAX;
 pub(crate) use common::acls::binding as acl_binding;
 pub use common::admin::{AdminConfig, AdminService};
@@ -116,7 +114,6 @@ pub use common::groups::GroupService;
 pub use common::partition_leaders::advertised_replicas;
 pub use common::permission_rules::RequiredPermission;
 pub use common::router::ApiRouter;
-pub(crate) use common::table_entry::all_apis;
 pub use common::table_entry::{Api, find_api};
 pub use common::telemetry::TelemetryCounters;
 pub use common::topic_description::TopicDescriber;
@@ -365,26 +362,25 @@ pub static APIS: &[Api] = &[
         Last { since: 0 },
         handler!(describe_delegation_token),
     ),
-];
-
-/// The other APIs that brokers serve.
-static ADDED_APIS: &[Api] = &[
-    Api::added(
-        AddedKey::StreamsGroupHeartbeat,
+    Api::new(
+        ApiKey::StreamsGroupHeartbeat,
         0..=1,
         rules::STREAMS_GROUP_HEARTBEAT,
+        First { since: 0 },
         handler!(streams_group_heartbeat),
     ),
-    Api::added(
-        AddedKey::StreamsGroupDescribe,
+    Api::new(
+        ApiKey::StreamsGroupDescribe,
         0..=1,
         rules::DESCRIBE_GROUP_AND_TOPIC,
+        First { since: 0 },
         handler!(streams_group_describe),
     ),
-    Api::added(
-        AddedKey::StreamsGroupTopologyDescriptionUpdate,
+    Api::new(
+        ApiKey::StreamsGroupTopologyDescriptionUpdate,
         0..=0,
         rules::READ_GROUP,
+        First { since: 0 },
         handler!(streams_group_topology_description_update),
     ),
 ];

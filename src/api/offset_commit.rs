@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use kafka_latest::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use kafka_latest::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use crate::api::common::groups::error_of;
 use crate::api::common::leader_epochs::local_term;
@@ -8,8 +8,7 @@ use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
 use crate::api::{AdminService, ApiResult, RequestContext};
 use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit};
 use crate::metadata::RootState;
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{decode, encode, topic_ref};
+use crate::protocol::{ErrorCode, TopicRef, decode, encode};
 use crate::security::{Operation, Resource};
 use crate::shard::group::CommittedOffset;
 use crate::types::{LeaderEpoch, Offset, Partition};
@@ -33,7 +32,7 @@ pub async fn offset_commit(context: &RequestContext, version: i16, body: Bytes) 
     for topic in &request.topics {
         let found = if may_read_group {
             view.authorized_topic(
-                &topic_ref(version >= TOPIC_IDS_SINCE, &topic.name, topic.topic_id),
+                &TopicRef::new(version >= TOPIC_IDS_SINCE, &topic.name, topic.topic_id),
                 Operation::Read,
                 permissions,
             )

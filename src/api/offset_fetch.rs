@@ -1,17 +1,16 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-use kafka_latest::messages::offset_fetch_response::{
+use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
-use kafka_latest::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
 use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
-use crate::protocol::latest::{StrBytes, decode, encode, text, topic_ref};
-use crate::protocol::{ErrorCode, ProtocolError, TopicRef};
+use crate::protocol::{ErrorCode, ProtocolError, StrBytes, TopicRef, decode, encode, text};
 use crate::security::{Operation, Permissions, Resource};
 use crate::shard::group::CommittedOffset;
 use crate::types::{LeaderEpoch, Offset, Partition, TopicId};
@@ -44,7 +43,7 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
         for group in distinct(request.groups, |group| group.group_id.clone()) {
             let has_ids = version >= TOPIC_IDS_SINCE;
             let topics = group.topics.map(|all| {
-                all.into_iter().map(|t| (topic_ref(has_ids, &t.name, t.topic_id), t.partition_indexes)).collect()
+                all.into_iter().map(|t| (TopicRef::new(has_ids, &t.name, t.topic_id), t.partition_indexes)).collect()
             });
             let member_id = group.member_id.as_ref().map(|member| member.to_string());
             let group_id = &group.group_id;
@@ -64,7 +63,7 @@ pub async fn offset_fetch(context: &RequestContext, version: i16, body: Bytes) -
         return Err(ProtocolError::Invalid("null topics"));
     }
     let topics: RequestedPartitions = request.topics.map(|all| {
-        all.into_iter().map(|t| (topic_ref(false, &t.name, Default::default()), t.partition_indexes)).collect()
+        all.into_iter().map(|t| (TopicRef::new(false, &t.name, Default::default()), t.partition_indexes)).collect()
     });
     let response = OffsetFetchResponse::default();
     let group_id = &request.group_id;

@@ -64,7 +64,7 @@ pub async fn offset_for_leader_epoch(context: &RequestContext, version: i16, bod
     }
     // These reads are linearizable. With the state of a lagging replica, the client would truncate its log.
     let found = look_up_partitions(&service.replicas, &lookups).await;
-    let fetched_ends = &context.connection.meter.fetched_ends;
+    let fetched_ends = &context.connection.state.fetched_ends;
     let mut results = epochs.into_iter().zip(found.chunks(2)).map(|((location, client_epoch, requested), found)| {
         let end = requested.end(to_epoch_end(&found[0])?, to_epoch_end(&found[1])?);
         // After this error the client refreshes its metadata, and repeats the request with the epoch of its new position.

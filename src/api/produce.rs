@@ -16,7 +16,7 @@ pub async fn produce(context: &RequestContext, version: i16, body: Bytes) -> Api
         |view: &RootState| context.client.zone(view, &context.services.admin.config.zone_mapping).map(str::to_owned);
     let client = ProducingClient {
         permissions: &context.permissions,
-        meter: &context.connection.meter,
+        state: &context.connection.state,
         zone: &zone,
         can_move: true,
         is_java: context.client.is_java(),

@@ -88,7 +88,7 @@ pub(in crate::api) async fn repair(context: &RequestContext, version: i16, body:
 async fn handle(context: &RequestContext, request: &[u8]) -> Result<RepairResponse, String> {
     authorize(context, Operation::Describe, Resource::Cluster)?;
     let admin = &context.services.admin;
-    let repairer = admin.repairer.clone().ok_or("this broker does not compact objects")?;
+    let repairer = admin.repairer.clone();
     let damaged = repairer.catch_up_cache.damaged();
     match serde_json::from_slice(request).map_err(|e| e.to_string())? {
         RepairRequest::Reported => {

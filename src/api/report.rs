@@ -44,11 +44,11 @@ pub(in crate::api) async fn report(context: &RequestContext, version: i16, body:
         let result = mirror::handle(context, field, false).await;
         return encode(version, &DescribeClusterResponse::default().with_unknown_tagged_field(MIRROR_TAG, result));
     }
-    let Some((field, reports)) = fields.get(&REPORT_TAG).zip(context.services.admin.reports.as_ref()) else {
+    let Some(field) = fields.get(&REPORT_TAG) else {
         return describe_cluster(context, version, body).await;
     };
     let response = DescribeClusterResponse::default();
-    let response = match reports.report(&context.permissions, field).await {
+    let response = match context.services.admin.reports.report(&context.permissions, field).await {
         Ok(report) => response.with_unknown_tagged_field(REPORT_TAG, report),
         Err(e) => response.with_error_code(e.code.code()).with_error_message(Some(StrBytes::from_string(e.message))),
     };

@@ -16,29 +16,26 @@ use crate::types::{Offset, Partition, TopicId};
 /// The body does not follow the protocol.
 pub async fn share_acknowledge(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let manager = &context.services.share;
-    let (request, renews) = protocol::share::decode_share_acknowledge(version, body)?;
+    let request: ShareAcknowledgeRequest = protocol::decode(version, body)?;
     let lock_timeout_ms = manager.lock_timeout_ms(request.group_id.as_deref().map_or("", |group_id| group_id));
-    let result = acknowledge(context, request, renews).await;
-    let (response, lock_timeout_ms) = response(result, lock_timeout_ms);
-    protocol::share::encode_share_acknowledge(version, &response, lock_timeout_ms)
+    protocol::encode(version, &response(acknowledge(context, request).await, lock_timeout_ms))
 }
 
-/// The response, and its lock timeout. As in Kafka, that is 0 with an error, because it is a config of the group.
+/// As in Kafka, the lock timeout is 0 with an error, because it is a config of the group.
 fn response(
     result: Result<Vec<ShareAcknowledgeTopicResponse>, ErrorCode>,
     lock_timeout_ms: i32,
-) -> (ShareAcknowledgeResponse, i32) {
+) -> ShareAcknowledgeResponse {
     let response = ShareAcknowledgeResponse::default();
     match result {
-        Ok(topics) => (response.with_responses(topics), lock_timeout_ms),
-        Err(error) => (response.with_error_code(error.code()), 0),
+        Ok(topics) => response.with_responses(topics).with_acquisition_lock_timeout_ms(lock_timeout_ms),
+        Err(error) => response.with_error_code(error.code()),
     }
 }
 
 async fn acknowledge(
     context: &RequestContext,
     request: ShareAcknowledgeRequest,
-    renews: bool,
 ) -> Result<Vec<ShareAcknowledgeTopicResponse>, ErrorCode> {
     let manager = &context.services.share;
     let permissions = &context.permissions;
@@ -53,7 +50,7 @@ async fn acknowledge(
             let batches = partition.acknowledgement_batches.iter();
             let acks = parse_acks(
                 batches.map(|b| (Offset(b.first_offset), Offset(b.last_offset), &b.acknowledge_types[..])),
-                renews,
+                request.is_renew_ack,
             );
             (Partition { topic: topic.topic_id.into(), index: partition.partition_index }, acks)
         })
@@ -84,7 +81,7 @@ mod tests {
 
     #[test]
     fn an_error_does_not_show_the_lock_timeout_of_the_group() {
-        assert_eq!(response(Ok(Vec::new()), 30_000).1, 30_000);
-        assert_eq!(response(Err(ErrorCode::GroupAuthorizationFailed), 30_000).1, 0);
+        assert_eq!(response(Ok(Vec::new()), 30_000).acquisition_lock_timeout_ms, 30_000);
+        assert_eq!(response(Err(ErrorCode::GroupAuthorizationFailed), 30_000).acquisition_lock_timeout_ms, 0);
     }
 }

@@ -21,8 +21,8 @@ use crate::protocol::{self, ErrorCode, encode};
 use crate::security::Permissions;
 use crate::types::{FormatLevel, Offset, Partition, ResponseMemory, ShardId, TopicId};
 
-/// Versions 1 and 2 of the response have the same format.
-const RESPONSE_VERSION: i16 = 1;
+/// The acquire mode in which a member gets at most the requested records, instead of whole batches (KIP-1206).
+const RECORD_LIMIT: i8 = 1;
 /// Clients close their session after 30 s without a response, which counts as a delivery too.
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -44,20 +44,21 @@ type ShareFetchResults = Vec<(Partition, ShareFetchResult)>;
 /// The body does not follow the protocol.
 pub async fn share_fetch(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let manager = &context.services.share;
-    let whole_batches = !protocol::share::has_record_limit(version, body.clone())?
-        && manager.cluster.format_level() >= FormatLevel::THIRD;
-    let (request, renews) = protocol::share::decode_share_fetch(version, body)?;
+    let request: ShareFetchRequest = protocol::decode(version, body)?;
+    let whole_batches =
+        request.share_acquire_mode != RECORD_LIMIT && manager.cluster.format_level() >= FormatLevel::THIRD;
+    let renews = request.is_renew_ack;
     let lock_timeout_ms = manager.lock_timeout_ms(request.group_id.as_deref().map_or("", |group_id| group_id));
     let response = ShareFetchResponse::default();
     let results = match handle(context, request, renews, whole_batches).await {
         Ok(results) => results,
-        Err(error) => return encode(RESPONSE_VERSION, &response.with_error_code(error.code())),
+        Err(error) => return encode(version, &response.with_error_code(error.code())),
     };
     let mut topics: Vec<ShareFetchableTopicResponse> = Vec::new();
     let mut topic_indexes: HashMap<TopicId, usize> = HashMap::new();
     for (partition, result) in results {
         if !result.data.records.is_empty() {
-            context.connection.meter.add_sent(partition.topic, result.data.records.len());
+            context.connection.state.add_sent(partition.topic, result.data.records.len());
         }
         let index = *topic_indexes.entry(partition.topic).or_insert_with(|| {
             topics.push(ShareFetchableTopicResponse::default().with_topic_id(partition.topic.into()));
@@ -65,7 +66,7 @@ pub async fn share_fetch(context: &RequestContext, version: i16, body: Bytes) ->
         });
         topics[index].partitions.push(partition_response(partition.index, result));
     }
-    encode(RESPONSE_VERSION, &response.with_acquisition_lock_timeout_ms(lock_timeout_ms).with_responses(topics))
+    encode(version, &response.with_acquisition_lock_timeout_ms(lock_timeout_ms).with_responses(topics))
 }
 
 async fn handle(

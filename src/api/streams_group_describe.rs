@@ -1,18 +1,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kafka_latest::messages::streams_group_describe_response as response;
-use kafka_latest::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use kafka_protocol::messages::streams_group_describe_response as response;
+use kafka_protocol::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
 use crate::api::common::authorized_operations::GROUP_OPERATIONS;
+use crate::api::common::error::error_message;
 use crate::api::common::streams_groups::{admit, authorize_topics, by_subtopology};
 use crate::api::common::topic_names::distinct;
 use crate::api::{ApiResult, RequestContext};
 use crate::coordinator::group::GroupError;
 use crate::coordinator::group::streams::{Description, StreamsRequest, TaskOffsets};
 use crate::metadata::RootState;
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{decode, encode, error_message, text};
+use crate::protocol::{ErrorCode, decode, encode, text};
 use crate::security::{Operation, Resource};
 use crate::shard::group::streams::{InternalTopic, Role, StreamsMember, Task, Tasks, Topology};
 

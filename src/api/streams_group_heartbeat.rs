@@ -2,11 +2,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_latest::messages::streams_group_heartbeat_request::TaskOffset;
-use kafka_latest::messages::streams_group_heartbeat_response as response;
-use kafka_latest::messages::{StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response};
+use kafka_protocol::messages::streams_group_heartbeat_request::TaskOffset;
+use kafka_protocol::messages::streams_group_heartbeat_response as response;
+use kafka_protocol::messages::{StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response};
 use tokio::time::Instant;
 
+use crate::api::common::error::error_message;
 use crate::api::common::mutation_quota::MutationQuota;
 use crate::api::common::streams_groups::{admit, authorize_topics, by_subtopology, parse_pairs, parse_topology};
 use crate::api::common::topics::{creatable, map_concurrently};
@@ -16,8 +17,7 @@ use crate::coordinator::group::consumer::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
 use crate::coordinator::group::streams::{Heartbeat, HeartbeatReply, Layout, Status, StreamsRequest};
 use crate::dynamic_config::StreamsConfig;
 use crate::metadata::RootState;
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{StrBytes, decode, encode, error_message, text};
+use crate::protocol::{ErrorCode, StrBytes, decode, encode, text};
 use crate::security::Operation;
 use crate::shard::group::streams::{Role, Tasks, Topology};
 

@@ -1,12 +1,12 @@
 use bytes::Bytes;
-use kafka_latest::messages::{
+use kafka_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request, StreamsGroupTopologyDescriptionUpdateResponse as Response,
 };
 
+use crate::api::common::error::error_message;
 use crate::api::common::streams_groups::admit;
 use crate::api::{ApiResult, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{decode, encode, error_message};
+use crate::protocol::{ErrorCode, decode, encode};
 use crate::security::Operation;
 
 /// StreamsGroupTopologyDescriptionUpdate (API 93, KIP-1331). Refused, as by Kafka without a plugin.

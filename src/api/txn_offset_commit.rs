@@ -1,17 +1,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kafka_latest::messages::txn_offset_commit_response::{
+use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use kafka_latest::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use crate::api::common::groups::error_of;
 use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
 use crate::api::{ApiResult, GroupService, RequestContext};
 use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit, ProducerTransaction};
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{decode, encode, topic_ref};
+use crate::protocol::{ErrorCode, TopicRef, decode, encode};
 use crate::security::{Operation, Permissions, Resource};
 use crate::shard::group::CommittedOffset;
 use crate::shard::transaction::input_partition;
@@ -38,7 +37,7 @@ pub async fn txn_offset_commit(context: &RequestContext, version: i16, body: Byt
     let authorized = authorize(permissions, &request);
     let mut validated = ValidatedOffsets::with_limits_of(&view);
     for topic in &request.topics {
-        let name = topic_ref(version >= TOPIC_IDS_SINCE, &topic.name, topic.topic_id);
+        let name = TopicRef::new(version >= TOPIC_IDS_SINCE, &topic.name, topic.topic_id);
         let found = authorized.and_then(|()| view.authorized_topic(&name, Operation::Read, permissions));
         for partition in &topic.partitions {
             let offset = RequestedOffset {

@@ -3,19 +3,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use kafka_latest::messages::write_txn_markers_request::WritableTxnMarker;
-use kafka_latest::messages::write_txn_markers_response::{
+use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use kafka_latest::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use milepost_raft::COMMIT_TIME_MAX;
 
 use crate::api::{ApiResult, RequestContext};
 use crate::commit::TxnMarker;
 use crate::fetch::locate_partition;
 use crate::produce::{ProduceService, error_codes};
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{decode, encode};
+use crate::protocol::{ErrorCode, decode, encode};
 use crate::rpc::LeaderError;
 use crate::security::{Operation, Resource};
 use crate::shard::ANY_TRANSACTION;

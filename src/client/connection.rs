@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use kafka_protocol::ProtoError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
@@ -110,7 +109,7 @@ impl Connection {
         self.stream.flush().await.map_err(ClientError::Disconnected)?;
         let mut frame = self.read_frame().await?;
         self.used_at = Instant::now();
-        let malformed = |e: ProtoError| ClientError::Malformed(e.to_string());
+        let malformed = |e: anyhow::Error| ClientError::Malformed(e.to_string());
         let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version)).map_err(malformed)?;
         if header.correlation_id != self.correlation_id {
             return Err(ClientError::Malformed("it has the correlation id of another request".to_owned()));
@@ -118,7 +117,7 @@ impl Connection {
         R::Response::decode(&mut frame, version).map_err(malformed)
     }
 
-    fn encode<R: Request>(&self, version: i16, request: &R) -> Result<BytesMut, ProtoError> {
+    fn encode<R: Request>(&self, version: i16, request: &R) -> anyhow::Result<BytesMut> {
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
@@ -127,8 +126,7 @@ impl Connection {
         let mut frame = BytesMut::zeroed(LENGTH_BYTES);
         header.encode(&mut frame, R::header_version(version))?;
         request.encode(&mut frame, version)?;
-        let size = frame.len() - LENGTH_BYTES;
-        let length = i32::try_from(size).map_err(|_| ProtoError::FieldTooLarge { field: "request", size })?;
+        let length = i32::try_from(frame.len() - LENGTH_BYTES)?;
         frame[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         Ok(frame)
     }

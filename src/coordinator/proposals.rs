@@ -34,11 +34,7 @@ impl<C: Send + 'static> Proposals<C> {
     /// Proposes an entry. The runtime passes its result and the context to
     /// [`Coordinator::complete_proposal`](crate::coordinator::Coordinator::complete_proposal).
     pub fn propose(&mut self, entry: &ShardEntry, context: C) {
-        self.propose_encoded(entry.encode(), context);
-    }
-
-    pub(crate) fn propose_encoded(&mut self, entry: bytes::Bytes, context: C) {
-        let response = self.sequencers.propose(self.shard, entry);
+        let response = self.sequencers.propose(self.shard, entry.encode());
         let response = async move { (context, response.await.unwrap_or(RpcResponse::OutcomeUnknown)) };
         self.in_flight.push_back(response.boxed());
     }

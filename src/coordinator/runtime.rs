@@ -26,7 +26,7 @@ use crate::coordinator::proposals::{ProposalResult, Proposals};
 use crate::protocol::ErrorCode;
 use crate::replica::LocalShard;
 use crate::rpc::RpcResponse;
-use crate::shard::AddedEntry;
+use crate::shard::ShardEntry;
 use crate::types::ShardId;
 
 const QUEUE_MAX: usize = 1024;
@@ -115,7 +115,7 @@ impl<S: CoordinatorService> CoordinatorRuntime<S> {
     }
 
     /// Proposes an entry that no coordinator has to see. Returns whether it is applied.
-    pub(crate) async fn propose(&self, shard: ShardId, entry: &AddedEntry) -> bool {
+    pub(crate) async fn propose(&self, shard: ShardId, entry: &ShardEntry) -> bool {
         matches!(self.sequencers.propose_when_possible(shard, entry.encode()).await, RpcResponse::Done(_))
     }
 

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap::{CommandFactory, FromArgMatches};
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{Level, error, info, warn};
@@ -12,10 +12,8 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::broker::{BrokerServer, WithBrokerId, may_have_credentials, notify_systemd};
-use crate::cli;
-use crate::config::argument_checks::check_arguments;
-use crate::config::command_line::AddedCommand;
-use crate::config::{BrokersCommand, Cli, CliCommand, Config, LogFormat, PatternArgs};
+use crate::cli::{self, Cli, CliCommand, check_arguments};
+use crate::config::{Config, LogFormat};
 use crate::console::{Readiness, ReadinessState};
 use crate::dynamic_config::loggers;
 use crate::journal::Segments;
@@ -32,11 +30,7 @@ pub fn run_program() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads");
     let matches = Cli::command().get_matches();
     check_arguments(&matches);
-    crate::kafka_client::use_command_config(&matches);
-    let result = match AddedCommand::of(&matches) {
-        Some(command) => runtime.block_on(run_added(command)),
-        None => runtime.block_on(run(Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit()).command, &matches)),
-    };
+    let result = runtime.block_on(run(Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit()).command));
     // A shutdown would wait for blocking tasks, or cancel tasks while others wait for them, which then panic.
     std::mem::forget(runtime);
     match result {
@@ -48,51 +42,36 @@ pub fn run_program() -> ExitCode {
     }
 }
 
-async fn run(command: CliCommand, matches: &ArgMatches) -> anyhow::Result<()> {
+async fn run(command: CliCommand) -> anyhow::Result<()> {
     match command {
         CliCommand::Serve(args) => {
             if cli::config_wait::wait_for_file(&args).await?.is_break() {
                 return Ok(());
             }
-            serve(cli::kafka_settings::load_config(*args, matches)?).await
+            serve(cli::kafka_settings::load_config(*args)?).await
         }
         CliCommand::Inspect(command) => cli::inspect::run(command).await,
         CliCommand::Cluster { cluster, json } => cli::cluster::cluster(cluster, json).await,
         CliCommand::Health(args) => cli::health::run(&args).await,
-        CliCommand::Topic { name, cluster, json } => cli::topics::describe(&name, cluster, json).await,
-        CliCommand::Topics(command) => cli::topics::run_with(PatternArgs::of(matches), command).await,
+        CliCommand::Topics(command) => cli::topics::run(command).await,
         CliCommand::Groups(command) => cli::groups::run(command).await,
-        CliCommand::Brokers(BrokersCommand::List(args)) => cli::cluster::list_brokers(&args).await,
-        CliCommand::Brokers(BrokersCommand::Drain { broker, cluster, cancel, json }) => {
-            cli::drain::drain(broker, cluster, cancel, json).await
-        }
+        CliCommand::Brokers(command) => cli::brokers::run(command).await,
         CliCommand::FinalizeUpgrade(args) => cli::finalize_upgrade::run(args).await,
-        CliCommand::Cost(args) => cli::cost::run_with(matches, *args).await,
+        CliCommand::Cost(args) => cli::cost::run(*args).await,
         CliCommand::Audit { cluster, store, copies } => cli::audit::run(cluster, store, copies).await,
         CliCommand::Repair { topic, accept_loss, args } => cli::repair::run(topic, accept_loss, args).await,
         CliCommand::Restore(args) => cli::restore::run(*args).await,
         CliCommand::Certificate(command) => cli::certificate::run(command),
-        CliCommand::Config(command) => cli::config::run_with(matches, command).await,
+        CliCommand::Config(command) => cli::config::run(command).await,
         CliCommand::Completions { shell } => cli::config::completions(shell),
-    }
-}
-
-async fn run_added(command: AddedCommand) -> anyhow::Result<()> {
-    match command {
-        AddedCommand::Read(command) => cli::read::run(command).await,
-        AddedCommand::Write(command) => cli::write::run(command).await,
-        AddedCommand::Users(command) => cli::users::run(command).await,
-        AddedCommand::Acls(command) => cli::acls::run(command).await,
-        AddedCommand::Quotas(command) => cli::quotas::run(command).await,
-        AddedCommand::Transactions(command) => cli::transactions::run(command).await,
-        AddedCommand::Mirror(command) => cli::mirror::run(command).await,
-        AddedCommand::Diagnosis(command) => cli::diagnosis::run(command).await,
-        AddedCommand::Topics(command) => cli::trim::run(command).await,
-        AddedCommand::Groups(command) => cli::delete_group::run(command).await,
-        AddedCommand::RestoreTopic(command) => cli::undo::restore_topic(command).await,
-        AddedCommand::RestoreGroup(command) => cli::undo::restore_group(command).await,
-        AddedCommand::Brokers(command) => cli::remove_broker::run(command).await,
-        AddedCommand::Config(command) => cli::broker_configs::run(command).await,
+        CliCommand::Read(command) => cli::read::run(command).await,
+        CliCommand::Write(command) => cli::write::run(command).await,
+        CliCommand::Users(command) => cli::users::run(command).await,
+        CliCommand::Acls(command) => cli::acls::run(command).await,
+        CliCommand::Quotas(command) => cli::quotas::run(command).await,
+        CliCommand::Transactions(command) => cli::transactions::run(command).await,
+        CliCommand::Mirror(command) => cli::mirror::run(command).await,
+        CliCommand::Diagnosis(command) => cli::diagnosis::run(command).await,
     }
 }
 

@@ -85,8 +85,8 @@ fn http_client() -> HttpClient {
 /// Also reads PEM with a BOM, in UTF-16, or with indented lines, which `rustls_native_certs` skips without an error.
 /// Returns the numbers of added and of skipped certificates.
 fn add_certificates(roots: &mut rustls::RootCertStore, file: &[u8]) -> (usize, usize) {
-    // PEM is ASCII. These encodings add only zeros and bytes above it.
-    let text: String = file.iter().filter(|byte| (1..128).contains(*byte)).map(|byte| char::from(*byte)).collect();
+    // Files that were joined have a BOM each.
+    let text = encoding_rs::UTF_8.decode(file).0.replace('\u{feff}', "");
     let lines: Vec<&str> = text.split(['\r', '\n']).map(str::trim).collect();
     let text = lines.join("\n").replace("----------", "-----\n-----");
     roots.add_parsable_certificates(
@@ -109,6 +109,8 @@ mod tests {
         for unit in [u16::to_le_bytes, u16::to_be_bytes] {
             assert_eq!(count(&with_bom.encode_utf16().flat_map(unit).collect::<Vec<_>>()), (1, 0));
         }
+        let without_bom: Vec<u8> = pem.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(count(&without_bom), (0, 0));
         assert_eq!(count(with_bom.trim_end().repeat(2).as_bytes()), (2, 0));
         assert_eq!(count([&pem.replacen("\nM", "\n!", 1), pem].concat().as_bytes()), (1, 1));
     }

@@ -115,8 +115,8 @@ impl BucketRef<'_> {
     /// Whether this is the bucket of a zone, and has refused a request: it was deleted, or access was revoked. The
     /// findings of the operations "probe" and "marker" are not responses of the bucket.
     pub(super) fn is_refusing_zone(&self, error: &StorageError) -> bool {
-        let StorageError::Refused { operation, .. } = error else { return false };
-        self.zone.is_some() && !["probe", "marker"].contains(operation)
+        let is_finding = matches!(error, StorageError::Refused { operation: "probe" | "marker", .. });
+        self.zone.is_some() && error.is_refusal() && !is_finding
     }
 
     /// Adds the bucket's zone to an error.
@@ -125,6 +125,7 @@ impl BucketRef<'_> {
         if let StorageError::Retryable { reason, .. }
         | StorageError::OutcomeUnknown { reason, .. }
         | StorageError::Refused { reason, .. }
+        | StorageError::Denied { reason, .. }
         | StorageError::Full { reason, .. } = &mut error
         {
             *reason = format!("bucket of {zone}: {reason}");

@@ -57,6 +57,7 @@ async fn s3(options: S3ServerOptions) -> (S3Server, SharedStore) {
         endpoint: Some(server.url()),
         region: None,
         credentials: Some(credentials),
+        ..S3Config::default()
     };
     (server, Arc::new(S3Store::open(config).await.unwrap()))
 }

@@ -67,23 +67,11 @@ impl Durable<ObjectId> {
 
     /// Like [`Durable::put`], but sends a second PUT under the next attempt's name if the first takes longer than most.
     /// The result names the object that the store acknowledged first. The other name is never referenced: if that
-    /// object is stored too, it is an orphan.
+    /// object is stored too, it is an orphan. There is no second PUT while the link of `turn` is busy.
     ///
     /// # Errors
     /// Those of [`Durable::put`]; neither name must be used for other bytes.
-    pub async fn put_hedged(
-        store: &dyn ObjectStore,
-        paths: &ObjectPaths,
-        id: ObjectId,
-        bytes: ChunkedBytes,
-        deadline: Instant,
-        hedger: &Hedger,
-    ) -> Result<Durable<ObjectId>, StorageError> {
-        Durable::put_hedged_in_turn(store, paths, id, bytes, deadline, hedger, None).await
-    }
-
-    /// As [`Durable::put_hedged`]. There is no second PUT while the link is busy.
-    pub(crate) async fn put_hedged_in_turn(
+    pub(crate) async fn put_hedged(
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
         id: ObjectId,

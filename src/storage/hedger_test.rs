@@ -46,7 +46,7 @@ impl HedgeFixture {
     async fn put(&self) -> Result<Durable<ObjectId>, StorageError> {
         let deadline = Instant::now() + Duration::from_secs(30);
         let bytes = Bytes::from_static(b"records");
-        Durable::put_hedged(&self.store, &self.paths, FIRST, bytes.into(), deadline, &self.hedger).await
+        Durable::put_hedged(&self.store, &self.paths, FIRST, bytes.into(), deadline, &self.hedger, None).await
     }
 
     async fn has_object(&self, id: ObjectId) -> bool {

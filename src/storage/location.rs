@@ -8,7 +8,7 @@ use url::Url;
 use crate::config::mistakes;
 use crate::storage::ObjectKey;
 use crate::storage::cloud::{CloudConfig, Provider};
-use crate::storage::s3::{S3Config, S3Options};
+use crate::storage::s3::S3Config;
 use crate::types::input;
 
 const NO_CREDENTIALS: &str = "credentials belong in the environment, not in the URL";
@@ -16,7 +16,7 @@ const PARAMETERS: &str = "parameters begin with ? and are separated by &, as s3:
 
 #[derive(Debug)]
 pub enum Location {
-    S3(S3Config, S3Options),
+    S3(S3Config),
     Cloud(CloudConfig),
     Directory(PathBuf),
     Memory,
@@ -64,10 +64,16 @@ fn s3_location(url: &Url) -> Result<Location, String> {
         (_, Some(key)) => vec![sse("aws:kms"), ("x-amz-server-side-encryption-aws-kms-key-id", key)],
     };
     let has_bucket_in_path = parameters.one_of("addressing", &["path", "virtual"])?.map(|style| style == "path");
-    Ok(Location::S3(
-        S3Config { bucket, prefix, endpoint: parameters.endpoint()?, region: parameters.region()?, credentials: None },
-        S3Options { encryption_headers, has_bucket_in_path, uses_proxy: parameters.uses_proxy()? },
-    ))
+    Ok(Location::S3(S3Config {
+        bucket,
+        prefix,
+        endpoint: parameters.endpoint()?,
+        region: parameters.region()?,
+        credentials: None,
+        encryption_headers,
+        has_bucket_in_path,
+        uses_proxy: parameters.uses_proxy()?,
+    }))
 }
 
 fn cloud_location(url: &Url, parameters: &Parameters, provider: Provider) -> Result<Location, String> {
@@ -164,24 +170,24 @@ mod tests {
         locate(&Url::parse(url).map_err(|e| e.to_string())?)
     }
 
-    fn parse_s3(url: &str) -> (S3Config, S3Options) {
-        let Ok(Location::S3(config, options)) = parse(url) else { panic!("{url}") };
-        (config, options)
+    fn parse_s3(url: &str) -> S3Config {
+        let Ok(Location::S3(config)) = parse(url) else { panic!("{url}") };
+        config
     }
 
     #[test]
     fn an_s3_url_holds_bucket_prefix_endpoint_and_region() {
-        let (config, _) = parse_s3("s3://records/a/b?endpoint=http://127.0.0.1:9000&region=eu-west-1");
+        let config = parse_s3("s3://records/a/b?endpoint=http://127.0.0.1:9000&region=eu-west-1");
         assert_eq!(config.bucket, "records");
         assert_eq!(config.prefix, "a/b");
         assert_eq!(config.endpoint.as_deref(), Some("http://127.0.0.1:9000"));
         assert_eq!(config.region.as_deref(), Some("eu-west-1"));
-        assert_eq!(parse_s3("s3://records").0.prefix, "");
+        assert_eq!(parse_s3("s3://records").prefix, "");
     }
 
     #[test]
     fn encryption_is_off_by_default_and_a_key_implies_kms() {
-        let values = |url| parse_s3(url).1.encryption_headers.into_iter().map(|(_, value)| value).collect::<Vec<_>>();
+        let values = |url| parse_s3(url).encryption_headers.into_iter().map(|(_, value)| value).collect::<Vec<_>>();
         assert!(values("s3://b").is_empty());
         assert_eq!(values("s3://b?sse=aes256"), ["AES256"]);
         assert_eq!(values("s3://b?kms_key=arn:aws:kms:r:1:key/k"), ["aws:kms", "arn:aws:kms:r:1:key/k"]);

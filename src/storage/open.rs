@@ -59,9 +59,7 @@ pub(crate) async fn open_for_reading(url: &Url) -> Result<Arc<dyn ObjectStore>, 
 async fn open_observed(url: &Url) -> Result<(Arc<dyn ObjectStore>, Arc<Observed>), StorageError> {
     let observed = Arc::new(Observed::new(url.host_str().unwrap_or_default()));
     let store: Arc<dyn ObjectStore> = match locate(url).map_err(|reason| StorageError::refused("open", reason))? {
-        Location::S3(config, options) => {
-            on_store_threads(Arc::new(s3::connect(config, options, observed.clone()).await?))
-        }
+        Location::S3(config) => on_store_threads(Arc::new(s3::connect(config, observed.clone()).await?)),
         Location::Cloud(config) => {
             on_store_threads(Arc::new(CloudStore::open(config, cloud::environment(), observed.clone()).await?))
         }

@@ -7,7 +7,6 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
-use crate::storage::http::is_denied;
 use crate::storage::marker::STRAGGLER_TIMEOUT;
 use crate::storage::retry::{with_deadline, with_retries};
 use crate::storage::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, list_pages, paths};
@@ -28,8 +27,8 @@ const RACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// of the zones are checked individually; a minority of them may be unavailable.
 ///
 /// # Errors
-/// [`StorageError::Refused`] names the violated part of the contract, for the operator. After a transient error the
-/// result is unknown.
+/// [`StorageError::Refused`] names the violated part of the contract, for the operator, and
+/// [`StorageError::Denied`] a missing permission. After a transient error the result is unknown.
 pub async fn probe(store: &dyn ObjectStore, deadline: Instant) -> Result<(), StorageError> {
     probe_buckets(store, false, deadline).await
 }
@@ -52,7 +51,7 @@ pub(crate) async fn diagnose(store: &dyn ObjectStore, deadline: Instant, warning
         let observed = bucket.store.request_counters().into_iter().flat_map(|counters| counters.observed().warnings());
         warnings.extend(observed.map(|warning| format!("store: {name}{warning}")));
         for error in errors.into_iter().chain(expiration_rule(bucket.store)) {
-            let is_tolerated = error.is_transient() && !is_denied(&error) && bucket.zone.is_some() && has_majority;
+            let is_tolerated = error.is_transient() && !error.is_denied() && bucket.zone.is_some() && has_majority;
             let list = if is_tolerated { &mut *warnings } else { &mut problems };
             list.push(format!("store: {}", bucket.annotate_error(error)));
         }
@@ -119,12 +118,12 @@ async fn probe_bucket(store: &dyn ObjectStore, deadline: Instant) -> Vec<Storage
     let written = probe.check_writes().await;
     let mut errors: Vec<StorageError> = written.clone().err().into_iter().collect();
     // Any other error, such as a wrong key, would only be repeated.
-    let is_specific = |e: &StorageError| is_denied(e) || matches!(e, StorageError::Refused { operation: "probe", .. });
+    let is_specific = |e: &StorageError| e.is_denied() || matches!(e, StorageError::Refused { operation: "probe", .. });
     if !errors.iter().all(is_specific) {
         let _ = with_deadline("probe", deadline, store.delete(&probe.keys)).await;
         return errors;
     }
-    let exists = !errors.iter().any(is_denied);
+    let exists = !errors.iter().any(StorageError::is_denied);
     if exists {
         errors.extend(probe.check_reads(written.unwrap_or_default()).await.err());
     }
@@ -251,6 +250,9 @@ fn violation(step: &str, error: StorageError) -> StorageError {
         error if error.is_transient() => error,
         StorageError::Refused { operation, reason } => {
             StorageError::refused(operation, format!("{step} fails: {reason}"))
+        }
+        StorageError::Denied { operation, reason, .. } => {
+            StorageError::denied(operation, format!("{step} fails: {reason}"))
         }
         error => StorageError::refused("probe", format!("{step} fails: {error}")),
     }

@@ -105,7 +105,11 @@ async fn put_with_retries(
         }
     }
     Err(match error {
-        StorageError::Retryable { reason, .. } if may_be_written => StorageError::outcome_unknown("put", reason),
+        StorageError::Retryable { reason, .. } | StorageError::Denied { reason, is_transient: true, .. }
+            if may_be_written =>
+        {
+            StorageError::outcome_unknown("put", reason)
+        }
         error => error,
     })
 }

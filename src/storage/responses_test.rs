@@ -34,9 +34,7 @@ async fn open(url: &str, server: &ScriptedServer, variables: &[(&str, &str)]) ->
     let credentials = Some(Credentials::new("key\n", "secret\n", None, None, "test"));
     let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     Ok(match locate(&format!("{url}&endpoint={}", server.url).parse().unwrap()).unwrap() {
-        Location::S3(config, options) => {
-            Box::new(s3::connect(S3Config { credentials, ..config }, options, Arc::default()).await?)
-        }
+        Location::S3(config) => Box::new(s3::connect(S3Config { credentials, ..config }, Arc::default()).await?),
         Location::Cloud(config) => Box::new(CloudStore::open(config, variables, Arc::default()).await?),
         _ => unreachable!(),
     })

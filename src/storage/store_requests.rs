@@ -165,7 +165,7 @@ async fn page_after(
 ) -> Result<Option<ListPage>, StorageError> {
     let Some(key) = key else { return Ok(None) };
     match retried("list", || store.list(prefix, ListStart::After(key.clone()))).await {
-        Err(StorageError::Refused { .. }) => Ok(None),
+        Err(error) if error.is_refusal() => Ok(None),
         page => Ok(Some(page?).filter(|page| page.objects.first().map_or(page.next.is_none(), |of| of.key > key))),
     }
 }

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use clap::{CommandFactory, FromArgMatches};
+use clap::Parser;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -59,9 +59,7 @@ impl Fatal {
 }
 
 fn main() -> ExitCode {
-    let matches = Command::command().get_matches();
-    kafka_client::use_command_config(&matches);
-    let command = Command::from_arg_matches(&matches).and_then(Command::checked).unwrap_or_else(|e| e.exit());
+    let command = Command::parse().checked().unwrap_or_else(|e| e.exit());
     let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).with_target(false);
     tracing_subscriber::registry().with(log).with(Targets::new().with_target("milepost", Level::INFO)).init();
     crate::tls::crypto_provider().install_default().expect("it is the first");

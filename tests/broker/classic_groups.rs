@@ -422,7 +422,7 @@ async fn the_next_coordinator_has_all_acknowledged_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn librdkafka_gets_committed_offsets_from_every_replica() {
-    use kafka_latest::messages::{ApiVersionsRequest, GroupId, OffsetFetchRequest};
+    use kafka_protocol::messages::{ApiVersionsRequest, GroupId, OffsetFetchRequest};
     let cluster = crate::support::TestCluster::new(3);
     let brokers = cluster.start_all(&[0, 1, 2]).await;
     TestClient::connect(&brokers[0]).await.find_coordinator(crate::support::GROUP_KEY, "g").await;

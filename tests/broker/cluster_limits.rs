@@ -1,6 +1,6 @@
 //! Limits that an operator sets for the whole cluster, and the identity that clients can ask for.
 
-use kafka_latest::messages::{ApiVersionsRequest, DeleteTopicsRequest, TopicName};
+use kafka_protocol::messages::{ApiVersionsRequest, DeleteTopicsRequest, TopicName};
 use milepost::protocol::ErrorCode;
 
 use crate::configs::{BROKER_RESOURCE, GROUP_RESOURCE, SET, alter};

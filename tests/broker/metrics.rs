@@ -53,36 +53,6 @@ async fn every_exported_metric_is_documented_and_all_names_are_unique() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deprecated_names_count_the_same_as_the_current_ones() {
-    let dir = tempfile::tempdir().unwrap();
-    let (broker, mut client, address, _port) = start_broker_with_metrics(dir.path()).await;
-    let topic = TestTopic::create(&mut client, 1, &[]).await;
-    topic.produce_records(&mut client, 3).await;
-    topic.fetch_partition(&mut client, 12, 0, 1 << 20).await;
-    let read = async |name: &str| read_gauge(address, &format!("milepost_{name}")).await;
-    for (old, current) in [
-        ("connections_accepted_total", r#"connections_total{result="accepted"}"#),
-        ("cache_hits_total", r#"cache_reads_total{result="memory"}"#),
-    ] {
-        let value = read(old).await;
-        assert!(value > 0.0, "{old}");
-        assert_eq!(value, read(current).await, "{old}");
-    }
-    // The traffic of connections is collected periodically.
-    for (old, direction) in [("client_bytes_in_total", "received"), ("client_bytes_out_total", "sent")] {
-        let is_counted = async || {
-            let response = read_metrics(address).await;
-            let is_current = |line: &&str| line.starts_with("milepost_client_bytes_total{") && line.contains(direction);
-            let value_of = |line: &str| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap();
-            let current: f64 = response.lines().filter(is_current).map(value_of).sum();
-            current > 0.0 && read(old).await == current
-        };
-        wait_until(old, is_counted).await;
-    }
-    broker.shut_down().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_are_counted_by_error_and_their_stages_add_up() {
     let dir = tempfile::tempdir().unwrap();
     let (broker, mut client, address, _port) = start_broker_with_metrics(dir.path()).await;

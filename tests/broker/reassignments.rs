@@ -8,7 +8,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::*;
 use milepost::broker::{BrokerServer, StartError};
-use milepost::config::ClusterArgs;
+use milepost::cli::args::ClusterArgs;
 use milepost::metadata::{RegistrationError, RootState};
 use milepost::protocol::ErrorCode;
 use milepost::types::BrokerId;

@@ -1,4 +1,4 @@
-//! `milepost cluster`, `milepost topic` and `milepost audit` against running brokers.
+//! `milepost cluster`, `milepost topics describe` and `milepost audit` against running brokers.
 
 use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
@@ -41,7 +41,7 @@ async fn status_through_any_address_contains_leaders_and_partitions() {
     let zones: Vec<&Value> = status["zones"].as_array().unwrap().iter().map(|zone| &zone["zone"]).collect();
     assert_eq!(zones, ["z0"]);
 
-    let status = run_milepost(&["topic", TOPIC], broker.address().port()).await;
+    let status = run_milepost(&["topics", "describe", TOPIC], broker.address().port()).await;
     let partitions = status["partitions"].as_array().unwrap();
     assert_eq!(partitions.len(), 2);
     let first = &partitions[0];
@@ -83,7 +83,7 @@ async fn stored_bytes_are_either_live_or_unreferenced() {
     let topic = TestTopic::create(&mut client, 1, &[("retention.ms", "-1")]).await;
     assert_eq!(topic.produce_records(&mut client, 10).await.error_code, 0);
     wait_until("a garbage collection after the last change", async || {
-        let status = run_milepost(&["topic", TOPIC], broker.address().port()).await;
+        let status = run_milepost(&["topics", "describe", TOPIC], broker.address().port()).await;
         let store = |name: &str| status["store"][name].as_u64().unwrap_or(0);
         // The footer of an object is never referenced.
         store("unreferenced_bytes") > 0 && status["bytes"] == store("bytes") - store("unreferenced_bytes")

@@ -1,8 +1,8 @@
 //! Streams groups (KIP-1071) over sockets. Real applications run in tests/conformance.
 
-use kafka_latest::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka_latest::messages::streams_group_heartbeat_request::{CopartitionGroup, Subtopology, TopicInfo, Topology};
-use kafka_latest::messages::*;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::streams_group_heartbeat_request::{CopartitionGroup, Subtopology, TopicInfo, Topology};
+use kafka_protocol::messages::*;
 use milepost::protocol::ErrorCode;
 use uuid::Uuid;
 

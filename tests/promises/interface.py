@@ -42,7 +42,6 @@ REPORTS = [
         "cluster",
         "topics list",
         "topics describe orders",
-        "topic orders",
         "groups list",
         "groups describe readers",
         "brokers list",

@@ -179,7 +179,7 @@ reassign_partitions() {
     fails at reassign.ReassignPartitionsCommand --execute --reassignment-json-file "$plan" || return
     contains 'moved together' "$TEST_DIR/refused" || return
     # With all partitions of the shard in the request, the shard moves and its records stay readable.
-    "$CLUSTER_BIN/milepost" topic tools.moved --bootstrap "$CLUSTER_BOOTSTRAP" --json >"$out" || return
+    "$CLUSTER_BIN/milepost" topics describe tools.moved --bootstrap "$CLUSTER_BOOTSTRAP" --json >"$out" || return
     shard_plan "$(json 'd["partitions"][0]["shard"]' <"$out")" "${spare// /}" >"$plan" || return
     at reassign.ReassignPartitionsCommand --execute --reassignment-json-file "$plan" >"$out" || { cat "$out" && return 1; }
     contains 'Successfully started partition reassignment' "$out" || return
@@ -202,7 +202,7 @@ is_reassigned() {
 shard_plan() {
     local topic
     for topic in $(at TopicCommand --list); do
-        "$CLUSTER_BIN/milepost" topic "$topic" --bootstrap "$CLUSTER_BOOTSTRAP" --json || return
+        "$CLUSTER_BIN/milepost" topics describe "$topic" --bootstrap "$CLUSTER_BOOTSTRAP" --json || return
     done | python3 -c "
 import json, sys
 text, at, partitions = sys.stdin.read(), 0, []
@@ -272,12 +272,12 @@ milepost_cluster() {
 milepost_topic() {
     local out=$TEST_DIR/status
     create tools.shown 2 && fill tools.shown >/dev/null || return
-    "$CLUSTER_BIN/milepost" topic tools.shown --bootstrap "$CLUSTER_BOOTSTRAP" >"$out" || return
+    "$CLUSTER_BIN/milepost" topics describe tools.shown --bootstrap "$CLUSTER_BOOTSTRAP" >"$out" || return
     contains '^topic tools.shown ' "$out" && contains '^PARTITION +SHARD +LEADER' "$out" && contains '^az3 ' "$out" || return
-    "$CLUSTER_BIN/milepost" topic tools.shown --bootstrap "$CLUSTER_BOOTSTRAP" --json >"$out" || return
+    "$CLUSTER_BIN/milepost" topics describe tools.shown --bootstrap "$CLUSTER_BOOTSTRAP" --json >"$out" || return
     same "$(json 'sum(p["high_watermark"] for p in d["partitions"])' <"$out")" "$RECORDS" || return
     same "$(json 'd["bytes"] > 100 * 1000 and d["pointers"] > 0 and all(p["objects"] > 0 for p in d["partitions"] if p["pointers"])' <"$out")" True || return
-    fails "$CLUSTER_BIN/milepost" topic tools.none --bootstrap "$CLUSTER_BOOTSTRAP"
+    fails "$CLUSTER_BIN/milepost" topics describe tools.none --bootstrap "$CLUSTER_BOOTSTRAP"
 }
 
 install_java || fail "installing Kafka's tools"

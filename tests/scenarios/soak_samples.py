@@ -104,7 +104,10 @@ def pointers(milepost, bootstrap):
     found = {"load": 0, "history": 0}
     for topic in AdminClient({"bootstrap.servers": bootstrap}).list_topics(timeout=30).topics:
         status = subprocess.run(
-            [milepost, "topic", topic, "--json", "--bootstrap", bootstrap], capture_output=True, text=True, timeout=60
+            [milepost, "topics", "describe", topic, "--json", "--bootstrap", bootstrap],
+            capture_output=True,
+            text=True,
+            timeout=60,
         )
         if status.returncode == 0:
             kind = "history" if topic.startswith("history") else "load"

@@ -11,8 +11,9 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use milepost::cli::args::ClusterArgs;
 use milepost::cli::drain::drain;
-use milepost::config::{ClusterArgs, HostPort};
+use milepost::config::HostPort;
 use milepost::types::BrokerId;
 use tokio::time::sleep;
 use turmoil::Sim;

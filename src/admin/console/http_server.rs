@@ -31,12 +31,8 @@ struct SharedRoutes {
 }
 
 impl HttpServer {
-    pub fn start(listener: TcpListener, readiness: Readiness) -> HttpServer {
-        HttpServer::start_with_tls(listener, readiness, None)
-    }
-
     /// With `tls`, the port accepts both HTTP and HTTPS.
-    pub(crate) fn start_with_tls(listener: TcpListener, readiness: Readiness, tls: Option<ListenerTls>) -> HttpServer {
+    pub(crate) fn start(listener: TcpListener, readiness: Readiness, tls: Option<ListenerTls>) -> HttpServer {
         let listener = TlsListener::new(LimitedListener::new(listener), tls);
         let routes = Arc::new(SharedRoutes { readiness, attached: RwLock::default() });
         let router = Router::new()

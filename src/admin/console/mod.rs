@@ -56,17 +56,12 @@ pub(crate) use tls_listener::open_tls;
 pub(crate) const LISTENER: &str = "console";
 
 /// The routes of a running broker, for [`HttpServer::attach`].
-pub fn routes(sources: MetricSources, history: Arc<HistoryRecorder>) -> Router {
-    all_routes(sources, history, None, None, None, None)
-}
-
-/// As [`routes`], with the metrics of the log archive, with records, with mirrors and with the tokens of a listener.
-pub(crate) fn all_routes(
+pub(crate) fn routes(
     sources: MetricSources,
     history: Arc<HistoryRecorder>,
-    archive: Option<Arc<Archive>>,
-    fetch: Option<Arc<FetchService>>,
-    mirrors: Option<Arc<Mirrors>>,
+    archive: Arc<Archive>,
+    fetch: Arc<FetchService>,
+    mirrors: Arc<Mirrors>,
     token_keys: Option<Arc<Jwks>>,
 ) -> Router {
     let gate = access::Gate::new(&sources, token_keys);

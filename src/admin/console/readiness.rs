@@ -91,12 +91,8 @@ impl Readiness {
 
     /// Updates the state of a registered broker until the task is aborted. Sends requests only after the loss of its
     /// data directory, until it is ready.
-    pub async fn monitor(self, cluster: Cluster, shards: Arc<LocalShards>) {
-        self.monitor_start(cluster, shards, Arc::new(AtomicBool::new(true))).await;
-    }
-
-    /// As [`Readiness::monitor`], for a broker whose client ports open later.
-    pub(crate) async fn monitor_start(self, cluster: Cluster, shards: Arc<LocalShards>, is_listening: Arc<AtomicBool>) {
+    /// The broker is not ready before `is_listening` is set.
+    pub(crate) async fn monitor(self, cluster: Cluster, shards: Arc<LocalShards>, is_listening: Arc<AtomicBool>) {
         let mut contact = LeaderContact::default();
         let mut has_caught_up = false;
         let started = Instant::now();

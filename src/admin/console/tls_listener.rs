@@ -24,9 +24,7 @@ const HANDSHAKE_RECORD: u8 = 22;
 
 /// Reads `console_keystore`, if it is set, and follows its changes.
 pub(crate) fn open_tls(config: &Config, expiry: &CertificateExpiry) -> Result<Option<ListenerTls>, ListenerTlsError> {
-    let passwords = config.password_files(None);
-    let tls =
-        config.console_tls.clone().map(|settings| ListenerTls::with_passwords(settings, passwords, LISTENER, expiry));
+    let tls = config.console_tls.clone().map(|settings| ListenerTls::open(settings, LISTENER, expiry));
     tls.transpose().map_err(|error| match error.setting {
         "ssl_keystore_location" => ListenerTlsError { setting: "console_keystore", ..error },
         _ => error,
@@ -41,7 +39,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// The address is unspecified if an embedding program serves the routes itself.
+    /// The address is unspecified if the request has no [`ConnectInfo`].
     pub fn of(request: &Request) -> Peer {
         let unknown = Peer { address: (Ipv4Addr::UNSPECIFIED, 0).into(), is_encrypted: false };
         request.extensions().get::<ConnectInfo<Peer>>().map_or(unknown, |peer| peer.0)

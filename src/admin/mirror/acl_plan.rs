@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 
 use super::acl_scope::{Acls, Resources, Scope, implies, named};
 use super::ownership::Owner;
-use crate::config::access_args::is_acl_network;
 use crate::security::PermissionType::{Allow, Deny};
-use crate::security::{AclBinding, Operation, Principal, ResourceType, WILDCARD};
+use crate::security::{AclBinding, Operation, Principal, ResourceType, WILDCARD, is_acl_network};
 use crate::types::FormatLevel;
 
 /// Of each kind, in one entry.

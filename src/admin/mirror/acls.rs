@@ -1,6 +1,7 @@
 //! Copies the ACLs of topics, groups and transactional ids. Those of the cluster resource stay local.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use kafka_protocol::messages::DescribeAclsRequest;
@@ -9,15 +10,16 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use super::acl_plan::{AclPlan, AclState, plan};
 use super::acl_scope::{Acls, Resources, Scope, implies};
 use super::compare::limited;
+use super::local_cluster::LocalCluster;
 use super::revoked_acls::revoked;
 use super::source::{Source, SourceMetadata, check};
 use super::source_groups::group_selection;
 use super::topics::matching;
-use super::{GROUPS_OF_TOPICS, Mirrors, NamePattern};
-use crate::api::acl_binding;
+use super::{GROUPS_OF_TOPICS, NamePattern};
+use crate::api::{AdminService, acl_binding};
 use crate::metadata::{Mirror, MirrorChange};
 use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::{AclBinding, AuthorizerMode, ResourceType, WILDCARD};
+use crate::security::{AclBinding, Authorizer, AuthorizerMode, ResourceType, WILDCARD};
 
 /// Kafka's code in filters.
 const ANY: i8 = 1;
@@ -70,7 +72,14 @@ impl Source {
     }
 }
 
-impl Mirrors {
+/// Copies ACLs, except those that clients have deleted here.
+pub(super) struct AclCopier {
+    pub local: Arc<LocalCluster>,
+    pub admin: Arc<AdminService>,
+    pub authorizer: Authorizer,
+}
+
+impl AclCopier {
     /// Also returns the ACLs of the source.
     pub(super) async fn plan_acls(
         &self,
@@ -93,7 +102,7 @@ impl Mirrors {
             let (listed, _) = source.list_groups(metadata, &group_selection(&mirror.settings)?).await;
             groups.extend(listed.into_iter().map(|group| group.id));
         }
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let scope = Scope::new(&view, (&source.name, mirror), &topics, groups)?;
         let local: Acls = view.acls().iter().cloned().collect();
         let revoked = revoked(&view, (&source.name, mirror), &local);
@@ -108,15 +117,15 @@ impl Mirrors {
     pub(super) async fn copy_acls(&self, source: &Source, metadata: &SourceMetadata) -> anyhow::Result<Vec<String>> {
         let name = &source.name;
         for _ in 0..ATTEMPTS_MAX {
-            let mirror = self.cluster.view().mirror(name).context("the mirror is deleted")?.clone();
+            let mirror = self.local.cluster.view().mirror(name).context("the mirror is deleted")?.clone();
             let (AclPlan { created, deleted, notes, .. }, at_source) =
                 self.plan_acls(source, metadata, &mirror).await?;
-            if self.cluster.view().mirror(name) != Some(&mirror) {
+            if self.local.cluster.view().mirror(name) != Some(&mirror) {
                 continue;
             }
             if !created.is_empty() || !deleted.is_empty() {
                 self.admin.audit_log.log_copied_acls(name, &created, &deleted);
-                self.change(MirrorChange::ChangeAcls { mirror: name.clone(), created, deleted }).await?;
+                self.local.change(MirrorChange::ChangeAcls { mirror: name.clone(), created, deleted }).await?;
             }
             self.retain_revoked(name, |acl| implies(&at_source, acl)).await?;
             return Ok(notes);

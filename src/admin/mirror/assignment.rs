@@ -8,21 +8,23 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::Mirrors;
 use super::fetcher::Fetcher;
+use super::findings::Findings;
 use super::first_offsets::FirstOffsets;
-use super::source::{Source, SourceBroker, SourceMetadata, text};
+use super::local_cluster::LocalCluster;
+use super::local_offsets::LocalLogs;
+use super::source::{Source, SourceBroker, SourceMetadata, Sources, text};
 use super::uploader::Uploads;
 use crate::commit::SlotResolver;
 use crate::config::HostPort;
 use crate::dynamic_config::TopicClass;
 use crate::metadata::{MirrorTopic, RootState, Topic, slice_of};
 use crate::types::{BrokerId, LeaderEpoch, Partition, ShardId, StorageClass, Timestamp, TopicId};
-use crate::zone::known_zones;
+use crate::zone::{ZoneMapping, known_zones};
 
 const TICK: Duration = Duration::from_millis(500);
 const METADATA_AGE_MAX: Duration = Duration::from_secs(10);
@@ -56,7 +58,7 @@ pub(super) struct Assignment {
 
 /// Shared by the fetchers of a mirror.
 pub(super) struct FetchContext {
-    pub mirrors: Arc<Mirrors>,
+    pub copying: Arc<Copying>,
     pub source: Arc<Source>,
     pub uploads: Uploads,
     pub slots: SlotResolver,
@@ -66,18 +68,29 @@ pub(super) struct FetchContext {
     pub next_fetch: Mutex<Instant>,
 }
 
-impl Mirrors {
+/// Shared by all tasks that copy partitions on this broker.
+pub(super) struct Copying {
+    pub local: Arc<LocalCluster>,
+    pub logs: Arc<LocalLogs>,
+    pub findings: Arc<Findings>,
+    pub zones: ZoneMapping,
+    /// Bytes between the request of a fetch and the commit of its records.
+    pub memory: Arc<Semaphore>,
+    pub memory_bytes: usize,
+}
+
+impl Copying {
     pub(super) async fn assign_partitions(self: &Arc<Self>, source: &Arc<Source>, uploads: Uploads) {
         let context = Arc::new(FetchContext {
-            mirrors: self.clone(),
+            copying: self.clone(),
             source: source.clone(),
             uploads,
-            slots: SlotResolver::new(self.cluster.clone(), self.shards.clone()),
+            slots: SlotResolver::new(self.local.cluster.clone(), self.local.shards.clone()),
             first_offsets: FirstOffsets::default(),
             needs_metadata: AtomicBool::new(true),
             next_fetch: Mutex::new(Instant::now()),
         });
-        tokio::join!(context.first_offsets.follow(&self.cluster, source), self.run_fetchers(&context));
+        tokio::join!(context.first_offsets.follow(&self.local.cluster, source), self.run_fetchers(&context));
     }
 
     async fn run_fetchers(&self, context: &Arc<FetchContext>) {
@@ -86,7 +99,7 @@ impl Mirrors {
         let mut fetchers: BTreeMap<i32, watch::Sender<Assignment>> = BTreeMap::new();
         let (mut metadata, mut requested_at, mut partition_count) = (None, Instant::now(), 0);
         loop {
-            let view = self.cluster.view();
+            let view = self.local.cluster.view();
             let topics = copied_topics(&view, &source.name);
             let count = topics.iter().map(|(topic, _)| topic.live_partitions).sum();
             let is_outdated = std::mem::replace(&mut partition_count, count) != count
@@ -117,19 +130,6 @@ impl Mirrors {
         }
     }
 
-    /// One warning for all racks of the source that are no zone here.
-    pub(super) fn unknown_racks(&self, metadata: &SourceMetadata) -> Option<String> {
-        let view = self.cluster.view();
-        let known = known_zones(&view);
-        let racks = metadata.brokers.values().filter_map(|broker| broker.rack.as_deref());
-        let unknown = BTreeSet::from_iter(racks.filter(|rack| self.zones.resolve(rack, &known).is_none()));
-        let first = unknown.first().filter(|_| known.len() > 1)?;
-        Some(format!(
-            "the source's racks {unknown:?} are no zones of this cluster, so their records cross zones. If the source is in this \
-             region, add each rack to the setting zone_aliases of all brokers, as {first}=ZONE"
-        ))
-    }
-
     /// By the id of the source leader.
     fn assign(&self, view: &RootState, mirror: &str, metadata: &SourceMetadata) -> BTreeMap<i32, Assignment> {
         let known = known_zones(view);
@@ -150,8 +150,8 @@ impl Mirrors {
                 source_id: copy.source_id,
                 revision: copy.revision,
                 epoch_base: local.epoch_base,
-                class: TopicClass::of(&local.configs, self.resolver(view)).bucket(),
-                stale_at: self.stale_at(view, local, copy),
+                class: TopicClass::of(&local.configs, self.local.resolver(view)).bucket(),
+                stale_at: self.local.stale_at(view, local, copy),
             });
             for ((index, &shard), &(leader, leader_epoch)) in (0..).zip(local.live_placement()).zip(&source.partitions)
             {
@@ -161,7 +161,7 @@ impl Mirrors {
                 let slice = slice_of(&partition);
                 let broker = serving(of_shard, slice).or_else(|| alive.get(slice.checked_rem(alive.len())?).copied());
                 all += 1;
-                if broker != Some(self.cluster.broker_id()) {
+                if broker != Some(self.local.cluster.broker_id()) {
                     continue;
                 }
                 own += 1;
@@ -179,6 +179,21 @@ impl Mirrors {
         let share = rate.map(|rate| rate as f64 * f64::from(own) / f64::from(all));
         assignments.values_mut().for_each(|assignment| assignment.bytes_per_second = share);
         assignments
+    }
+}
+
+impl Sources {
+    /// One warning for all racks of the source that are no zone here.
+    pub(super) fn unknown_racks(&self, metadata: &SourceMetadata) -> Option<String> {
+        let view = self.cluster.view();
+        let known = known_zones(&view);
+        let racks = metadata.brokers.values().filter_map(|broker| broker.rack.as_deref());
+        let unknown = BTreeSet::from_iter(racks.filter(|rack| self.zones.resolve(rack, &known).is_none()));
+        let first = unknown.first().filter(|_| known.len() > 1)?;
+        Some(format!(
+            "the source's racks {unknown:?} are no zones of this cluster, so their records cross zones. If the source is in this \
+             region, add each rack to the setting zone_aliases of all brokers, as {first}=ZONE"
+        ))
     }
 }
 

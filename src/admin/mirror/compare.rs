@@ -2,20 +2,24 @@
 //! changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::acl_plan::{is_for_any, writers};
 use super::acl_scope::{Acls, Resources, implies, named};
+use super::acls::AclCopier;
 use super::group_states::group_states;
-use super::local_groups::NOT_UPGRADED;
+use super::local_cluster::LocalCluster;
+use super::local_groups::GroupClient;
 use super::poll::Copy;
-use super::source::{Source, SourceMetadata, text};
+use super::source::{Source, SourceMetadata, Sources, text};
 use super::source_groups::{group_selection, local_ids};
 use super::topics::matching;
-use super::{Comparison, GroupState, MirrorReport, Mirrors, NamePattern};
+use super::{Comparison, GroupState, MirrorReport, NamePattern};
 use crate::metadata::{Mirror, MirrorState};
 use crate::security::{AclBinding, ResourceType};
 
@@ -60,7 +64,16 @@ impl Comparison {
     }
 }
 
-impl Mirrors {
+/// Compares copies with their source.
+pub(super) struct Comparer {
+    pub local: Arc<LocalCluster>,
+    pub sources: Arc<Sources>,
+    pub groups: Arc<GroupClient>,
+    pub acls: Arc<AclCopier>,
+    pub comparisons: Semaphore,
+}
+
+impl Comparer {
     pub(super) async fn compare(&self, name: &str, pattern: &NamePattern) -> Comparison {
         let mut all = Comparison::default();
         if let Err(e) = self.compare_into(name, pattern, &mut all).await {
@@ -72,9 +85,9 @@ impl Mirrors {
     async fn compare_into(&self, name: &str, pattern: &NamePattern, all: &mut Comparison) -> anyhow::Result<()> {
         let deadline = Instant::now() + COMPARISON_TIMEOUT;
         let _permit = until(deadline, async { Ok(self.comparisons.acquire().await?) }).await?;
-        let (mirror, source) = self.source_of(name)?;
+        let (mirror, source) = self.sources.source_of(name)?;
         let metadata = until(deadline, source.metadata(None)).await?;
-        let mut copies = self.copies(name, |_| true);
+        let mut copies = self.local.copies(name, |_| true);
         copies.retain(|(topic, _)| pattern.matches(&topic.name));
         all.add("topics", compare_topics(&metadata, &mirror, pattern, &mut copies));
         let subject = Subject { source: &source, metadata: &metadata, mirror: &mirror, copies: &copies };
@@ -88,11 +101,11 @@ impl Mirrors {
     async fn compare_configs(&self, subject: &Subject<'_>) -> anyhow::Result<Comparison> {
         let names: Vec<&str> = subject.copies.iter().map(|(topic, _)| topic.name.as_str()).collect();
         let described = subject.source.describe_configs(subject.metadata, &names).await?;
-        let (view, mut result) = (self.cluster.view(), Comparison::default());
+        let (view, mut result) = (self.local.cluster.view(), Comparison::default());
         for ((topic, _), configs) in subject.copies.iter().zip(described) {
             match configs {
                 Ok(configs) => {
-                    let differences = configs.differences(&topic.configs, self.resolver(&view));
+                    let differences = configs.differences(&topic.configs, self.local.resolver(&view));
                     result.differences.extend(differences.iter().map(|line| format!("topic {}: {line}", topic.name)));
                 }
                 Err(e) => result.add(&format!("the configs of {}", topic.name), Err(e)),
@@ -110,8 +123,8 @@ impl Mirrors {
         let ids = local_ids(metadata, copies);
         let mut theirs = source.read_groups(metadata, &ids, is_read).await;
         theirs.errors.extend(source.hidden_groups(metadata).await.map(|reason| (None, reason)));
-        let mut ours = self.local_groups(&ids.values().copied().collect()).await?.context(NOT_UPGRADED)?;
-        self.add_share_groups(&mut ours, &theirs).await?;
+        let mut ours = self.groups.local_groups(&ids.values().copied().collect()).await?;
+        self.groups.add_share_groups(&mut ours, &theirs).await?;
         let names: BTreeMap<_, _> = ids.iter().map(|(name, id)| (*id, name)).collect();
         let is_selected = group_selection(&mirror.settings)?;
         let mut result = Comparison::default();
@@ -139,7 +152,7 @@ impl Mirrors {
         let Some((theirs, unknown)) = subject.source.describe_acls(subject.metadata).await? else {
             return Ok(Comparison::default());
         };
-        let ours: Acls = self.cluster.view().acls().iter().cloned().collect();
+        let ours: Acls = self.local.cluster.view().acls().iter().cloned().collect();
         let topics = subject.copies.iter().map(|(topic, _)| Resources::one(ResourceType::Topic, &topic.name));
         let resources: BTreeSet<_> =
             topics.chain(groups.iter().map(|id| Resources::one(ResourceType::Group, id))).collect();
@@ -149,7 +162,7 @@ impl Mirrors {
             ResourceType::TransactionalId => is_for_any(acl, &producers),
             _ => Resources::of(acl).among(&resources).any(|one| !implies(acls, &one.with(acl))),
         };
-        let mut differences = Vec::from_iter(self.unenforced_acls().filter(|_| !theirs.is_empty()));
+        let mut differences = Vec::from_iter(self.acls.unenforced_acls().filter(|_| !theirs.is_empty()));
         differences
             .extend(ours.iter().filter(|acl| lacks(&theirs, acl)).map(|acl| format!("{} is only here", named(acl))));
         differences
@@ -173,9 +186,9 @@ impl Mirrors {
         }
         let comparison = until(deadline, async {
             let _permit = self.comparisons.acquire().await?;
-            let (mirror, source) = self.source_of(&report.name)?;
+            let (mirror, source) = self.sources.source_of(&report.name)?;
             let metadata = source.metadata(None).await?;
-            let copies = self.copies(&report.name, |copy| copy.is_copying());
+            let copies = self.local.copies(&report.name, |copy| copy.is_copying());
             let subject = Subject { source: &source, metadata: &metadata, mirror: &mirror, copies: &copies };
             self.compare_groups(&subject, &|id| equal.contains(id)).await
         });

@@ -148,15 +148,15 @@ impl Poller<'_> {
     }
 
     async fn set_configs(&self, id: TopicId, source: &SourceConfigs) -> anyhow::Result<Vec<String>> {
-        let view = self.mirrors.cluster.view();
+        let view = self.context.local.cluster.view();
         let topic = view.active_topic(id).filter(|_| follows_source(&view, id));
         let Some(topic) = topic else { return Ok(Vec::new()) };
-        let (after, problems) = source.apply_to(&topic.configs, self.mirrors.resolver(&view));
+        let (after, problems) = source.apply_to(&topic.configs, self.context.local.resolver(&view));
         if after != topic.configs {
-            self.mirrors.keep_stale(&view, topic, &after).await?;
+            self.context.local.keep_stale(&view, topic, &after).await?;
             let entry =
                 RootEntry::AlterConfigs { resource: ConfigResourceId::Topic(id), before: topic.configs.clone(), after };
-            self.mirrors.cluster.propose(entry, CALL_TIMEOUT).await.context("configs were not changed")?;
+            self.context.local.cluster.propose(entry, CALL_TIMEOUT).await.context("configs were not changed")?;
         }
         Ok(problems)
     }

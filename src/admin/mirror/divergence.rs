@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::{FetchRequest, OffsetForLeaderEpochRequest};
 
-use super::Mirrors;
+use super::local_offsets::LocalLogs;
 use super::source::{Source, check};
 use crate::batch::{BatchHeader, is_legacy};
 use crate::config::HostPort;
@@ -38,7 +38,7 @@ pub(super) struct CopyEnd<'a> {
     pub epoch: LeaderEpoch,
 }
 
-impl Mirrors {
+impl LocalLogs {
     /// For each partition, how it has diverged, if it has.
     pub(super) async fn find_divergence(
         &self,

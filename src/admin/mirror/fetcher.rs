@@ -119,7 +119,7 @@ impl Fetcher {
         }
         let missing = self.cursors.iter().filter(|(_, cursor)| cursor.position.is_none() && cursor.paused_until <= now);
         let missing: Vec<_> = missing.map(|(id, of)| (*id, of.assigned.shard, of.assigned.topic.epoch_base)).collect();
-        let found = self.context.mirrors.local_offsets(missing.iter().copied()).await;
+        let found = self.context.copying.logs.local_offsets(missing.iter().copied()).await;
         for ((id, shard, _), offsets) in missing.into_iter().zip(found) {
             let slots = &self.context.slots;
             let position = async {
@@ -148,9 +148,9 @@ impl Fetcher {
             sleep_until(next_fetch.min(Instant::now() + RETRY_PAUSE)).await;
             return Ok(());
         }
-        let bytes_max = FETCH_BYTES_MAX.min(context.mirrors.memory_bytes / 4);
+        let bytes_max = FETCH_BYTES_MAX.min(context.copying.memory_bytes / 4);
         let bytes_max = self.bytes_per_second.map_or(bytes_max, |rate| bytes_max.min(rate as usize).max(1));
-        let memory = context.mirrors.memory.clone().acquire_many_owned(bytes_max as u32).await;
+        let memory = context.copying.memory.clone().acquire_many_owned(bytes_max as u32).await;
         let mut memory = memory.expect("it is never closed");
         let (request, mut requested) = self.request(bytes_max as i32);
         if requested.is_empty() {
@@ -281,7 +281,8 @@ impl Fetcher {
             None => self.context.source.stale_after_ms(&self.cursors[&id].assigned.topic.name).await?,
         };
         stale_after.insert(id.topic, after_ms);
-        let caught_up_at = self.context.mirrors.cluster.view().mirror_topic(id.topic).map(|copy| copy.caught_up_at);
+        let caught_up_at =
+            self.context.copying.local.cluster.view().mirror_topic(id.topic).map(|copy| copy.caught_up_at);
         let is_stale = caught_up_at.zip(after_ms).is_some_and(|(time, ms)| time.saturating_add(ms) < now_ms());
         if is_stale { Err(Refusal::Stale(offset).into()) } else { Ok(records) }
     }
@@ -334,7 +335,7 @@ impl Fetcher {
             })
         });
         let ends: Vec<CopyEnd> = ends.collect();
-        let results = self.context.mirrors.find_divergence(&self.context.source, &self.leader, &ends).await;
+        let results = self.context.copying.logs.find_divergence(&self.context.source, &self.leader, &ends).await;
         for (position, id) in ids.into_iter().enumerate() {
             match results.as_ref().and_then(|results| results[position].as_ref()) {
                 Ok(None) => confirmed.push(id),
@@ -394,7 +395,7 @@ impl Fetcher {
     async fn fail(&mut self, id: Partition, reason: &str) {
         let (reason, revision) =
             (format!("partition {}: {reason}", id.index), self.cursors[&id].assigned.topic.revision);
-        let result = self.context.mirrors.fail_topic(id.topic, revision, &reason).await;
+        let result = self.context.copying.local.fail_topic(id.topic, revision, &reason).await;
         self.cursor_mut(id).paused_until = Instant::now() + 4 * RETRY_PAUSE;
         if let Err(e) = result.context(reason) {
             self.pause(id, &e, RETRY_PAUSE);
@@ -418,13 +419,13 @@ impl Fetcher {
 
     fn report(&self, id: Partition, problem: Option<String>) {
         let problem = problem.map(|problem| format!("partition {}: {problem}", id.index));
-        let FetchContext { mirrors, source, .. } = &*self.context;
-        mirrors.findings.set_problem(&source.name, Some(id.topic), &id.index.to_string(), problem);
+        let FetchContext { copying, source, .. } = &*self.context;
+        copying.findings.set_problem(&source.name, Some(id.topic), &id.index.to_string(), problem);
     }
 
     fn report_connection(&self, problem: Option<String>) {
-        let FetchContext { mirrors, source, .. } = &*self.context;
-        mirrors.findings.set_problem(&source.name, None, &self.leader.to_string(), problem);
+        let FetchContext { copying, source, .. } = &*self.context;
+        copying.findings.set_problem(&source.name, None, &self.leader.to_string(), problem);
     }
 
     fn source_partition(&self, id: Partition) -> PartitionAtLeader<'_> {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use anyhow::{Context, anyhow};
 
 use super::group_states::group_states;
-use super::local_groups::{LocalGroups, NOT_UPGRADED, OffsetChange};
+use super::local_groups::OffsetChange;
 use super::ownership::follows_source;
 use super::poll::{Copy, Poller};
 use super::progress::BEHIND_MS;
@@ -64,7 +64,7 @@ impl Poller<'_> {
             return Ok(None);
         }
         let is_selected = group_selection(settings)?;
-        let number = self.mirrors.round_count.fetch_add(1, Relaxed);
+        let number = self.context.round_count.fetch_add(1, Relaxed);
         let mut round = Round { number, read_at: now_ms(), topics: local_ids(metadata, copies), ..Round::default() };
         if round.topics.is_empty() {
             return Ok(Some(round));
@@ -113,13 +113,11 @@ impl Poller<'_> {
         metadata: &SourceMetadata,
         round: &mut Round,
     ) -> anyhow::Result<()> {
-        let local = self.mirrors.local_groups(&round.topics.values().copied().collect()).await?;
-        self.findings.notes.extend(local.is_none().then(|| NOT_UPGRADED.to_owned()));
-        let mut local: LocalGroups = local.unwrap_or_default();
+        let mut local = self.context.groups.local_groups(&round.topics.values().copied().collect()).await?;
         let is_selected = group_selection(settings)?;
         local.retain(|id, _| is_selected(id));
         self.rounds.copied.retain(|id, _| local.contains_key(id) || self.rounds.known.contains(id));
-        let view = self.mirrors.cluster.view();
+        let view = self.context.local.cluster.view();
         for (id, group) in &mut local {
             if group.has_moved || round.groups.may_lack(id) {
                 continue;
@@ -140,7 +138,7 @@ impl Poller<'_> {
                 }
             }
         }
-        self.mirrors.add_share_groups(&mut local, &round.groups).await?;
+        self.context.groups.add_share_groups(&mut local, &round.groups).await?;
         for ((group, topic), found) in group_states(&round.groups, &local) {
             self.findings.of(topic).groups.insert(group.clone(), found.state);
         }
@@ -164,7 +162,7 @@ impl Poller<'_> {
         let visible: BTreeSet<_> =
             local_ids(&self.source.metadata(Some(&names)).await?, &copies).into_values().collect();
         partitions.retain(|partition| visible.contains(&partition.topic) && !offsets.contains_key(partition));
-        self.mirrors.change_offsets(group, partitions.clone(), OffsetChange::Remove).await?;
+        self.context.groups.change_offsets(group, partitions.clone(), OffsetChange::Remove).await?;
         Ok(partitions)
     }
 
@@ -181,7 +179,7 @@ impl Poller<'_> {
 
     /// Limits the offsets to the high watermarks. The last round before a promotion fences all earlier ones.
     pub async fn commit_round(&mut self, mut round: Round, is_last: bool) -> anyhow::Result<()> {
-        let view = self.mirrors.cluster.view();
+        let view = self.context.local.cluster.view();
         for offsets in round.groups.offsets.values_mut() {
             offsets.retain(|partition, (offset, _)| {
                 let progress = self.progress.get(&partition.topic);
@@ -193,7 +191,7 @@ impl Poller<'_> {
         let SourceGroups { offsets, share_groups, .. } = &mut round.groups;
         let shared = Vec::from_iter(offsets.extract_if(.., |id, _| share_groups.contains(id)));
         let id = (self.findings.term, round.number);
-        let stored = self.mirrors.store_offsets(&self.source.name, id, &round.groups.offsets, is_last).await;
+        let stored = self.context.groups.store_offsets(&self.source.name, id, &round.groups.offsets, is_last).await;
         stored.context("group offsets are not copied")?;
         for (group, offsets) in round.groups.offsets {
             self.rounds.copied.entry(group).or_default().extend(offsets.into_keys());
@@ -209,7 +207,7 @@ impl Poller<'_> {
                     before.entry(*partition).or_insert_with(|| offset.clone());
                 }
             }
-            let stored = self.mirrors.store_share_offsets(&id, [before, &offsets], is_last).await;
+            let stored = self.context.groups.store_share_offsets(&id, [before, &offsets], is_last).await;
             let stored = stored.map(|()| before.extend(offsets));
             result = result.and(stored.with_context(|| format!("the offsets of share group {id:?} are not copied")));
         }

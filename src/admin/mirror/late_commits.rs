@@ -35,16 +35,16 @@ impl Poller<'_> {
     ) -> BTreeMap<TopicId, Vec<String>> {
         let ids = local_ids(metadata, promoted);
         let topics = BTreeSet::from_iter(ids.values().copied());
-        let view = self.mirrors.cluster.view();
+        let view = self.context.local.cluster.view();
         self.first_commits.0.retain(|id, _| view.mirror_topic(*id).is_some_and(|of| of.state == MirrorState::Promoted));
         if topics.is_empty() {
             return BTreeMap::new();
         }
         let source = Arc::new(self.source.read_groups(metadata, &ids, &|_| true).await);
-        let local = self.mirrors.local_groups(&topics).await;
+        let local = self.context.groups.local_groups(&topics).await;
         let error = source.errors.first().map(|(_, error)| error.clone()).or(local.as_ref().err().map(text));
         self.findings.notes.extend(error.map(|error| format!("late commits may be missing: {error}")));
-        let local = local.ok().flatten().unwrap_or_default();
+        let local = local.unwrap_or_default();
         if source.errors.iter().all(|(group, _)| group.is_some()) {
             topics.iter().for_each(|id| _ = self.first_commits.0.entry(*id).or_insert_with(|| source.clone()));
         }

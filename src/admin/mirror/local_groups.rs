@@ -1,27 +1,30 @@
 //! Reads and removes the committed offsets that this cluster has in copies.
 //!
 //! The requests share [`MIRROR_OFFSETS`](crate::rpc::MIRROR_OFFSETS) with `stored_offsets.rs`, and need only entries of
-//! format level 2. A coordinator of release 0.2.0 rejects them as malformed.
+//! format level 2.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
+use super::CopiedOffsets;
+use super::local_cluster::LocalCluster;
 use super::ownership::follows_source;
 use super::stored_offsets::OFFSETS_MAX;
-use super::{CopiedOffsets, MALFORMED, Mirrors};
-use crate::commit::decode_outcome;
+use crate::api::AdminService;
+use crate::commit::{Sequencers, decode_outcome};
 use crate::coordinator::coordinator_partition;
-use crate::metadata::CONSUMER_OFFSETS;
+use crate::coordinator::group::GroupCoordinators;
+use crate::metadata::{CONSUMER_OFFSETS, Cluster};
+use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
 use crate::shard::group::{
     CommittedOffset, GroupExpiration, GroupExpirationBatch, GroupKind, GroupOffsetCommit, PartitionOffsets, StoredGroup,
 };
 use crate::shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
 use crate::types::{LeaderEpoch, Partition, ShardId, Slot, TopicId};
-
-pub(super) const NOT_UPGRADED: &str = "group offsets are not compared until all brokers are upgraded";
 
 #[derive(Debug, Default)]
 pub(super) struct LocalGroup {
@@ -75,10 +78,23 @@ fn has_local_commits(group: &StoredGroup) -> bool {
     !group.offsets.values().all(CommittedOffset::is_copied)
 }
 
-impl Mirrors {
-    /// `None` if a coordinator has a release that cannot tell.
-    pub(super) async fn local_groups(&self, topics: &BTreeSet<TopicId>) -> anyhow::Result<Option<LocalGroups>> {
-        let view = self.cluster.view();
+/// Reads and changes the offsets of local groups, from any broker.
+pub(super) struct GroupClient {
+    pub local: Arc<LocalCluster>,
+    pub admin: Arc<AdminService>,
+}
+
+/// Handles the requests of a [`GroupClient`] on the coordinator.
+pub(super) struct GroupHandler {
+    pub cluster: Cluster,
+    pub shards: Arc<LocalShards>,
+    pub sequencers: Arc<Sequencers>,
+    pub coordinators: Arc<GroupCoordinators>,
+}
+
+impl GroupClient {
+    pub(super) async fn local_groups(&self, topics: &BTreeSet<TopicId>) -> anyhow::Result<LocalGroups> {
+        let view = self.local.cluster.view();
         let placement = view.topic_by_name(CONSUMER_OFFSETS).filter(|_| !topics.is_empty());
         let shards: BTreeSet<ShardId> = placement.iter().flat_map(|topic| topic.live_placement()).copied().collect();
         let mut groups = LocalGroups::new();
@@ -86,10 +102,9 @@ impl Mirrors {
             let mut after = None;
             loop {
                 let request = rmp_serde::to_vec(&GroupsRequest::Read { topics: topics.clone(), after })?;
-                let rows: Vec<Row> = match self.call_leader(shard, rpc::MIRROR_OFFSETS, &request).await {
-                    Err(e) if e.to_string().contains(MALFORMED) => return Ok(None),
-                    response => rmp_serde::from_slice(&response.context("the groups of this cluster are unknown")?)?,
-                };
+                let response = self.local.call_leader(shard, rpc::MIRROR_OFFSETS, &request).await;
+                let rows: Vec<Row> =
+                    rmp_serde::from_slice(&response.context("the groups of this cluster are unknown")?)?;
                 after = rows.get(OFFSETS_MAX - 1).map(|row| row.position.clone());
                 for Row { position: (_, id, partition), committed, has_moved, has_had_members } in rows {
                     let group = groups.entry(id).or_default();
@@ -102,14 +117,14 @@ impl Mirrors {
                 }
             }
         }
-        Ok(Some(groups))
+        Ok(groups)
     }
 
     pub(super) async fn copied_offsets(&self, topics: &[String]) -> anyhow::Result<CopiedOffsets> {
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let names = BTreeMap::from_iter(topics.iter().filter_map(|name| Some((view.topic_by_name(name)?.id, name))));
         let mut copied = CopiedOffsets::new();
-        for (id, group) in self.local_groups(&names.keys().copied().collect()).await?.context(NOT_UPGRADED)? {
+        for (id, group) in self.local_groups(&names.keys().copied().collect()).await? {
             for (partition, _) in group.offsets.iter().filter(|(_, committed)| committed.is_copied()) {
                 copied
                     .entry(id.clone())
@@ -129,13 +144,15 @@ impl Mirrors {
         partitions: BTreeSet<Partition>,
         change: OffsetChange,
     ) -> anyhow::Result<()> {
-        let found = self.cluster.view().topic_by_name(CONSUMER_OFFSETS).and_then(|of| coordinator_partition(of, group));
+        let found =
+            self.local.cluster.view().topic_by_name(CONSUMER_OFFSETS).and_then(|of| coordinator_partition(of, group));
         let (shard, coordinator) = found.context("a group has no coordinator")?;
         let request = GroupsRequest::Change { group: group.to_owned(), coordinator, partitions, change };
-        self.call_leader(shard, rpc::MIRROR_OFFSETS, &rmp_serde::to_vec(&request)?).await.map(drop)
+        self.local.call_leader(shard, rpc::MIRROR_OFFSETS, &rmp_serde::to_vec(&request)?).await.map(drop)
     }
+}
 
-    /// Handles the request on the coordinator.
+impl GroupHandler {
     pub(super) async fn handle_groups(&self, id: ShardId, request: GroupsRequest) -> RpcResponse {
         let Some((shard, clock_ms)) = self.shards.get(id).zip(self.coordinators.clock_ms(id).await) else {
             return RpcResponse::NotLeader { leader: None };

@@ -1,11 +1,13 @@
 //! Linearizable reads of the offsets of copies.
 
+use std::sync::Arc;
+
 use anyhow::anyhow;
 
-use super::Mirrors;
+use crate::cache::Cache;
 use crate::fetch::{PartitionLocation, PartitionLookup, look_up_partitions};
 use crate::metadata::Topic;
-use crate::replica::{QueryKind, QueryResponse};
+use crate::replica::{QueryKind, QueryResponse, ReplicaReader};
 use crate::types::{LeaderEpoch, Offset, Partition, ShardId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +19,13 @@ pub(super) struct LocalOffsets {
     pub last_epoch: Option<LeaderEpoch>,
 }
 
-impl Mirrors {
+/// Reads the offsets and batches of local partitions.
+pub(super) struct LocalLogs {
+    pub replicas: Arc<ReplicaReader>,
+    pub cache: Arc<Cache>,
+}
+
+impl LocalLogs {
     /// For each partition, with its shard and the base of its leader epochs.
     pub(super) async fn local_offsets(
         &self,

@@ -27,6 +27,7 @@ mod first_offsets;
 mod group_states;
 mod groups;
 mod late_commits;
+mod local_cluster;
 mod local_groups;
 mod local_offsets;
 mod messages;
@@ -56,12 +57,10 @@ mod uploader;
 mod writers;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use milepost_raft::COMMIT_TIME_MAX;
 use tokio::sync::{Semaphore, mpsc};
@@ -75,19 +74,30 @@ pub(crate) use uploader::ObjectWriter;
 use crate::api::AdminService;
 use crate::archive::Archive;
 use crate::cache::Cache;
-use crate::commit::{Sequencers, with_shard};
+use crate::commit::Sequencers;
 use crate::config::Config;
 use crate::controller::run_while_leading;
 use crate::coordinator::group::GroupCoordinators;
-use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
-use crate::metadata::{Cluster, Mirror, MirrorChange, MirrorTopic, RootEntry, RootState};
-use crate::replica::{LeaderCandidates, LocalShards, ReplicaReader};
+use crate::dynamic_config::StaticBrokerConfigs;
+use crate::metadata::Cluster;
+use crate::replica::{LocalShards, ReplicaReader};
 use crate::rpc::{self, RpcResponse};
-use crate::security::Authorizer;
-use crate::types::{LeaderEpoch, ShardId, TopicId};
 use crate::zone::ZoneMapping;
+use acls::AclCopier;
+use assignment::Copying;
+use compare::Comparer;
 use findings::Findings;
-use source::Source;
+use local_cluster::LocalCluster;
+use local_groups::{GroupClient, GroupHandler};
+use local_offsets::LocalLogs;
+use poll::PollContext;
+use report::Reporter;
+use requests::Commands;
+use source::{Source, Sources};
+use topics::Reservations;
+use undo::Restores;
+use uploader::CopyUploader;
+use writers::Writers;
 
 const MIRRORS_MAX: usize = 16;
 /// For a request to another broker of this cluster.
@@ -96,39 +106,29 @@ const RESTART_PAUSE: Duration = Duration::from_millis(200);
 /// Each has the offsets and ACLs of both clusters in memory.
 const CONCURRENT_COMPARISONS: usize = 4;
 const CONCURRENT_NAME_LOOKUPS: usize = 16;
-/// Also the response of an earlier release to a request that it does not know.
 const MALFORMED: &str = "the request is malformed";
 
-/// The mirrors of a broker.
+/// The mirrors of a broker. Runs the tasks of the parts, and routes requests to them.
 pub(crate) struct Mirrors {
     cluster: Cluster,
-    shards: Arc<LocalShards>,
-    replicas: Arc<ReplicaReader>,
-    admin: AdminService,
-    sequencers: Arc<Sequencers>,
-    coordinators: Arc<GroupCoordinators>,
-    static_configs: StaticBrokerConfigs,
-    sources_dir: Option<PathBuf>,
-    /// Bytes between the request of a fetch and the commit of its records.
-    memory: Arc<Semaphore>,
-    memory_bytes: usize,
-    object_bytes: usize,
-    cache: Arc<Cache>,
     archive: Arc<Archive>,
-    undo_plans: undo::Plans,
-    findings: Findings,
-    authorizer: Authorizer,
-    comparisons: Semaphore,
-    name_lookups: Semaphore,
-    zones: ZoneMapping,
-    reservation_log: milepost_raft::LogLimit,
-    /// Rounds of group offsets. A mirror may be deleted and created again in one term.
-    round_count: AtomicU64,
+    findings: Arc<Findings>,
+    sources: Arc<Sources>,
+    copying: Arc<Copying>,
+    uploader: CopyUploader,
+    polling: PollContext,
+    writers: Writers,
+    group_handler: GroupHandler,
+    commands: Commands,
+    reservations: Arc<Reservations>,
+    acls: Arc<AclCopier>,
+    pub reporter: Arc<Reporter>,
     /// Of committed batches.
-    pub copied_bytes: AtomicU64,
+    pub copied_bytes: Arc<AtomicU64>,
 }
 
 impl Mirrors {
+    #[expect(clippy::too_many_lines, reason = "it only connects the parts")]
     pub fn new(
         config: &Config,
         cluster: Cluster,
@@ -138,40 +138,105 @@ impl Mirrors {
         (sequencers, coordinators): (Arc<Sequencers>, Arc<GroupCoordinators>),
     ) -> Mirrors {
         let memory_bytes = config.memory_bytes_max / 4;
-        Mirrors {
-            cluster,
-            shards,
-            replicas,
-            admin,
-            sequencers,
-            coordinators,
-            static_configs: StaticBrokerConfigs::from(config),
-            sources_dir: config.mirror_sources_dir.clone(),
+        let object_bytes = config.object_bytes.min(memory_bytes / 2);
+        let admin = Arc::new(admin);
+        let findings = Arc::new(Findings::default());
+        let copied_bytes = Arc::new(AtomicU64::new(0));
+        let zones = ZoneMapping::from(config);
+        let static_configs = StaticBrokerConfigs::from(config);
+        let local = Arc::new(LocalCluster { cluster: cluster.clone(), shards: shards.clone(), static_configs });
+        let logs = Arc::new(LocalLogs { replicas, cache });
+        let directory = config.mirror_sources_dir.clone();
+        let sources = Arc::new(Sources { cluster: cluster.clone(), directory, zones: zones.clone() });
+        let groups = Arc::new(GroupClient { local: local.clone(), admin: admin.clone() });
+        let authorizer = config.authorizer.clone();
+        let acls = Arc::new(AclCopier { local: local.clone(), admin: admin.clone(), authorizer });
+        let reporter =
+            Arc::new(Reporter { cluster: cluster.clone(), sources: sources.clone(), findings: findings.clone() });
+        let reservations = Arc::new(Reservations {
+            cluster: cluster.clone(),
+            sources: sources.clone(),
+            name_lookups: Semaphore::new(CONCURRENT_NAME_LOOKUPS),
+            reservation_log: milepost_raft::LogLimit::default(),
+        });
+        let commands = Commands {
+            local: local.clone(),
+            admin: admin.clone(),
+            sources: sources.clone(),
+            groups: groups.clone(),
+            acls: acls.clone(),
+            reporter: reporter.clone(),
+            comparer: Comparer {
+                local: local.clone(),
+                sources: sources.clone(),
+                groups: groups.clone(),
+                acls: acls.clone(),
+                comparisons: Semaphore::new(CONCURRENT_COMPARISONS),
+            },
+            restores: Restores {
+                local: local.clone(),
+                logs: logs.clone(),
+                admin: admin.clone(),
+                archive: archive.clone(),
+                plans: undo::Plans::default(),
+                reservations: reservations.clone(),
+                reporter: reporter.clone(),
+            },
+        };
+        let copying = Arc::new(Copying {
+            local: local.clone(),
+            logs: logs.clone(),
+            findings: findings.clone(),
+            zones,
             memory: Arc::new(Semaphore::new(memory_bytes)),
             memory_bytes,
-            object_bytes: config.object_bytes.min(memory_bytes / 2),
-            cache,
+        });
+        let uploader = CopyUploader {
+            local: local.clone(),
+            findings: findings.clone(),
+            object_bytes,
+            copied_bytes: copied_bytes.clone(),
+        };
+        let writers = Writers { local: local.clone(), findings: findings.clone() };
+        let round_count = AtomicU64::new(0);
+        let polling = PollContext {
+            local,
+            logs,
+            admin,
+            sources: sources.clone(),
+            groups,
+            acls: acls.clone(),
+            findings: findings.clone(),
+            round_count,
+        };
+        let group_handler = GroupHandler { cluster: cluster.clone(), shards, sequencers, coordinators };
+        Mirrors {
+            cluster,
             archive,
-            undo_plans: undo::Plans::default(),
-            authorizer: config.authorizer.clone(),
-            comparisons: Semaphore::new(CONCURRENT_COMPARISONS),
-            name_lookups: Semaphore::new(CONCURRENT_NAME_LOOKUPS),
-            zones: ZoneMapping::from(config),
-            reservation_log: milepost_raft::LogLimit::default(),
-            findings: Findings::default(),
-            round_count: AtomicU64::new(0),
-            copied_bytes: AtomicU64::new(0),
+            findings,
+            sources,
+            copying,
+            uploader,
+            polling,
+            writers,
+            group_handler,
+            commands,
+            reservations,
+            acls,
+            reporter,
+            copied_bytes,
         }
     }
 
     pub async fn run(self: Arc<Self>, writer: ObjectWriter) {
         let (uploads, fetched) = mpsc::unbounded_channel();
-        let apply_writers = self.as_controller(|_| self.apply_writers());
+        let apply_writers = self.as_controller(|_| self.writers.apply_writers());
         let served_bytes = writer.served_bytes.clone();
-        let restores =
-            self.as_controller(|_| undo::follow_restores(self.clone(), uploads.clone(), served_bytes.clone()));
+        let restores = self.as_controller(|_| {
+            undo::follow_restores(self.copying.clone(), self.archive.clone(), uploads.clone(), served_bytes.clone())
+        });
         tokio::join!(
-            self.upload(Arc::new(writer), fetched),
+            self.uploader.upload(Arc::new(writer), fetched),
             apply_writers,
             restores,
             self.follow_mirrors(uploads.clone())
@@ -181,8 +246,8 @@ impl Mirrors {
     /// Handles a request of another broker, if this one has started.
     pub async fn handle_request(mirrors: Option<Weak<Mirrors>>, kind: u8, body: Bytes) -> RpcResponse {
         match mirrors.as_ref().and_then(Weak::upgrade) {
-            Some(mirrors) if kind == rpc::MIRROR_STATUS => mirrors.handle_status(body).await,
-            Some(mirrors) => mirrors.handle_offsets(body).await,
+            Some(mirrors) if kind == rpc::MIRROR_STATUS => mirrors.reporter.handle_status(body).await,
+            Some(mirrors) => mirrors.group_handler.handle_offsets(body).await,
             None => RpcResponse::NotLeader { leader: None },
         }
     }
@@ -201,7 +266,7 @@ impl Mirrors {
             }
             for key in keys {
                 running.entry(key).or_insert_with_key(|(name, cluster_id)| {
-                    let source = Source::new(self.sources_dir.as_deref(), name, Some(cluster_id));
+                    let source = self.sources.open(name, Some(cluster_id));
                     tasks.spawn(self.clone().run_mirror(Arc::new(source), uploads.clone()))
                 });
             }
@@ -214,8 +279,8 @@ impl Mirrors {
     }
 
     async fn run_mirror(self: Arc<Self>, source: Arc<Source>, uploads: uploader::Uploads) {
-        let poll = self.as_controller(|term| poll::Poller::new(&self, &source, term).run());
-        tokio::join!(poll, self.assign_partitions(&source, uploads));
+        let poll = self.as_controller(|term| poll::Poller::new(&self.polling, &source, term).run());
+        tokio::join!(poll, self.copying.assign_partitions(&source, uploads));
     }
 
     /// Runs a task in each term in which this broker is the controller.
@@ -225,30 +290,5 @@ impl Mirrors {
             run_while_leading(leadership.clone(), term, task(term)).await;
             sleep(RESTART_PAUSE).await;
         }
-    }
-
-    /// With connections of its own, for one request.
-    fn source_of(&self, name: &str) -> anyhow::Result<(Arc<Mirror>, Source)> {
-        let mirror = self.cluster.view().mirror(name).with_context(|| requests::unknown_mirror(name))?.clone();
-        let source = Source::new(self.sources_dir.as_deref(), name, Some(&mirror.settings.source_cluster_id));
-        Ok((mirror, source))
-    }
-
-    async fn change(&self, change: MirrorChange) -> anyhow::Result<()> {
-        self.cluster.propose(RootEntry::Mirror(change), CALL_TIMEOUT).await?;
-        Ok(())
-    }
-
-    async fn update(&self, topics: Vec<(TopicId, MirrorTopic)>) -> anyhow::Result<()> {
-        self.change(MirrorChange::Update { topics, epoch_base: LeaderEpoch(0) }).await
-    }
-
-    async fn call_leader(&self, shard: ShardId, kind: u8, body: &[u8]) -> anyhow::Result<Bytes> {
-        let leader = LeaderCandidates::new(self.cluster.clone(), self.shards.clone(), shard);
-        leader.call(kind, with_shard(shard, body), CALL_TIMEOUT).await.map_err(|e| anyhow!("local shard {shard}: {e}"))
-    }
-
-    fn resolver<'a>(&'a self, view: &'a RootState) -> ConfigResolver<'a> {
-        self.static_configs.resolver(view, self.cluster.broker_id())
     }
 }

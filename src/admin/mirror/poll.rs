@@ -3,18 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::Context;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::findings::PollFindings;
+use super::GroupState;
+use super::acls::AclCopier;
+use super::findings::{Findings, PollFindings};
 use super::groups::Rounds;
 use super::late_commits::FirstCommits;
+use super::local_cluster::LocalCluster;
+use super::local_groups::GroupClient;
+use super::local_offsets::LocalLogs;
 use super::progress::Progress;
-use super::source::{Source, text};
-use super::{GroupState, Mirrors};
+use super::source::{Source, Sources, text};
+use crate::api::AdminService;
 use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
 use crate::runtime::now_ms;
 use crate::types::TopicId;
@@ -25,8 +31,21 @@ const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// During a promotion, and after a change of the mirror.
 const SHORT_PAUSE: Duration = Duration::from_millis(500);
 
+/// Shared by the pollers of all mirrors and terms.
+pub(super) struct PollContext {
+    pub local: Arc<LocalCluster>,
+    pub logs: Arc<LocalLogs>,
+    pub admin: Arc<AdminService>,
+    pub sources: Arc<Sources>,
+    pub groups: Arc<GroupClient>,
+    pub acls: Arc<AclCopier>,
+    pub findings: Arc<Findings>,
+    /// Rounds of group offsets. A mirror may be deleted and created again in one term.
+    pub round_count: AtomicU64,
+}
+
 pub(super) struct Poller<'a> {
-    pub mirrors: &'a Mirrors,
+    pub context: &'a PollContext,
     pub source: &'a Source,
     pub findings: PollFindings,
     pub progress: BTreeMap<TopicId, Progress>,
@@ -41,13 +60,13 @@ pub(super) struct Poller<'a> {
 pub(super) type Copy = (Arc<Topic>, Arc<MirrorTopic>);
 
 impl<'a> Poller<'a> {
-    pub fn new(mirrors: &'a Mirrors, source: &'a Source, term: u64) -> Poller<'a> {
+    pub fn new(context: &'a PollContext, source: &'a Source, term: u64) -> Poller<'a> {
         Poller {
-            mirrors,
+            context,
             source,
             findings: PollFindings { term, polled_at: now_ms(), groups_read_at: now_ms(), ..PollFindings::default() },
             progress: BTreeMap::new(),
-            rounds: Rounds::continuing(&mirrors.copies(&source.name, MirrorTopic::is_copying)),
+            rounds: Rounds::continuing(&context.local.copies(&source.name, MirrorTopic::is_copying)),
             first_commits: FirstCommits::default(),
             configs_position: TopicId::ZERO,
             config_problems: BTreeMap::new(),
@@ -58,7 +77,7 @@ impl<'a> Poller<'a> {
         let mut logged = BTreeSet::new();
         self.publish();
         loop {
-            let (started, before) = (Instant::now(), self.mirrors.cluster.view());
+            let (started, before) = (Instant::now(), self.context.local.cluster.view());
             if let Err(e) = self.poll().await {
                 // The previous figures stay, and age.
                 self.findings.problems = vec![text(&e)];
@@ -84,11 +103,11 @@ impl<'a> Poller<'a> {
     }
 
     fn publish(&self) {
-        self.mirrors.findings.set_poll(&self.source.name, Some(self.findings.clone()));
+        self.context.findings.set_poll(&self.source.name, Some(self.findings.clone()));
     }
 
     fn is_urgent(&self, before: &RootState) -> bool {
-        let (view, name) = (self.mirrors.cluster.view(), &self.source.name);
+        let (view, name) = (self.context.local.cluster.view(), &self.source.name);
         view.mirror(name).map(|mirror| &mirror.settings) != before.mirror(name).map(|mirror| &mirror.settings)
             || !view.changed_mirror_topics(before).is_empty()
             || view
@@ -97,16 +116,17 @@ impl<'a> Poller<'a> {
     }
 
     async fn poll(&mut self) -> anyhow::Result<()> {
-        let mirror = self.mirrors.cluster.view().mirror(&self.source.name).context("the mirror is deleted")?.clone();
+        let mirror =
+            self.context.local.cluster.view().mirror(&self.source.name).context("the mirror is deleted")?.clone();
         let metadata = self.source.metadata(None).await?;
         let PollFindings { term, groups_read_at, .. } = self.findings;
         self.findings = PollFindings { term, groups_read_at, polled_at: now_ms(), ..PollFindings::default() };
-        self.findings.notes.extend(self.mirrors.unknown_racks(&metadata));
+        self.findings.notes.extend(self.context.sources.unknown_racks(&metadata));
         let mut groups = None;
         if !mirror.settings.is_paused {
             // Before the topics, so that none is readable without its denials.
             if mirror.settings.copies_acls {
-                let notes = self.mirrors.copy_acls(self.source, &metadata).await.context("ACLs are not copied");
+                let notes = self.context.acls.copy_acls(self.source, &metadata).await.context("ACLs are not copied");
                 let acls = notes.map(|notes| self.findings.notes.extend(notes));
                 self.note(acls);
             }
@@ -139,11 +159,11 @@ impl<'a> Poller<'a> {
 
     /// In the order of their ids.
     pub fn copies(&self, is_selected: impl Fn(&MirrorTopic) -> bool) -> Vec<Copy> {
-        self.mirrors.copies(&self.source.name, is_selected)
+        self.context.local.copies(&self.source.name, is_selected)
     }
 }
 
-impl Mirrors {
+impl LocalCluster {
     pub(super) fn copies(&self, mirror: &str, is_selected: impl Fn(&MirrorTopic) -> bool) -> Vec<Copy> {
         let view = self.cluster.view();
         let copies = view.mirror_topics().filter(|(_, copy)| copy.mirror == mirror && is_selected(copy));
@@ -153,6 +173,6 @@ impl Mirrors {
 
 impl Drop for Poller<'_> {
     fn drop(&mut self) {
-        self.mirrors.findings.set_poll(&self.source.name, None);
+        self.context.findings.set_poll(&self.source.name, None);
     }
 }

@@ -7,10 +7,11 @@ use tokio::time::timeout;
 
 use super::compare::limited;
 use super::report::StatusRequest;
+use super::requests::Commands;
 use super::source::{Source, SourceMetadata, text};
 use super::source_groups::group_selection;
 use super::topics::{Selection, epoch_base, matching, select};
-use super::{Mirrors, NamePattern, Preview};
+use super::{NamePattern, Preview};
 use crate::dynamic_config::CleanupPolicy;
 use crate::fetch::timestamp_search::{EARLIEST, LATEST};
 use crate::metadata::{Configs, Mirror, MirrorSettings};
@@ -19,18 +20,17 @@ use crate::metadata::{Configs, Mirror, MirrorSettings};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(12);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(8);
 
-impl Mirrors {
+impl Commands {
     /// # Errors
     /// This broker cannot use the source, or the brokers have different sources with this name.
     pub(super) async fn preview(&self, name: &str, settings: &MirrorSettings) -> anyhow::Result<Preview> {
-        let (source, probe) =
-            (Source::new(self.sources_dir.as_deref(), name, None), StatusRequest::Probe(name.to_owned()));
+        let (source, probe) = (self.sources.open(name, None), StatusRequest::Probe(name.to_owned()));
         let (metadata, probes) = tokio::join!(
             timeout(PROBE_TIMEOUT, source.checked_metadata()),
-            self.call_brokers::<Result<String, String>>(&probe, PROBE_TIMEOUT)
+            self.reporter.call_brokers::<Result<String, String>>(&probe, PROBE_TIMEOUT)
         );
         let metadata = metadata.ok().context("the source is unreachable: it does not respond")??;
-        ensure!(metadata.cluster_id != self.cluster.cluster_id(), "the source has the id of this cluster");
+        ensure!(metadata.cluster_id != self.local.cluster.cluster_id(), "the source has the id of this cluster");
         let mut preview =
             Preview { source_cluster_id: metadata.cluster_id.clone(), brokers: probes.len(), ..Preview::default() };
         for (broker, probe) in probes {
@@ -42,7 +42,7 @@ impl Mirrors {
                 Err(reason) => preview.warnings.push(format!("broker {broker} cannot copy its partitions: {reason}")),
             }
         }
-        preview.warnings.extend(self.unknown_racks(&metadata));
+        preview.warnings.extend(self.sources.unknown_racks(&metadata));
         if settings.copies_acls && source.uses_iam() {
             preview
                 .warnings
@@ -62,7 +62,7 @@ impl Mirrors {
         settings: &MirrorSettings,
         preview: &mut Preview,
     ) -> anyhow::Result<()> {
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let mut names = matching(metadata, &NamePattern::parse(&settings.topics)?);
         if names.is_empty() {
             preview.warnings.push("no topic matches that the mirror's user may describe".to_owned());
@@ -93,7 +93,7 @@ impl Mirrors {
             match epoch.and(configs) {
                 Ok(configs) => {
                     preview.warnings.extend(deadline(&configs.values).map(|warning| format!("topic {name} {warning}")));
-                    let (_, invalid) = configs.apply_to(&Configs::new(), self.resolver(&view));
+                    let (_, invalid) = configs.apply_to(&Configs::new(), self.local.resolver(&view));
                     let lost = invalid.into_iter().chain(configs.unsupported());
                     preview.warnings.extend(lost.map(|warning| format!("topic {name}: {warning}")));
                 }
@@ -112,9 +112,9 @@ impl Mirrors {
         settings: &MirrorSettings,
         preview: &mut Preview,
     ) -> anyhow::Result<()> {
-        let mut mirror = self.cluster.view().mirror(&source.name).map(|of| Mirror::clone(of)).unwrap_or_default();
+        let mut mirror = self.local.cluster.view().mirror(&source.name).map(|of| Mirror::clone(of)).unwrap_or_default();
         mirror.settings = settings.clone();
-        let planned = self.plan_acls(source, metadata, &mirror).await;
+        let planned = self.acls.plan_acls(source, metadata, &mirror).await;
         if settings.copies_acls {
             let (plan, _) = planned?;
             preview.acls = plan.count;

@@ -121,8 +121,8 @@ impl Poller<'_> {
         let offsets = |timestamp| self.source.topic_offsets(metadata, &names, timestamp);
         let (mut starts, mut ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));
         let topics: Vec<&Topic> = copies.iter().map(|(topic, _)| &**topic).collect();
-        let local = self.mirrors.offsets_of_topics(&topics).await;
-        let view = self.mirrors.cluster.view();
+        let local = self.context.logs.offsets_of_topics(&topics).await;
+        let view = self.context.local.cluster.view();
         let (mut previous, mut caught_up) = (std::mem::take(&mut self.progress), Vec::new());
         for ((topic, copy), local) in copies.iter().zip(local) {
             let mut progress = previous.remove(&topic.id).unwrap_or_else(Progress::new);
@@ -146,7 +146,8 @@ impl Poller<'_> {
             // A new controller knows only the saved time. It may be too early, but does not hide a lag.
             let caught_up_at = if progress.has_caught_up { progress.caught_up_at } else { copy.caught_up_at };
             (findings.caught_up_at, findings.has_backlog) = (Some(caught_up_at), progress.has_backlog());
-            let interval = stale_after_ms(topic, self.mirrors.resolver(&view)).map(|ms| SAVE_INTERVAL_MS.min(ms / 4));
+            let interval =
+                stale_after_ms(topic, self.context.local.resolver(&view)).map(|ms| SAVE_INTERVAL_MS.min(ms / 4));
             let interval = if is_kept_stale(copy) { Some(0) } else { interval };
             // A topic may become compacted, and must not be stale then.
             if progress.has_caught_up
@@ -157,7 +158,7 @@ impl Poller<'_> {
             self.progress.insert(topic.id, progress);
         }
         if !caught_up.is_empty() {
-            let saved = self.mirrors.change(MirrorChange::CaughtUp(caught_up)).await;
+            let saved = self.context.local.change(MirrorChange::CaughtUp(caught_up)).await;
             self.note(saved);
         }
     }

@@ -97,7 +97,8 @@ impl Poller<'_> {
         }
         self.check_divergence(&metadata, promotion, copies).await?;
         // Fails if the promotion was cancelled, or a topic has failed.
-        self.mirrors
+        self.context
+            .local
             .update(copies.iter().map(|(topic, copy)| (topic.id, copy.with_state(MirrorState::Promoted))).collect())
             .await?;
         info!(mirror = self.source.name, topics = names.len(), "topics promoted");
@@ -144,7 +145,8 @@ impl Poller<'_> {
             let source = metadata.topic(&topic.name).map_err(|e| anyhow!("{}: {e}", topic.name))?;
             ensure!(source.id == copy.source_id, "the source has another topic {}", topic.name);
             let local = &self.check_topic(topic, promotion)?.local;
-            let is_compacted = stale_after_ms(topic, self.mirrors.resolver(&self.mirrors.cluster.view())).is_some();
+            let is_compacted =
+                stale_after_ms(topic, self.context.local.resolver(&self.context.local.cluster.view())).is_some();
             for ((index, local), &(leader, leader_epoch)) in (0..).zip(local).zip(&source.partitions) {
                 let Some(epoch) = local.last_epoch else { continue };
                 let partition = PartitionAtLeader { topic: &topic.name, index, leader_epoch };
@@ -165,11 +167,11 @@ impl Poller<'_> {
             }
         }
         for (leader, (ends, copies)) in by_leader {
-            let results = self.mirrors.find_divergence(self.source, metadata.leader(leader)?, &ends).await?;
+            let results = self.context.logs.find_divergence(self.source, metadata.leader(leader)?, &ends).await?;
             for ((end, (topic, copy)), result) in ends.iter().zip(copies).zip(results) {
                 if let Some(reason) = result? {
                     let reason = format!("partition {}: {reason}", end.partition.index);
-                    self.mirrors.fail_topic(topic.id, copy.revision, &reason).await?;
+                    self.context.local.fail_topic(topic.id, copy.revision, &reason).await?;
                     bail!("{} has failed", topic.name);
                 }
             }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 
+use super::NamePattern;
 use super::compare::limited;
 use super::group_states::OffsetPair;
-use super::local_groups::NOT_UPGRADED;
 use super::ownership::Owner;
-use super::requests::select;
+use super::requests::{Commands, select};
 use super::source::{Source, SourceMetadata};
 use super::source_groups::group_selection;
-use super::{Mirrors, NamePattern};
 use crate::kafka_client::requests::metadata_request;
 use crate::metadata::{MirrorSettings, MirrorState, RootState, Topic};
 use crate::security::{Operation, Permissions, Resource};
@@ -21,7 +20,7 @@ use crate::shard::Writer;
 /// In Metadata responses (KIP-430).
 const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
-impl Mirrors {
+impl Commands {
     pub(super) async fn recopy(
         &self,
         mirror: &str,
@@ -29,9 +28,9 @@ impl Mirrors {
         force: bool,
         permissions: &Permissions,
     ) -> anyhow::Result<Vec<String>> {
-        let (stored, source) = self.source_of(mirror)?;
+        let (stored, source) = self.sources.source_of(mirror)?;
         let settings = &stored.settings;
-        let (view, copied) = (self.cluster.view(), NamePattern::parse(&settings.topics)?);
+        let (view, copied) = (self.local.cluster.view(), NamePattern::parse(&settings.topics)?);
         let topics = select(&view, None, pattern, false)?;
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let metadata = source.metadata(Some(&names)).await.context("nothing was deleted")?;
@@ -69,7 +68,7 @@ impl Mirrors {
         for topic in &topics {
             let version = |view: &RootState| view.mirror_topic(topic.id).map(|copy| copy.version);
             ensure!(
-                version(&view) == version(&self.cluster.view()),
+                version(&view) == version(&self.local.cluster.view()),
                 "{} was changed at the same time: try again",
                 topic.name
             );
@@ -88,15 +87,13 @@ impl Mirrors {
     ) -> anyhow::Result<Vec<String>> {
         let names: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, &topic.name)).collect();
         let ids = topics.iter().map(|topic| (topic.name.clone(), topic.id)).collect();
-        let Some(mut ours) = self.local_groups(&names.keys().copied().collect()).await? else {
-            return Ok(vec![NOT_UPGRADED.to_owned()]);
-        };
+        let mut ours = self.groups.local_groups(&names.keys().copied().collect()).await?;
         for topic in topics {
-            self.add_local_share_groups(&mut ours, topic).await?;
+            self.groups.add_local_share_groups(&mut ours, topic).await?;
         }
         let is_selected = group_selection(settings)?;
         let theirs = source.read_groups(metadata, &ids, &|id| ours.contains_key(id) && is_selected(id)).await;
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let lost = ours.iter().filter_map(|(id, group)| {
             group.offsets.iter().filter(|_| group.has_moved).find_map(|(partition, here)| {
                 let source = theirs.offsets.get(id).and_then(|offsets| Some(offsets.get(partition)?.0));

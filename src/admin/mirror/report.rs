@@ -1,6 +1,7 @@
 //! Combines the cluster metadata with the findings of all brokers ([`MIRROR_STATUS`](crate::rpc::MIRROR_STATUS)).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -10,11 +11,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::compare::limited;
-use super::findings::{MirrorFindings, PollFindings, TopicFindings};
+use super::findings::{Findings, MirrorFindings, PollFindings, TopicFindings};
 use super::requests::check_name;
-use super::source::{Source, text};
-use super::{Comparison, MALFORMED, MirrorOptions, MirrorReport, Mirrors, MirrorsReport, TopicReport, TopicState};
-use crate::metadata::{Mirror, MirrorState, MirrorTopic, RootState, Topic};
+use super::source::{Sources, text};
+use super::{Comparison, MALFORMED, MirrorOptions, MirrorReport, MirrorsReport, TopicReport, TopicState};
+use crate::metadata::{Cluster, Mirror, MirrorState, MirrorTopic, RootState, Topic};
 use crate::rpc::{self, RpcResponse};
 use crate::runtime::now_ms;
 use crate::security::{Operation, Permissions, Resource};
@@ -32,19 +33,26 @@ pub(super) enum StatusRequest {
     Findings,
     /// Returns the cluster id of this source, or why it is unreachable.
     Probe(String),
-    /// Returns nothing. Release 0.2.0, which takes `!` in a pattern literally, rejects it.
+    /// Returns nothing. A response shows that the broker understands `!` in a pattern.
     Exclusions,
 }
 
 type BrokerFindings = (BrokerId, BTreeMap<String, MirrorFindings>);
 
-impl Mirrors {
+/// Sends and handles [`StatusRequest`]s.
+pub(crate) struct Reporter {
+    pub(super) cluster: Cluster,
+    pub(super) sources: Arc<Sources>,
+    pub(super) findings: Arc<Findings>,
+}
+
+impl Reporter {
     pub(super) async fn handle_status(&self, body: Bytes) -> RpcResponse {
         match rmp_serde::from_slice(&body) {
             Ok(StatusRequest::Findings) => encode_response(&self.findings.all()),
             Ok(StatusRequest::Exclusions) => encode_response(&()),
             Ok(StatusRequest::Probe(name)) if check_name(&name).is_ok() => {
-                let metadata = Source::new(self.sources_dir.as_deref(), &name, None).metadata(Some(&[])).await;
+                let metadata = self.sources.open(&name, None).metadata(Some(&[])).await;
                 encode_response(&metadata.map(|metadata| metadata.cluster_id).map_err(|e| text(&e)))
             }
             _ => RpcResponse::Rejected(MALFORMED.into()),
@@ -198,7 +206,7 @@ fn topic_report(topic: &Topic, copy: &MirrorTopic, found: TopicFindings, is_paus
 }
 
 impl MirrorsReport {
-    /// As [`Mirrors::report`], from the brokers that have responded to a snapshot. Only brokers may request findings,
+    /// As [`Reporter::report`], from the brokers that have responded to a snapshot. Only brokers may request findings,
     /// so a command gets only the states in the cluster metadata.
     pub async fn read(snapshot: &ClusterSnapshot) -> MirrorsReport {
         let body = rmp_serde::to_vec(&StatusRequest::Findings).expect("writing to memory does not fail");

@@ -9,15 +9,18 @@ use serde_json::{Value, to_value};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::compare::until;
-use super::local_groups::OffsetChange;
-use super::report::StatusRequest;
-use super::source::text;
+use super::acls::AclCopier;
+use super::compare::{Comparer, until};
+use super::local_cluster::LocalCluster;
+use super::local_groups::{GroupClient, OffsetChange};
+use super::report::{Reporter, StatusRequest};
+use super::source::{Sources, text};
+use super::undo::Restores;
 use super::{
     CALL_TIMEOUT, Comparison, GROUPS_OF_TOPICS, MIRRORS_MAX, MirrorOptions, MirrorRequest, Mirrors, NamePattern,
     Origin, Preview,
 };
-use crate::api::{MirrorAdmin, RequestContext};
+use crate::api::{AdminService, MirrorAdmin, RequestContext};
 use crate::dynamic_config::topic_class;
 use crate::metadata::{
     MetadataError, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, RootRejection, RootState, Topic,
@@ -51,19 +54,31 @@ pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
 #[async_trait]
 impl MirrorAdmin for Mirrors {
     async fn handle(&self, context: &RequestContext, request: &[u8], may_change: bool) -> Result<Value, String> {
-        self.authorize_and_execute(context, request, may_change).await.map_err(|e| text(&e))
+        self.commands.authorize_and_execute(context, request, may_change).await.map_err(|e| text(&e))
     }
 
     async fn reserves(&self, topic: &str) -> bool {
-        self.selects(topic)
+        self.reservations.selects(topic)
     }
 
     async fn keep_deleted(&self, acls: &[AclBinding]) -> Result<(), String> {
-        self.add_revoked(acls).await.map_err(|e| text(&e))
+        self.acls.add_revoked(acls).await.map_err(|e| text(&e))
     }
 }
 
-impl Mirrors {
+/// Handles the requests of operators.
+pub(super) struct Commands {
+    pub local: Arc<LocalCluster>,
+    pub admin: Arc<AdminService>,
+    pub sources: Arc<Sources>,
+    pub groups: Arc<GroupClient>,
+    pub acls: Arc<AclCopier>,
+    pub reporter: Arc<Reporter>,
+    pub comparer: Comparer,
+    pub restores: Restores,
+}
+
+impl Commands {
     async fn authorize_and_execute(
         &self,
         context: &RequestContext,
@@ -79,7 +94,7 @@ impl Mirrors {
         };
         match request {
             MirrorRequest::Origins { topics } => {
-                Ok(to_value(origins(&self.cluster.view(), &context.permissions, topics))?)
+                Ok(to_value(origins(&self.local.cluster.view(), &context.permissions, topics))?)
             }
             MirrorRequest::Undo(request) => {
                 if request.is_for_operators() {
@@ -87,11 +102,11 @@ impl Mirrors {
                     ensure!(may_change, "a restore needs IncrementalAlterConfigs");
                 }
                 ensure!(bytes.len() <= CHANGE_BYTES_MAX, "the request has more than {CHANGE_BYTES_MAX} bytes");
-                self.handle_undo(context, request).await
+                self.restores.handle_undo(context, request).await
             }
             MirrorRequest::CopiedOffsets { topics } => {
                 require(Operation::Alter)?;
-                Ok(to_value(self.copied_offsets(&topics).await?)?)
+                Ok(to_value(self.groups.copied_offsets(&topics).await?)?)
             }
             MirrorRequest::CheckExclusions => {
                 require(Operation::Describe)?;
@@ -103,17 +118,17 @@ impl Mirrors {
                     return Ok(to_value(Comparison::hidden())?);
                 }
                 ensure!(bytes.len() <= CHANGE_BYTES_MAX, "the request has more than {CHANGE_BYTES_MAX} bytes");
-                Ok(to_value(self.compare(&mirror, &NamePattern::parse(&topics)?).await)?)
+                Ok(to_value(self.comparer.compare(&mirror, &NamePattern::parse(&topics)?).await)?)
             }
             MirrorRequest::Describe { mirror, confirms_groups } => {
                 require(Operation::Describe)?;
-                let mut report = self.report().await;
+                let mut report = self.reporter.report().await;
                 if let Some(name) = mirror {
                     report.mirrors.retain(|mirror| mirror.name == name);
                     ensure!(!report.mirrors.is_empty(), unknown_mirror(&name));
                 }
                 if confirms_groups {
-                    self.confirm_equal_groups(&mut report.mirrors).await;
+                    self.comparer.confirm_equal_groups(&mut report.mirrors).await;
                 }
                 report.retain_visible(&context.permissions);
                 Ok(to_value(report)?)
@@ -122,7 +137,7 @@ impl Mirrors {
                 require(Operation::Alter)?;
                 ensure!(may_change, "a change needs IncrementalAlterConfigs");
                 ensure!(bytes.len() <= CHANGE_BYTES_MAX, "the request has more than {CHANGE_BYTES_MAX} bytes");
-                let has_level = self.cluster.format_level() >= FormatLevel::SECOND;
+                let has_level = self.local.cluster.format_level() >= FormatLevel::SECOND;
                 ensure!(has_level, "mirrors need format level 2: run `milepost finalize-upgrade`");
                 context.audit.log_details(
                     "ChangeMirror",
@@ -130,14 +145,14 @@ impl Mirrors {
                     serde_json::to_string(&change)?,
                 );
                 let result = self.execute(change, &context.permissions).await?;
-                self.wait_for_archive(&[]).await.context("the change is in effect, but a restore may undo it")?;
+                self.local.wait_for_archive(&[]).await.context("the change is in effect, but a restore may undo it")?;
                 Ok(result)
             }
         }
     }
 
     async fn execute(&self, request: MirrorRequest, permissions: &Permissions) -> anyhow::Result<Value> {
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let settings =
             |name: &str| view.mirror(name).map(|of| of.settings.clone()).with_context(|| unknown_mirror(name));
         let names = match request {
@@ -156,12 +171,12 @@ impl Mirrors {
             MirrorRequest::Alter { mirror: name, options } => {
                 let before = settings(&name)?;
                 let after = Some(with_options(before.clone(), options)?);
-                self.change(MirrorChange::Set { name, before: Some(before), after }).await.map(|()| Vec::new())?
+                self.local.change(MirrorChange::Set { name, before: Some(before), after }).await.map(|()| Vec::new())?
             }
             MirrorRequest::Delete { mirror: name } => {
                 let before = Some(settings(&name)?);
-                self.change(MirrorChange::Set { name: name.clone(), before, after: None }).await?;
-                self.retain_revoked(&name, |_| false).await.map(|()| Vec::new())?
+                self.local.change(MirrorChange::Set { name: name.clone(), before, after: None }).await?;
+                self.acls.retain_revoked(&name, |_| false).await.map(|()| Vec::new())?
             }
             MirrorRequest::Promote { mirror, topics, force, quiet_ms, ignored_groups } => {
                 if !force {
@@ -190,19 +205,19 @@ impl Mirrors {
         check_name(&name)?;
         let mut settings = with_options(MirrorSettings::default(), options)?;
         // A repeated command leaves a mirror without groups as it is.
-        if self.cluster.view().mirror(&name).is_some_and(|mirror| mirror.settings.groups.is_none()) {
+        if self.local.cluster.view().mirror(&name).is_some_and(|mirror| mirror.settings.groups.is_none()) {
             settings.groups.take_if(|groups| groups == GROUPS_OF_TOPICS);
         }
         let preview = self.preview(&name, &settings).await?;
         settings.source_cluster_id.clone_from(&preview.source_cluster_id);
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         match view.mirror(&name) {
             Some(mirror) => ensure!(mirror.settings == settings, "mirror {name} exists: use `milepost mirror alter`"),
             None => ensure!(view.mirrors().count() < MIRRORS_MAX, "a cluster has at most {MIRRORS_MAX} mirrors"),
         }
         if !dry_run {
-            self.cluster.skip_producer_ids(CALL_TIMEOUT).await?;
-            self.change(MirrorChange::Set { name, before: None, after: Some(settings) }).await?;
+            self.local.cluster.skip_producer_ids(CALL_TIMEOUT).await?;
+            self.local.change(MirrorChange::Set { name, before: None, after: Some(settings) }).await?;
         }
         Ok(preview)
     }
@@ -216,7 +231,7 @@ impl Mirrors {
         next: impl Fn(&RootState, &Topic, Option<&MirrorTopic>) -> anyhow::Result<Option<MirrorTopic>>,
     ) -> anyhow::Result<Vec<String>> {
         for _ in 0..ATTEMPTS_MAX {
-            let view = self.cluster.view();
+            let view = self.local.cluster.view();
             let (topics, mut changes) = (select(&view, mirror, pattern, includes_others)?, Vec::new());
             for topic in &topics {
                 ensure!(topic.is_live(), "partitions of {} are being created: try again", topic.name);
@@ -225,7 +240,7 @@ impl Mirrors {
                     .with_context(|| format!("nothing was changed, because of {}", topic.name))?;
                 changes.extend(next.map(|next| (topic.id, next)));
             }
-            match self.update(changes).await {
+            match self.local.update(changes).await {
                 Err(e) if matches!(e.downcast_ref(), Some(MetadataError::Rejected(RootRejection::ConfigsChanged))) => {}
                 result => return result.map(|()| topics.iter().map(|topic| topic.name.clone()).collect()),
             }
@@ -239,7 +254,7 @@ impl Mirrors {
         topic: &Topic,
         copy: Option<&MirrorTopic>,
     ) -> anyhow::Result<Option<MirrorTopic>> {
-        let is_early = topic_class::acknowledges_early(&topic.configs, self.resolver(view));
+        let is_early = topic_class::acknowledges_early(&topic.configs, self.local.resolver(view));
         ensure!(!is_early, "acknowledged records could be rejected: remove milepost.acks.early first");
         match copy {
             None => Ok(Some(MirrorTopic::demoted())),
@@ -252,17 +267,17 @@ impl Mirrors {
     /// From the start of a promotion, the source takes no rights away. So what it has revoked until now is copied first.
     async fn copy_last_acls(&self, mirror: Option<&str>, pattern: &str) -> anyhow::Result<()> {
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let copies = select(&view, mirror, pattern, false)?.into_iter().filter_map(|topic| view.mirror_topic(topic.id));
         let names: BTreeSet<_> =
             copies.filter(|copy| copy.state == MirrorState::Mirroring).map(|copy| &copy.mirror).collect();
         for name in names {
-            let Some((_, source)) = self.source_of(name).ok().filter(|(of, _)| of.settings.copies_acls) else {
+            let Some((_, source)) = self.sources.source_of(name).ok().filter(|(of, _)| of.settings.copies_acls) else {
                 continue;
             };
             // The command compares the ACLs after the promotion, and names those that differ.
             if let Err(e) =
-                until(deadline, async { self.copy_acls(&source, &source.metadata(None).await?).await }).await
+                until(deadline, async { self.acls.copy_acls(&source, &source.metadata(None).await?).await }).await
             {
                 warn!(mirror = name, problem = text(&e), "ACLs not copied before a promotion");
             }
@@ -271,13 +286,13 @@ impl Mirrors {
     }
 
     async fn return_group(&self, group: &str, topic: &str) -> anyhow::Result<()> {
-        let topic = self.cluster.view().topic_by_name(topic).context("the topic is deleted")?.clone();
+        let topic = self.local.cluster.view().topic_by_name(topic).context("the topic is deleted")?.clone();
         let partitions = (0..topic.placement.len() as i32).map(|index| Partition { topic: topic.id, index }).collect();
-        self.change_offsets(group, partitions, OffsetChange::Return).await
+        self.groups.change_offsets(group, partitions, OffsetChange::Return).await
     }
 
     async fn check_exclusions(&self) -> anyhow::Result<()> {
-        for (broker, response) in self.call_brokers::<()>(&StatusRequest::Exclusions, CALL_TIMEOUT).await {
+        for (broker, response) in self.reporter.call_brokers::<()>(&StatusRequest::Exclusions, CALL_TIMEOUT).await {
             response.with_context(|| format!("broker {broker}"))?;
         }
         Ok(())

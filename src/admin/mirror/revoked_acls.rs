@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
 
+use super::CALL_TIMEOUT;
 use super::acl_scope::Acls;
-use super::{CALL_TIMEOUT, Mirrors};
+use super::acls::AclCopier;
 use crate::metadata::{
     ConfigResourceId, Configs, MetadataError, Mirror, REVOKED_ACL_PREFIX, RootEntry, RootRejection, RootState,
 };
@@ -33,10 +34,10 @@ pub(super) fn revoked(view: &RootState, (name, mirror): (&str, &Mirror), local: 
     listed.filter(|acl| !local.contains(acl)).chain(mirror.acls.difference(local).cloned()).collect()
 }
 
-impl Mirrors {
+impl AclCopier {
     /// Call before the deletion.
     pub(super) async fn add_revoked(&self, acls: &[AclBinding]) -> anyhow::Result<()> {
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let mut added = Revoked::new();
         for (name, mirror) in view.mirrors().filter(|(_, mirror)| mirror.settings.copies_acls) {
             let others =
@@ -56,7 +57,7 @@ impl Mirrors {
 
     async fn change_revoked(&self, change: impl Fn(&mut Revoked)) -> anyhow::Result<()> {
         for _ in 0..ATTEMPTS_MAX {
-            let view = self.cluster.view();
+            let view = self.local.cluster.view();
             let before = view.configs(&RESOURCE).cloned().unwrap_or_default();
             let mut all = read(&view);
             change(&mut all);
@@ -69,6 +70,7 @@ impl Mirrors {
             }
             ensure!(after.keys().map(String::len).sum::<usize>() <= BYTES_MAX, "the list of deleted ACLs is full");
             match self
+                .local
                 .cluster
                 .propose(RootEntry::AlterConfigs { resource: RESOURCE, before, after }, CALL_TIMEOUT)
                 .await

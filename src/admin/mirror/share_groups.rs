@@ -8,10 +8,10 @@ use kafka_protocol::messages::DescribeShareGroupOffsetsRequest;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use tokio::time::Instant;
 
-use super::local_groups::{GroupsRequest, LocalGroup, LocalGroups};
+use super::CALL_TIMEOUT;
+use super::local_groups::{GroupClient, GroupHandler, GroupsRequest, LocalGroup, LocalGroups};
 use super::source::{Source, check};
 use super::source_groups::SourceGroups;
-use super::{CALL_TIMEOUT, Mirrors};
 use crate::config::HostPort;
 use crate::coordinator::coordinator_partition;
 use crate::coordinator::group::share::{ShareGroupRequest, ShareGroupResponse};
@@ -53,14 +53,14 @@ impl Source {
     }
 }
 
-impl Mirrors {
+impl GroupClient {
     /// The start offsets here, or -1, in the partitions of `theirs`.
     async fn local_starts(
         &self,
         id: &str,
         theirs: &Offsets,
     ) -> anyhow::Result<BTreeMap<ShardId, Vec<(Partition, Offset)>>> {
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let mut by_shard: BTreeMap<ShardId, Vec<Partition>> = BTreeMap::new();
         for location in theirs.keys().filter_map(|of| locate_partition(view.active_topic(of.topic)?, of.index).ok()) {
             by_shard.entry(location.shard).or_default().push(location.partition);
@@ -68,7 +68,7 @@ impl Mirrors {
         let mut starts = BTreeMap::new();
         for (shard, partitions) in by_shard {
             let operation = ShareOperation::Describe { partitions: Some(partitions) };
-            let response = send_to_leader(&self.cluster, &self.shards, shard, id, operation).await;
+            let response = send_to_leader(&self.local.cluster, &self.local.shards, shard, id, operation).await;
             let Ok(ShareLeaderResponse::Offsets(found)) = response else { bail!("shard {} does not respond", shard.0) };
             starts.insert(shard, found.iter().map(|of| (of.partition, of.start_offset)).collect());
         }
@@ -90,14 +90,14 @@ impl Mirrors {
 
     /// Adds all share groups that have start offsets in the topic. They count as moved. Earlier format levels cannot list them.
     pub(super) async fn add_local_share_groups(&self, ours: &mut LocalGroups, topic: &Topic) -> anyhow::Result<()> {
-        if self.cluster.view().format_level() < FormatLevel::FIFTH {
+        if self.local.cluster.view().format_level() < FormatLevel::FIFTH {
             return Ok(());
         }
         for shard in BTreeSet::from_iter(topic.live_placement().iter().copied()) {
-            let listed = self.call_leader(shard, rpc::TOPIC_SHARE_GROUPS, topic.id.as_bytes()).await?;
+            let listed = self.local.call_leader(shard, rpc::TOPIC_SHARE_GROUPS, topic.id.as_bytes()).await?;
             for id in rmp_serde::from_slice::<Vec<String>>(&listed)? {
                 let operation = ShareOperation::Describe { partitions: None };
-                let response = send_to_leader(&self.cluster, &self.shards, shard, &id, operation).await;
+                let response = send_to_leader(&self.local.cluster, &self.local.shards, shard, &id, operation).await;
                 let Ok(ShareLeaderResponse::Offsets(found)) = response else {
                     bail!("shard {} does not respond", shard.0)
                 };
@@ -123,7 +123,7 @@ impl Mirrors {
         let topic = self.admin.ensure_consumer_offsets_topic(Instant::now() + CALL_TIMEOUT).await?;
         let (shard, coordinator) = coordinator_partition(&topic, id).context("it has no coordinator")?;
         let request = rmp_serde::to_vec(&GroupsRequest::EnsureShareGroup { group: id.to_owned(), coordinator })?;
-        let has_moved = self.call_leader(shard, rpc::MIRROR_OFFSETS, &request).await?[..] == [1];
+        let has_moved = self.local.call_leader(shard, rpc::MIRROR_OFFSETS, &request).await?[..] == [1];
         let mut shards = vec![shard];
         for (shard, ours) in self.local_starts(id, theirs).await? {
             shards.push(shard);
@@ -136,17 +136,18 @@ impl Mirrors {
             if !start_offsets.is_empty() {
                 let success = ShareLeaderResponse::ErrorCodes(vec![0; start_offsets.len()]);
                 let operation = ShareOperation::ResetOffsets { start_offsets };
-                let response = send_to_leader(&self.cluster, &self.shards, shard, id, operation).await;
+                let response = send_to_leader(&self.local.cluster, &self.local.shards, shard, id, operation).await;
                 ensure!(response == Ok(success), "shard {} has not stored them", shard.0);
             }
         }
         if is_last {
-            self.wait_for_archive(&shards).await?;
+            self.local.wait_for_archive(&shards).await?;
         }
         Ok(())
     }
+}
 
-    /// Handles the request on the coordinator.
+impl GroupHandler {
     pub(super) async fn ensure_share_group(&self, shard: ShardId, coordinator: Partition, id: &str) -> RpcResponse {
         match self.coordinators.call(shard, coordinator, id, ShareGroupRequest::Create.into()).await.into_share() {
             ShareGroupResponse::Described(group) => RpcResponse::Done(vec![u8::from(group.epoch > 0)].into()),

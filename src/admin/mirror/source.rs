@@ -6,17 +6,21 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use milepost_client::{BrokerError, Call, Client, ClientError};
 use rand::seq::IndexedRandom;
 
+use super::requests::unknown_mirror;
 use super::{MirrorRequest, Origin};
 use crate::api::{MIRROR_TAG, PARTITIONS_MAX};
 use crate::config::HostPort;
 use crate::kafka_client::Connection;
 use crate::kafka_client::requests::{PartitionAtLeader, host_port, metadata_request, offsets_request};
+use crate::metadata::{Cluster, Mirror};
 use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, with_causes};
+use crate::zone::ZoneMapping;
 
 /// Above the largest batch that Kafka accepts by default in a request (`socket.request.max.bytes`).
 const RESPONSE_BYTES_MAX: u32 = 128 << 20;
@@ -70,15 +74,47 @@ pub(super) fn text(error: &anyhow::Error) -> String {
     with_causes(error.as_ref())
 }
 
+fn is_denial(code: ResponseError) -> bool {
+    matches!(
+        code,
+        ResponseError::TopicAuthorizationFailed
+            | ResponseError::GroupAuthorizationFailed
+            | ResponseError::ClusterAuthorizationFailed
+            | ResponseError::TransactionalIdAuthorizationFailed
+            | ResponseError::DelegationTokenAuthorizationFailed
+    )
+}
+
 /// Names the permission, because Kafka's error does not.
 pub(super) fn check(code: i16, permission: &str) -> anyhow::Result<()> {
     BrokerError::check(code, None).map_err(|e| {
-        if format!("{:?}", e.code).ends_with("AuthorizationFailed") {
+        if is_denial(e.code) {
             anyhow!("the mirror's user lacks the permission {permission} at the source ({e})")
         } else {
             anyhow::Error::new(e).context("the source returns an error")
         }
     })
+}
+
+/// Finds the sources of mirrors by name.
+pub(super) struct Sources {
+    pub cluster: Cluster,
+    pub directory: Option<PathBuf>,
+    pub zones: ZoneMapping,
+}
+
+impl Sources {
+    /// See [`Source::new`].
+    pub fn open(&self, name: &str, cluster_id: Option<&str>) -> Source {
+        Source::new(self.directory.as_deref(), name, cluster_id)
+    }
+
+    /// With connections of its own, for one request.
+    pub fn source_of(&self, name: &str) -> anyhow::Result<(Arc<Mirror>, Source)> {
+        let mirror = self.cluster.view().mirror(name).with_context(|| unknown_mirror(name))?.clone();
+        let source = self.open(name, Some(&mirror.settings.source_cluster_id));
+        Ok((mirror, source))
+    }
 }
 
 impl Source {

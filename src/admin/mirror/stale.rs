@@ -3,7 +3,7 @@
 //!
 //! That time is stored in [`MirrorTopic::promoted_at`], which has no other use before a promotion. So it needs no format level.
 
-use super::Mirrors;
+use super::local_cluster::LocalCluster;
 use super::progress::stale_after_ms;
 use crate::metadata::{Configs, MirrorTopic, RootState, Topic};
 use crate::runtime::now_ms;
@@ -13,7 +13,7 @@ pub(super) fn is_kept_stale(copy: &MirrorTopic) -> bool {
     copy.caught_up_at < copy.promoted_at
 }
 
-impl Mirrors {
+impl LocalCluster {
     /// From this time on the copy is stale, unless it catches up. `None` if the source does not clean its log.
     pub(super) fn stale_at(&self, view: &RootState, topic: &Topic, copy: &MirrorTopic) -> Option<Timestamp> {
         let after_ms = if is_kept_stale(copy) { 0 } else { stale_after_ms(topic, self.resolver(view))? };

@@ -1,6 +1,6 @@
 //! [`MIRROR_OFFSETS`](crate::rpc::MIRROR_OFFSETS): the controller sends copied offsets to the coordinators of their groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -8,7 +8,8 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{CALL_TIMEOUT, MALFORMED, Mirrors};
+use super::local_groups::{GroupClient, GroupHandler};
+use super::{CALL_TIMEOUT, MALFORMED};
 use crate::commit::{decode_outcome, split_shard};
 use crate::coordinator::coordinator_partition;
 use crate::coordinator::group::admit_offsets;
@@ -16,7 +17,7 @@ use crate::rpc::{self, RpcResponse};
 use crate::shard::group::{CommittedOffset, GroupOffsetCommit};
 use crate::shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
 use crate::simulated;
-use crate::types::{LeaderEpoch, Offset, Partition, ShardId, TopicId};
+use crate::types::{LeaderEpoch, Offset, Partition, ShardId};
 
 /// Unchanged offsets are written again after this time, so that they do not expire.
 const REWRITE_INTERVAL_MS: u64 = 3_600_000;
@@ -38,10 +39,7 @@ struct OffsetsRequest {
 
 type OffsetWithMetadata = (Partition, Offset, String);
 
-/// Groups with the topics in which a client has committed. Only controllers of release 0.2.0 read this response.
-type LocalCommits = BTreeSet<(String, TopicId)>;
-
-impl Mirrors {
+impl GroupClient {
     /// With `is_last`, also waits for the log archive.
     pub(super) async fn store_offsets(
         &self,
@@ -72,19 +70,20 @@ impl Mirrors {
         }
         let calls = by_shard.iter().map(|(shard, requests)| async move {
             for (_, request) in requests {
-                self.call_leader(*shard, rpc::MIRROR_OFFSETS, &rmp_serde::to_vec(request)?).await?;
+                self.local.call_leader(*shard, rpc::MIRROR_OFFSETS, &rmp_serde::to_vec(request)?).await?;
             }
             anyhow::Ok(())
         });
         join_all(calls).await.into_iter().collect::<anyhow::Result<()>>()?;
         if is_last {
             let shards: Vec<ShardId> = by_shard.into_keys().collect();
-            self.wait_for_archive(&shards).await?;
+            self.local.wait_for_archive(&shards).await?;
         }
         Ok(())
     }
+}
 
-    /// Handles the request on the coordinator.
+impl GroupHandler {
     pub(super) async fn handle_offsets(&self, body: Bytes) -> RpcResponse {
         let Ok((id, body)) = split_shard(body) else { return RpcResponse::Rejected(MALFORMED.into()) };
         let Ok(request) = rmp_serde::from_slice::<OffsetsRequest>(&body) else {
@@ -95,7 +94,7 @@ impl Mirrors {
             return RpcResponse::NotLeader { leader: None };
         };
         let state = shard.replica().read(ShardState::clone);
-        let (mut groups, local) = changes(&state, &request, clock_ms);
+        let mut groups = changes(&state, &request, clock_ms);
         // A promotion must lose no offsets. Until then, groups without memory are left out, which the budget logs.
         groups.retain(|GroupOffsetCommit { slot, group_id, offsets, .. }| {
             let stored = state.groups().get(*slot, group_id).map(|group| &**group);
@@ -116,13 +115,13 @@ impl Mirrors {
                 failure => return failure,
             }
         }
-        RpcResponse::Done(rmp_serde::to_vec(&local).expect("writing to memory does not fail").into())
+        RpcResponse::Done(Bytes::new())
     }
 }
 
 /// The offsets to write. The shard decides again which are local.
-fn changes(state: &ShardState, request: &OffsetsRequest, clock_ms: u64) -> (Vec<GroupOffsetCommit>, LocalCommits) {
-    let (mut commits, mut local) = (Vec::new(), LocalCommits::new());
+fn changes(state: &ShardState, request: &OffsetsRequest, clock_ms: u64) -> Vec<GroupOffsetCommit> {
+    let mut commits = Vec::new();
     for (group_id, partition, offsets) in &request.groups {
         let Some(slot) = state.slot_of(partition) else { continue };
         let group = state.groups().get(slot, group_id);
@@ -134,9 +133,9 @@ fn changes(state: &ShardState, request: &OffsetsRequest, clock_ms: u64) -> (Vec<
                 (stored.offset, &stored.metadata) == (offset, &metadata)
                     && stored.committed_at_ms + REWRITE_INTERVAL_MS > clock_ms
             };
-            if stored.is_some_and(|stored| !stored.is_copied()) || group.is_some_and(|group| group.share().is_some()) {
-                local.insert((group_id.clone(), partition.topic));
-            } else if request.is_last || !stored.is_some_and(is_current) {
+            let is_local =
+                stored.is_some_and(|stored| !stored.is_copied()) || group.is_some_and(|group| group.share().is_some());
+            if !is_local && (request.is_last || !stored.is_some_and(is_current)) {
                 // With an epoch, clients may wait for it or stop committing.
                 let leader_epoch = LeaderEpoch(-1);
                 commit
@@ -146,5 +145,5 @@ fn changes(state: &ShardState, request: &OffsetsRequest, clock_ms: u64) -> (Vec<
         }
         commits.extend(Some(commit).filter(|commit| !commit.offsets.is_empty()));
     }
-    (commits, local)
+    commits
 }

@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use milepost_raft::LogLimit;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::{error, info};
 
 use super::compare::until;
 use super::configs::SourceConfigs;
+use super::local_cluster::LocalCluster;
 use super::poll::Poller;
-use super::source::{SourceMetadata, SourceTopic, text};
-use super::{CALL_TIMEOUT, Mirrors, NamePattern, Origin};
+use super::source::{SourceMetadata, SourceTopic, Sources, text};
+use super::{CALL_TIMEOUT, NamePattern, Origin};
 use crate::metadata::{
-    Configs, EPOCH_MARGIN, Mirror, MirrorChange, MirrorState, MirrorTopic, RootEntry, RootState, Topic, is_internal,
+    Cluster, Configs, EPOCH_MARGIN, Mirror, MirrorChange, MirrorState, MirrorTopic, RootEntry, RootState, Topic,
+    is_internal,
 };
 use crate::runtime::now_ms;
 use crate::simulated;
@@ -72,7 +76,7 @@ impl Poller<'_> {
             let result = self.follow_topic(&topic, &copy, metadata).await;
             self.findings.of(topic.id).problems.extend(result.err().as_ref().map(text));
         }
-        let view = self.mirrors.cluster.view();
+        let view = self.context.local.cluster.view();
         let (mut new, mut demoted) = (Vec::new(), Vec::new());
         for name in matching(metadata, &NamePattern::parse(&mirror.settings.topics)?) {
             match (select(&view, &self.source.name, name), metadata.topic(name)) {
@@ -109,20 +113,20 @@ impl Poller<'_> {
         let Ok(source) = metadata.topic(&topic.name) else { return Ok(()) };
         if source.id != copy.source_id {
             let reason = "the source has deleted the topic, and created another one with its name";
-            return self.mirrors.fail_topic(topic.id, copy.revision, reason).await;
+            return self.context.local.fail_topic(topic.id, copy.revision, reason).await;
         }
         if source.partitions.len() > topic.placement.len() {
             let partitions = source.partitions.len() as i32;
             let entry = RootEntry::AddPartitions { topic: topic.id, partitions, assignments: Vec::new() };
-            self.mirrors.cluster.propose(entry, CALL_TIMEOUT).await.context("partitions were not added")?;
+            self.context.local.cluster.propose(entry, CALL_TIMEOUT).await.context("partitions were not added")?;
         }
         Ok(())
     }
 
     async fn create_topic(&self, name: &str, source: &SourceTopic, configs: &SourceConfigs) -> anyhow::Result<()> {
-        let Poller { mirrors, source: of_mirror, .. } = self;
-        let (configs, _) = configs.apply_to(&Configs::new(), mirrors.resolver(&mirrors.cluster.view()));
-        let topic = mirrors.admin.prepare_copy(name, source.partitions.len() as i32, configs).await?;
+        let Poller { context, source: of_mirror, .. } = self;
+        let (configs, _) = configs.apply_to(&Configs::new(), context.local.resolver(&context.local.cluster.view()));
+        let topic = context.admin.prepare_copy(name, source.partitions.len() as i32, configs).await?;
         let copy = MirrorTopic {
             mirror: of_mirror.name.clone(),
             source_id: source.id,
@@ -133,14 +137,14 @@ impl Poller<'_> {
             caught_up_at: now_ms(),
             ..MirrorTopic::default()
         };
-        mirrors.change(MirrorChange::CreateTopic { topic, copy, epoch_base: epoch_base(source)? }).await?;
+        context.local.change(MirrorChange::CreateTopic { topic, copy, epoch_base: epoch_base(source)? }).await?;
         info!(mirror = of_mirror.name, topic = name, "copy of a topic created");
         Ok(())
     }
 
     /// Continues a demoted topic, if the source's topic is a promoted copy of all of it.
     async fn adopt(&self, local: &Topic, source: &SourceTopic, origin: Option<&Origin>) -> anyhow::Result<()> {
-        let (name, view) = (&local.name, self.mirrors.cluster.view());
+        let (name, view) = (&local.name, self.context.local.cluster.view());
         let Some(copy) =
             view.mirror_topic(local.id).filter(|copy| copy.state == MirrorState::ReadOnly && copy.is_applied)
         else {
@@ -154,7 +158,7 @@ impl Poller<'_> {
         if origin.end_offsets.is_empty() {
             return Ok(());
         }
-        match self.mirrors.stable_ends(local).await? {
+        match self.context.logs.stable_ends(local).await? {
             None => bail!("topic {name} is not copied while it has an open transaction"),
             Some(ends) if ends != origin.end_offsets => bail!(
                 "topic {name} is not copied, because it has records that the source lacks: save them, then run \
@@ -171,7 +175,7 @@ impl Poller<'_> {
             ..copy.with_state(MirrorState::Mirroring)
         };
         let epoch_base = epoch_base(source)?.max(LeaderEpoch(local.epoch_base.0.saturating_add(EPOCH_MARGIN)));
-        self.mirrors.change(MirrorChange::Update { topics: vec![(local.id, adopted)], epoch_base }).await?;
+        self.context.local.change(MirrorChange::Update { topics: vec![(local.id, adopted)], epoch_base }).await?;
         info!(mirror = self.source.name, topic = name, "demoted topic adopted");
         Ok(())
     }
@@ -186,7 +190,15 @@ fn selecting_mirrors<'a>(view: &'a RootState, topic: &str) -> Vec<&'a String> {
     view.mirrors().filter(is_selected).map(|(name, _)| name).collect()
 }
 
-impl Mirrors {
+/// The names of topics that mirrors are about to create.
+pub(super) struct Reservations {
+    pub cluster: Cluster,
+    pub sources: Arc<Sources>,
+    pub name_lookups: Semaphore,
+    pub reservation_log: LogLimit,
+}
+
+impl Reservations {
     /// Whether automatic creation must leave this name alone. The source may get the topic later.
     pub(super) fn selects(&self, topic: &str) -> bool {
         let view = self.cluster.view();
@@ -204,7 +216,7 @@ impl Mirrors {
         for name in selecting_mirrors(&view, topic) {
             let metadata = until(deadline, async {
                 let _permit = self.name_lookups.acquire().await?;
-                self.source_of(name)?.1.metadata(Some(&[topic])).await
+                self.sources.source_of(name)?.1.metadata(Some(&[topic])).await
             });
             let is_reserved = match metadata.await {
                 Ok(metadata) => metadata.topic(topic).is_ok(),
@@ -216,7 +228,9 @@ impl Mirrors {
         }
         false
     }
+}
 
+impl LocalCluster {
     /// Has no effect if the topic has another writer by now.
     pub(super) async fn fail_topic(&self, id: TopicId, revision: u64, reason: &str) -> anyhow::Result<()> {
         let view = self.cluster.view();

@@ -14,8 +14,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
-use super::Mirrors;
 use super::assignment::CopiedTopic;
+use super::findings::Findings;
+use super::local_cluster::LocalCluster;
 use super::records::CheckedRecords;
 use super::source::text;
 use crate::commit::{ObjectInFlight, decode_commit_response};
@@ -98,7 +99,15 @@ impl Part {
     }
 }
 
-impl Mirrors {
+/// One for all mirrors and restores of a broker.
+pub(super) struct CopyUploader {
+    pub local: Arc<LocalCluster>,
+    pub findings: Arc<Findings>,
+    pub object_bytes: usize,
+    pub copied_bytes: Arc<AtomicU64>,
+}
+
+impl CopyUploader {
     pub(super) async fn upload(&self, writer: Arc<ObjectWriter>, mut fetched: mpsc::UnboundedReceiver<Fetched>) {
         let permits = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
         let (mut buffer, mut due) = (Buffer::default(), Instant::now());
@@ -160,7 +169,7 @@ impl Mirrors {
     ) -> anyhow::Result<()> {
         let entries = parts.iter().map(|part| part.entry.clone()).collect();
         let entry = ShardEntry::Mirror(MirrorEntry::Append { object, parts: entries });
-        let response = self.call_leader(shard, rpc::PROPOSE_SHARD_ENTRY, &entry.encode()).await?;
+        let response = self.local.call_leader(shard, rpc::PROPOSE_SHARD_ENTRY, &entry.encode()).await?;
         let (throttle_time, results) = match decode_commit_response(&response)? {
             (throttle_time, EntryOutcome::PartitionResults(results)) if results.len() == parts.len() => {
                 (throttle_time, results)
@@ -239,7 +248,7 @@ async fn put(writer: &ObjectWriter, id: ObjectId, parts: &mut [Part]) -> anyhow:
         return Ok(id);
     }
     let deadline = Instant::now() + writer.config.put_timeout + turn.patience();
-    let stored = Durable::put_hedged_in_turn(&**store, paths, id, bytes.clone(), deadline, hedger, Some(&turn)).await;
+    let stored = Durable::put_hedged(&**store, paths, id, bytes.clone(), deadline, hedger, Some(&turn)).await;
     writer.object_access.add_written(id, sections.iter().map(|section| (section.partition.topic, section.range.len)));
     let stored = stored.inspect_err(|_| _ = writer.counters.failed.fetch_add(1, Relaxed))?;
     writer.counters.objects.fetch_add(1, Relaxed);

@@ -1,16 +1,18 @@
 //! Gives the partitions of promoted, demoted and adopted topics their new writer. Needs no source.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::warn;
 
+use super::findings::Findings;
+use super::local_cluster::LocalCluster;
 use super::source::text;
-use super::{CALL_TIMEOUT, Mirrors};
 use crate::commit::decode_outcome;
 use crate::metadata::{CONSUMER_OFFSETS, MirrorState, MirrorTopic, RootState, Topic};
 use crate::rpc;
@@ -21,11 +23,17 @@ use crate::types::{Offset, ShardId};
 const CONCURRENT_TOPICS: usize = 256;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-impl Mirrors {
+/// Runs on the controller.
+pub(super) struct Writers {
+    pub local: Arc<LocalCluster>,
+    pub findings: Arc<Findings>,
+}
+
+impl Writers {
     pub(super) async fn apply_writers(&self) {
-        let mut applied = self.cluster.root().applied();
+        let mut applied = self.local.cluster.root().applied();
         loop {
-            let view = self.cluster.view();
+            let view = self.local.cluster.view();
             let pending = view.mirror_topics().filter(|(topic, copy)| !copy.is_applied && topic.is_live());
             let changes: Vec<_> = pending.map(|(topic, copy)| self.try_writer(&view, topic, copy)).collect();
             let results: Vec<bool> = stream::iter(changes).buffer_unordered(CONCURRENT_TOPICS).collect().await;
@@ -49,14 +57,14 @@ impl Mirrors {
 
     async fn apply_writer(&self, view: &RootState, topic: &Topic, copy: &MirrorTopic) -> anyhow::Result<()> {
         // After a restore, no shard may have a later revision than the root shard.
-        self.wait_for_archive(&[]).await?;
+        self.local.wait_for_archive(&[]).await?;
         let mut shards: BTreeSet<ShardId> = topic.placement.iter().copied().collect();
         if copy.state.writer() == Writer::Mirror {
             shards.extend(view.topic_by_name(CONSUMER_OFFSETS).into_iter().flat_map(|topic| topic.live_placement()));
         }
         let (shards, entry) = (Vec::from_iter(shards), copy.set_writer(topic, now_ms()).encode());
         let responses =
-            join_all(shards.iter().map(|shard| self.call_leader(*shard, rpc::PROPOSE_SHARD_ENTRY, &entry))).await;
+            join_all(shards.iter().map(|shard| self.local.call_leader(*shard, rpc::PROPOSE_SHARD_ENTRY, &entry))).await;
         let mut results = BTreeMap::new();
         for (shard, response) in shards.iter().zip(responses) {
             let EntryOutcome::Applied(of_shard) = decode_outcome(&response?)? else {
@@ -70,16 +78,12 @@ impl Mirrors {
         });
         let end_offsets: Vec<Offset> = end_offsets.collect::<Option<_>>().context("a shard lacks a partition")?;
         // A restore drops the batches of clients in partitions that the archive has with another writer.
-        self.wait_for_archive(&shards).await?;
+        self.local.wait_for_archive(&shards).await?;
         let mut next = MirrorTopic { is_applied: true, ..copy.with_state(copy.state.clone()) };
         // Undoing a demotion keeps those of the promotion.
         if next.state == MirrorState::Promoted && next.end_offsets.is_empty() {
             (next.end_offsets, next.promoted_at) = (end_offsets, now_ms());
         }
-        self.update(vec![(topic.id, next)]).await
-    }
-
-    pub(super) async fn wait_for_archive(&self, shards: &[ShardId]) -> anyhow::Result<()> {
-        timeout(CALL_TIMEOUT, self.cluster.wait_for_archive(shards)).await.ok().context("the log archive is behind")
+        self.local.update(vec![(topic.id, next)]).await
     }
 }

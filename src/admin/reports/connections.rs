@@ -1,13 +1,34 @@
 //! The client connections of one broker.
 
 use std::cmp::Reverse;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use clap::{Args, value_parser};
 use serde::{Deserialize, Serialize};
 
-use crate::config::diagnosis_args::{CONNECTIONS_MAX, ConnectionFilter};
+use crate::config::command_values::{name, user};
 use crate::server::{Activity, ClientConnection, OpenClients};
 use crate::types::BrokerId;
+
+/// The most connections in a report.
+pub(crate) const CONNECTIONS_MAX: u16 = 10_000;
+
+// The flags of `milepost connections`. A doc comment would replace the help text of that command.
+#[derive(Debug, Clone, Args, Serialize, Deserialize)]
+pub struct ConnectionFilter {
+    /// Only those of this user
+    #[arg(long, value_parser = user)]
+    pub user: Option<String>,
+    /// Only those whose client id begins with this text
+    #[arg(long, value_name = "PREFIX", value_parser = name)]
+    pub client_id: Option<String>,
+    /// Only those from this IP address
+    #[arg(long, value_name = "IP")]
+    pub address: Option<IpAddr>,
+    /// The most connections to print
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(1..=i64::from(CONNECTIONS_MAX)))]
+    pub limit: u16,
+}
 
 /// Clients choose these texts, so longer ones are cut.
 const TEXT_BYTES_MAX: usize = 256;
@@ -51,7 +72,7 @@ impl ConnectionList {
 fn describe(broker: BrokerId, client: &ClientConnection, filter: &ConnectionFilter) -> Option<ConnectionReport> {
     let principal = client.authenticated_principal();
     let user = principal.as_ref().map(|principal| principal.name());
-    let client_id = client.meter.client_id();
+    let client_id = client.state.client_id();
     let matches = filter.user.as_deref().is_none_or(|name| user == Some(name))
         && filter.client_id.as_deref().is_none_or(|start| client_id.starts_with(start))
         && filter.address.is_none_or(|address| address.to_canonical() == client.address.ip());
@@ -65,6 +86,6 @@ fn describe(broker: BrokerId, client: &ClientConnection, filter: &ConnectionFilt
         user: user.map(cut),
         client_id: cut(client_id),
         software: software.map(|software| format!("{} {}", cut(&software.0), cut(&software.1))),
-        activity: client.meter.activity.read(),
+        activity: client.state.activity.read(),
     })
 }

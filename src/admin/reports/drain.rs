@@ -29,7 +29,7 @@ pub(crate) struct DrainStatus {
     /// It is alive, but has not reported its records.
     #[serde(default)]
     pub is_silent: bool,
-    /// `None` if it is down or silent, and with releases up to 0.2.0.
+    /// `None` if it is down or silent.
     #[serde(default)]
     pub unstored: Option<Unstored>,
     /// The faults without which the broker could be stopped.

@@ -22,12 +22,11 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 pub(crate) use collect::{ClusterOverview, CostSample, DeletedTopics, Report, UpgradePlan, collect};
-pub(crate) use connections::ConnectionList;
+pub(crate) use connections::{ConnectionFilter, ConnectionList};
 pub(crate) use drain::{DrainStatus, Remaining};
 pub(crate) use request::ReportRequest;
 
 use crate::api::{ReportError, ReportSource};
-use crate::config::diagnosis_args::ConnectionFilter;
 use crate::metadata::Cluster;
 use crate::protocol::ErrorCode;
 use crate::runtime::spawn_blocking;

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::api::ReportError;
-use crate::config::diagnosis_args::ConnectionFilter;
 use crate::protocol::ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+use crate::reports::ConnectionFilter;
 use crate::security::Operation::{Describe, DescribeConfigs};
 use crate::security::{Permissions, Resource};
 use crate::types::{BrokerId, FormatLevel};

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::archive::{ArchiveBucket, ArchiveWriter, Manifest};
-use crate::config::LossKind;
 use crate::metadata::{ArchivePhase, Incarnation, SegmentId};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::lag::{PointInTime, Unarchived};
 use crate::restore::rebuild::{Plan, Rebuilt};
-use crate::restore::{Restore, RestoreError, format_time, refuse};
+use crate::restore::{LossKind, Restore, RestoreError, format_time, refuse};
 use crate::runtime::now_ms;
 use crate::storage::StorageError;
 use crate::types::Timestamp;

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::LossKind;
 use crate::dynamic_config::topic_class::may_use_journal;
 use crate::metadata::RootState;
 use crate::restore::gaps::EmptyRanges;
 use crate::restore::objects::Listing;
 use crate::restore::tail::Tail;
-use crate::restore::{PartitionGap, RestoreReport};
+use crate::restore::{LossKind, PartitionGap, RestoreReport};
 use crate::shard::{BatchPointer, ShardState};
 use crate::types::Partition;
 

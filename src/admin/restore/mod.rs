@@ -37,10 +37,10 @@ pub(crate) use automatic::{report_while_starting, restore_when_lost};
 pub(crate) use past::{PastCluster, Wanted};
 pub(crate) use rehearsal::rehearse_regularly;
 pub(crate) use report::format_time;
-pub use report::{PartitionGap, RestoreReport};
+pub use report::{LossKind, PartitionGap, RestoreReport};
 
 use crate::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter};
-use crate::config::{Config, LossKind};
+use crate::config::Config;
 use crate::metadata::Incarnation;
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::rebuild::Rebuilt;
@@ -63,13 +63,9 @@ pub struct RestoreOptions {
     pub fence_wait: Option<Duration>,
     /// Does nothing if this incarnation has been restored already.
     pub incarnation: Option<u32>,
-}
-
-/// The options that [`RestoreOptions`] lacks.
-#[derive(Clone, Default)]
-pub(crate) struct Choices {
-    /// The last segment of the branch.
+    /// The last segment of the branch to restore.
     pub branch: Option<String>,
+    /// The losses that are accepted without `accept_loss`.
     pub accepted: Vec<LossKind>,
 }
 
@@ -108,7 +104,6 @@ struct Restore<'a> {
     cluster_id: String,
     /// The internal address of the broker that created the cluster.
     creator: String,
-    choices: Choices,
     keys: ArchiveKeys,
     config: &'a Config,
     options: &'a RestoreOptions,
@@ -126,26 +121,16 @@ pub async fn run(
     options: &RestoreOptions,
     progress: &(dyn Fn(String) + Sync),
 ) -> Result<RestoreReport, RestoreError> {
-    run_with(store, config, options, Choices::default(), progress).await
-}
-
-pub(crate) async fn run_with(
-    store: Arc<dyn ObjectStore>,
-    config: &Config,
-    options: &RestoreOptions,
-    choices: Choices,
-    progress: &(dyn Fn(String) + Sync),
-) -> Result<RestoreReport, RestoreError> {
     let buckets = ResponsiveBuckets::new(store, config.zone.as_deref());
     let skipped = || buckets.skipped_zones().into_iter().map(|zone| format!("the bucket of {zone} does not respond"));
     let with_skipped = |text: String| skipped().fold(text, |text, skipped| format!("{text} ({skipped})"));
     let progress = |step: String| progress(with_skipped(step));
-    let restore = Restore { choices, ..Restore::open(buckets.store.clone(), config, options, &progress).await? };
+    let restore = Restore::open(buckets.store.clone(), config, options, &progress).await?;
     let mut report = Box::pin(run_unless_done(&restore)).await.map_err(|error| match error {
         RestoreError::Refused(reason) => RestoreError::Refused(with_skipped(reason)),
         error => error,
     })?;
-    if restore.choices.branch.is_some() {
+    if options.branch.is_some() {
         report
             .warnings
             .push("--branch gives up what only other branches have: compare their topics and objects".into());
@@ -218,7 +203,6 @@ impl<'a> Restore<'a> {
             paths,
             cluster_id: marker.cluster_id,
             creator: marker.address,
-            choices: Choices::default(),
             keys,
             config,
             options,
@@ -270,7 +254,7 @@ impl<'a> Restore<'a> {
 
     fn expect_accepted(&self, report: &RestoreReport) -> Result<(), RestoreError> {
         let kinds = report.loss_kinds();
-        if self.options.accept_loss || kinds.iter().all(|kind| self.choices.accepted.contains(kind)) {
+        if self.options.accept_loss || kinds.iter().all(|kind| self.options.accepted.contains(kind)) {
             return Ok(());
         }
         let names = Vec::from_iter(kinds.into_iter().map(LossKind::name)).join(",");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, stream};
 
 use crate::archive::{ArchivedEntry, ArchivedRoot, Manifest};
-use crate::metadata::{AnyRootEntry, SegmentId};
+use crate::metadata::{RootEntry, SegmentId};
 use crate::restore::{Restore, RestoreError, format_time, refuse};
 use crate::runtime::spawn_blocking;
 use crate::shard::ShardState;
@@ -55,7 +55,7 @@ impl Restore<'_> {
         if tips.len() == 1 {
             return Ok(listed);
         }
-        let Some(&tip) = tips.iter().find(|tip| self.choices.branch == Some(tip.to_string())) else {
+        let Some(&tip) = tips.iter().find(|tip| self.options.branch == Some(tip.to_string())) else {
             let names = Vec::from_iter(tips.iter().map(|tip| format!("{tip} (until {})", format_time(tip.time))));
             return refuse(format!(
                 "the log archive has several branches, as after a start from old disks: {}. Compare them with --verify \
@@ -124,7 +124,7 @@ impl Restore<'_> {
     pub(super) async fn load_root(&self, point: &mut RestorePoint) -> Result<ArchivedRoot, StorageError> {
         let mut root = self.bucket.root(&point.manifest, &self.keys).await?;
         for entry in point.take_entries(ROOT_SHARD)? {
-            AnyRootEntry::decode(&entry.payload).map_err(unsupported)?.apply(&mut root.state);
+            root.state.apply(RootEntry::decode(&entry.payload).map_err(unsupported)?);
         }
         Ok(root)
     }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter, Segment, ShardLog};
-use crate::config::{Cli, CliCommand, Config};
+use crate::config::{Config, ServeArgs};
 use crate::metadata::{Checkpoint, Incarnation};
 use crate::restore::RestoreOptions;
 use crate::shard::{CreatePartitions, ShardEntry};
@@ -46,17 +46,15 @@ async fn put(bucket: &ArchiveWriter, id: SegmentId, indexes: &[u64], checkpoint:
 }
 
 async fn load_newest(bucket: ArchiveWriter) -> ShardState {
-    let cli = <Cli as clap::Parser>::try_parse_from(["milepost", "serve", "--data-dir=unused"]).unwrap();
-    let CliCommand::Serve(args) = cli.command else { unreachable!("the command is serve") };
+    let args = ServeArgs::from_flags(["--data-dir=unused"]).unwrap();
     let restore = Restore {
         paths: bucket.paths.clone(),
         next: bucket.next(),
         bucket: ArchiveBucket::clone(&bucket),
-        choices: Default::default(),
         creator: String::new(),
         cluster_id: "c".into(),
         keys: ArchiveKeys::default(),
-        config: &Config::load_from(*args, []).unwrap(),
+        config: &Config::load_from(args, []).unwrap(),
         options: &RestoreOptions::default(),
         progress: &|_| {},
     };

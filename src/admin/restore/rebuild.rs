@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use milepost_raft::RaftNode;
 
 use crate::archive::{ArchiveObject, ArchiveWriter, ArchivedRoot, Manifest, Segment, ShardLog};
-use crate::config::LossKind;
 use crate::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::dropped::{TopicLengths, describe_dropped};
@@ -15,7 +14,7 @@ use crate::restore::objects::{Listing, References};
 use crate::restore::point::RestorePoint;
 use crate::restore::tail::{Tail, TailReader};
 use crate::restore::time::Commits;
-use crate::restore::{PartitionGap, Restore, RestoreReport};
+use crate::restore::{LossKind, PartitionGap, Restore, RestoreReport};
 use crate::runtime::now_ms;
 use crate::shard::{RestoredPartition, ShardRestore, ShardState, Writer, invariants};
 use crate::storage::StorageError;

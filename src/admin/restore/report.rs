@@ -6,8 +6,21 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::ValueEnum;
 use serde::Serialize;
 
-use crate::config::LossKind;
 use crate::types::Timestamp;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LossKind {
+    /// The last records of journal topics
+    Journal,
+    /// The newest objects, in a copy of the bucket
+    Copy,
+    /// Users and hidden configs, because no key decrypts them
+    Key,
+    /// What the archive lacks because it was off or starting
+    Incomplete,
+    /// Missing and damaged objects
+    Damage,
+}
 
 /// Of each kind.
 const LOSSES_MAX: usize = 20;

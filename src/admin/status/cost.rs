@@ -66,11 +66,7 @@ pub fn misaligned_clients(reports: &CostReports) -> Vec<MisalignedClient> {
 }
 
 /// The cost between two reports of each broker. A broker without an earlier report is measured since its start.
-pub fn cluster_cost(snapshot: &ClusterSnapshot, earlier: &CostReports, reports: &CostReports) -> ClusterCost {
-    cost_of_brokers(&snapshot.live_brokers(), earlier, reports)
-}
-
-pub(crate) fn cost_of_brokers(live: &[BrokerId], earlier: &CostReports, reports: &CostReports) -> ClusterCost {
+pub(crate) fn cluster_cost(live: &[BrokerId], earlier: &CostReports, reports: &CostReports) -> ClusterCost {
     let mut topics: BTreeMap<String, TopicCost> = BTreeMap::new();
     let mut seconds: f64 = 0.0;
     for (broker, report) in reports {

@@ -41,8 +41,8 @@ use serde::de::DeserializeOwned;
 
 pub use broker_status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage, handle_broker_status};
 pub use cluster::{BrokerReport, ClusterReport, ReplicaReport, ShardReport, ZoneReport, cluster_report};
-pub(crate) use cost::cost_of_brokers;
-pub use cost::{ClusterCost, CostReports, TopicCost, cluster_cost, cost_reports, misaligned_clients};
+pub(crate) use cost::cluster_cost;
+pub use cost::{ClusterCost, CostReports, TopicCost, cost_reports, misaligned_clients};
 pub use groups::{GroupList, GroupReport, MemberReport, PartitionLag, TopicLag, group_list, group_report};
 pub use settings::{SettingReport, SettingValue, SettingsReport, settings_report};
 pub use snapshot::{ClusterSnapshot, StatusClient};

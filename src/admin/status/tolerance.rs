@@ -19,7 +19,7 @@ use crate::types::{BrokerId, NodeId, ROOT_SHARD, ShardId};
 const LAG_MAX: u64 = 1000;
 const SILENCE_MAX_MS: u64 = 3000;
 
-/// The brokers that have responded, with their vitals. Earlier releases have none.
+/// The brokers that have responded, with their vitals.
 pub(crate) type Responses = BTreeMap<BrokerId, Vitals>;
 
 /// The failures that one shard tolerates.

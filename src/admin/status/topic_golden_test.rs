@@ -1,4 +1,4 @@
-//! The output of `milepost topic NAME --json`.
+//! The output of `milepost topics describe NAME --json`.
 
 use milepost_test_support::golden;
 

@@ -5,11 +5,10 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 
 use crate::api::{AdminError, RequestContext};
-use crate::config::access_args::is_acl_network;
 use crate::protocol::StrBytes;
 use crate::security::{
     AclBinding, AclFilter, AuthorizerMode, CLUSTER_NAME, Operation, PatternFilter, PatternType, PermissionType,
-    ResourceType,
+    ResourceType, is_acl_network,
 };
 use crate::types::FormatLevel;
 

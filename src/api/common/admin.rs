@@ -85,9 +85,10 @@ pub struct AdminService {
     pub(in crate::api) quotas: Arc<Quotas>,
     pub(in crate::api) telemetry: Arc<TelemetryCounters>,
     pub(crate) advertised_brokers: Arc<AdvertisedBrokers>,
-    pub(crate) repairer: Option<Arc<Repairer>>,
+    pub(crate) repairer: Arc<Repairer>,
     pub(crate) open_clients: Arc<crate::server::OpenClients>,
-    pub(crate) reports: Option<Arc<dyn crate::api::ReportSource>>,
+    pub(crate) reports: Arc<dyn crate::api::ReportSource>,
+    /// `None` in the clone that the mirrors themselves hold.
     pub(crate) mirrors: Option<Arc<dyn crate::api::MirrorAdmin>>,
     pub(crate) direct_reads: Option<Arc<crate::fetch::DirectReads>>,
     pub(crate) deleted_topic_retention: Duration,
@@ -100,13 +101,16 @@ pub struct AdminService {
 }
 
 impl AdminService {
-    pub fn new(
+    pub(crate) fn new(
         cluster: Cluster,
         shards: Arc<LocalShards>,
         replicas: Arc<ReplicaReader>,
-        quotas: Arc<Quotas>,
         config: AdminConfig,
+        repairer: Arc<Repairer>,
+        open_clients: Arc<crate::server::OpenClients>,
+        reports: Arc<dyn crate::api::ReportSource>,
     ) -> Self {
+        let quotas = Arc::new(Quotas::new(cluster.clone()));
         let cores = available_parallelism().map_or(1, NonZeroUsize::get);
         let password_checks = (cores / 2).max(1);
         AdminService {
@@ -117,9 +121,9 @@ impl AdminService {
             quotas,
             telemetry: Arc::default(),
             advertised_brokers: Arc::default(),
-            repairer: None,
-            open_clients: Arc::default(),
-            reports: None,
+            repairer,
+            open_clients,
+            reports,
             mirrors: None,
             direct_reads: None,
             deleted_topic_retention: Duration::ZERO,

@@ -186,8 +186,6 @@ pub struct RequestAudit {
     pub connection: Arc<ClientConnection>,
     pub client_id: Option<StrBytes>,
     pub api: ApiKey,
-    /// Set if `api` is only a stand-in.
-    pub(crate) added_api: Option<kafka_latest::messages::ApiKey>,
 }
 
 impl DecisionLog for RequestAudit {
@@ -197,7 +195,7 @@ impl DecisionLog for RequestAudit {
             Decision::Allowed => {
                 debug!(
                     target: TARGET, principal = self.connection.principal().to_string(),
-                    address = %self.connection.address.ip(), api = %self.api_name(), ?operation, ?resource, outcome = ALLOWED
+                    address = %self.connection.address.ip(), api = ?self.api, ?operation, ?resource, outcome = ALLOWED
                 );
                 return;
             }
@@ -209,10 +207,6 @@ impl DecisionLog for RequestAudit {
 }
 
 impl RequestAudit {
-    fn api_name(&self) -> String {
-        self.added_api.map_or_else(|| format!("{:?}", self.api), |key| format!("{key:?}"))
-    }
-
     /// Logs a permitted change whose operation is not one of [`is_change`].
     pub fn log_change(&self, operation: Operation, resource: Resource<'_>) {
         self.write(operation, resource, ALLOWED);
@@ -242,7 +236,11 @@ impl RequestAudit {
 
     fn line(&self, operation: String, outcome: &'static str) -> AuditLine {
         let client_id = self.client_id.as_deref().map(cut);
-        AuditLine { client_id, api: Some(self.api_name()), ..AuditLine::new(&self.connection, operation, outcome) }
+        AuditLine {
+            client_id,
+            api: Some(format!("{:?}", self.api)),
+            ..AuditLine::new(&self.connection, operation, outcome)
+        }
     }
 }
 
@@ -279,7 +277,6 @@ mod tests {
                 connection: Arc::new(ClientConnection::new(1, address, "MAIN".into())),
                 client_id: Some(StrBytes::from_static_str("app")),
                 api: ApiKey::DeleteTopics,
-                added_api: None,
             };
             let _subscriber = tracing::subscriber::set_default(subscriber.finish());
             LoggedRequest { audit, file, _subscriber }

@@ -334,7 +334,7 @@ fn validate(
         }
         ConfigResourceId::AllBrokers => dynamic_config::broker::validate(&configs)?,
         ConfigResourceId::Group(_) => {
-            dynamic_config::group::validate_in(
+            dynamic_config::group::validate(
                 view,
                 admin.config.static_configs.clone(),
                 view.configs(resource),

@@ -24,10 +24,10 @@ use crate::produce::{ProduceFrame, ProduceOutcome};
 use crate::protocol::{ProtocolError, decode, encode};
 use crate::runtime::{now_ms, spawn_blocking};
 use crate::security::Permissions;
-use crate::server::ClientMeter;
+use crate::server::ConnectionState;
 use crate::shard::group::streams::InternalTopic;
 use crate::shard::share::DeadRanges;
-use crate::shard::{AddedEntry, PartitionState};
+use crate::shard::{PartitionState, ShardEntry};
 use crate::types::{Offset, ShardId};
 
 const IDLE_PAUSE: Duration = Duration::from_millis(500);
@@ -137,7 +137,7 @@ impl Writer {
             );
             all
         };
-        let entry = AddedEntry::RemoveDeadLetters { slot: queue.partition.slot, group: queue.group, written };
+        let entry = ShardEntry::RemoveDeadLetters { slot: queue.partition.slot, group: queue.group, written };
         if coordinators.propose(queue.shard, &entry).await { Ok(()) } else { Err("the shard does not commit".into()) }
     }
 
@@ -205,9 +205,9 @@ impl Writer {
             ProduceRequest::default().with_acks(-1).with_timeout_ms(PRODUCE_TIMEOUT_MS).with_topic_data(vec![topic]);
         let body = Bytes::from(encode(PRODUCE_VERSION, &request)?.to_vec());
         let frame = ProduceFrame { bytes: body.len(), memory: Arc::new(()) };
-        let meter = ClientMeter::new(Ipv4Addr::LOCALHOST.into(), "".into());
+        let state = ConnectionState::new(Ipv4Addr::LOCALHOST.into(), "".into());
         let started =
-            self.services.produce.start(PRODUCE_VERSION, body, frame, &Permissions::unrestricted(), &meter).await?;
+            self.services.produce.start(PRODUCE_VERSION, body, frame, &Permissions::unrestricted(), &state).await?;
         let ProduceOutcome::Response(body) = started.await? else { return Ok(ResponseError::RequestTimedOut.code()) };
         let response: ProduceResponse = decode(PRODUCE_VERSION, body.to_vec().into())?;
         let result = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();

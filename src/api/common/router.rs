@@ -14,7 +14,7 @@ use tokio::task::unconstrained;
 use crate::api::common::audit_log::RequestAudit;
 use crate::api::common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
 use crate::api::common::table_entry::Handler;
-use crate::api::{ADDED_APIS, all_apis, find_api};
+use crate::api::find_api;
 use crate::kafka_client::COMMAND_CLIENT_ID;
 use crate::metadata::Standing;
 use crate::protocol::{self, ApiKey};
@@ -56,20 +56,7 @@ impl Router for ApiRouter {
         }
     }
 
-    fn stand_in(&self, key: i16, version: i16) -> Option<ApiKey> {
-        ADDED_APIS.iter().find(|api| api.number() == key && api.versions.contains(&version)).map(|api| api.key)
-    }
-
     async fn start(&self, connection: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture {
-        self.start_with_key(request.api as i16, connection, request).await
-    }
-
-    async fn start_with_key(
-        &self,
-        key: i16,
-        connection: &Arc<ClientConnection>,
-        request: KafkaRequest,
-    ) -> ResponseFuture {
         if let Some(outcome) = self.refuse(connection, request.api) {
             return std::future::ready(outcome).boxed();
         }
@@ -78,7 +65,7 @@ impl Router for ApiRouter {
         // As in Kafka, connecting is not limited. The principal of a client that authenticates is not known yet.
         let is_connecting = matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
         if !quotas.is_enabled() || is_connecting {
-            return self.start_handler(key, connection, request).await;
+            return self.start_handler(connection, request).await;
         }
         let version = request.version;
         let request_bytes = request.body.len();
@@ -89,7 +76,7 @@ impl Router for ApiRouter {
                 return self.throttled_fetch(version, request.body, throttle_time);
             }
         }
-        let (pending, start_cpu_time) = PollTimer::new(self.start_handler(key, connection, request).boxed()).await;
+        let (pending, start_cpu_time) = PollTimer::new(self.start_handler(connection, request).boxed()).await;
         async move {
             let (outcome, response_cpu_time) = PollTimer::new(pending).await;
             let body_bytes = match &outcome {
@@ -134,13 +121,13 @@ impl Router for ApiRouter {
 
     /// The requests of a client may wait for the very thing that has failed, and its Metadata request would wait behind them.
     fn eviction(&self, connection: &ClientConnection) -> BoxFuture<'static, ()> {
-        let (cluster, meter) = (self.0.admin.cluster.clone(), connection.meter.clone());
+        let (cluster, state) = (self.0.admin.cluster.clone(), connection.state.clone());
         let mut epoch = cluster.watch_service_epoch();
-        meter.end.join_service_epoch(|| epoch.clone());
+        state.end.join_service_epoch(|| epoch.clone());
         Box::pin(async move {
             while epoch.changed().await.is_ok() {
-                let must_close = cluster.standing() != Standing::Serving || meter.end.has_service_epoch();
-                if must_close && meter.client_id() != COMMAND_CLIENT_ID {
+                let must_close = cluster.standing() != Standing::Serving || state.end.has_service_epoch();
+                if must_close && state.client_id() != COMMAND_CLIENT_ID {
                     return;
                 }
             }
@@ -155,8 +142,8 @@ impl Router for ApiRouter {
 impl ApiRouter {
     /// The outcome of a request that must not be executed.
     fn refuse(&self, connection: &ClientConnection, api: ApiKey) -> Option<RequestOutcome> {
-        let (cluster, end) = (&self.0.admin.cluster, &connection.meter.end);
-        if connection.meter.client_id() == COMMAND_CLIENT_ID {
+        let (cluster, end) = (&self.0.admin.cluster, &connection.state.end);
+        if connection.state.client_id() == COMMAND_CLIENT_ID {
             // Commands must be able to diagnose a broker that is out of service.
             end.leave_service_epoch();
         } else if cluster.standing() == Standing::CutOff {
@@ -173,18 +160,12 @@ impl ApiRouter {
         end.is_given_up().then_some(RequestOutcome::NoResponse)
     }
 
-    async fn start_handler(
-        &self,
-        key: i16,
-        connection: &Arc<ClientConnection>,
-        request: KafkaRequest,
-    ) -> ResponseFuture {
+    async fn start_handler(&self, connection: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture {
         let KafkaRequest { api, version, client_id, body, frame_bytes, memory, response_memory, poll_time_max, .. } =
             request;
-        let is_command = connection.meter.client_id() == COMMAND_CLIENT_ID;
+        let is_command = connection.state.client_id() == COMMAND_CLIENT_ID;
         let epoch = (is_command && CHANGES.contains(&api)).then(|| self.0.admin.cluster.watch_service_epoch());
-        let entry =
-            all_apis().find(|api| api.number() == key).expect("the server only starts requests of supported APIs");
+        let entry = find_api(api as i16).expect("the server only starts requests of supported APIs");
         let client = ClientInfo {
             client_id,
             address: connection.address,
@@ -199,7 +180,6 @@ impl ApiRouter {
             connection: connection.clone(),
             client_id: client.client_id.clone(),
             api,
-            added_api: entry.added,
         });
         let authorizer = &admin.config.authorizer;
         // Without an authorizer, this takes no lock.

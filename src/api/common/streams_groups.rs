@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_latest::messages::streams_group_heartbeat_request as request;
+use kafka_protocol::messages::streams_group_heartbeat_request as request;
 
 use crate::api::common::topic_names;
 use crate::api::{GroupService, RequestContext};
 use crate::coordinator::group::GroupError;
 use crate::coordinator::group::streams::{Reply, StreamsRequest, check_topology};
 use crate::metadata::{STREAMS_VERSION, is_internal};
-use crate::protocol::ErrorCode;
-use crate::protocol::latest::{StrBytes, text};
+use crate::protocol::{ErrorCode, StrBytes, text};
 use crate::security::{Operation, Permissions, Resource};
 use crate::shard::group::streams::{InternalTopic, Role, Subtopology, Tasks, Topology};
 

@@ -4,11 +4,10 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use kafka_latest::messages::ApiKey as AddedKey;
 
 use crate::api::common::permission_rules::RequiredPermission;
 use crate::api::common::throttle::ThrottleTime;
-use crate::api::{ADDED_APIS, APIS, RequestContext};
+use crate::api::{APIS, RequestContext};
 use crate::protocol::ApiKey;
 use crate::server::ResponseFuture;
 
@@ -23,8 +22,6 @@ pub struct Api {
     pub permissions: &'static [RequiredPermission],
     pub throttle_time: ThrottleTime,
     pub(super) handler: Handler,
-    /// Set if `key` is only a stand-in.
-    pub(super) added: Option<AddedKey>,
 }
 
 pub enum Handler {
@@ -44,30 +41,11 @@ impl Api {
         handler: Handler,
     ) -> Api {
         let advertised_min = *versions.start();
-        Api { key, versions, advertised_min, permissions, throttle_time, handler, added: None }
-    }
-
-    /// An API that the released [`ApiKey`] lacks. Like its stand-in, it has flexible headers in all versions.
-    pub(in crate::api) const fn added(
-        key: AddedKey,
-        versions: RangeInclusive<i16>,
-        permissions: &'static [RequiredPermission],
-        handler: Handler,
-    ) -> Api {
-        let throttle_time = ThrottleTime::First { since: 0 };
-        Api {
-            added: Some(key),
-            ..Api::new(ApiKey::ConsumerGroupHeartbeat, versions, permissions, throttle_time, handler)
-        }
-    }
-
-    /// The key that clients send.
-    pub(crate) fn number(&self) -> i16 {
-        self.added.map_or(self.key as i16, |key| key as i16)
+        Api { key, versions, advertised_min, permissions, throttle_time, handler }
     }
 
     pub(crate) fn name(&self) -> String {
-        self.added.map_or_else(|| format!("{:?}", self.key), |key| format!("{key:?}"))
+        format!("{:?}", self.key)
     }
 
     pub(in crate::api) const fn advertised_from(self, advertised_min: i16) -> Api {
@@ -78,10 +56,6 @@ impl Api {
 /// The entry of an API, or `None` if it is not served.
 pub fn find_api(key: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key as i16 == key)
-}
-
-pub(crate) fn all_apis() -> impl Iterator<Item = &'static Api> {
-    APIS.iter().chain(ADDED_APIS)
 }
 
 /// The handler `name::name`.
@@ -115,9 +89,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_served_versions_end_with_those_of_the_latest_codec() {
-        for api in all_apis() {
-            let supported = AddedKey::try_from(api.number()).unwrap().valid_versions();
+    fn the_served_versions_end_with_those_of_the_codec() {
+        for api in APIS {
+            let supported = api.key.valid_versions();
             // Kafka does not serve its version for two-phase commits either.
             let max = if api.key == ApiKey::InitProducerId { 5 } else { supported.max };
             assert!(supported.min <= *api.versions.start() && *api.versions.end() == max, "{}", api.name());
@@ -127,14 +101,14 @@ mod tests {
 
     #[test]
     fn every_api_has_one_entry() {
-        let mut keys: Vec<i16> = all_apis().map(Api::number).collect();
+        let mut keys: Vec<i16> = APIS.iter().map(|api| api.key as i16).collect();
         keys.sort_unstable();
         assert!(keys.windows(2).all(|pair| pair[0] < pair[1]));
     }
 
     #[test]
     fn every_api_has_a_file_with_its_name_and_documentation_with_its_key() {
-        for api in all_apis() {
+        for api in APIS {
             let name = api.name();
             let mut file = String::new();
             for letter in name.chars() {
@@ -145,7 +119,7 @@ mod tests {
             }
             let path = format!("{}/src/api/{file}.rs", env!("CARGO_MANIFEST_DIR"));
             let source = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{path}: {e}"));
-            let documentation = format!("/// {name} (API {}", api.number());
+            let documentation = format!("/// {name} (API {}", api.key as i16);
             assert!(source.contains(&documentation), "{path}: {documentation}");
         }
     }

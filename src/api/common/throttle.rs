@@ -49,7 +49,7 @@ mod tests {
     ) -> bool {
         let entry = find_api(api as i16).unwrap();
         // Versions that the generated codec does not have are derived from its newest one.
-        (*entry.versions.start()..=(*entry.versions.end()).min(api.valid_versions().max)).all(|version| {
+        entry.versions.clone().all(|version| {
             let mut body = encode(version, &T::default()).unwrap();
             if !entry.set_throttle_time(version, &mut body, 77) {
                 return version < 3;

@@ -114,7 +114,8 @@ mod tests {
             shards: partition_leaders::advertised_replicas(view, zone, shards),
             leader_epoch: |shard: ShardId, _: &Topic| (shard != ShardId(2)).then_some(LeaderEpoch(40)),
         };
-        let response = metadata::encode(12, &MetadataResponse::default(), &[describer.requested_topic(topic, &failed)]);
+        let topics = [describer.requested_topic(topic, &failed)];
+        let response = metadata::encode(12, &MetadataResponse::default(), &topics, |_, _| false);
         let decoded: MetadataResponse = decode(12, response.unwrap().to_vec().into()).unwrap();
         decoded.topics.into_iter().next().unwrap()
     }

@@ -14,9 +14,7 @@ use crate::api::common::{internal_topics, replica_assignment, topic_names};
 use crate::api::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, PARTITIONS_MAX, REQUEST_TIMEOUT_MAX};
 use crate::controller::create_missing_shards;
 use crate::dynamic_config::{self, STORAGE_CLASS, topic_class};
-use crate::metadata::{
-    AnyRootEntry, ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic,
-};
+use crate::metadata::{ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
 use crate::server::yield_after_long_poll;
 use crate::shard::group::streams::InternalTopic;
 use crate::types::TopicId;
@@ -209,11 +207,11 @@ impl AdminService {
     /// Proposes a change to the root shard, and waits until it is applied on this broker.
     pub(in crate::api) async fn propose(
         &self,
-        entry: impl Into<AnyRootEntry>,
+        entry: RootEntry,
         deadline: Instant,
     ) -> Result<RootResponse, AdminError> {
         let timeout = deadline.saturating_duration_since(Instant::now());
-        Ok(self.cluster.propose_any(entry.into(), timeout).await?)
+        Ok(self.cluster.propose(entry, timeout).await?)
     }
 
     /// Creates the topic and waits until all partitions are live.

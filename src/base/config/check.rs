@@ -137,6 +137,8 @@ pub(super) fn resolve(settings: PartialConfig, machine: MachineLimits) -> Result
         console_tls,
         console_login: settings.console_login.unwrap_or(false),
         console_login_lifetime,
+        console_token_listener: settings.console_token_listener.clone(),
+        console_trusted_proxies: settings.console_trusted_proxies.clone().unwrap_or_default(),
         allow_remote_records_without_login: settings.allow_remote_records_without_login.unwrap_or(false),
         allow_records_without_client_certificate: settings.allow_records_without_client_certificate.unwrap_or(false),
         zone_cidrs: settings.zone_cidrs.unwrap_or_default(),

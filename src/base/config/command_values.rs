@@ -1,10 +1,11 @@
 //! Parsers for the values of the flags of commands.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
-use super::{ByteSize, PointInTime};
+use super::ByteSize;
 use crate::runtime::now_ms;
 use crate::types::{Timestamp, input};
 
@@ -12,12 +13,41 @@ const DAY_MS: i64 = 86_400_000;
 /// A time of day that is less ahead may be that of today, from another clock.
 const CLOCK_ERROR_MS: i64 = 600_000;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PointInTime {
+    At(Timestamp),
+    BeforeNow(Duration),
+}
+
+impl PointInTime {
+    /// Never negative: negative timestamps have special meanings in ListOffsets.
+    pub fn timestamp(self, now: Timestamp) -> Timestamp {
+        match self {
+            PointInTime::At(timestamp) => timestamp,
+            PointInTime::BeforeNow(duration) => (now - i64::try_from(duration.as_millis()).unwrap_or(now)).max(0),
+        }
+    }
+}
+
+impl FromStr for PointInTime {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, &'static str> {
+        point_in_time(text)
+    }
+}
+
+/// The name without `User:`.
+pub(crate) fn user(text: &str) -> Result<String, &'static str> {
+    name(text.split_once(':').filter(|(kind, _)| input::is_keyword(kind, "User")).map_or(text, |(_, name)| name))
+}
+
 /// Rejects an empty name, which usually comes from a variable of the shell that is not set.
-pub(super) fn name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     Some(input::trim(text).to_owned()).filter(|name| !name.is_empty()).ok_or("must not be empty")
 }
 
-pub(super) fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+pub(crate) fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').and_then(|(key, value)| Some((name(key).ok()?, input::trim(value).to_owned())));
     pair.ok_or("expected KEY=VALUE")
 }
@@ -30,13 +60,13 @@ pub(crate) fn byte_rate(text: &str) -> Result<ByteSize, &'static str> {
     size.ok_or("expected bytes per second, such as 10MB or 10MiB/s")
 }
 
-pub(super) fn without_per_second(text: &str) -> &str {
+pub(crate) fn without_per_second(text: &str) -> &str {
     let is_second = |unit: &str| ["s", "sec", "second"].iter().any(|known| input::is_keyword(unit, known));
     input::trim(text.split_once('/').filter(|(_, unit)| is_second(unit)).map_or(text, |(amount, _)| amount))
 }
 
 /// Whether a duration has the unit `M`, which may be meant as minutes or as months.
-pub(super) fn has_ambiguous_unit(text: &str) -> bool {
+pub(crate) fn has_ambiguous_unit(text: &str) -> bool {
     text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
 }
 
@@ -48,7 +78,7 @@ pub(crate) fn duration(text: &str) -> Result<Option<Duration>, &'static str> {
     Ok(humantime::parse_duration(&text.to_ascii_lowercase()).ok())
 }
 
-pub(super) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
+pub(crate) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
     // The console has spaces that do not break.
     let text = input::trim(text).replace(char::is_whitespace, " ");
     let at = timestamp(&text).or_else(|| recent_time(&text, now_ms()));
@@ -139,5 +169,14 @@ mod tests {
             assert!(point_in_time(text).is_err(), "{text}");
         }
         assert_eq!(point_in_time("2H").unwrap(), point_in_time("120Min").unwrap());
+    }
+
+    #[test]
+    fn times_are_in_utc_or_before_now_and_never_negative() {
+        let at = |text: &str| text.parse::<PointInTime>().map(|time| time.timestamp(100_000)).ok();
+        assert_eq!(at("1970-01-01T00:00:01.5Z"), Some(1500));
+        assert_eq!([at("30s"), at("1h"), at("500000000000y")], [Some(70_000), Some(0), Some(0)]);
+        assert_eq!([at("1500"), at("30M"), at("yesterday")], [None; 3]);
+        assert_eq!([at("1970-01-01T02:00:00.001+02:00"), at("1969-12-31T22:00:00.001-02:00")], [Some(1); 2]);
     }
 }

@@ -1,6 +1,6 @@
 use std::fs;
 
-use clap::{CommandFactory, Parser};
+use clap::Args;
 
 use super::*;
 use crate::types::StorageClass;
@@ -19,11 +19,7 @@ pub(super) fn load(flags: &[&str], variables: &[(&str, &str)], file: Option<&str
 }
 
 fn parse(flags: &[String]) -> ServeArgs {
-    let arguments = ["milepost", "serve"].into_iter().chain(flags.iter().map(String::as_str));
-    match Cli::try_parse_from(arguments).unwrap().command {
-        CliCommand::Serve(args) => *args,
-        other => panic!("not serve: {other:?}"),
-    }
+    ServeArgs::from_flags(flags).unwrap()
 }
 
 fn invalid_key(flags: &[&str]) -> &'static str {
@@ -199,6 +195,12 @@ pub(super) const LISTENER_VALUES: &[SettingValue] = &[
     ("listener_zones", "A:az1", "\"A:az1\""),
     ("ssl_keystore_location", "/tls/broker.pem", "\"/tls/broker.pem\""),
     ("ssl_truststore_location", "/tls/ca.pem", "\"/tls/ca.pem\""),
+    ("ssl_keystore_password_file", "/tls/store", "\"/tls/store\""),
+    ("ssl_key_password_file", "/tls/key", "\"/tls/key\""),
+    ("ssl_truststore_password_file", "/tls/trust", "\"/tls/trust\""),
+    ("proxy_protocol_from", "10.1.0.0/24", "\"10.1.0.0/24\""),
+    ("console_trusted_proxies", "10.2.0.0/16", "[\"10.2.0.0/16\"]"),
+    ("console_token_listener", "B", "\"B\""),
     ("ssl_client_auth", "requested", "\"requested\""),
     ("ssl_enabled_protocols", "TLSv1.3", "\"TLSv1.3\""),
     ("ssl_cipher_suites", "TLS_AES_128_GCM_SHA256", "\"TLS_AES_128_GCM_SHA256\""),
@@ -223,10 +225,9 @@ fn settings_have_the_same_name_in_all_sources() {
     assert_eq!((config.seeds.len(), config.zone_cidrs.len()), (2, 2));
     assert_eq!(load_from_all_sources(LISTENER_VALUES).client_listeners.len(), 2);
 
-    let command = Cli::command();
-    let serve = command.find_subcommand("serve").unwrap();
+    let serve = ServeArgs::augment_args(clap::Command::new("serve"));
     // The price of PUT requests cannot be combined with their number.
-    let separate = [&["config", "put_dollars_per_month"][..], &password_files::NAMES, &console_access::NAMES].concat();
+    let separate = ["config", "put_dollars_per_month"];
     let settings = serve.get_arguments().filter(|argument| !separate.contains(&argument.get_id().as_str()));
     assert_eq!(settings.count(), VALUES.len() + LISTENER_VALUES.len(), "a setting is missing from this test");
 }
@@ -440,21 +441,4 @@ fn zonal_buckets_work_with_and_without_a_regional_store() {
     let both = load(&[], &[], Some(list)).unwrap();
     assert_eq!(both.store.default_class(), StorageClass::Regional);
     assert!(StorageClass::ALL.iter().all(|class| both.store.has_class(*class)));
-}
-
-#[test]
-fn other_commands_are_parsed() {
-    let command = |arguments: &[&str]| Cli::try_parse_from([&["milepost"], arguments].concat()).unwrap().command;
-    assert!(matches!(command(&["inspect", "raft-log", "dir"]), CliCommand::Inspect(InspectCommand::RaftLog { .. })));
-    let object = command(&["inspect", "object", "s3://bucket/prefix", "wal/key"]);
-    assert!(matches!(object, CliCommand::Inspect(InspectCommand::Object { key, .. }) if key == "wal/key"));
-    let audit = command(&["audit", "--bootstrap", "a:1,b:2", "--store", "file:///dir"]);
-    assert!(matches!(
-        audit,
-        CliCommand::Audit { cluster, store: Some(_), copies: false } if cluster.bootstrap.len() == 2
-    ));
-    let CliCommand::Cluster { cluster, .. } = command(&["cluster", "--internal", "a:1,b:2"]) else { panic!() };
-    assert_eq!((cluster.bootstrap.len(), cluster.internal.len()), (0, 2));
-    assert!(matches!(command(&["cluster"]), CliCommand::Cluster { cluster, .. } if cluster.bootstrap.is_empty()));
-    Cli::command().debug_assert();
 }

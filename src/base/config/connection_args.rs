@@ -1,25 +1,26 @@
 //! Arguments for connections to a listener for clients. `milepost-tables` also compiles this file.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::{Arc, OnceLock};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use clap::{Arg, ArgGroup, Args};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgGroup, Args, Command};
 use serde::Deserialize;
 
+use crate::kafka_client::Connection;
 use crate::security::SaslMechanism;
 use crate::types::input;
 
-/// The id of the flag `--command-config`.
-pub(crate) const COMMAND_CONFIG: &str = "command_config";
 pub(crate) const COMMAND_CONFIG_VARIABLE: &str = "MILEPOST_COMMAND_CONFIG";
 
 /// TLS and SASL for a listener for clients.
 #[derive(Debug, Clone, Default, Args)]
-#[command(arg = command_config_flag())]
-#[command(group = ArgGroup::new("with_tls").args(["client_tls_ca", COMMAND_CONFIG]).multiple(true))]
-#[command(group = ArgGroup::new("with_sasl").args(["sasl_mechanism", COMMAND_CONFIG]).multiple(true))]
+#[command(group = ArgGroup::new("with_tls").args(["client_tls_ca", "command_config"]).multiple(true))]
+#[command(group = ArgGroup::new("with_sasl").args(["sasl_mechanism", "command_config"]).multiple(true))]
 pub struct ClientSecurityArgs {
     /// Use TLS for --bootstrap, and trust the CAs in this PEM file
     #[arg(long, env = "MILEPOST_CLIENT_TLS_CA", value_name = "FILE")]
@@ -43,16 +44,46 @@ pub struct ClientSecurityArgs {
     #[arg(long, env = "MILEPOST_SASL_PASSWORD_FILE", value_name = "FILE", requires = "with_sasl")]
     #[arg(value_parser = path())]
     pub sasl_password_file: Option<PathBuf>,
+    /// File with the properties of a Kafka client: bootstrap.servers, security.protocol, sasl.* and ssl.*
+    #[arg(long, env = COMMAND_CONFIG_VARIABLE, value_name = "FILE", value_parser = CommandConfigParser)]
+    pub command_config: Option<CommandConfig>,
+    /// Shared by all clients of a command, because a file may be a pipe, which can be read only once.
+    #[arg(skip)]
+    pub(crate) loaded: Arc<OnceLock<Connection>>,
 }
 
-/// Not a field of [`ClientSecurityArgs`], which programs may build with a struct literal.
-fn command_config_flag() -> Arg {
-    Arg::new(COMMAND_CONFIG)
-        .long("command-config")
-        .env(COMMAND_CONFIG_VARIABLE)
-        .value_name("FILE")
-        .value_parser(path())
-        .help("File with the properties of a Kafka client: bootstrap.servers, security.protocol, sasl.* and ssl.*")
+impl ClientSecurityArgs {
+    pub fn has_command_config_flag(&self) -> bool {
+        self.command_config.as_ref().is_some_and(|config| config.is_flag)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct CommandConfig {
+    pub(crate) path: PathBuf,
+    /// False for the variable.
+    pub(crate) is_flag: bool,
+}
+
+#[derive(Clone)]
+struct CommandConfigParser;
+
+impl TypedValueParser for CommandConfigParser {
+    type Value = CommandConfig;
+
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<CommandConfig, clap::Error> {
+        self.parse_ref_(command, flag, value, ValueSource::CommandLine)
+    }
+
+    fn parse_ref_(
+        &self,
+        command: &Command,
+        flag: Option<&Arg>,
+        value: &OsStr,
+        source: ValueSource,
+    ) -> Result<CommandConfig, clap::Error> {
+        Ok(CommandConfig { path: path().parse_ref(command, flag, value)?, is_flag: source == ValueSource::CommandLine })
+    }
 }
 
 /// `host:port`, the host in brackets if it is an IPv6 address.

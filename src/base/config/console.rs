@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::check::require;
-use super::{ConfigError, ListenerTlsConfig, PartialConfig, TlsVersion};
+use super::{Config, ConfigError, ListenerConfig, ListenerTlsConfig, PartialConfig, PasswordFiles, TlsVersion};
 
 /// Versions, cipher suites and the rules for renewals are those of the client listeners.
 pub(super) fn tls(settings: &PartialConfig) -> Result<Option<ListenerTlsConfig>, ConfigError> {
@@ -16,6 +16,11 @@ pub(super) fn tls(settings: &PartialConfig) -> Result<Option<ListenerTlsConfig>,
     let cipher_suites = settings.ssl_cipher_suites.as_ref();
     Ok(Some(ListenerTlsConfig {
         keystore,
+        password_files: PasswordFiles {
+            keystore: settings.ssl_keystore_password_file.clone(),
+            key: settings.ssl_key_password_file.clone(),
+            truststore: None,
+        },
         client_certificates: None,
         versions: settings.ssl_enabled_protocols.clone().unwrap_or_else(|| vec![TlsVersion::V12, TlsVersion::V13]),
         cipher_suites: cipher_suites.map(|names| names.iter().map(|name| name.to_uppercase()).collect()),
@@ -30,4 +35,13 @@ pub(super) fn login_lifetime(settings: &PartialConfig) -> Result<Duration, Confi
     let allowed = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3600);
     require(allowed.contains(&lifetime), "console_login_lifetime", "must be from 1s to 30days")?;
     Ok(lifetime)
+}
+
+impl Config {
+    /// The listener of `console_token_listener`, if it has OAUTHBEARER.
+    pub(crate) fn token_listener(&self) -> Option<&ListenerConfig> {
+        let name = self.console_token_listener.as_ref()?;
+        let listener = self.client_listeners.iter().find(|own| own.name.eq_ignore_ascii_case(name))?;
+        listener.sasl.as_ref()?.tokens.is_some().then_some(listener)
+    }
 }

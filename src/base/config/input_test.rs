@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use clap::Parser;
-
 use super::config_test::{LISTENER_VALUES, VALUES, load, load_from_all_sources};
 use super::*;
 
@@ -101,7 +99,7 @@ fn any_other_empty_variable_is_not_set() {
     let warnings = warnings::find(&config, &empty).join("\n");
     assert!(warnings.contains("MILEPOST_GC_INTERVAL is empty") && !warnings.contains("SEEDS"), "{warnings}");
     assert_eq!(load_texts(&[("zone", "")]).zone, None);
-    assert!(Cli::try_parse_from(["milepost", "serve", "--data-dir="]).is_err());
+    assert!(ServeArgs::from_flags(["--data-dir="]).is_err());
 }
 
 #[test]

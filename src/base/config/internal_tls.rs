@@ -37,7 +37,7 @@ impl InternalTls {
     }
 
     /// Returns `None` if TLS is off. The files may be set nevertheless.
-    pub(super) fn new(
+    pub(crate) fn new(
         mode: InternalTlsMode,
         certificate: Option<PathBuf>,
         key: Option<PathBuf>,

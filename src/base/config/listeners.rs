@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::check::{advertised_address, conflict, invalid, loopback, require};
@@ -24,6 +25,8 @@ pub struct ListenerConfig {
     /// The zone of its clients, if all of them are in one.
     pub zone: Option<String>,
     pub protocol: SecurityProtocol,
+    /// The load balancers whose connections begin with a PROXY header.
+    pub proxy_protocol_from: Vec<IpNet>,
     /// `None` if the protocol has no TLS.
     pub tls: Option<ListenerTlsConfig>,
     /// `None` if the protocol has no SASL.
@@ -34,6 +37,7 @@ pub struct ListenerConfig {
 pub struct ListenerTlsConfig {
     /// PEM, PKCS#12 or JKS file with the private key and the certificate chain.
     pub keystore: PathBuf,
+    pub password_files: PasswordFiles,
     /// `None` if clients do not need a certificate.
     pub client_certificates: Option<ClientCertificates>,
     pub versions: Vec<TlsVersion>,
@@ -44,6 +48,13 @@ pub struct ListenerTlsConfig {
     pub allow_dn_changes: bool,
     /// A renewed certificate may lack alternative names of the old one.
     pub allow_san_changes: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PasswordFiles {
+    pub keystore: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    pub truststore: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,8 +104,12 @@ macro_rules! listener_settings {
 }
 
 listener_settings! {
+    proxy_protocol_from: Vec<IpNet>,
     ssl_keystore_location: PathBuf,
     ssl_truststore_location: PathBuf,
+    ssl_keystore_password_file: PathBuf,
+    ssl_key_password_file: PathBuf,
+    ssl_truststore_password_file: PathBuf,
     ssl_client_auth: SslClientAuth,
     ssl_enabled_protocols: Vec<TlsVersion>,
     ssl_cipher_suites: Vec<String>,
@@ -133,6 +148,7 @@ pub(super) fn client_listeners(settings: &PartialConfig) -> Result<Vec<ListenerC
         let mut own = settings.listener_name.iter();
         let own = own.find(|(name, _)| name.eq_ignore_ascii_case(&listener.name)).map(|(_, own)| own.clone());
         let own = own.unwrap_or_default();
+        listener.proxy_protocol_from = own.or(settings).proxy_protocol_from.unwrap_or_default();
         if listener.protocol.has_tls() {
             listener.tls = Some(tls(listener, &own, settings)?);
         }
@@ -162,6 +178,7 @@ fn plaintext_listeners(settings: &PartialConfig) -> Result<Vec<ListenerConfig>, 
         advertise,
         zone,
         protocol: SecurityProtocol::Plaintext,
+        proxy_protocol_from: Vec::new(),
         tls: None,
         sasl: None,
     };
@@ -196,6 +213,7 @@ fn named_listeners(
             advertise: advertised_address("advertised_listeners", advertised, name, address)?,
             zone: zone.map(|of| of.value.clone()),
             protocol,
+            proxy_protocol_from: Vec::new(),
             tls: None,
             sasl: None,
         })
@@ -231,6 +249,11 @@ fn tls(
     };
     Ok(ListenerTlsConfig {
         keystore,
+        password_files: PasswordFiles {
+            keystore: settings.ssl_keystore_password_file,
+            key: settings.ssl_key_password_file,
+            truststore: settings.ssl_truststore_password_file,
+        },
         client_certificates,
         versions: settings.ssl_enabled_protocols.unwrap_or_else(|| vec![TlsVersion::V12, TlsVersion::V13]),
         cipher_suites: settings.ssl_cipher_suites.map(|names| names.iter().map(|name| name.to_uppercase()).collect()),

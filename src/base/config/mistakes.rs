@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-pub(super) const UNEXPANDED: &str = "seems to have a variable that was not expanded, and is used literally";
+pub(crate) const UNEXPANDED: &str = "seems to have a variable that was not expanded, and is used literally";
 pub(crate) const SHELL_PATTERN: &str = "is a regular expression: write .* for any text, as in 'orders.*'";
 
 /// The forms of shells, Kubernetes, templates and Windows. URLs encode braces.
@@ -22,7 +22,7 @@ fn expression(text: &str) -> Regex {
     Regex::new(text).expect("the expression is valid")
 }
 
-pub(super) fn has_variable(text: &str) -> bool {
+pub(crate) fn has_variable(text: &str) -> bool {
     text.contains(['$', '{', '%']) && VARIABLE.is_match(text)
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn is_shell_pattern(text: &str) -> bool {
 }
 
 /// For a group, a transactional id or a client id.
-pub(super) fn of_name(name: &str) -> Option<&'static str> {
+pub(crate) fn of_name(name: &str) -> Option<&'static str> {
     // Subjects and client ids with a zone have commas too.
     if name.contains([',', ';']) && !name.contains('=') {
         Some("is one name, not a list: give each name separately")
@@ -55,7 +55,7 @@ pub(super) fn of_name(name: &str) -> Option<&'static str> {
 }
 
 /// For a name without `User:`.
-pub(super) fn of_user(name: &str) -> Option<&'static str> {
+pub(crate) fn of_user(name: &str) -> Option<&'static str> {
     if name.contains('=') && OTHER_SUBJECT.is_match(name) {
         Some("matches no certificate: a subject has the form CN=a,OU=b (RFC 2253)")
     } else if name.contains("User:") || name.contains(";CN=") || (name.contains(' ') && !name.contains('=')) {
@@ -85,7 +85,7 @@ pub(crate) fn has_endpoint_variable() -> bool {
 }
 
 /// For the topic of an ACL.
-pub(super) fn of_topic(name: &str) -> Option<&'static str> {
+pub(crate) fn of_topic(name: &str) -> Option<&'static str> {
     (name != "*" && !name.chars().all(is_topic_character))
         .then_some("matches no topic: their names have only letters, digits, '.', '_' and '-'")
 }

@@ -9,78 +9,56 @@
 //!   (`MILEPOST_SERVICE_HOST`) are ignored.
 //! - **Never**: starts components, listens on sockets, or derives defaults from other brokers.
 
-pub(crate) mod access_args;
-mod admin_commands;
-pub(crate) mod argument_checks;
 mod check;
-mod cli;
-pub(crate) mod command_line;
 pub(crate) mod command_values;
 mod connection_args;
 mod console;
-mod console_access;
-mod cost_args;
-pub(crate) mod diagnosis_args;
 mod effective;
 mod internal_tls;
 mod listener_values;
 mod listeners;
 mod log_filter;
 mod machine;
-pub(crate) mod maintenance_args;
 mod memory;
-pub(crate) mod mirror_args;
 pub(crate) mod mistakes;
 mod parse;
-pub(crate) mod password_files;
 mod prices;
-pub(crate) mod record_args;
-mod reference;
-mod restore_args;
+pub(crate) mod reference;
 mod settings;
 mod sources;
 mod store_scope;
 mod text;
 mod tokens;
-mod topics_command;
-pub(crate) mod undo_args;
 mod values;
 mod version;
 mod warnings;
 mod without_effect;
 
 #[cfg(test)]
-mod config_test;
+mod access_test;
 #[cfg(test)]
-mod golden_test;
+mod config_test;
 #[cfg(test)]
 mod input_test;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use admin_commands::{
-    AlterTopicArgs, ChangeArgs, CreateTopicArgs, GroupsCommand, PointInTime, ReportArgs, ResetArgs, TopicSelection,
-};
-pub use cli::{BrokersCommand, CertificateCommand, Cli, CliCommand, ClusterArgs, FinalizeUpgradeArgs, InspectCommand};
-pub use cli::{ConfigCommand, ReferenceFormat};
-pub(crate) use connection_args::{COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, broker_address, sasl_mechanism};
+pub use command_values::PointInTime;
+pub(crate) use connection_args::{COMMAND_CONFIG_VARIABLE, broker_address, path, sasl_mechanism};
 pub use connection_args::{ClientSecurityArgs, HostPort};
-pub use cost_args::{CostArgs, PlannedArgs};
 pub use effective::{EffectiveSetting, SettingSource, is_per_broker};
 pub use internal_tls::{InternalTls, InternalTlsMode};
 pub use listener_values::{ListenerAddress, ListenerValue, SecurityProtocol, SslClientAuth, TlsVersion};
-pub use listeners::{ClientCertificates, ListenerConfig, ListenerSaslConfig, ListenerSettings, ListenerTlsConfig};
-pub(crate) use prices::Cloud;
-pub use prices::{Prices, StorePrices};
-pub use reference::{man_page, markdown_reference};
-pub(crate) use restore_args::{LossKind, RestoreArgs};
+pub use listeners::{
+    ClientCertificates, ListenerConfig, ListenerSaslConfig, ListenerSettings, ListenerTlsConfig, PasswordFiles,
+};
+pub use prices::{Cloud, Prices, StorePrices};
+pub use reference::markdown_reference;
 pub use settings::{PartialConfig, ServeArgs};
 pub(crate) use sources::{is_service_link, similar_setting};
 pub(crate) use store_scope::StoreScope;
 pub use tokens::TokenConfig;
-pub(crate) use topics_command::PatternArgs;
-pub use topics_command::TopicsCommand;
 pub use values::{
     ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HumanDuration, LogFormat, StoreUrl, StoreUrls,
     ZoneAlias, ZoneCidr, ZoneListener, is_unprotected,
@@ -94,7 +72,7 @@ use crate::security::Authorizer;
 use crate::types::{BrokerId, NodeId};
 
 /// Prefix of all environment variables with settings.
-const ENVIRONMENT_PREFIX: &str = "MILEPOST_";
+pub(crate) const ENVIRONMENT_PREFIX: &str = "MILEPOST_";
 
 /// The validated configuration of `milepost serve`. The settings are documented in [`PartialConfig`].
 #[derive(Debug, Clone, PartialEq)]
@@ -180,6 +158,8 @@ pub struct Config {
     pub console_tls: Option<ListenerTlsConfig>,
     pub console_login: bool,
     pub console_login_lifetime: Duration,
+    pub console_token_listener: Option<String>,
+    pub console_trusted_proxies: Vec<ipnet::IpNet>,
     pub allow_remote_records_without_login: bool,
     pub allow_records_without_client_certificate: bool,
     pub zone_cidrs: Vec<ZoneCidr>,
@@ -259,18 +239,14 @@ impl Config {
         environment: impl IntoIterator<Item = (String, String)>,
         machine: MachineLimits,
     ) -> Result<Config, ConfigError> {
-        let mut environment = Vec::from_iter(environment);
-        let mut added_variables = password_files::take_variables(&mut environment);
-        added_variables.extend(console_access::take_variables(&mut environment)?);
         let (from_environment, ignored_environment) = sources::from_environment(environment)?;
         let path = args.config.or(from_environment.config).map(Setting::trimmed);
-        let (from_file, added_keys) = path.as_deref().map(sources::from_file).transpose()?.unwrap_or_default();
+        let from_file = path.as_deref().map(sources::from_file).transpose()?.unwrap_or_default();
         let [flags, variables, file] =
             [args.settings, from_environment.settings, from_file].map(PartialConfig::trimmed);
         let sources = SettingSources::new(flags, variables, file);
         let mut config = check::resolve(sources.merged(), machine)?;
         config.settings = sources.effective(&config, machine);
-        config.settings.extend(password_files::effective(added_keys, added_variables));
         config.ignored_environment = ignored_environment;
         Ok(config)
     }

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::marker::PhantomData;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::builder::{OsStringValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, ArgAction, Command, ValueEnum};
+use ipnet::IpNet;
 use serde::{Deserialize, Deserializer};
 
 use super::text::SettingText;
@@ -95,6 +97,13 @@ impl<T: Setting> TypedValueParser for FlagParser<T> {
     }
 }
 
+impl InternalTlsMode {
+    /// For the flag of commands.
+    pub fn flag_parser() -> impl TypedValueParser<Value = InternalTlsMode> {
+        FlagParser(PhantomData)
+    }
+}
+
 macro_rules! parsers {
     ($($($kind:ty),+ => |$text:ident| $parse:expr;)*) => {
         $($(impl Setting for $kind {
@@ -141,6 +150,20 @@ enumerations!(GroupAssignor, GroupMigrationPolicy, InternalTlsMode, DirectReadMo
 fn keyword<T: Setting>(text: &str, values: &[T]) -> Result<T, String> {
     let found = values.iter().find(|value| input::is_keyword(text, &value.text())).cloned();
     found.ok_or_else(|| format!("must be one of {}", values.iter().map(T::text).collect::<Vec<_>>().join(", ")))
+}
+
+impl Setting for IpNet {
+    fn parse(text: &str) -> Result<IpNet, String> {
+        let network =
+            text.parse::<IpAddr>().map(|address| IpNet::from(address.to_canonical())).or_else(|_| text.parse());
+        match network {
+            Ok(network) if network.prefix_len() == 0 => {
+                Err("with /0, every client could choose its address".to_owned())
+            }
+            Ok(network) if network.addr() == network.addr().to_canonical() => Ok(network),
+            _ => Err("expected IP addresses or networks, as 10.0.0.7,10.1.0.0/16".to_owned()),
+        }
+    }
 }
 
 impl Setting for bool {

@@ -21,7 +21,7 @@ const S3_EXPRESS: StorePrices = StorePrices {
 
 /// Selects the default prices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Cloud {
+pub enum Cloud {
     Aws,
     Gcp,
     Azure,

@@ -3,6 +3,7 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::parse::{self, FlagParser, Setting};
@@ -87,11 +88,21 @@ settings! {
     listener_security_protocol_map: Vec<ListenerValue<SecurityProtocol>>,
     /// Zones of listeners that have the clients of one zone, as AZ1:az1 [default: none]
     listener_zones: Vec<ListenerValue<String>>,
+    /// Addresses or networks of load balancers, as 10.1.0.0/24, separated by commas. Their connections must begin with a
+    /// PROXY header, which names the client. No others may [default: none]
+    proxy_protocol_from: Vec<IpNet>,
     /// PEM, PKCS#12 or JKS file with the private key and the certificate chain that clients see. It is read again when
     /// it changes [default: none]
     ssl_keystore_location: PathBuf,
     /// PEM, PKCS#12 or JKS file with the CAs of the clients' certificates [default: none]
     ssl_truststore_location: PathBuf,
+    /// File with the password of ssl_keystore_location and console_keystore [default: none]
+    ssl_keystore_password_file: PathBuf,
+    /// File with the password of their private key [default: that of ssl_keystore_password_file]
+    ssl_key_password_file: PathBuf,
+    /// File with the password of ssl_truststore_location. Without it, the integrity of the store is not checked
+    /// [default: none]
+    ssl_truststore_password_file: PathBuf,
     /// Whether clients need a certificate. For a SASL listener only its own setting counts [default: none]
     ssl_client_auth: SslClientAuth,
     /// Versions of TLS for clients [default: TLSv1.2,TLSv1.3]
@@ -305,6 +316,11 @@ settings! {
     console_login: bool,
     /// Time after which a login to the console ends [default: 8h]
     console_login_lifetime: HumanDuration,
+    /// Listener with OAUTHBEARER whose tokens the console and the metrics accept too [default: none]
+    console_token_listener: String,
+    /// Addresses or networks of proxies whose header X-Forwarded-For names the client of a login, as 10.1.0.0/16,
+    /// separated by commas [default: none]
+    console_trusted_proxies: Vec<IpNet>,
     /// Accept console_login and metrics_login without console_keystore, for a proxy that provides TLS [default: false]
     allow_login_without_tls: bool,
     /// Show the records and configs of a cluster without security to everybody who reaches `metrics_listen`, not only to
@@ -339,17 +355,16 @@ settings! {
     audit_log: PathBuf,
 }
 
-// The lifetimes are those of clap's derived signatures, which are released.
 impl Args for PartialConfig {
     fn group_id() -> Option<clap::Id> {
         Flags::group_id()
     }
 
-    fn augment_args<'b>(command: Command) -> Command {
+    fn augment_args(command: Command) -> Command {
         Flags::augment_args(command)
     }
 
-    fn augment_args_for_update<'b>(command: Command) -> Command {
+    fn augment_args_for_update(command: Command) -> Command {
         Flags::augment_args_for_update(command)
     }
 }

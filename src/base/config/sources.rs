@@ -1,15 +1,12 @@
 //! Reads settings from the environment and from the file.
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::path::Path;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use serde::Deserialize;
-use toml::de::{DeTable, Deserializer};
 
-use super::{
-    ConfigError, ENVIRONMENT_PREFIX, EffectiveSetting, PartialConfig, ServeArgs, console_access, password_files,
-};
+use super::{ConfigError, ENVIRONMENT_PREFIX, PartialConfig, ServeArgs};
 use crate::types::input;
 
 /// An empty zone means none. An empty issuer or audience must not disable the check of tokens.
@@ -53,19 +50,26 @@ const COMMAND_VARIABLES: &[&str] = &[
     "SASL_USERNAME",
 ];
 
-/// Parses an environment variable like the flag of the same name.
+/// An environment variable is parsed like the flag of the same name.
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
-struct EnvironmentParser {
+struct FlagsParser {
     #[command(flatten)]
     args: ServeArgs,
+}
+
+impl ServeArgs {
+    /// Parses the flags of `milepost serve`.
+    pub fn from_flags(flags: impl IntoIterator<Item: Into<OsString> + Clone>) -> Result<ServeArgs, clap::Error> {
+        Ok(FlagsParser::try_parse_from(flags)?.args)
+    }
 }
 
 /// Returns the settings in the environment, and the names of unknown variables with our prefix.
 pub(super) fn from_environment(
     variables: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(ServeArgs, Vec<String>), ConfigError> {
-    let command = EnvironmentParser::command();
+    let command = FlagsParser::command();
     let flags: Vec<&str> = command.get_arguments().filter_map(|argument| argument.get_long()).collect();
     let mut settings = ServeArgs::default();
     let mut unknown = Vec::new();
@@ -87,7 +91,7 @@ pub(super) fn from_environment(
             }
             continue;
         }
-        let parsed = EnvironmentParser::try_parse_from([format!("--{flag}={value}")])
+        let parsed = FlagsParser::try_parse_from([format!("--{flag}={value}")])
             .map_err(|error| ConfigError::Environment { variable, reason: flag_error(&error) })?;
         settings.config = settings.config.or(parsed.args.config);
         settings.settings = settings.settings.or(parsed.args.settings);
@@ -111,7 +115,7 @@ fn flag_error(error: &clap::Error) -> String {
 
 /// Parses pairs of a setting and its value like flags. Leaves out values that cannot be parsed.
 pub(super) fn from_values<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> PartialConfig {
-    let mut command = EnvironmentParser::command();
+    let mut command = FlagsParser::command();
     let parsed = values.filter_map(|(name, value)| {
         let matches = command.try_get_matches_from_mut([format!("--{}={value}", name.replace('_', "-"))]).ok()?;
         PartialConfig::from_arg_matches(&matches).ok()
@@ -119,14 +123,11 @@ pub(super) fn from_values<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) 
     parsed.fold(PartialConfig::default(), PartialConfig::or)
 }
 
-/// Reads the settings of a TOML file. The list has those that [`PartialConfig`] lacks.
-pub(super) fn from_file(path: &Path) -> Result<(PartialConfig, Vec<EffectiveSetting>), ConfigError> {
+/// Reads the settings of a TOML file.
+pub(super) fn from_file(path: &Path) -> Result<PartialConfig, ConfigError> {
     let text = input::read_text(path).map_err(|cause| ConfigError::Unreadable { path: path.to_owned(), cause })?;
     let invalid = |error| ConfigError::File { path: path.to_owned(), reason: file_error(&text, &error) };
-    let mut table = DeTable::parse(&text).map_err(invalid)?;
-    let mut added = password_files::take_keys(table.get_mut())?;
-    added.extend(console_access::take_keys(table.get_mut())?);
-    Ok((PartialConfig::deserialize(Deserializer::from(table)).map_err(invalid)?, added))
+    toml::from_str(&text).map_err(invalid)
 }
 
 /// Line, key and reason. Unlike the parser's message it does not quote the line, which may contain a secret.
@@ -161,6 +162,6 @@ pub(crate) fn similar_setting(key: &str) -> Option<&'static str> {
     let key = key.trim_start_matches(ENVIRONMENT_PREFIX).to_lowercase().replace(['.', '-'], "_");
     let key =
         ["_ms", "_minutes", "_enable"].into_iter().fold(key.trim_matches('_'), |key, end| key.trim_end_matches(end));
-    let names = PartialConfig::default().texts().into_iter().map(|(name, _)| name).chain(password_files::NAMES);
-    names.chain(console_access::NAMES).find(|name| *name == key || name.strip_suffix("_file") == Some(key))
+    let mut names = PartialConfig::default().texts().into_iter().map(|(name, _)| name);
+    names.find(|name| *name == key || name.strip_suffix("_file") == Some(key))
 }

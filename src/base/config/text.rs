@@ -59,6 +59,12 @@ setting_text! {
     }.to_owned();
 }
 
+impl SettingText for ipnet::IpNet {
+    fn text(&self) -> String {
+        self.to_string()
+    }
+}
+
 impl SettingText for Principal {
     /// Names from certificates contain commas.
     const SEPARATOR: &str = ";";

@@ -3,20 +3,16 @@
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use clap::ArgMatches;
-use clap::parser::ValueSource;
 use milepost_client::Login;
 
 use super::iam_options::IamOptions;
 use super::properties::Properties;
 use super::{known_keys, prompt};
-use crate::config::{
-    COMMAND_CONFIG, COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort, broker_address, sasl_mechanism,
-};
+use crate::config::{COMMAND_CONFIG_VARIABLE, ClientSecurityArgs, HostPort, broker_address, sasl_mechanism};
 use crate::security::SaslMechanism;
 use crate::tls::{Keystore, Passwords, client_config, read_certificates, system_cas, with_advice};
 use crate::types::input;
@@ -27,35 +23,6 @@ const BOOTSTRAP_VARIABLE: &str = "MILEPOST_BOOTSTRAP";
 const CA_VARIABLE: &str = "MILEPOST_CLIENT_TLS_CA";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const PASSWORD_VARIABLE: &str = "MILEPOST_SASL_PASSWORD";
-
-/// Not set in a program that uses commands as a library, perhaps with several clusters.
-static INVOCATION: OnceLock<Invocation> = OnceLock::new();
-
-/// The one command that this process runs.
-struct Invocation {
-    /// The value of `--command-config`. The released types of arguments cannot gain a field.
-    config_flag: Option<PathBuf>,
-    /// Shared by all clients of the command, because a file may be a pipe, which can be read only once.
-    connection: OnceLock<Connection>,
-}
-
-/// Call once, with the command line of the process.
-pub(crate) fn use_command_config(matches: &ArgMatches) {
-    if let Some((_, inner)) = matches.subcommand() {
-        return use_command_config(inner);
-    }
-    let path = matches.try_get_one::<PathBuf>(COMMAND_CONFIG).ok().flatten();
-    let config_flag = path.filter(|_| matches.value_source(COMMAND_CONFIG) == Some(ValueSource::CommandLine)).cloned();
-    INVOCATION.get_or_init(|| Invocation { config_flag, connection: OnceLock::new() });
-}
-
-fn config_flag() -> Option<PathBuf> {
-    INVOCATION.get()?.config_flag.clone()
-}
-
-pub(crate) fn has_command_config_flag() -> bool {
-    config_flag().is_some()
-}
 
 #[derive(Clone)]
 pub(crate) struct Connection {
@@ -68,11 +35,16 @@ pub(crate) struct Connection {
     pub iam: Option<IamOptions>,
 }
 
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").field("bootstrap", &self.bootstrap).finish_non_exhaustive()
+    }
+}
+
 impl Connection {
     pub fn load(bootstrap: &[HostPort], flags: &ClientSecurityArgs) -> anyhow::Result<Connection> {
-        let Some(Invocation { connection, .. }) = INVOCATION.get() else { return Connection::read(bootstrap, flags) };
-        let loaded = connection.get().cloned().map_or_else(|| Connection::read(bootstrap, flags), Ok)?;
-        Ok(connection.get_or_init(|| loaded).clone())
+        let loaded = flags.loaded.get().cloned().map_or_else(|| Connection::read(bootstrap, flags), Ok)?;
+        Ok(flags.loaded.get_or_init(|| loaded).clone())
     }
 
     /// The source of a mirror. Flags and variables are for the local cluster, and do not apply.
@@ -108,10 +80,12 @@ impl Connection {
     }
 
     fn read(bootstrap: &[HostPort], flags: &ClientSecurityArgs) -> anyhow::Result<Connection> {
-        let path = config_flag().or_else(|| input::variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from));
+        let config =
+            flags.command_config.as_ref().filter(|config| config.is_flag || !config.path.as_os_str().is_empty());
+        let path = config.map(|config| &config.path);
         let Some(path) = path else { return Connection::new(bootstrap, flags, &Properties::default()) };
         let load = || {
-            let file = Properties::decode(&fs::read(&path)?)?;
+            let file = Properties::decode(&fs::read(path)?)?;
             // A pipe is empty if its program has failed. The default broker may belong to another cluster.
             ensure!(file.keys().next().is_some() || !bootstrap.is_empty(), "the file has no properties");
             for warning in known_keys::check(&file, !bootstrap.is_empty())? {
@@ -132,7 +106,7 @@ impl Connection {
         let iam = if has_sasl && flags.sasl_mechanism.is_none() { IamOptions::of(file, has_tls)? } else { None };
         let password = std::env::var(PASSWORD_VARIABLE).ok();
         Ok(Connection {
-            bootstrap: addresses(bootstrap, file)?,
+            bootstrap: addresses(bootstrap, file, flags.has_command_config_flag())?,
             client_id: file.get("client.id").unwrap_or(super::COMMAND_CLIENT_ID).to_owned(),
             tls: has_tls.then(|| tls(flags, file)).transpose()?,
             login: if iam.is_some() {
@@ -170,12 +144,12 @@ fn refuse_empty(variable: &str, effect: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn addresses(flag: &[HostPort], file: &Properties) -> anyhow::Result<Vec<HostPort>> {
+fn addresses(flag: &[HostPort], file: &Properties, is_file_a_flag: bool) -> anyhow::Result<Vec<HostPort>> {
     let variable = input::variable(BOOTSTRAP_VARIABLE);
     let variable = variable.as_deref().map(|list| (BOOTSTRAP_VARIABLE, list));
     let property = known_keys::brokers(file);
     // A forgotten variable must not send a command to another cluster than the one on its command line.
-    let source = if has_command_config_flag() { property.or(variable) } else { variable.or(property) };
+    let source = if is_file_a_flag { property.or(variable) } else { variable.or(property) };
     let mut addresses = flag.to_vec();
     if flag.is_empty() {
         if let (Some((key @ "metadata.broker.list", used)), Some((_, other))) = (source, variable)

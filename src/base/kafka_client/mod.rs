@@ -18,7 +18,7 @@ use std::io;
 use futures::future::BoxFuture;
 use milepost_client::{ClientConfig, Connector, Stream};
 
-pub(crate) use connection::{Connection, has_command_config_flag, password_from, read_password, use_command_config};
+pub(crate) use connection::{Connection, password_from, read_password};
 pub(crate) use iam_options::IamOptions;
 pub(crate) use properties::Properties;
 

@@ -13,16 +13,17 @@ use crate::types::input;
 pub(crate) struct Properties(BTreeMap<String, String>);
 
 impl Properties {
-    /// Lines that are not UTF-8 are in Latin-1, Java's encoding for these files.
+    /// A file that is not Unicode is in Latin-1, Java's encoding for these files.
     pub fn decode(bytes: &[u8]) -> anyhow::Result<Properties> {
         if let Some(text) = input::decode(bytes) {
             return Properties::parse(&text);
         }
         ensure!(!bytes.contains(&0), "the file must be text in UTF-8 or Latin-1");
-        let lines = bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')).map(|line| {
-            String::from_utf8(line.to_vec()).unwrap_or_else(|_| line.iter().copied().map(char::from).collect())
-        });
-        Properties::parse(&lines.collect::<String>())
+        // Read as Latin-1, a password in such a line would have other characters.
+        let is_utf8 = |line: &[u8]| !line.is_ascii() && str::from_utf8(line).is_ok();
+        let is_mixed = bytes.split(|byte| matches!(byte, b'\n' | b'\r')).any(is_utf8);
+        ensure!(!is_mixed, "the file has lines in UTF-8 and lines in Latin-1: save all of it in UTF-8");
+        Properties::parse(&input::decode_latin1(bytes))
     }
 
     /// The last line with a key counts. Values are trimmed, as by Kafka.
@@ -128,9 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn a_line_in_latin_1_does_not_change_the_others() {
-        let properties = Properties::decode(b"# f\xfcr\na=\xe9\nb=\xc3\xa9").unwrap();
-        assert_eq!([properties.get("a"), properties.get("b")], [Some("é"); 2]);
+    fn a_file_is_in_utf_8_or_in_latin_1() {
+        for file in [&b"# f\xfcr\na=\xe9"[..], "# für\na=é".as_bytes()] {
+            assert_eq!(Properties::decode(file).unwrap().get("a"), Some("é"));
+        }
+        assert!(Properties::decode(b"# f\xfcr\na=\xc3\xa9").is_err(), "both");
+        assert!(Properties::decode(b"a\0=\0b\0").is_err(), "UTF-16 without a BOM");
         assert!(Properties::decode(b"\xfe\xed\xfe\xed\0\0\0\x02").is_err(), "a keystore");
     }
 

@@ -9,14 +9,6 @@ pub use milepost_raft::runtime::*;
 pub(crate) use pauses::Pauses;
 use tokio::task::JoinSet;
 
-/// As for the sockets between brokers: `prepare_socket` of milepost-raft, which is private.
-pub(crate) fn prepare_socket(stream: &net::TcpStream) -> std::io::Result<()> {
-    #[cfg(not(feature = "simulation"))]
-    socket2::SockRef::from(stream)
-        .set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(std::time::Duration::from_secs(120)))?;
-    stream.set_nodelay(true)
-}
-
 /// Milliseconds since the Unix epoch, for timestamps of records and in responses. Not for timeouts, because the system
 /// clock may jump. While that clock disagrees with most brokers, this is their time.
 pub fn now_ms() -> i64 {

@@ -16,7 +16,6 @@ use tracing::{info, warn};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-use crate::config::password_files::PasswordFiles;
 use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
 use crate::runtime::spawn_blocking;
 use crate::security::{Principal, PrincipalMapper};
@@ -64,23 +63,13 @@ impl ListenerTls {
         listener: &str,
         expiry: &CertificateExpiry,
     ) -> Result<ListenerTls, ListenerTlsError> {
-        ListenerTls::with_passwords(settings, PasswordFiles::default(), listener, expiry)
-    }
-
-    /// As [`ListenerTls::open`]. The passwords are read again too.
-    pub(crate) fn with_passwords(
-        settings: ListenerTlsConfig,
-        passwords: PasswordFiles,
-        listener: &str,
-        expiry: &CertificateExpiry,
-    ) -> Result<ListenerTls, ListenerTlsError> {
         let principals = settings.principal_mapping_rules.parse::<PrincipalMapper>();
         let principals = principals.map_err(|reason| unusable("ssl_principal_mapping_rules", reason))?;
-        let current = Credentials::decrypt(ListenerFiles::read(&settings, &passwords)?)?;
+        let current = Credentials::decrypt(ListenerFiles::read(&settings)?)?;
         let (configs, latest) = watch::channel(Arc::new(current.server_config(&settings)?));
         let monitor = expiry.monitor(listener, &settings.keystore);
         let first_certificate = current.chain.first().cloned();
-        tokio::spawn(CertificateReloader { settings, passwords, current, configs, monitor }.run());
+        tokio::spawn(CertificateReloader { settings, current, configs, monitor }.run());
         Ok(ListenerTls { configs: latest, principals, first_certificate })
     }
 
@@ -113,7 +102,6 @@ impl ListenerTls {
 /// Replaces the configuration of a listener when its files have changed.
 struct CertificateReloader {
     settings: ListenerTlsConfig,
-    passwords: PasswordFiles,
     current: Credentials,
     configs: watch::Sender<Arc<ServerConfig>>,
     monitor: ExpiryMonitor,
@@ -139,8 +127,7 @@ impl CertificateReloader {
     /// Returns false if nothing has changed.
     async fn reload(&mut self) -> Result<bool, ListenerTlsError> {
         let settings = self.settings.clone();
-        let passwords = self.passwords.clone();
-        let files = spawn_blocking(move || ListenerFiles::read(&settings, &passwords)).await;
+        let files = spawn_blocking(move || ListenerFiles::read(&settings)).await;
         let files = files.map_err(|error| unusable(KEYSTORE, error))??;
         if files == self.current.files {
             return Ok(false);
@@ -271,6 +258,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
+    use crate::config::PasswordFiles;
     use crate::tls::fixtures;
 
     fn params(host: &str) -> CertificateParams {
@@ -288,6 +276,7 @@ mod tests {
 
     fn settings(dir: &TempDir) -> ListenerTlsConfig {
         ListenerTlsConfig {
+            password_files: PasswordFiles::default(),
             keystore: dir.path().join("broker.pem"),
             client_certificates: None,
             versions: vec![TlsVersion::V12, TlsVersion::V13],
@@ -335,13 +324,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(&dir);
         write_keystore(&settings.keystore, &params("a"), true);
-        let passwords = PasswordFiles::default();
-        let read = || Credentials::decrypt(ListenerFiles::read(&settings, &passwords).unwrap()).unwrap();
+        let read = || Credentials::decrypt(ListenerFiles::read(&settings).unwrap()).unwrap();
         let current = read();
         let (configs, mut latest) = watch::channel(Arc::new(current.server_config(&settings).unwrap()));
         let monitor = CertificateExpiry::default().monitor("SSL", &settings.keystore);
-        let mut reloader =
-            CertificateReloader { settings: settings.clone(), passwords: passwords.clone(), current, configs, monitor };
+        let mut reloader = CertificateReloader { settings: settings.clone(), current, configs, monitor };
         let mut reload = |params: &CertificateParams, is_matching| {
             write_keystore(&settings.keystore, params, is_matching);
             let replaced = reloader.replace(read());
@@ -379,9 +366,13 @@ mod tests {
         let password = tempfile::NamedTempFile::new().unwrap();
         fs::write(&password, fixtures::KEY).unwrap();
         fs::write(&settings.keystore, fixtures::bytes("pkcs8.pem")).unwrap();
-        let files = PasswordFiles { keystore: Some(password.path().into()), ..PasswordFiles::default() };
-        let mut tls =
-            ListenerTls::with_passwords(settings.clone(), files, "SSL", &CertificateExpiry::default()).unwrap();
+        let password_files = PasswordFiles { keystore: Some(password.path().into()), ..PasswordFiles::default() };
+        let mut tls = ListenerTls::open(
+            ListenerTlsConfig { password_files, ..settings.clone() },
+            "SSL",
+            &CertificateExpiry::default(),
+        )
+        .unwrap();
         let mut is_renewed =
             async || tokio::time::timeout(5 * RELOAD_INTERVAL / 2, tls.configs.changed()).await.is_ok();
         fs::write(&settings.keystore, fixtures::bytes("openssl.p12")).unwrap();

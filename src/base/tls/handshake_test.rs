@@ -87,6 +87,7 @@ async fn connect_to(client: ClientConfig, keystore: &Path, truststore: &Path) ->
     let connector = TlsConnector::from(Arc::new(client));
     let handshake = async |version| {
         let settings = ListenerTlsConfig {
+            password_files: Default::default(),
             keystore: keystore.into(),
             client_certificates: Some(ClientCertificates { truststore: truststore.into(), are_required: true }),
             versions: vec![version],

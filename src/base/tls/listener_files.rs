@@ -5,7 +5,6 @@ use std::io::Read;
 use std::path::Path;
 
 use crate::config::ListenerTlsConfig;
-use crate::config::password_files::{self, PasswordFiles};
 use crate::tls::client_listener::{KEYSTORE, TRUSTSTORE, unusable};
 use crate::tls::{Keystore, ListenerTlsError, Passwords, is_readable_by_others};
 use crate::types::input;
@@ -20,15 +19,16 @@ pub(super) struct ListenerFiles {
 }
 
 impl ListenerFiles {
-    pub fn read(settings: &ListenerTlsConfig, files: &PasswordFiles) -> Result<ListenerFiles, ListenerTlsError> {
+    pub fn read(settings: &ListenerTlsConfig) -> Result<ListenerFiles, ListenerTlsError> {
+        let files = &settings.password_files;
         let truststore = settings.client_certificates.as_ref().map(|clients| {
-            let store = password(password_files::TRUSTSTORE, files.truststore.as_deref())?;
+            let store = password("ssl_truststore_password_file", files.truststore.as_deref())?;
             let passwords = Passwords { store, ..Passwords::default() };
             Keystore::read(&clients.truststore, passwords).map_err(|error| unusable(TRUSTSTORE, error))
         });
         let passwords = Passwords {
-            store: password(password_files::KEYSTORE, files.keystore.as_deref())?,
-            key: password(password_files::KEY, files.key.as_deref())?,
+            store: password("ssl_keystore_password_file", files.keystore.as_deref())?,
+            key: password("ssl_key_password_file", files.key.as_deref())?,
         };
         let keystore = Keystore::read(&settings.keystore, passwords).map_err(|error| unusable(KEYSTORE, error))?;
         Ok(ListenerFiles { keystore, truststore: truststore.transpose()? })

@@ -108,8 +108,7 @@ fn read(path: &Path) -> Result<String, PemError> {
 pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<String, PemError> {
     reject_binary(path, bytes)?;
     // Text between the sections may have any encoding.
-    let text = input::decode(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
-    let text = text.replace('\r', "\n");
+    let text = input::decode_lossy(bytes).replace('\r', "\n");
     // Files that were joined without a line end, or a value of Kafka's properties, have several boundaries in a line.
     let lines = input::lines(&text)
         .map(|(_, line)| if line.starts_with("-----") { BOUNDARY.replace_all(line, "\n$0\n") } else { line.into() });

@@ -14,8 +14,7 @@ use crate::archive::{
     Archive, ArchiveWriter, ArchivedEntry, Manifest, Owner, Segment, commit_list, confirm_leadership,
 };
 use crate::metadata::{
-    AnyRootEntry, ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState,
-    RoundId, SegmentId,
+    ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState, RoundId, SegmentId,
 };
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
@@ -261,17 +260,17 @@ impl Archiver {
             || self.archive.needs_checkpoint(log)
             || self.manifest.key_id != self.archive.keys.id();
         for entry in entries {
-            match AnyRootEntry::decode(&entry.1).as_ref().map(AnyRootEntry::released) {
-                Ok(Some(RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS, .. })) => {}
+            match RootEntry::decode(&entry.1) {
+                Ok(RootEntry::AdvanceArchive(_) | RootEntry::AlterConfigs { resource: CLAIMS, .. }) => {}
                 // Entries that may have secrets are never archived. Impairments are among them, and cannot be left out: they raise
                 // leader epochs, on which later entries depend.
-                Ok(Some(
+                Ok(
                     RootEntry::AlterConfigs {
                         resource: ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers,
                         ..
                     }
                     | RootEntry::AlterScramCredentials { .. },
-                ))
+                )
                 | Err(_) => changes.needs_checkpoint = true,
                 Ok(_) => changes.entries.push(entry.into()),
             }

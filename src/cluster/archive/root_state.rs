@@ -15,7 +15,7 @@ use crate::metadata::{Checkpoint, RootState, RootStateMachine, Secrets, write_st
 use crate::runtime::spawn_blocking;
 use crate::storage::StorageError;
 use crate::tls::is_readable_by_others;
-use crate::types::ROOT_SHARD;
+use crate::types::{ROOT_SHARD, input};
 
 const KEY_BYTES: usize = 32;
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -38,9 +38,11 @@ impl ArchiveKeys {
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Result<ArchiveKeys, String> {
-        // Without zeros and byte order marks, hex digits are the same in UTF-8 and in UTF-16, which PowerShell writes.
-        let text = String::from_utf8_lossy(bytes).replace(['\0', '\u{feff}', '\u{fffd}'], "").replace("\r\n", "\n");
-        let lines = text.split(['\n', '\r']).map(|line| line.split('#').next().unwrap_or_default().trim());
+        let text = input::decode_lossy(bytes).replace("\r\n", "\n");
+        if text.contains('\0') {
+            return Err("must be text in UTF-8, or in UTF-16 with a byte order mark".into());
+        }
+        let lines = text.split(['\n', '\r']).map(|line| input::trim(line.split('#').next().unwrap_or_default()));
         let keys = (1..).zip(lines).filter(|(_, line)| !line.is_empty()).map(|(number, line)| {
             parse_key(line).ok_or_else(|| format!("line {number} is not 64 hex digits, as from `openssl rand -hex 32`"))
         });

@@ -21,6 +21,14 @@ fn key_files_are_read_as_editors_and_shells_save_them() {
 }
 
 #[test]
+fn utf_16_needs_a_byte_order_mark() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let file: Vec<u8> = "ab".repeat(32).encode_utf16().flat_map(unit).collect();
+        assert!(ArchiveKeys::parse(&file).err().unwrap().contains("byte order mark"));
+    }
+}
+
+#[test]
 fn a_wrong_line_is_named_but_not_quoted() {
     for line in ["a".repeat(63), "a".repeat(65), "a".repeat(63) + "g", "a".repeat(62) + "ä"] {
         let error = ArchiveKeys::parse(format!("# keys\r\n{line}").as_bytes()).err().unwrap();

@@ -54,10 +54,11 @@ impl From<Bytes> for CachedBytes {
     }
 }
 
-/// The disk tier has only the bytes, so they are checked again.
+/// The disk tier has only the bytes, in the format of [`Bytes`], so they are checked again.
 impl foyer::Code for CachedBytes {
     fn encode(&self, writer: &mut impl Write) -> foyer::Result<()> {
-        self.bytes.encode(writer)
+        self.bytes.len().encode(writer)?;
+        self.bytes.chunks().try_for_each(|chunk| writer.write_all(chunk)).map_err(foyer::Error::io_error)
     }
 
     fn decode(reader: &mut impl Read) -> foyer::Result<Self> {
@@ -65,7 +66,7 @@ impl foyer::Code for CachedBytes {
     }
 
     fn estimated_size(&self) -> usize {
-        self.bytes.estimated_size()
+        size_of::<usize>() + self.bytes.len()
     }
 }
 

@@ -5,6 +5,7 @@ use foyer::Code;
 use milepost_test_support::golden;
 
 use crate::cache::PartReadRequest;
+use crate::cache::checked::{CachedBytes, CheckedRanges};
 use crate::cache::part_key::PartKey;
 use crate::storage::{ChunkedBytes, ObjectName};
 use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, ShardId, StorageClass};
@@ -41,12 +42,13 @@ fn keys_of_the_disk_tier_keep_their_bytes() {
 
 #[test]
 fn parts_of_the_disk_tier_keep_their_bytes() {
-    let part: ChunkedBytes = ["ab", "cde"].map(Bytes::from).into_iter().collect();
+    let chunks: ChunkedBytes = ["ab", "cde"].map(Bytes::from).into_iter().collect();
+    let part = CachedBytes { bytes: chunks, checked: CheckedRanges::All };
     let mut bytes = Vec::new();
     part.encode(&mut bytes).unwrap();
     assert_eq!(bytes, b"\x05\0\0\0\0\0\0\0abcde");
     assert_eq!(bytes.len(), part.estimated_size());
-    assert_eq!(ChunkedBytes::decode(&mut &bytes[..]).unwrap(), "abcde");
+    assert_eq!(CachedBytes::decode(&mut &bytes[..]).unwrap().bytes, "abcde");
 }
 
 #[test]

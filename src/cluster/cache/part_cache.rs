@@ -1,10 +1,9 @@
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use foyer::{
     BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCache, HybridCacheBuilder, HybridCacheProperties,
     LruConfig, PsyncIoEngineConfig, RecoverMode,
@@ -15,7 +14,6 @@ use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
 use crate::config::CacheDiskConfig;
-use crate::storage::ChunkedBytes;
 
 /// Memory per entry in addition to its bytes.
 const ENTRY_BYTES: usize = 128;
@@ -109,24 +107,10 @@ fn block_number(file_name: &str) -> Option<usize> {
     file_name.strip_prefix("foyer-")?.rsplit('-').next()?.parse().ok()
 }
 
-/// Format on disk: that of [`Bytes`].
-impl foyer::Code for ChunkedBytes {
-    fn encode(&self, writer: &mut impl Write) -> foyer::Result<()> {
-        self.len().encode(writer)?;
-        self.chunks().try_for_each(|chunk| writer.write_all(chunk)).map_err(foyer::Error::io_error)
-    }
-
-    fn decode(reader: &mut impl Read) -> foyer::Result<Self> {
-        Bytes::decode(reader).map(ChunkedBytes::from)
-    }
-
-    fn estimated_size(&self) -> usize {
-        size_of::<usize>() + self.len()
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::cache::DEFAULT_LAYOUT;
     use crate::types::ObjectId;

@@ -12,7 +12,7 @@ use milepost_raft::{COMMIT_TIME_MAX, RaftNode};
 use crate::metadata::{Cluster, Topic};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards, read_index};
 use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::shard::AddedEntry;
+use crate::shard::ShardEntry;
 use crate::types::{FormatLevel, ShardId, TopicId, varint};
 
 const TIMEOUT: Duration = COMMIT_TIME_MAX;
@@ -51,7 +51,7 @@ pub(super) async fn start_in_added_partitions(
         let added = Vec::from_iter(added.map(|index| index as i32));
         for chunk in groups.chunks(ENTRY_GROUPS_MAX) {
             let entry =
-                AddedEntry::StartShareGroups { topic: topic.id, partitions: added.clone(), groups: chunk.to_vec() };
+                ShardEntry::StartShareGroups { topic: topic.id, partitions: added.clone(), groups: chunk.to_vec() };
             call(shard, rpc::PROPOSE_SHARD_ENTRY, &entry.encode()).await?;
         }
     }

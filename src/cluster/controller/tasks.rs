@@ -17,8 +17,8 @@ use crate::controller::replica_mover::move_replicas;
 use crate::controller::serving_planner::serving_changes;
 use crate::controller::{placement, share_groups};
 use crate::metadata::{
-    AnyRootEntry, BrokerRegistration, CONSUMER_OFFSETS, Cluster, ConfigResourceId, DRAIN_CONFIG, RootEntry, RootState,
-    StateKind, Topic,
+    BrokerRegistration, CONSUMER_OFFSETS, Cluster, ConfigResourceId, DRAIN_CONFIG, RootEntry, RootState, StateKind,
+    Topic,
 };
 use crate::replica::{LeaderCandidates, LocalShards};
 use crate::rpc::{self, LeaderError, RpcResponse};
@@ -147,9 +147,8 @@ pub(super) struct ControllerTerm {
 impl ControllerTerm {
     /// Proposes an entry in this term only, because the decision may be outdated in a later one.
     /// Returns whether the entry was committed.
-    pub async fn propose(&self, entry: impl Into<AnyRootEntry>) -> bool {
-        let entry = entry.into();
-        let response = Cluster::propose_any_in_term(self.cluster.root(), self.term, &entry);
+    pub async fn propose(&self, entry: RootEntry) -> bool {
+        let response = Cluster::propose_in_term(self.cluster.root(), self.term, &entry);
         let result = timeout(STEP_TIMEOUT, response).await;
         let is_committed = matches!(result, Ok(RpcResponse::Done(_)));
         if !is_committed {

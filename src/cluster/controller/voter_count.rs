@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 
 use crate::controller::placement::add_in_distinct_zones;
 use crate::metadata::{
-    AddedRootEntry, BrokerRegistration, CONSUMER_OFFSETS, RootEntry, RootState, SAFE_REPLICAS, Shard, TRANSACTION_STATE,
+    BrokerRegistration, CONSUMER_OFFSETS, RootEntry, RootState, SAFE_REPLICAS, Shard, TRANSACTION_STATE,
 };
 use crate::types::{NodeId, ShardId};
 
 /// The groups and transactions of all topics depend on the internal ones.
-pub(super) fn raise_internal_factor(view: &RootState) -> Option<AddedRootEntry> {
+pub(super) fn raise_internal_factor(view: &RootState) -> Option<RootEntry> {
     let mut topics = [CONSUMER_OFFSETS, TRANSACTION_STATE].into_iter().filter_map(|name| view.topic_by_name(name));
     let topic = topics.find(|topic| view.planned_factor(topic.replication_factor) > topic.replication_factor)?;
-    Some(AddedRootEntry::SetReplicationFactor { topic: topic.id, factor: SAFE_REPLICAS })
+    Some(RootEntry::SetReplicationFactor { topic: topic.id, factor: SAFE_REPLICAS })
 }
 
 /// A move for each shard that needs another number of voters and can get it, beginning with the most partitions. Reads all topics.

@@ -1,14 +1,14 @@
 use super::*;
 use crate::controller::placement::{missing_shards, shard_changes};
 use crate::controller::voter_balancer::move_to_cancel;
-use crate::metadata::{AnyRootEntry, NewTopic, sample};
+use crate::metadata::{NewTopic, RootEntry, sample};
 
 /// Runs the controller until nothing changes.
 fn settle(view: &mut RootState) {
     for _ in 0..20 {
         let before = view.clone();
         shard_changes(view).into_iter().for_each(|entry| _ = view.apply(entry));
-        raise_internal_factor(view).map(|entry| AnyRootEntry::from(entry).apply(view));
+        raise_internal_factor(view).map(|entry| view.apply(entry));
         if let Some((shard, entry)) = resizing_moves(view).into_iter().next() {
             view.apply(entry);
             view.apply(RootEntry::CompleteVoterChange { shard, change: view.shard(shard).unwrap().voters_version });
@@ -59,7 +59,7 @@ fn all_topics_of_a_single_broker_get_three_voters_with_the_third_broker() {
 fn a_higher_factor_waits_for_enough_brokers_and_creates_no_shards_for_itself() {
     let mut view = sample::upgraded_brokers(&["a", "b", "c", "a"]);
     create(&mut view, "t", 1, 3);
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 5 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 5 });
     settle(&mut view);
     assert_eq!(replicas(&view, "t"), (5, 3));
     join(&mut view, 4, "b");
@@ -72,8 +72,7 @@ fn a_shard_returns_to_three_zones_when_no_topic_needs_a_fourth_voter() {
         let mut view = sample::upgraded_brokers(&["a", "a", "b", "c"]);
         create(&mut view, "t", 1, first_factor);
         for factor in [4, 2] {
-            AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor })
-                .apply(&mut view);
+            view.apply(RootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor });
             settle(&mut view);
             assert_eq!(replicas(&view, "t"), (factor, factor.max(3).into()));
         }
@@ -85,10 +84,10 @@ fn a_shard_returns_to_three_zones_when_no_topic_needs_a_fourth_voter() {
 fn a_second_voter_is_added_and_removed_on_request() {
     let mut view = sample::upgraded_brokers(&["a"]);
     create(&mut view, "t", 1, 1);
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 2 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 2 });
     join(&mut view, 1, "b");
     assert_eq!(replicas(&view, "t"), (2, 2));
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 1 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic: sample::topic_id(1), factor: 1 });
     settle(&mut view);
     assert_eq!(replicas(&view, "t"), (1, 1));
 }
@@ -99,7 +98,7 @@ fn assigned_replicas_shrink_to_a_running_broker_if_the_named_one_is_down() {
     let topic = sample::assigned_topic(&mut view, "t", 1, vec![sample::nodes([3, 1, 2])]);
     let from = view.shard(shard).unwrap().voters.clone();
     view.apply(RootEntry::MoveShard { shard, from, to: sample::nodes([3]), by_operator: true });
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic, factor: 1 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic, factor: 1 });
     sample::set_dead(&mut view, 2);
     assert_eq!(move_to_cancel(&view, &[shard].into()), Some(shard));
     view.apply(RootEntry::CancelMove { shard });
@@ -114,7 +113,7 @@ fn assigned_replicas_stay_and_new_voters_are_in_other_zones() {
     let topic = sample::assigned_topic(&mut view, "t", 1, vec![vec![NodeId(1)]]);
     settle(&mut view);
     assert_eq!(replicas(&view, "t"), (1, 1));
-    AnyRootEntry::from(AddedRootEntry::SetReplicationFactor { topic, factor: 3 }).apply(&mut view);
+    view.apply(RootEntry::SetReplicationFactor { topic, factor: 3 });
     settle(&mut view);
     assert_eq!(view.shard(ShardId(1)).unwrap().voters, sample::nodes([1, 3, 4]));
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Prices;
 use crate::cost::{SECONDS_PER_MONTH, TopicUsage};
-use crate::server::ClientMeter;
+use crate::server::ConnectionState;
 use crate::zone::{self, ClientOrigin, ZoneMapping};
 
 /// The most misaligned clients that one broker lists.
@@ -69,18 +69,18 @@ pub(super) enum Crossing {
 
 impl<'a> Zones<'a> {
     /// The zone that Metadata responses are made for.
-    fn declared_zone(&self, client: &ClientMeter) -> Option<&'a str> {
+    fn declared_zone(&self, client: &ConnectionState) -> Option<&'a str> {
         let origin =
             ClientOrigin { client_id: client.client_id(), listener: &client.listener, address: client.address };
         zone::client_zone(origin, self.mapping, &self.known)
     }
 
-    fn rack_zone(&self, client: &ClientMeter) -> Option<&'a str> {
+    fn rack_zone(&self, client: &ConnectionState) -> Option<&'a str> {
         self.mapping.resolve(client.rack(), &self.known)
     }
 
     /// The zone that the packets of the client come from. Its address decides first, because its settings may be wrong.
-    pub fn locate(&self, client: &ClientMeter) -> Option<&'a str> {
+    pub fn locate(&self, client: &ConnectionState) -> Option<&'a str> {
         let by_address = self.mapping.of_address(client.address, &self.known);
         by_address.or_else(|| self.declared_zone(client)).or_else(|| self.rack_zone(client))
     }
@@ -108,7 +108,7 @@ impl<'a> Zones<'a> {
     }
 
     /// The reason and the fix for a client that is not known to be in this broker's zone.
-    fn diagnose(&self, client: &ClientMeter) -> (Misalignment, String) {
+    fn diagnose(&self, client: &ConnectionState) -> (Misalignment, String) {
         let name = printable(&zone::strip_zone(client.client_id(), self.mapping, &self.known));
         let setting = |zone: &str| format!("client.id={name}{}zone={zone}", if name.is_empty() { "" } else { "," });
         let Some(zone) = self.locate(client) else {
@@ -160,16 +160,16 @@ pub(super) struct MisalignedClients(BTreeMap<(IpAddr, String), Listed>);
 
 impl MisalignedClients {
     /// Adds the bytes of a connection with records that is not known to be in this broker's zone.
-    pub fn add(&mut self, meter: &ClientMeter, bytes: u64, zones: &Zones, prices: &Prices) {
-        let zone = zones.locate(meter);
-        let (reason, fix) = zones.diagnose(meter);
-        let key = (meter.address, printable(meter.client_id()));
+    pub fn add(&mut self, state: &ConnectionState, bytes: u64, zones: &Zones, prices: &Prices) {
+        let zone = zones.locate(state);
+        let (reason, fix) = zones.diagnose(state);
+        let key = (state.address, printable(state.client_id()));
         let previous = self.0.remove(&key);
         let recent = |amount: fn(&Listed) -> f64| previous.as_ref().map_or(0.0, amount);
         let dollars = zones.usage(zones.crossing(zone), bytes).priced(prices).total();
         let client = MisalignedClient {
             client_id: key.1.clone(),
-            address: meter.address,
+            address: state.address,
             client_zone: zone.map(str::to_owned),
             broker_zone: zones.local.to_owned(),
             reason,
@@ -239,8 +239,8 @@ impl MisalignedClients {
 mod tests {
     use super::*;
 
-    fn client(client_id: &str, address: &str, rack: &str) -> ClientMeter {
-        let client = ClientMeter::new(address.parse().unwrap(), "MAIN".into());
+    fn client(client_id: &str, address: &str, rack: &str) -> ConnectionState {
+        let client = ConnectionState::new(address.parse().unwrap(), "MAIN".into());
         client.set_client_id(client_id);
         client.set_rack(rack);
         client

@@ -20,7 +20,7 @@ use crate::metadata::{Cluster, RootState};
 use crate::replica::LocalShards;
 use crate::rpc::{self, RpcResponse};
 use crate::runtime::spawn_blocking;
-use crate::server::{ActiveClients, ClientMeter, ClientTraffic};
+use crate::server::{ActiveClients, ClientTraffic, ConnectionState};
 use crate::storage::{BucketRef, ObjectStore, buckets};
 use crate::types::{StorageClass, TopicId};
 use crate::zone::{self, ZoneMapping};
@@ -156,14 +156,6 @@ impl CostLedger {
             broker_bytes: state.broker_bytes.clone(),
             client_bytes: state.client_bytes.clone(),
         }
-    }
-
-    /// The bytes exchanged with all clients, including packet headers.
-    pub(crate) fn client_wire_bytes(&self) -> WireBytes {
-        self.state().client_wire_bytes.values().fold(WireBytes::default(), |sum, wire| WireBytes {
-            received: sum.received + wire.received,
-            sent: sum.sent + wire.sent,
-        })
     }
 
     /// The referenced bytes of each account in the shards that this broker leads. At most ten seconds old.
@@ -325,7 +317,13 @@ impl LedgerState {
         charges.of(NO_TOPIC).cross_zone_bytes += (crossed_bytes - pointer_bytes - record_bytes).max(0.0);
     }
 
-    fn list_if_limited(&mut self, client: &ClientMeter, traffic: &ClientTraffic, names: TopicNames, prices: &Prices) {
+    fn list_if_limited(
+        &mut self,
+        client: &ConnectionState,
+        traffic: &ClientTraffic,
+        names: TopicNames,
+        prices: &Prices,
+    ) {
         if let Some((topic, _)) = traffic.topics.iter().max_by_key(|(_, records)| records.received)
             && let Some(verdict) = client.window.take_verdict()
             && let Some(topic) = names(*topic)
@@ -337,7 +335,7 @@ impl LedgerState {
     /// Charges both directions of a connection to the topics of its records.
     fn charge_client(
         &mut self,
-        client: &ClientMeter,
+        client: &ConnectionState,
         traffic: &ClientTraffic,
         zones: &Zones,
         prices: &Prices,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::Prices;
 use crate::cost::SECONDS_PER_MONTH;
 use crate::cost::clients::{LISTED_SECONDS, printable};
-use crate::server::{ClientMeter, Verdict, WindowLimit};
+use crate::server::{ConnectionState, Verdict, WindowLimit};
 
 /// Further producers are listed when others have expired.
 const LISTED_MAX: usize = 100;
@@ -43,7 +43,7 @@ impl LimitedProducer {
 pub(super) struct LimitedProducers(BTreeMap<(IpAddr, String), (LimitedProducer, f64)>);
 
 impl LimitedProducers {
-    pub fn add(&mut self, client: &ClientMeter, topic: &str, verdict: Verdict, prices: &Prices) {
+    pub fn add(&mut self, client: &ConnectionState, topic: &str, verdict: Verdict, prices: &Prices) {
         let key = (client.address, printable(client.client_id()));
         if self.0.len() < LISTED_MAX || self.0.contains_key(&key) {
             let (address, client_id) = key.clone();
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn the_list_is_bounded_and_keeps_only_producers_that_are_still_limited() {
         let add = |listed: &mut LimitedProducers, number: usize| {
-            let client = ClientMeter::new([10, 0, 0, 1].into(), "MAIN".into());
+            let client = ConnectionState::new([10, 0, 0, 1].into(), "MAIN".into());
             client.set_client_id(&format!("app\n{number}"));
             let cause = WindowCause::FullBatches;
             let window =

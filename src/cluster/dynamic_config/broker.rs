@@ -67,7 +67,7 @@ const INT_MAX: &str = "2147483647";
 const LONG_MAX: &str = "9223372036854775807";
 
 #[rustfmt::skip]
-pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
+pub static BROKER_CONFIGS: &[BrokerConfigDef] = &[
     without_default("advertised.listeners", Text, "Address for clients."),
     read_only("allow.everyone.if.no.acl.found", Unknown, "false", "Everybody may use resources without any ACL."),
     read_only("authorizer.class.name", Text, "", "acl if ACLs decide what clients may do, report if they only cause log messages."),
@@ -81,14 +81,20 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     read_only("controlled.shutdown.enable", Boolean, "true", "A broker transfers its leadership before it stops."),
     read_only("default.replication.factor", Int, "1", "Default replication factor of new topics; -1 means 3, or all brokers if there are fewer."),
     dynamic(limits::DELETE_TOPICS, Boolean, "true", Any, "Topics can be deleted."),
+    dynamic(limits::DEAD_LETTER_CREATION, Boolean, "false", Any, "Missing dead letter topics are created."),
+    dynamic(limits::DEAD_LETTER_PREFIX, Text, "dlq.", Any, "The beginning of the names of all dead letter topics."),
+    dynamic(limits::FETCH_BYTES, Int, "57671680", AtLeast(1024), "Most record bytes in a response, unless its first batch is larger."),
     inactive("follower.replication.throttled.rate", Long, LONG_MAX),
     inactive("group.consumer.assignment.interval.ms", Int, "1000"),
+    inactive("group.consumer.assignor.offload.enable", Boolean, "true"),
     read_only("group.consumer.assignors", List, "uniform,range", "Partition assignors of consumer groups."),
     read_only("group.consumer.heartbeat.interval.ms", Int, "5000", "Heartbeat interval of consumer group members."),
+    dynamic("group.consumer.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
     dynamic("group.consumer.max.heartbeat.interval.ms", Int, "15000", AtLeast(1), LARGEST),
     dynamic("group.consumer.max.session.timeout.ms", Int, "60000", AtLeast(1), LARGEST),
     read_only("group.consumer.max.size", Int, INT_MAX, "Largest number of members of a group with the consumer protocol."),
     read_only("group.consumer.migration.policy", Text, "bidirectional", "Whether groups can change between the classic and the consumer protocol."),
+    dynamic("group.consumer.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
     dynamic("group.consumer.min.heartbeat.interval.ms", Int, "5000", AtLeast(1), SMALLEST),
     dynamic("group.consumer.min.session.timeout.ms", Int, "45000", AtLeast(1), SMALLEST),
     read_only("group.consumer.session.timeout.ms", Int, "45000", "A member without heartbeats is removed after this time."),
@@ -97,15 +103,18 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     read_only("group.max.size", Int, INT_MAX, "Largest number of members of a classic group."),
     read_only("group.min.session.timeout.ms", Int, "6000", "Shortest session timeout of a member."),
     inactive("group.share.assignment.interval.ms", Int, "1000"),
+    inactive("group.share.assignor.offload.enable", Boolean, "true"),
     read_only("group.share.assignors", List, "simple", "Partition assignors of share groups."),
     read_only("group.share.delivery.count.limit", Int, "5", "Largest number of deliveries of a record."),
     read_only("group.share.heartbeat.interval.ms", Int, "5000", "Heartbeat interval of share group members."),
+    dynamic("group.share.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
     dynamic("group.share.max.delivery.count.limit", Int, "10", Between(5, 25), LARGEST),
     dynamic("group.share.max.heartbeat.interval.ms", Int, "15000", AtLeast(1), LARGEST),
     dynamic("group.share.max.partition.max.record.locks", Int, "4000", Between(2000, 10_000), LARGEST),
     dynamic("group.share.max.record.lock.duration.ms", Int, "60000", Between(30_000, 3_600_000), LARGEST),
     dynamic("group.share.max.session.timeout.ms", Int, "60000", AtLeast(1), LARGEST),
     read_only("group.share.max.size", Int, "200", "Largest number of members of a share group."),
+    dynamic("group.share.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
     dynamic("group.share.min.delivery.count.limit", Int, "2", Between(2, 5), SMALLEST),
     dynamic("group.share.min.heartbeat.interval.ms", Int, "5000", AtLeast(1), SMALLEST),
     dynamic("group.share.min.partition.max.record.locks", Int, "100", Between(100, 2000), SMALLEST),
@@ -114,6 +123,26 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     read_only("group.share.partition.max.record.locks", Int, "2000", "Largest number of records of a partition that are being delivered."),
     read_only("group.share.record.lock.duration.ms", Int, "30000", "How long a member can hold a record before it is delivered again."),
     read_only("group.share.session.timeout.ms", Int, "45000", "A member without heartbeats is removed after this time."),
+    dynamic("group.streams.acceptable.recovery.lag", Long, "10000", AtLeast(0), "Sent to members: the lag at which a task has caught up."),
+    inactive("group.streams.assignment.interval.ms", Int, "1000"),
+    inactive("group.streams.assignor.offload.enable", Boolean, "true"),
+    dynamic("group.streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), "Heartbeat interval of members."),
+    dynamic("group.streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0), "How long an empty group waits for more members before its first assignment."),
+    dynamic("group.streams.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
+    dynamic("group.streams.max.heartbeat.interval.ms", Int, "15000", AtLeast(1), LARGEST),
+    dynamic("group.streams.max.session.timeout.ms", Int, "60000", AtLeast(1), LARGEST),
+    dynamic("group.streams.max.size", Int, INT_MAX, AtLeast(1), "Largest number of members of a Streams group."),
+    dynamic("group.streams.max.standby.replicas", Int, "2", AtLeast(0), LARGEST),
+    dynamic("group.streams.max.warmup.replicas", Int, "20", AtLeast(0), LARGEST),
+    dynamic("group.streams.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
+    dynamic("group.streams.min.heartbeat.interval.ms", Int, "5000", AtLeast(1), SMALLEST),
+    dynamic("group.streams.min.session.timeout.ms", Int, "45000", AtLeast(1), SMALLEST),
+    dynamic("group.streams.min.task.offset.interval.ms", Int, "15000", AtLeast(1), SMALLEST),
+    dynamic("group.streams.num.standby.replicas", Int, "0", AtLeast(0), "Standby copies of each task with state."),
+    inactive("group.streams.num.warmup.replicas", Int, "2"),
+    dynamic("group.streams.rack.aware.assignment.tags", List, "", Any, "Members without these client tags get a warning."),
+    dynamic("group.streams.session.timeout.ms", Int, "45000", AtLeast(1), "A member without heartbeats is removed after this time."),
+    dynamic("group.streams.task.offset.interval.ms", Int, "60000", AtLeast(1), "How often members report the offsets of their tasks."),
     inactive("leader.replication.throttled.rate", Long, LONG_MAX),
     without_default("listener.security.protocol.map", Text, "Protocols of the listeners."),
     without_default("listeners", List, "Address for clients."),
@@ -133,9 +162,12 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     dynamic("max.connections.per.ip", Int, INT_MAX, AtLeast(0), "Largest number of client connections from one address."),
     dynamic("max.connections.per.ip.overrides", Text, "", ConnectionsByAddress, "Other limits for some addresses, as 10.0.0.1:100,10.0.0.2:200. Host names are rejected."),
     inactive("metric.reporters", List, ""),
+    dynamic(ARCHIVE_CONFIG, Boolean, "true", Any, "Write the log archive, from which the cluster can be restored."),
     dynamic(DRAIN_CONFIG, Boolean, "false", Any, "Everything moves to other brokers, so that this one can be stopped."),
+    dynamic(AVOID_IMPAIRED_CONFIG, Boolean, "true", Any, "Clients and leaders leave an impaired broker."),
     without_default("milepost.internal.listener", Text, "Address for other brokers and for `milepost audit`."),
     dynamic(REBALANCE_CONFIG, Boolean, "true", Any, "Replicas move automatically, so that all brokers have similar load."),
+    dynamic(RESTORE_WINDOW_CONFIG, Long, "0", AtLeast(0), "How far back a restore can go at least."),
     dynamic(SERVING_BROKERS_CONFIG, Int, "0", Any, "Brokers per zone that serve clients while they can carry the load, for fewer and larger objects; 0 for all."),
     without_default("milepost.store", Text, "URL of the object store."),
     without_default("node.id", Int, "This broker's id."),
@@ -168,48 +200,10 @@ pub static BROKER_CONFIGS: [BrokerConfigDef; 98] = [
     read_only("transactional.id.expiration.ms", Int, "604800000", "Transactional ids are removed after this time without transactions."),
 ];
 
-/// Further configs. The length of [`BROKER_CONFIGS`] is part of its released type.
-#[rustfmt::skip]
-static ADDED_CONFIGS: &[BrokerConfigDef] = &[
-    dynamic(limits::DEAD_LETTER_CREATION, Boolean, "false", Any, "Missing dead letter topics are created."),
-    dynamic(limits::DEAD_LETTER_PREFIX, Text, "dlq.", Any, "The beginning of the names of all dead letter topics."),
-    dynamic(limits::FETCH_BYTES, Int, "57671680", AtLeast(1024), "Most record bytes in a response, unless its first batch is larger."),
-    inactive("group.consumer.assignor.offload.enable", Boolean, "true"),
-    inactive("group.share.assignor.offload.enable", Boolean, "true"),
-    inactive("group.streams.assignor.offload.enable", Boolean, "true"),
-    inactive("group.streams.assignment.interval.ms", Int, "1000"),
-    inactive("group.streams.num.warmup.replicas", Int, "2"),
-    dynamic("group.streams.max.size", Int, INT_MAX, AtLeast(1), "Largest number of members of a Streams group."),
-    dynamic("group.streams.acceptable.recovery.lag", Long, "10000", AtLeast(0), "Sent to members: the lag at which a task has caught up."),
-    dynamic("group.streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), "Heartbeat interval of members."),
-    dynamic("group.streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0), "How long an empty group waits for more members before its first assignment."),
-    dynamic("group.streams.num.standby.replicas", Int, "0", AtLeast(0), "Standby copies of each task with state."),
-    dynamic("group.streams.rack.aware.assignment.tags", List, "", Any, "Members without these client tags get a warning."),
-    dynamic("group.streams.session.timeout.ms", Int, "45000", AtLeast(1), "A member without heartbeats is removed after this time."),
-    dynamic("group.streams.task.offset.interval.ms", Int, "60000", AtLeast(1), "How often members report the offsets of their tasks."),
-    dynamic("group.consumer.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
-    dynamic("group.consumer.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
-    dynamic("group.share.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
-    dynamic("group.share.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
-    dynamic("group.streams.max.assignment.interval.ms", Int, "15000", AtLeast(0), LARGEST),
-    dynamic("group.streams.min.assignment.interval.ms", Int, "0", AtLeast(0), SMALLEST),
-    dynamic("group.streams.max.heartbeat.interval.ms", Int, "15000", AtLeast(1), LARGEST),
-    dynamic("group.streams.min.heartbeat.interval.ms", Int, "5000", AtLeast(1), SMALLEST),
-    dynamic("group.streams.max.session.timeout.ms", Int, "60000", AtLeast(1), LARGEST),
-    dynamic("group.streams.min.session.timeout.ms", Int, "45000", AtLeast(1), SMALLEST),
-    dynamic("group.streams.max.standby.replicas", Int, "2", AtLeast(0), LARGEST),
-    dynamic("group.streams.max.warmup.replicas", Int, "20", AtLeast(0), LARGEST),
-    dynamic("group.streams.min.task.offset.interval.ms", Int, "15000", AtLeast(1), SMALLEST),
-    dynamic(ARCHIVE_CONFIG, Boolean, "true", Any, "Write the log archive, from which the cluster can be restored."),
-    dynamic(AVOID_IMPAIRED_CONFIG, Boolean, "true", Any, "Clients and leaders leave an impaired broker."),
-    dynamic(RESTORE_WINDOW_CONFIG, Long, "0", AtLeast(0), "How far back a restore can go at least."),
-];
-
 /// Finds a broker config by name, and returns whether it can be changed at runtime.
 pub fn find(name: &str) -> Option<(&'static ConfigDef, bool)> {
     let own =
         BROKER_CONFIGS.binary_search_by(|entry| entry.config.name.cmp(name)).ok().map(|index| &BROKER_CONFIGS[index]);
-    let own = own.or_else(|| ADDED_CONFIGS.iter().find(|entry| entry.config.name == name));
     let own = own.map(|entry| (&entry.config, entry.dynamic));
     let inherited = || TOPIC_CONFIGS.iter().find(|config| config.broker_name == name).map(|config| (config, true));
     own.or_else(inherited)
@@ -217,7 +211,7 @@ pub fn find(name: &str) -> Option<(&'static ConfigDef, bool)> {
 
 /// All broker configs: (name, definition, whether it can be changed at runtime).
 pub fn all() -> impl Iterator<Item = (&'static str, &'static ConfigDef, bool)> {
-    let own = BROKER_CONFIGS.iter().chain(ADDED_CONFIGS).map(|entry| (entry.config.name, &entry.config, entry.dynamic));
+    let own = BROKER_CONFIGS.iter().map(|entry| (entry.config.name, &entry.config, entry.dynamic));
     let inherited = TOPIC_CONFIGS.iter().filter(|config| !config.broker_name.is_empty());
     own.chain(inherited.map(|config| (config.broker_name, config, true)))
 }

@@ -10,13 +10,15 @@ use crate::types::BrokerId;
 const ISOLATION: &[&str] = &["read_committed", "read_uncommitted"];
 
 #[rustfmt::skip]
-pub static GROUP_CONFIGS: [ConfigDef; 14] = [
+pub static GROUP_CONFIGS: &[ConfigDef] = &[
     define("consumer.assignment.interval.ms", "group.consumer.assignment.interval.ms", Int, "1000", Any, "Stored for clients. Assignments are not delayed."),
+    define("consumer.assignor.offload.enable", "group.consumer.assignor.offload.enable", Boolean, "true", Any, "Stored for clients. The coordinator computes assignments itself."),
     define("consumer.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms", Int, "5000", Any, "Heartbeat interval of members."),
     define("consumer.session.timeout.ms", "group.consumer.session.timeout.ms", Int, "45000", Any, "A member without heartbeats is removed after this time."),
     define("errors.deadletterqueue.copy.record.enable", "errors.deadletterqueue.copy.record.enable", Boolean, "false", Any, "Dead letters have the key and the value of their record."),
     define("errors.deadletterqueue.topic.name", "errors.deadletterqueue.topic.name", Text, "", Any, "The topic for records that are rejected or reach the delivery limit; empty for none."),
     define("share.assignment.interval.ms", "group.share.assignment.interval.ms", Int, "1000", Any, "Stored for clients. Assignments are not delayed."),
+    define("share.assignor.offload.enable", "group.share.assignor.offload.enable", Boolean, "true", Any, "Stored for clients. The coordinator computes assignments itself."),
     define("share.auto.offset.reset", "share.auto.offset.reset", Text, "latest", ShareOffsetReset, "Where a share group without offsets begins to read."),
     define("share.delivery.count.limit", "group.share.delivery.count.limit", Int, "5", Any, "Largest number of deliveries of a record."),
     define("share.heartbeat.interval.ms", "group.share.heartbeat.interval.ms", Int, "5000", Any, "Heartbeat interval of members."),
@@ -25,13 +27,6 @@ pub static GROUP_CONFIGS: [ConfigDef; 14] = [
     define("share.record.lock.duration.ms", "group.share.record.lock.duration.ms", Int, "30000", Any, "How long a member can hold a record before it is delivered again."),
     define("share.renew.acknowledge.enable", "share.renew.acknowledge.enable", Boolean, "true", Any, "Whether members can extend the lock of a record."),
     define("share.session.timeout.ms", "group.share.session.timeout.ms", Int, "45000", Any, "A member without heartbeats is removed after this time."),
-];
-
-/// Further configs. The length of [`GROUP_CONFIGS`] is part of its released type.
-#[rustfmt::skip]
-pub(super) static ADDED_CONFIGS: &[ConfigDef] = &[
-    define("consumer.assignor.offload.enable", "group.consumer.assignor.offload.enable", Boolean, "true", Any, "Stored for clients. The coordinator computes assignments itself."),
-    define("share.assignor.offload.enable", "group.share.assignor.offload.enable", Boolean, "true", Any, "Stored for clients. The coordinator computes assignments itself."),
     define("streams.acceptable.recovery.lag", "group.streams.acceptable.recovery.lag", Long, "10000", AtLeast(0), "Sent to members: the lag at which a task has caught up."),
     define("streams.assignment.interval.ms", "group.streams.assignment.interval.ms", Int, "1000", AtLeast(0), "Stored for clients. Assignments are not delayed."),
     define("streams.assignor.name", "", Text, "sticky", OneOf(&["sticky"]), "The assignor of tasks."),
@@ -45,26 +40,22 @@ pub(super) static ADDED_CONFIGS: &[ConfigDef] = &[
     define("streams.task.offset.interval.ms", "group.streams.task.offset.interval.ms", Int, "60000", AtLeast(1), "How often members report the offsets of their tasks."),
 ];
 
-pub(crate) fn all() -> impl Iterator<Item = &'static ConfigDef> {
-    GROUP_CONFIGS.iter().chain(ADDED_CONFIGS)
+/// Whether this group config can only be set from format level 3 on.
+pub(super) fn needs_third_level(name: &str) -> bool {
+    name.starts_with("streams.") || name.ends_with(".assignor.offload.enable")
 }
 
 impl ConfigDef {
     pub fn of_group(name: &str) -> Option<&'static ConfigDef> {
-        ConfigDef::find(&GROUP_CONFIGS, name).or_else(|| ConfigDef::find(ADDED_CONFIGS, name))
+        ConfigDef::find(GROUP_CONFIGS, name)
     }
 }
 
-/// Validates the configs of a group, within the default limits.
+/// Validates the configs of a group, within the limits of the cluster. Unchanged values may be outside of them.
 ///
 /// # Errors
 /// [`DynamicConfigError::InvalidConfig`] for the first invalid config, with Kafka's message.
-pub fn validate(configs: &Configs) -> Result<(), DynamicConfigError> {
-    validate_in(&RootState::default(), Default::default(), None, configs)
-}
-
-/// As [`validate`], within the limits of a cluster. Unchanged values may be outside of them.
-pub(crate) fn validate_in(
+pub(crate) fn validate(
     view: &RootState,
     defaults: StaticBrokerConfigs,
     before: Option<&Configs>,
@@ -110,13 +101,14 @@ mod tests {
     use super::*;
 
     fn check(name: &str, value: &str) -> Result<(), DynamicConfigError> {
-        validate(&Configs::from([(name.to_owned(), value.to_owned())]))
+        let configs = Configs::from([(name.to_owned(), value.to_owned())]);
+        validate(&RootState::default(), StaticBrokerConfigs::default(), None, &configs)
     }
 
     #[test]
     fn group_configs_are_sorted_and_their_defaults_are_valid() {
-        assert!([&GROUP_CONFIGS, ADDED_CONFIGS].iter().all(|table| table.is_sorted_by_key(|config| config.name)));
-        assert!(all().all(|config| check(config.name, config.default).is_ok()));
+        assert!(GROUP_CONFIGS.is_sorted_by_key(|config| config.name));
+        assert!(GROUP_CONFIGS.iter().all(|config| check(config.name, config.default).is_ok()));
     }
 
     #[test]

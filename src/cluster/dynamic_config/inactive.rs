@@ -52,8 +52,10 @@ mod tests {
         let listed: BTreeSet<&str> = rows.flat_map(|names| names.split('`').skip(1).step_by(2)).collect();
         let of_brokers =
             broker::BROKER_CONFIGS.iter().map(|entry| &entry.config).filter(|of| !of.name.starts_with("group."));
-        let all =
-            of_brokers.chain(&TOPIC_CONFIGS).chain(group::all()).chain(ConfigDef::of_topic("internal.segment.bytes"));
+        let all = of_brokers
+            .chain(TOPIC_CONFIGS)
+            .chain(group::GROUP_CONFIGS)
+            .chain(ConfigDef::of_topic("internal.segment.bytes"));
         let inactive: BTreeSet<&str> = all.filter(|config| config.is_inactive()).map(|config| config.name).collect();
         assert_eq!(&listed ^ &inactive, BTreeSet::new());
     }

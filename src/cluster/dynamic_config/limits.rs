@@ -31,7 +31,7 @@ pub fn check_change(view: &RootState, resource: &ConfigResourceId, after: &Confi
     let before = view.configs(resource);
     for (name, _) in after.iter().filter(|(name, value)| before.and_then(|of| of.get(*name)) != Some(value)) {
         let config = match resource {
-            ConfigResourceId::Group(_) => ConfigDef::find(group::ADDED_CONFIGS, name),
+            ConfigResourceId::Group(_) if group::needs_third_level(name) => ConfigDef::of_group(name),
             ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers if is_limit(name) => {
                 broker::find(name).map(|of| of.0)
             }

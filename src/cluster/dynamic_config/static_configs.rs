@@ -111,16 +111,12 @@ fn security_configs(config: &Config) -> [(&'static str, String); 8] {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-    use crate::config::{Cli, CliCommand};
+    use crate::config::ServeArgs;
 
     #[test]
     fn security_configs_summarize_the_listeners() {
         let flags = [
-            "milepost",
-            "serve",
             "--listeners=SSL://h:1,IN://h:2,SASL_SSL://h:3",
             "--listener-security-protocol-map=IN:SASL_PLAINTEXT",
             "--ssl-keystore-location=broker.pem",
@@ -130,8 +126,7 @@ mod tests {
             "--connections-max-reauth=1h",
             "--authorizer=acl",
         ];
-        let CliCommand::Serve(args) = Cli::parse_from(flags).command else { unreachable!("the command is serve") };
-        let configs = StaticBrokerConfigs::from(&Config::load_from(*args, []).unwrap());
+        let configs = StaticBrokerConfigs::from(&Config::load_from(ServeArgs::from_flags(flags).unwrap(), []).unwrap());
         for (name, expected) in [
             ("listeners", Some("SSL://h:1,IN://h:2,SASL_SSL://h:3")),
             ("listener.security.protocol.map", Some("SSL:SSL,IN:SASL_PLAINTEXT,SASL_SSL:SASL_SSL")),

@@ -20,7 +20,7 @@ const CLASSES: &[&str] = &["regional", "zonal", "journal", "auto"];
 const POLICIES: &[&str] = &["compact", "delete"];
 
 #[rustfmt::skip]
-pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
+pub static TOPIC_CONFIGS: &[ConfigDef] = &[
     define("cleanup.policy", "log.cleanup.policy", List, "delete", EachOf(POLICIES), "Old records are deleted, or compacted to the latest record per key."),
     define("compression.gzip.level", "compression.gzip.level", Int, "-1", BetweenOr(1, 9, -1), "Level of gzip when the broker compresses batches."),
     define("compression.lz4.level", "compression.lz4.level", Int, "9", Between(1, 17), "Stored for clients. lz4 has only one level."),
@@ -42,8 +42,11 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
     define("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", Long, "3600000", AtLeast(0), "How far a record's timestamp can be in the future."),
     define("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", Long, NO_LIMIT, AtLeast(0), "How far a record's timestamp can be in the past."),
     define("message.timestamp.type", "log.message.timestamp.type", Text, "CreateTime", OneOf(TIMESTAMPS), "Whether records have the producer's timestamp or that of the append."),
+    define(super::topic_class::EARLY_ACKS, "", Boolean, "false", Any, "Requests with acks=1 are acknowledged before their records are stored, without an offset. A crash loses the last ones."),
+    define(STRICT_CONFIG, "", Boolean, "false", Any, "Records and group offsets are acknowledged when the log archive has them, so a restore changes no offset."),
     define(LATENCY, LATENCY, Text, "normal", OneOf(LATENCIES), "Relaxed records wait up to a second for an object with other records, which saves requests."),
     define(STORAGE_CLASS, STORAGE_CLASS, Text, "regional", OneOf(CLASSES), "Where records are when they are acknowledged: in the regional bucket, in a bucket per zone, or in the journals of two brokers. `auto` takes the journal while it is cheaper."),
+    define(super::schema_ids::SCHEMA_IDS, "", List, "", Any, "Values that are not null must begin with one of these ids of a schema registry. Empty for no check."),
     define("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Double, "0.5", Ratio, "Smallest ratio of uncompacted bytes for compaction."),
     define("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long, "0", AtLeast(0), "Shortest time until a record is compacted."),
     define("min.insync.replicas", "min.insync.replicas", Int, "1", AtLeast(1), "Live replicas that an append with acks=all requires."),
@@ -62,26 +65,13 @@ pub static TOPIC_CONFIGS: [ConfigDef; 39] = [
     define("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false", Any, "Stored for clients. A leader always has all committed pointers."),
 ];
 
-/// Further configs. The length of [`TOPIC_CONFIGS`] is part of its released type.
-#[rustfmt::skip]
-static ADDED_CONFIGS: &[ConfigDef] = &[
-    define(super::topic_class::EARLY_ACKS, "", Boolean, "false", Any, "Requests with acks=1 are acknowledged before their records are stored, without an offset. A crash loses the last ones."),
-    define(STRICT_CONFIG, "", Boolean, "false", Any, "Records and group offsets are acknowledged when the log archive has them, so a restore changes no offset."),
-    define(super::schema_ids::SCHEMA_IDS, "", List, "", Any, "Values that are not null must begin with one of these ids of a schema registry. Empty for no check."),
-];
-
 /// Kafka's own tests set it. As in Kafka, it is described only where it is set.
 static INTERNAL_CONFIGS: &[ConfigDef] =
     &[define("internal.segment.bytes", "", Int, "1073741824", Any, "Stored for clients. There are no segment files.")];
 
 /// The configs to describe for a topic with these own ones.
 pub(crate) fn described(own: &Configs) -> impl Iterator<Item = &'static ConfigDef> {
-    all().chain(INTERNAL_CONFIGS.iter().filter(|config| own.contains_key(config.name)))
-}
-
-/// All topic configs.
-pub(crate) fn all() -> impl Iterator<Item = &'static ConfigDef> {
-    TOPIC_CONFIGS.iter().chain(ADDED_CONFIGS)
+    TOPIC_CONFIGS.iter().chain(INTERNAL_CONFIGS.iter().filter(|config| own.contains_key(config.name)))
 }
 
 /// Whether a mirror copies this config. Those for replicas and storage concern only one cluster.
@@ -92,7 +82,7 @@ pub(crate) fn is_mirrored(name: &str) -> bool {
 
 impl ConfigDef {
     pub fn of_topic(name: &str) -> Option<&'static ConfigDef> {
-        [&TOPIC_CONFIGS, ADDED_CONFIGS, INTERNAL_CONFIGS].into_iter().find_map(|table| ConfigDef::find(table, name))
+        ConfigDef::find(TOPIC_CONFIGS, name).or_else(|| ConfigDef::find(INTERNAL_CONFIGS, name))
     }
 }
 
@@ -178,7 +168,7 @@ mod tests {
 
     #[test]
     fn topic_configs_are_sorted_and_their_defaults_are_valid() {
-        for config in all() {
+        for config in TOPIC_CONFIGS {
             assert!(config.validate(config.default).is_ok(), "{}", config.name);
         }
         assert!(TOPIC_CONFIGS.is_sorted_by_key(|config| config.name));

@@ -88,7 +88,7 @@ impl ConfigsOf {
         let units = [(".days", "d"), (".hours", "h"), (".minutes", "min"), (".seconds", "s")];
         let in_ms = units.into_iter().find_map(|(end, unit)| Some((format!("{}.ms", name.strip_suffix(end)?), unit)));
         let (meant, unit) = in_ms.unwrap_or((name.to_owned(), ""));
-        let mut inherited = topic::all().filter(|config| !config.broker_name.is_empty());
+        let mut inherited = topic::TOPIC_CONFIGS.iter().filter(|config| !config.broker_name.is_empty());
         let config = inherited.find(|config| config.name == meant || config.broker_name == meant)?;
         let other = match self {
             ConfigsOf::Topic => config.name,
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn every_default_stays_and_every_time_and_size_takes_a_unit() {
-        for config in topic::all().chain(broker::all().map(|(_, config, _)| config)) {
+        for config in topic::TOPIC_CONFIGS.iter().chain(broker::all().map(|(_, config, _)| config)) {
             assert_eq!(translate(config, config.default).as_deref(), Ok(config.default));
             for (word, typed) in [("ms", "2s"), ("bytes", "2kB")] {
                 if config.name.split('.').any(|part| part == word) {

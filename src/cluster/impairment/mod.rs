@@ -6,7 +6,6 @@
 //! - **Promises**: a broker is impaired only in favour of one that is not. It keeps its votes and its records. Overload does not
 //!   spread: an eviction that leaves a serving broker worse off is undone, and not repeated (`judge.rs`).
 //! - **Never**: stops a process, moves a replica, or probes a store whose requests all succeed quickly.
-//! - **Limits**: nothing is decided while a live broker has a release without vitals.
 //!
 //! ```text
 //! every broker: store_probe, syncs, timers ─▶ vitals ◀─▶ other brokers ─▶ cut off? agreed time

@@ -1,6 +1,6 @@
 //! The tasks of each broker: they measure, exchange vitals, and carry out the decisions.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
@@ -246,11 +246,6 @@ impl ImpairmentMonitor {
                 self.decide(&mut judge, leadership.term).await;
             } else {
                 judge = Judge::default();
-                // A controller of an earlier release would never end an impairment.
-                let entry = view.set_impaired(&BTreeMap::new(), &BTreeSet::new());
-                if let Some(entry) = entry.filter(|_| self.has_earlier_release()) {
-                    let _ = self.cluster.propose(entry, ROUND).await;
-                }
             }
             sleep_until(next).await;
         }
@@ -277,7 +272,7 @@ impl ImpairmentMonitor {
             // This process was paused, so the time in the response is useless.
             _ if sent_at.elapsed() > 2 * ROUND => return,
             Ok(Ok(RpcResponse::Done(body))) => {
-                rmp_serde::from_slice(&body).map_or(Contact::EarlierRelease, Contact::Reported)
+                rmp_serde::from_slice(&body).map_or(Contact::Starting, Contact::Reported)
             }
             Ok(_) => Contact::Starting,
             Err(_) if node.has_exited(peer.node).await => Contact::Exited,
@@ -304,7 +299,7 @@ impl ImpairmentMonitor {
         if is_decided {
             agreed_clock::set(agreed);
         }
-        if is_decided || is_confirmed || self.has_earlier_release() {
+        if is_decided || is_confirmed {
             self.cluster.set_doubts_clock(false);
         } else if self.cluster.doubts_clock()
             && self.state().contacts.values().any(|(_, of)| of.vitals().is_some())
@@ -312,10 +307,6 @@ impl ImpairmentMonitor {
         {
             warn!("no other broker has the time of this one: nothing expires until one does");
         }
-    }
-
-    fn has_earlier_release(&self) -> bool {
-        self.state().contacts.values().any(|(_, contact)| *contact == Contact::EarlierRelease)
     }
 
     async fn decide(&self, judge: &mut Judge, term: u64) {
@@ -335,7 +326,6 @@ impl ImpairmentMonitor {
         }
     }
 
-    /// Empty if any broker runs an earlier release, which would keep sending clients to an impaired one.
     fn observe(&self, view: &RootState) -> Vec<Observed> {
         let own = Contact::Reported(self.vitals());
         let state = self.state();
@@ -344,7 +334,6 @@ impl ImpairmentMonitor {
             let is_controller = broker.id == self.cluster.broker_id();
             let contact = if is_controller { Some(&own) } else { state.contacts.get(&broker.id).map(|(_, of)| of) };
             match contact {
-                Some(Contact::EarlierRelease) => return Vec::new(),
                 None | Some(Contact::Exited | Contact::Starting) => {}
                 Some(contact) => observed.push(Observed {
                     id: broker.id,

@@ -4,8 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::BrokerId;
 
-/// The body of a [`BROKER_STATUS`](crate::rpc::BROKER_STATUS) request for vitals. Earlier releases ignore it, and return their
-/// status.
+/// The body of a [`BROKER_STATUS`](crate::rpc::BROKER_STATUS) request for vitals.
 pub(crate) const VITALS_REQUEST: &[u8] = b"v";
 
 /// The latency of an operation that has failed, or that hangs.
@@ -80,7 +79,7 @@ impl Vitals {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Contact {
     Reported(Vitals),
-    EarlierRelease,
+    /// It responds, but without vitals.
     Starting,
     Silent,
     /// Its machine refuses connections.

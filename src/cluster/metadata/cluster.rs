@@ -14,7 +14,7 @@ use crate::metadata::archive_wait::RoundRequests;
 use crate::metadata::register::check_broker_id;
 use crate::metadata::seal_clock::SealClock;
 use crate::metadata::{
-    AnyRootEntry, RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, Stamp, StateBudget, StateFull,
+    RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, Stamp, StateBudget, StateFull,
 };
 use crate::rpc::{self, LeaderError, RpcResponse};
 use crate::runtime::Pauses;
@@ -257,18 +257,8 @@ impl Cluster {
     /// [`MetadataError::Rejected`] if the root shard rejected the entry; the other errors state whether a retry is
     /// safe.
     pub async fn propose(&self, entry: RootEntry, timeout: Duration) -> Result<RootResponse, MetadataError> {
-        self.propose_any(entry.into(), timeout).await
-    }
-
-    pub(crate) async fn propose_any(
-        &self,
-        entry: AnyRootEntry,
-        timeout: Duration,
-    ) -> Result<RootResponse, MetadataError> {
         // Every broker has the whole metadata, so the sender can decide. A refusal by the leader would need a format level.
-        if let Some(entry) = entry.released() {
-            self.view().admit(entry, self.state_budget())?;
-        }
+        self.view().admit(&entry, self.state_budget())?;
         let root = &self.inner.root;
         let known_leader = || root.leadership().borrow().leader;
         let entry = entry.encode();
@@ -289,7 +279,7 @@ impl Cluster {
     /// Proposes an entry if this node leads the root shard. Rejects the removal of a node without which the root shard
     /// would lose its majority.
     pub(super) async fn propose_as_leader(root: &RaftGroup<RootStateMachine>, entry: Bytes) -> RpcResponse {
-        let decoded = match AnyRootEntry::decode(&entry) {
+        let decoded = match RootEntry::decode(&entry) {
             Ok(decoded) => decoded,
             Err(e) => return RpcResponse::Rejected(e.to_string()),
         };
@@ -298,24 +288,16 @@ impl Cluster {
             return RpcResponse::NotLeader { leader: leadership.leader };
         }
         let view = root.state_machine().view();
-        let removed = decoded.released().and_then(|entry| view.node_removed_by(entry));
+        let removed = view.node_removed_by(&decoded);
         if removed.is_some_and(|node| !view.root_keeps_majority(&root.voters(), node)) {
             let rejected = RootResponse::Rejected(RootRejection::MajorityWouldBeLost);
             return RpcResponse::Done(encode_response(root.applied().borrow().index, &rejected));
         }
-        Self::propose_any_in_term(root, leadership.term, &decoded).await
+        Self::propose_in_term(root, leadership.term, &decoded).await
     }
 
     /// Proposes an entry only if this node still leads in `term`, and the format level allows it.
     pub async fn propose_in_term(root: &RaftGroup<RootStateMachine>, term: u64, entry: &RootEntry) -> RpcResponse {
-        Self::propose_any_in_term(root, term, &entry.clone().into()).await
-    }
-
-    pub(crate) async fn propose_any_in_term(
-        root: &RaftGroup<RootStateMachine>,
-        term: u64,
-        entry: &AnyRootEntry,
-    ) -> RpcResponse {
         if entry.min_level() > root.state_machine().view().format_level() {
             return RpcResponse::Rejected(format!("the entry needs format level {}", entry.min_level()));
         }

@@ -13,8 +13,6 @@ use crate::metadata::{Deletion, MirrorChange, SliceRange};
 use crate::security::{AclBinding, ClusterSecret, ScramChange};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, Timestamp, TopicId};
 
-const VERSION: u8 = 6;
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootEntry {
     /// Issues a Raft node id for a data directory. The same directory gets the same id again.
@@ -131,6 +129,12 @@ pub enum RootEntry {
     CompleteCreation { topic: TopicId, partitions: i32, epoch_base: LeaderEpoch },
     #[serde(rename = "mirror")]
     Mirror(MirrorChange),
+    /// Sets the number of replicas that clients see. The controller adds voters to the shards that have fewer.
+    #[serde(rename = "factor")]
+    SetReplicationFactor { topic: TopicId, factor: u16 },
+    /// Sets the replicas that clients see of these partitions. No shard moves.
+    #[serde(rename = "replicas")]
+    AssignReplicas { topic: TopicId, replicas: Vec<(i32, Vec<NodeId>)> },
     /// Is only counted.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -410,23 +414,67 @@ impl RootEntry {
             | RootEntry::Mirror(_)
             | RootEntry::AnnounceClassChange { .. }
             | RootEntry::PlaceRestoredShards { .. } => FormatLevel::SECOND,
+            RootEntry::SetReplicationFactor { .. } => FormatLevel::FOURTH,
+            RootEntry::AssignReplicas { .. } => FormatLevel::FIFTH,
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => FormatLevel::TEST,
         }
     }
 
+    /// The first byte of the encoding.
+    fn version(&self) -> u8 {
+        match self {
+            RootEntry::SetReplicationFactor { .. } | RootEntry::AssignReplicas { .. } => 7,
+            _ => 6,
+        }
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new().writer();
-        out.get_mut().put_u8(VERSION);
+        out.get_mut().put_u8(self.version());
         rmp_serde::encode::write(&mut out, self).expect("writing to memory does not fail");
         out.into_inner().freeze()
     }
 
     pub fn decode(bytes: &[u8]) -> Result<RootEntry, RootEntryDecodeError> {
         let (version, body) = bytes.split_first().ok_or(RootEntryDecodeError::Empty)?;
-        if *version != VERSION {
-            return Err(RootEntryDecodeError::Version(*version));
+        let entry: RootEntry = rmp_serde::from_slice(body)?;
+        if entry.version() == *version { Ok(entry) } else { Err(RootEntryDecodeError::Version(*version)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milepost_test_support::golden;
+
+    use super::*;
+    use crate::metadata::sample::topic_id;
+
+    #[test]
+    fn the_entries_for_replicas_keep_their_bytes_and_truncated_ones_are_refused() {
+        let (topic, replicas) = (topic_id(1), vec![(2, vec![NodeId(3), NodeId(1)]), (4, Vec::new())]);
+        for (name, entry, level) in [
+            ("set_replication_factor", RootEntry::SetReplicationFactor { topic, factor: 300 }, FormatLevel::FOURTH),
+            ("assign_replicas", RootEntry::AssignReplicas { topic, replicas }, FormatLevel::FIFTH),
+        ] {
+            let bytes = entry.encode();
+            golden::check(&format!("metadata/{name}"), &bytes);
+            assert_eq!(RootEntry::decode(&bytes).unwrap(), entry);
+            assert_eq!(entry.min_level(), level);
+            assert!((0..bytes.len()).all(|len| RootEntry::decode(&bytes[..len]).is_err()));
         }
-        Ok(rmp_serde::from_slice(body)?)
+    }
+
+    #[test]
+    fn a_version_that_does_not_fit_the_variant_is_refused() {
+        let topic = topic_id(1);
+        for (entry, other) in
+            [(RootEntry::SetReplicationFactor { topic, factor: 3 }, 6), (RootEntry::RemoveTopic { topic }, 7)]
+        {
+            let bytes = [&[other], &entry.encode()[1..]].concat();
+            assert!(
+                matches!(RootEntry::decode(&bytes), Err(RootEntryDecodeError::Version(version)) if version == other)
+            );
+        }
     }
 }

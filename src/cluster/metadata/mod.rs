@@ -15,7 +15,6 @@
 //! data directory ──join──▶ node id ──register──▶ broker epoch ──caught up──▶ ready, listed for clients
 //! ```
 
-mod added_entry;
 mod addresses;
 mod archive_wait;
 mod budget;
@@ -38,7 +37,6 @@ mod service_epoch;
 mod state;
 mod state_machine;
 
-pub(crate) use added_entry::{AddedRootEntry, AnyRootEntry};
 pub use budget::{Admission, StateBudget, StateFull, StateKind, StateSize, StateUsage};
 pub(crate) use cluster::Standing;
 pub use cluster::{Cluster, MetadataError};

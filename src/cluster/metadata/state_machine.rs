@@ -7,7 +7,7 @@ use milepost_raft::{LogPosition, StateMachine, StateMachineError, WriteSnapshot}
 
 use crate::metadata::format_level::check_readable;
 use crate::metadata::service_epoch::{ServiceEpoch, Stamp};
-use crate::metadata::{AnyRootEntry, CLAIMS, ConfigResourceId, RootEntry, RootResponse, RootState};
+use crate::metadata::{CLAIMS, ConfigResourceId, RootEntry, RootResponse, RootState};
 use crate::types::{FormatLevel, FormatVersions};
 
 const SNAPSHOT_VERSIONS: FormatVersions = FormatVersions(&[
@@ -109,14 +109,14 @@ impl StateMachine for RootStateMachine {
     type Response = RootResponse;
 
     fn apply(&self, at: LogPosition, payload: Bytes) -> Result<RootResponse, StateMachineError> {
-        let entry = AnyRootEntry::decode(&payload).map_err(|e| StateMachineError(e.to_string()))?;
+        let entry = RootEntry::decode(&payload).map_err(|e| StateMachineError(e.to_string()))?;
         let mut state = self.state.write().expect("no writer panics");
-        if entry.released().is_some_and(may_change_serving_brokers) {
+        if may_change_serving_brokers(&entry) {
             self.serving_index.store(at.index, Relaxed);
             self.change_index.store(at.index, Relaxed);
         }
         let was_down = self.service_epoch.is_down(&state);
-        let response = entry.apply(Arc::make_mut(&mut state));
+        let response = Arc::make_mut(&mut state).apply(entry);
         if self.service_epoch.is_down(&state) && !was_down {
             self.service_epoch.end();
         }

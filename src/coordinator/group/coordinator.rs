@@ -19,7 +19,7 @@ use crate::shard::group::{
     GroupChange, GroupEntry, GroupExpiration, GroupExpirationBatch, GroupOffsetCommit, OffsetCommitBatch,
 };
 use crate::shard::memory::HeapBytes;
-use crate::shard::{AddedEntry, EntryOutcome, Rejection, ShardEntry};
+use crate::shard::{EntryOutcome, Rejection, ShardEntry};
 use crate::types::{FormatLevel, Slot, TopicId};
 
 /// As in Kafka, so the first member gets epoch 2.
@@ -127,8 +127,8 @@ impl GroupCoordinator {
     fn propose_wall_time(&mut self, proposals: &mut Proposals<GroupEntryContext>) {
         if self.needs_wall_time && !self.has_proposed_wall_time && self.cluster.format_level() >= FormatLevel::FIFTH {
             self.has_proposed_wall_time = true;
-            let entry = AddedEntry::SetWallTime { term: self.term, clock_ms: self.clock.now_ms(), time: now_ms() };
-            proposals.propose_encoded(entry.encode(), GroupEntryContext { is_wall_time: true, ..Default::default() });
+            let entry = ShardEntry::SetWallTime { term: self.term, clock_ms: self.clock.now_ms(), time: now_ms() };
+            proposals.propose(&entry, GroupEntryContext { is_wall_time: true, ..Default::default() });
         }
     }
 
@@ -243,8 +243,8 @@ impl Coordinator for GroupCoordinator {
                 self.propose_commits(proposals);
             }
             let context = GroupEntryContext { streams_group: Some((slot, group.clone())), ..Default::default() };
-            let entry = AddedEntry::ChangeStreamsGroup { slot, term: self.term, group, change };
-            proposals.propose_encoded(entry.encode(), context);
+            let entry = ShardEntry::ChangeStreamsGroup { slot, term: self.term, group, change };
+            proposals.propose(&entry, context);
         }
         while !self.commits.is_empty() && self.commit_entries_in_flight < COMMIT_ENTRIES_MAX {
             self.propose_commits(proposals);

@@ -13,7 +13,7 @@ use crate::metadata::RootState;
 use crate::replica::LocalShard;
 use crate::rpc::RpcResponse;
 use crate::runtime::{now_ms, spawn_blocking};
-use crate::shard::AddedEntry;
+use crate::shard::ShardEntry;
 use crate::shard::group::{GroupLog, GroupRecord, StoredClassicGroup, StoredGroups};
 use crate::types::{FormatLevel, Offset, Slot, Timestamp, TopicId};
 
@@ -44,11 +44,11 @@ impl GroupCoordinators {
         let view = cluster.view();
         let renamed = Vec::from_iter(slots.iter().filter_map(|slot| Some((*slot, new_names(&groups, *slot, &view)?))));
         if !renamed.is_empty() {
-            self.propose(shard.id, &AddedEntry::NameTopics { slots: renamed }).await.then_some(())?;
+            self.propose(shard.id, &ShardEntry::NameTopics { slots: renamed }).await.then_some(())?;
             groups = replica.read(|state| state.groups().clone());
         }
         if view.format_level() >= FormatLevel::FOURTH && groups.has_unlimited_tombstones() {
-            self.propose(shard.id, &AddedEntry::LimitTombstones {}).await.then_some(())?;
+            self.propose(shard.id, &ShardEntry::LimitTombstones).await.then_some(())?;
             groups = replica.read(|state| state.groups().clone());
         }
         let clock_ms = self.clock_ms(shard.id).await?;

@@ -51,7 +51,7 @@ pub enum ShareOperation {
     /// Deletes the group's state in these partitions, or in all. → [`ShareLeaderResponse::ErrorCodes`]
     #[serde(rename = "f")]
     DeleteOffsets { partitions: Option<Vec<Partition>> },
-    /// A leader of release 0.2.0 rejects it as malformed. → [`ShareLeaderResponse::Lags`]
+    /// → [`ShareLeaderResponse::Lags`]
     #[serde(rename = "g")]
     Lag,
 }

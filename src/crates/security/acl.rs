@@ -7,6 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::Principal;
 
+/// Whether an ACL can have this network as its host. One like `::ffff:192.0.2.0/120` would apply to no client.
+pub fn is_acl_network(host: &str) -> bool {
+    host.parse().is_ok_and(|network: IpNet| network.addr() == network.addr().to_canonical())
+}
+
 /// As the name of a resource, as the name of a user and as a host: all of them.
 pub const WILDCARD: &str = "*";
 /// The only name of a resource of type [`ResourceType::Cluster`].

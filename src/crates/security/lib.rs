@@ -27,7 +27,9 @@ mod scram_store;
 #[cfg(test)]
 mod oauth_token_test;
 
-pub use acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Resource, ResourceType, WILDCARD};
+pub use acl::{
+    AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Resource, ResourceType, WILDCARD, is_acl_network,
+};
 pub use acl_filter::{AclFilter, PatternFilter};
 pub use acl_store::AclStore;
 pub use authorizer::{Authorizer, AuthorizerMode};

@@ -1,17 +1,23 @@
 //! The entries of a shard's Raft log, and their persistent encoding: one byte for the kind (`entry_kind.rs`), one for
-//! its version, then varints. A replica stops at a kind or version that its build does not support: if it skipped the
+//! its version, then varints or a MessagePack tuple. A replica stops at a kind or version that its build does not support: if it skipped the
 //! entry, replicas would diverge.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes, BytesMut};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_bytes::ByteBuf;
 
 use crate::cleaning::CompleteCleaning;
 use crate::entry_kind;
 use crate::erasure::AdvanceErasure;
+use crate::group::streams::StreamsChange;
 use crate::group::{GroupEntry, GroupExpirationBatch, OffsetCommitBatch};
 use crate::mirror_entry::MirrorEntry;
 use crate::object_append::ObjectAppend;
 use crate::object_compaction::ReplacePointers;
-use crate::share::SharePartitionEntry;
+use crate::share::{DeadRange, SharePartitionEntry};
 use crate::transaction::TransactionEntry;
 use crate::txn_markers::WriteTxnMarkers;
 use milepost_types::varint::{self, MalformedBytes, VarintReader};
@@ -71,8 +77,52 @@ pub enum ShardEntry {
         topic: TopicId,
         epoch_base: LeaderEpoch,
     },
-    #[doc(hidden)]
     Mirror(MirrorEntry),
+    /// The append time of a partition never decreases, so one wrong clock would keep it in the future. This sets all later
+    /// ones back to `time`. Records keep theirs.
+    LimitAppendTimes {
+        time: Timestamp,
+    },
+    /// Fenced by the coordinator's term, like a [`GroupEntry`].
+    ChangeStreamsGroup {
+        slot: Slot,
+        term: u64,
+        group: String,
+        change: StreamsChange,
+    },
+    /// For partitions of `__consumer_offsets`: the names of all topics whose committed offsets appear as records.
+    NameTopics {
+        slots: Vec<(Slot, BTreeMap<TopicId, String>)>,
+    },
+    /// Updates share partitions, with the dead letters of each update. So no record ends without its letter.
+    AddDeadLetters {
+        entry: SharePartitionEntry,
+        letters: Vec<Vec<DeadRange>>,
+    },
+    /// Starts these share groups at offset 0 in partitions that were added to a topic, unless they have state there.
+    StartShareGroups {
+        topic: TopicId,
+        partitions: Vec<i32>,
+        groups: Vec<String>,
+    },
+    /// The wall clock showed `time` when the clock of this term's group coordinator showed `clock_ms`.
+    SetWallTime {
+        term: u64,
+        clock_ms: u64,
+        time: Timestamp,
+    },
+    /// The dead letter topic has these ranges of offsets.
+    RemoveDeadLetters {
+        slot: Slot,
+        group: String,
+        written: Vec<(Offset, Offset)>,
+    },
+    /// For all partitions of `__consumer_offsets`: limits the bytes of the tombstones from now on, and removes the expired ones.
+    LimitTombstones,
+    /// Raises the [stamp fence](crate::ShardState::stamp_fence).
+    FenceStamps {
+        below: u64,
+    },
     /// Changes only the format level of the state.
     #[cfg(feature = "test-format-level")]
     Test,
@@ -197,6 +247,30 @@ impl ShardEntry {
                 varint::put(&mut out, *term);
                 varint::put(&mut out, *clock_ms);
             }
+            ShardEntry::LimitAppendTimes { time } => {
+                entry_kind::put(&mut out, entry_kind::LIMIT_APPEND_TIMES);
+                varint::put_signed(&mut out, *time);
+            }
+            ShardEntry::ChangeStreamsGroup { slot, term, group, change } => {
+                pack(&mut out, entry_kind::CHANGE_STREAMS_GROUP, &(slot, term, group, change));
+            }
+            ShardEntry::NameTopics { slots } => pack(&mut out, entry_kind::NAME_TOPICS, slots),
+            ShardEntry::AddDeadLetters { entry, letters } => {
+                let mut nested = BytesMut::new();
+                entry.put(&mut nested);
+                pack(&mut out, entry_kind::ADD_DEAD_LETTERS, &(ByteBuf::from(nested), letters));
+            }
+            ShardEntry::StartShareGroups { topic, partitions, groups } => {
+                pack(&mut out, entry_kind::START_SHARE_GROUPS, &(topic, partitions, groups));
+            }
+            ShardEntry::SetWallTime { term, clock_ms, time } => {
+                pack(&mut out, entry_kind::SET_WALL_TIME, &(term, clock_ms, time));
+            }
+            ShardEntry::RemoveDeadLetters { slot, group, written } => {
+                pack(&mut out, entry_kind::REMOVE_DEAD_LETTERS, &(slot, group, written));
+            }
+            ShardEntry::LimitTombstones => entry_kind::put(&mut out, entry_kind::LIMIT_TOMBSTONES),
+            ShardEntry::FenceStamps { below } => pack(&mut out, entry_kind::FENCE_STAMPS, below),
             #[cfg(feature = "test-format-level")]
             ShardEntry::Test => entry_kind::put(&mut out, entry_kind::TEST),
         }
@@ -209,6 +283,7 @@ impl ShardEntry {
         entry_kind::min_level(kind, version)
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table of all kinds of entries")]
     pub fn decode(bytes: &[u8]) -> Result<ShardEntry, ShardEntryError> {
         let mut r = VarintReader::new(bytes);
         let kind = r.byte()?;
@@ -276,6 +351,30 @@ impl ShardEntry {
                 log_append_time: r.byte()? != 0,
                 revision: r.u64()?,
             },
+            entry_kind::LIMIT_APPEND_TIMES => ShardEntry::LimitAppendTimes { time: r.signed()? },
+            entry_kind::CHANGE_STREAMS_GROUP => {
+                let (slot, term, group, change) = unpack(&mut r)?;
+                ShardEntry::ChangeStreamsGroup { slot, term, group, change }
+            }
+            entry_kind::NAME_TOPICS => ShardEntry::NameTopics { slots: unpack(&mut r)? },
+            entry_kind::ADD_DEAD_LETTERS => {
+                let (nested, letters): (ByteBuf, _) = unpack(&mut r)?;
+                ShardEntry::AddDeadLetters { entry: read_share_partition_entry(&nested)?, letters }
+            }
+            entry_kind::START_SHARE_GROUPS => {
+                let (topic, partitions, groups) = unpack(&mut r)?;
+                ShardEntry::StartShareGroups { topic, partitions, groups }
+            }
+            entry_kind::SET_WALL_TIME => {
+                let (term, clock_ms, time) = unpack(&mut r)?;
+                ShardEntry::SetWallTime { term, clock_ms, time }
+            }
+            entry_kind::REMOVE_DEAD_LETTERS => {
+                let (slot, group, written) = unpack(&mut r)?;
+                ShardEntry::RemoveDeadLetters { slot, group, written }
+            }
+            entry_kind::LIMIT_TOMBSTONES => ShardEntry::LimitTombstones,
+            entry_kind::FENCE_STAMPS => ShardEntry::FenceStamps { below: unpack(&mut r)? },
             #[cfg(feature = "test-format-level")]
             entry_kind::TEST => ShardEntry::Test,
             _ => return Err(ShardEntryError::UnknownKind { kind, version }),
@@ -283,6 +382,26 @@ impl ShardEntry {
         r.finish()?;
         Ok(entry)
     }
+}
+
+/// MessagePack with fields by position.
+fn pack(out: &mut BytesMut, kind: u8, fields: &impl Serialize) {
+    entry_kind::put(out, kind);
+    rmp_serde::encode::write(&mut out.writer(), fields).expect("writing to memory does not fail");
+}
+
+/// Reads all remaining bytes.
+fn unpack<T: DeserializeOwned>(r: &mut VarintReader) -> Result<T, MalformedBytes> {
+    let mut bytes = r.take(r.remaining())?;
+    rmp_serde::from_read(&mut bytes).ok().filter(|_| bytes.is_empty()).ok_or(MalformedBytes)
+}
+
+/// Not [`ShardEntry::decode`], which damaged bytes could make recurse without a limit.
+fn read_share_partition_entry(bytes: &[u8]) -> Result<SharePartitionEntry, MalformedBytes> {
+    let [entry_kind::UPDATE_SHARE_PARTITIONS, 1, fields @ ..] = bytes else { return Err(MalformedBytes) };
+    let mut r = VarintReader::new(fields);
+    let entry = SharePartitionEntry::read(&mut r)?;
+    r.finish().map(|()| entry)
 }
 
 fn read_transaction_entry(r: &mut VarintReader) -> Result<TransactionEntry, ShardEntryError> {

@@ -42,15 +42,15 @@ pub const CHANGE_STREAMS_GROUP: u8 = 58;
 pub const NAME_TOPICS: u8 = 59;
 pub const ADD_DEAD_LETTERS: u8 = 60;
 pub const REMOVE_DEAD_LETTERS: u8 = 61;
-pub(crate) const LIMIT_TOMBSTONES: u8 = 62;
-pub(crate) const FENCE_STAMPS: u8 = 63;
-pub(crate) const START_SHARE_GROUPS: u8 = 64;
-pub(crate) const SET_WALL_TIME: u8 = 65;
+pub const LIMIT_TOMBSTONES: u8 = 62;
+pub const FENCE_STAMPS: u8 = 63;
+pub const START_SHARE_GROUPS: u8 = 64;
+pub const SET_WALL_TIME: u8 = 65;
 #[cfg(feature = "test-format-level")]
 pub const TEST: u8 = 255;
 
 /// The version of an append outside the main stream. It has the same fields.
-pub(crate) const APPEND_TO_OTHER_STREAM: u8 = 3;
+pub const APPEND_TO_OTHER_STREAM: u8 = 3;
 
 /// The lowest format level at which entries of this kind and version may be written. `None` if this build cannot read
 /// them.

@@ -13,7 +13,6 @@
 //! The state also contains groups with their committed offsets ([`group`]), transactional ids ([`transaction`]) and the
 //! delivery state of share groups ([`share`]).
 
-mod added_entry;
 mod by_topic;
 mod cleaning;
 mod commit_result;
@@ -42,7 +41,9 @@ mod transaction_index;
 mod txn_markers;
 
 #[cfg(test)]
-mod added_entry_test;
+mod coordinator_entries_test;
+#[cfg(test)]
+mod entry_test;
 #[cfg(test)]
 mod golden_test;
 #[cfg(test)]
@@ -60,8 +61,6 @@ mod streams_test;
 #[cfg(test)]
 mod transactions_test;
 
-#[doc(hidden)]
-pub use added_entry::AddedEntry;
 pub use cleaning::{CleaningProgress, CompleteCleaning};
 pub use commit_result::{CommitResult, EntryOutcome, Rejection, ReleasedBatch};
 pub use entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, ShardEntryError};

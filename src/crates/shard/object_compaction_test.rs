@@ -242,7 +242,10 @@ fn entry_of(
 ) -> Option<(ShardEntry, Option<(ObjectId, EntryOutcome)>)> {
     let entry = match step {
         Step::Append { broker, epoch, skipped, parts } => {
-            let last = shard.state.last_object_sequence(BrokerId(broker), BrokerEpoch(epoch)).unwrap_or(0);
+            let last = shard
+                .state
+                .last_position(BrokerId(broker), BrokerEpoch(epoch), milepost_types::Stream::Main)
+                .unwrap_or(0);
             append(broker, epoch, last + 1 + skipped, last, parts)
         }
         Step::Repeat(_) if requests.is_empty() => return None,
@@ -308,7 +311,7 @@ proptest! {
             }
             match (object, outcome, first_outcome) {
                 (Some(object), Some(outcome), Some((_, first)))
-                    if !is_fenced && shard.state.last_object_sequence(object.broker, object.epoch).is_some() =>
+                    if !is_fenced && shard.state.last_position(object.broker, object.epoch, milepost_types::Stream::Main).is_some() =>
                 {
                     let results = final_results(&outcome);
                     for result in final_results(&first) {

@@ -1,6 +1,4 @@
-#[path = "mirror_partition.rs"]
 mod mirror;
-#[path = "restore_partition.rs"]
 mod restore;
 
 use std::sync::Arc;

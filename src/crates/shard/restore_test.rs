@@ -80,7 +80,7 @@ fn a_retry_in_the_tail_does_not_let_the_next_batch_overtake_another_producer() {
 #[test]
 fn only_batches_without_a_sequence_from_below_the_stamp_fence_are_left_out() {
     let mut shard = archived(vec![idempotent_batch(7, 0, 1)]);
-    shard.state.apply(shard.term, &AddedEntry::FenceStamps { below: 20 }.encode()).unwrap();
+    shard.state.apply(shard.term, &ShardEntry::FenceStamps { below: 20 }.encode()).unwrap();
     let idempotent = TailBatch { stamp: Some(19), ..stored(1, 1) };
     let tail = [unsequenced(50, None), unsequenced(51, Some(19)), idempotent, unsequenced(52, Some(20))];
     let pointers = restore(&mut shard, &tail);

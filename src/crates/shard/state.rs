@@ -1,6 +1,5 @@
-#[path = "mirror.rs"]
+mod apply;
 mod mirror;
-#[path = "restore.rs"]
 pub(crate) mod restore;
 
 use std::cmp::Ordering;
@@ -10,23 +9,19 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::added_entry::AddedEntry;
 use crate::commit_result::{CommitResult, EntryOutcome, Rejection, ReleasedBatch};
-use crate::entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, ShardEntryError};
+use crate::entry::BrokerFence;
 use crate::erasure::ErasureProgress;
 use crate::group::StoredGroups;
-use crate::invariants;
 use crate::memory::ShardMemory;
-use crate::mirror_entry::Writer;
-use crate::object_append::{BatchMetadata, ObjectAppend, PartitionBatches, ProducerSequence};
-use crate::object_chain::{ChainPosition, ObjectChain};
-use crate::partition::{BatchLocation, PartitionState};
+use crate::object_append::{ObjectAppend, PartitionBatches};
+use crate::object_chain::ObjectChain;
+use crate::partition::PartitionState;
 use crate::partition_slots::PartitionSlots;
 use crate::pointer::BatchPointer;
 use crate::producer::ProducerMemory;
-use crate::share::{SharePartitionEntry, SharePartitionStates, SharePartitionUpdate};
+use crate::share::SharePartitionStates;
 use crate::transaction::TransactionalIds;
-use crate::txn_markers::WriteTxnMarkers;
 use milepost_types::{
     BrokerEpoch, BrokerId, FormatLevel, ObjectId, Offset, Partition, Slot, Stream, Timestamp, TopicId, arc_map,
 };
@@ -74,103 +69,6 @@ pub struct ApplyEffect {
 }
 
 impl ShardState {
-    /// Applies one log entry of Raft term `term`.
-    ///
-    /// # Errors
-    /// This build cannot decode the entry. The replica must stop; it must not skip the entry.
-    pub fn apply(&mut self, term: u64, payload: &[u8]) -> Result<ApplyEffect, ShardEntryError> {
-        let level = self.format_level.max(ShardEntry::min_level(payload).unwrap_or_default());
-        if let Some(entry) = AddedEntry::decode(payload) {
-            self.format_level = level;
-            return Ok(entry.apply(term, self));
-        }
-        let entry = ShardEntry::decode(payload)?;
-        self.format_level = level;
-        Ok(self.apply_entry(term, entry))
-    }
-
-    pub(crate) fn apply_entry(&mut self, term: u64, entry: ShardEntry) -> ApplyEffect {
-        let mut effect = ApplyEffect::default();
-        match entry {
-            ShardEntry::CreatePartitions(create) => self.create_partitions(&create),
-            ShardEntry::Append { append_time, append } => self.append(&append, append_time, term, &mut effect),
-            ShardEntry::ReleaseHeldBatches(release) => self.release_held_batches(release, term, &mut effect),
-            ShardEntry::DeleteTopic { topic } => self.delete_topic(topic, &mut effect),
-            ShardEntry::RaiseEpochBase { topic, epoch_base } => {
-                for slot in self.slots.of_topic(topic) {
-                    let partition = self.partition_mut(slot).expect("the slot of a partition");
-                    partition.epoch_base = partition.epoch_base.max(epoch_base);
-                }
-            }
-            ShardEntry::Mirror(entry) => self.apply_mirror_entry(entry, term, &mut effect),
-            ShardEntry::FenceBrokers(fences) => self.fence_brokers(&fences),
-            ShardEntry::ExpireProducers { before, slots } => self.expire_producers(before, &slots, &mut effect),
-            ShardEntry::RejectNewProducers(reject) => self.rejects_new_producers = reject,
-            ShardEntry::AdvanceLogStart { log_start_offsets } => {
-                self.advance_log_start(&log_start_offsets, &mut effect);
-            }
-            ShardEntry::SetTimestampType { topic, log_append_time, revision } => {
-                self.set_timestamp_type(topic, log_append_time, revision);
-            }
-            ShardEntry::WriteTxnMarkers(markers) => self.write_txn_markers(&markers, term, &mut effect),
-            ShardEntry::Group(entry) if entry.term == term && self.partitions.contains_key(&entry.slot) => {
-                effect.outcome = self.groups.apply(entry).err();
-            }
-            ShardEntry::OffsetCommits(entry)
-                if entry.term == term && entry.commits.iter().all(|c| self.partitions.contains_key(&c.slot)) =>
-            {
-                self.groups.apply_commits(entry);
-            }
-            ShardEntry::ExpireGroups(entry) if entry.term == term => self.groups.expire(&entry),
-            ShardEntry::Transaction(entry) if entry.term == term && self.partitions.contains_key(&entry.slot) => {
-                self.groups.advance_clock(entry.clock_ms);
-                if !self.transactions.apply(entry, self.groups.clock_ms()) {
-                    effect.outcome = Some(EntryOutcome::Fenced);
-                }
-            }
-            ShardEntry::ReplacePointers(entry) if entry.term == term => self.replace_pointers(&entry, &mut effect),
-            ShardEntry::CompleteCleaning(entry) if entry.term == term => self.complete_cleaning(entry),
-            ShardEntry::AdvanceErasure(entry) if entry.term == term => self.erasure = Some(entry.progress),
-            ShardEntry::Transactions(entries) if entries.iter().all(|entry| entry.term == term) => {
-                for entry in entries.into_iter().filter(|entry| self.partitions.contains_key(&entry.slot)) {
-                    self.groups.advance_clock(entry.clock_ms);
-                    let _ = self.transactions.apply(entry, self.groups.clock_ms());
-                }
-            }
-            ShardEntry::SharePartitions(entry) if entry.term == term => {
-                self.update_share_partitions(entry, &mut effect);
-            }
-            ShardEntry::AdvanceClock { term: entry_term, clock_ms } if entry_term == term => {
-                self.groups.advance_clock(clock_ms);
-            }
-            #[cfg(feature = "test-format-level")]
-            ShardEntry::Test => {}
-            // Written by a coordinator of another term, or for a deleted partition.
-            ShardEntry::Group(_)
-            | ShardEntry::OffsetCommits(_)
-            | ShardEntry::ExpireGroups(_)
-            | ShardEntry::Transaction(_)
-            | ShardEntry::Transactions(_)
-            | ShardEntry::SharePartitions(_)
-            | ShardEntry::ReplacePointers(_)
-            | ShardEntry::CompleteCleaning(_)
-            | ShardEntry::AdvanceErasure(_)
-            | ShardEntry::AdvanceClock { .. } => {
-                effect.outcome = Some(EntryOutcome::Fenced);
-            }
-        }
-        for released in &effect.released {
-            if let Some(chain) = self.chains.get_mut(&released.object.broker) {
-                chain.record_late_result(released.object, released.batch_index, released.result);
-            }
-        }
-        debug_assert!(effect.changed_slots.iter().all(|slot| {
-            let partition = self.partitions.get(slot);
-            partition.is_none_or(|partition| invariants::tail_is_valid(partition))
-        }));
-        effect
-    }
-
     /// The highest format level of the applied entries. It selects the version of snapshots. Unlike the level of the
     /// cluster, it is the same on all replicas that applied the same log.
     pub fn format_level(&self) -> FormatLevel {
@@ -216,6 +114,10 @@ impl ShardState {
         self.partitions.values()
     }
 
+    pub fn has_append_time_after(&self, time: Timestamp) -> bool {
+        self.partitions().any(|partition| partition.last_append_time > time)
+    }
+
     /// The number of batch pointers of all partitions.
     pub fn pointer_count(&self) -> usize {
         self.partitions().map(|partition| partition.pointers.len()).sum()
@@ -244,14 +146,8 @@ impl ShardState {
         }
     }
 
-    /// The sequence of the latest object that `broker` appended here in `epoch`: the `previous_sequence` of its next
+    /// The sequence of the latest object that `broker` appended to `stream` in `epoch`: the `previous_sequence` of its next
     /// object. `None` if a newer epoch of the broker has appended, which fences this one.
-    pub fn last_object_sequence(&self, broker: BrokerId, epoch: BrokerEpoch) -> Option<u64> {
-        self.last_position(broker, epoch, Stream::Main)
-    }
-
-    /// As [`ShardState::last_object_sequence`], for any stream.
-    #[doc(hidden)]
     pub fn last_position(&self, broker: BrokerId, epoch: BrokerEpoch, stream: Stream) -> Option<u64> {
         let Some(chain) = self.chains.get(&broker) else { return Some(0) };
         match epoch.cmp(&chain.epoch) {
@@ -317,58 +213,6 @@ impl ShardState {
         Vec::from_iter(self.share_partitions.groups_in_slots(self.slots.of_topic(topic).into_iter()))
     }
 
-    fn create_partitions(&mut self, create: &CreatePartitions) {
-        let share_groups = self.share_groups_of(create.topic);
-        for id in create.partition_ids() {
-            if self.slots.get(&id).is_some() {
-                continue;
-            }
-            let slot = self.next_slot;
-            self.next_slot.0 += 1;
-            let state = PartitionState::new(id, slot, create.epoch_base, create.log_append_time);
-            self.partitions.insert(slot, Arc::new(state));
-            self.slots.insert(id, slot);
-            self.share_partitions.initialize_at_zero(slot, &share_groups);
-        }
-    }
-
-    fn delete_topic(&mut self, topic: TopicId, effect: &mut ApplyEffect) {
-        for slot in self.slots.of_topic(topic) {
-            let Some(partition) = self.partitions.remove(&slot) else { continue };
-            for (_, producer) in partition.producers() {
-                let rejected = CommitResult::Rejected(Rejection::UnknownPartition);
-                effect.released.extend(producer.held_batches.iter().map(|held| ReleasedBatch::of(held, rejected)));
-            }
-            self.groups.remove_slot(slot);
-            self.transactions.remove_slot(slot);
-            self.share_partitions.remove_slot(slot);
-            effect.changed_slots.push(slot);
-        }
-        self.slots.remove_topic(topic);
-        self.groups.remove_topic(topic);
-    }
-
-    fn set_timestamp_type(&mut self, topic: TopicId, log_append_time: bool, revision: u64) {
-        for slot in self.slots.of_topic(topic) {
-            let partition = self.partition_mut(slot).expect("the slot of a partition");
-            if partition.timestamp_type_revision < revision {
-                partition.log_append_time = log_append_time;
-                partition.timestamp_type_revision = revision;
-            }
-        }
-    }
-
-    /// Advances the settled watermarks, then removes the pointers that had to be kept until now.
-    fn fence_brokers(&mut self, fences: &[BrokerFence]) {
-        for fence in fences {
-            let current = self.fences.entry(fence.broker).or_default();
-            *current = (*current).max((fence.epoch, fence.sequence));
-        }
-        for slot in std::mem::take(&mut self.trimmed) {
-            self.remove_trimmed_pointers(slot);
-        }
-    }
-
     /// Whether no broker will send the pointer's commit request again, so that the pointer may be removed. Otherwise a
     /// repeated request could not find its first result, and the client would append its batch twice.
     pub fn is_settled(&self, pointer: &BatchPointer) -> bool {
@@ -415,94 +259,6 @@ impl ShardState {
         self.partitions.get_mut(&slot).map(Arc::make_mut)
     }
 
-    fn append(&mut self, append: &ObjectAppend, append_time: Timestamp, term: u64, effect: &mut ApplyEffect) {
-        let object = append.object;
-        let is_fenced = self.fences.get(&object.broker).is_some_and(|f| (object.epoch, object.sequence) < *f);
-        let position = self.chains.entry(object.broker).or_default().position_of(object, append.previous_sequence);
-        let outcome = match position {
-            // An object that was applied before the fence keeps its results.
-            ChainPosition::AlreadyApplied => Some(EntryOutcome::Applied(self.commit_results(append))),
-            ChainPosition::Fenced => Some(EntryOutcome::Fenced),
-            ChainPosition::Next | ChainPosition::Gap { .. } if is_fenced => Some(EntryOutcome::Fenced),
-            ChainPosition::Gap { last_sequence } => Some(EntryOutcome::ObjectOutOfOrder { last_sequence }),
-            ChainPosition::Next => None,
-        };
-        if outcome.is_some() {
-            effect.outcome = outcome;
-            return;
-        }
-        let mut results = Vec::with_capacity(append.parts.iter().map(|p| p.batches.len()).sum());
-        let rejects_new_producers = self.rejects_new_producers;
-        let is_rejected = |partition: &PartitionState, batch: &BatchMetadata| {
-            let is_new = |sequence: ProducerSequence| partition.producer(sequence.producer.id).is_none();
-            rejects_new_producers && batch.sequence.is_some_and(is_new)
-        };
-        for part in &append.parts {
-            let mut partition = self.partition_mut(part.slot);
-            let high_watermark_before = partition.as_ref().map(|p| p.high_watermark);
-            let mut start = part.start;
-            for batch in &part.batches {
-                let batch_index = results.len() as u32;
-                let location = BatchLocation { object, batch_index, start, term, append_time };
-                results.push(match &mut partition {
-                    Some(partition) if is_rejected(partition, batch) => {
-                        CommitResult::Rejected(Rejection::TooManyProducers)
-                    }
-                    Some(partition) => partition.append(batch, location, &mut effect.released),
-                    None => CommitResult::Rejected(Rejection::UnknownPartition),
-                });
-                start += u64::from(batch.len);
-            }
-            if partition.map(|p| p.high_watermark) != high_watermark_before {
-                effect.changed_slots.push(part.slot);
-            }
-        }
-        // A batch of this object may have been held first and released by a later batch of the same object.
-        for released in effect.released.iter().filter(|r| r.object == object) {
-            results[released.batch_index as usize] = released.result;
-        }
-        effect.released.retain(|r| r.object != object);
-        self.chains.entry(object.broker).or_default().record_object(object, &results);
-        effect.outcome = Some(EntryOutcome::Applied(results));
-    }
-
-    fn release_held_batches(&mut self, release: ReleaseHeldBatches, term: u64, effect: &mut ApplyEffect) {
-        if let Some(partition) = self.partitions.get_mut(&release.slot) {
-            let partition = Arc::make_mut(partition);
-            let ReleaseHeldBatches { producer_id, no_predecessor_in_flight, .. } = release;
-            partition.release_held_batches(producer_id, no_predecessor_in_flight, term, &mut effect.released);
-            effect.changed_slots.push(release.slot);
-        }
-    }
-
-    fn write_txn_markers(&mut self, markers: &WriteTxnMarkers, term: u64, effect: &mut ApplyEffect) {
-        let mut results = Vec::with_capacity(markers.targets.len());
-        for target in &markers.targets {
-            results.push(match self.partitions.get_mut(&target.slot) {
-                None => Err(Rejection::UnknownPartition),
-                Some(_) if target.has_groups => self.groups.end_transaction(target.slot, markers),
-                Some(partition) => {
-                    let partition = Arc::make_mut(partition);
-                    let high_watermark_before = partition.high_watermark;
-                    let result = partition.end_transaction(markers, term, &mut effect.released);
-                    if partition.high_watermark != high_watermark_before {
-                        effect.changed_slots.push(target.slot);
-                    }
-                    result
-                }
-            });
-        }
-        effect.outcome = Some(EntryOutcome::PartitionResults(results));
-    }
-
-    fn update_share_partitions(&mut self, entry: SharePartitionEntry, effect: &mut ApplyEffect) {
-        let apply = |update: SharePartitionUpdate| {
-            let partition = self.partitions.get(&update.slot).ok_or(Rejection::UnknownPartition)?;
-            self.share_partitions.apply(update, partition.log_start_offset)
-        };
-        effect.outcome = Some(EntryOutcome::PartitionResults(entry.updates.into_iter().map(apply).collect()));
-    }
-
     pub fn rejects_new_producers(&self) -> bool {
         self.rejects_new_producers
     }
@@ -529,24 +285,6 @@ impl ShardState {
             }
         }
         None
-    }
-
-    fn expire_producers(&mut self, before: Timestamp, slots: &[Slot], effect: &mut ApplyEffect) {
-        for slot in slots {
-            if self.partitions.get(slot).is_some_and(|partition| partition.has_idle_producers(before)) {
-                self.partition_mut(*slot).expect("found above").expire_producers(before, &mut effect.released);
-            }
-            self.groups.expire_producers(*slot, before);
-        }
-    }
-
-    fn advance_log_start(&mut self, log_start_offsets: &[(Slot, Offset)], effect: &mut ApplyEffect) {
-        for (slot, log_start) in log_start_offsets {
-            let is_writable = self.partitions.get(slot).is_some_and(|partition| partition.writer() == Writer::Clients);
-            if is_writable && self.move_log_start(*slot, *log_start) {
-                effect.changed_slots.push(*slot);
-            }
-        }
     }
 
     /// Returns whether the log start offset has changed.

@@ -5,8 +5,11 @@
 //! - An empty variable is not set.
 //! - Keywords have any letter case.
 
+use std::borrow::Cow;
 use std::io;
 use std::path::Path;
+
+use encoding_rs::UTF_8;
 
 const BOM: char = '\u{feff}';
 
@@ -37,15 +40,19 @@ pub fn variable(name: &str) -> Option<String> {
 
 /// The content of a text file without its BOM. `None` if it has another encoding.
 pub fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| match bytes.as_chunks() {
-        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect(),
-        _ => None,
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => str::from_utf8(bytes).ok().map(|text| text.trim_start_matches(BOM).to_owned()),
-    }
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    // UTF-16 without a BOM can be valid UTF-8, with a zero beside each character.
+    (!is_malformed && !text.contains('\0')).then(|| text.into_owned())
+}
+
+/// For formats in ASCII whose comments may have any encoding. Malformed bytes become U+FFFD.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(bytes).0
+}
+
+/// Only for the files of `java.util.Properties`. All bytes are valid Latin-1, so it cannot detect another encoding.
+pub fn decode_latin1(bytes: &[u8]) -> Cow<'_, str> {
+    encoding_rs::mem::decode_latin1(bytes)
 }
 
 /// Reads a text file with [`decode`].
@@ -69,7 +76,7 @@ mod tests {
 
     #[test]
     fn other_encodings_and_truncated_text_are_rejected() {
-        for bytes in [&b"caf\xe9"[..], b"\xff\xfea", b"\xff\xfe\x00\xd8"] {
+        for bytes in [&b"caf\xe9"[..], b"\xff\xfea", b"\xff\xfe\x00\xd8", b"a\0b\0", b"\0a\0b"] {
             assert_eq!(decode(bytes), None);
         }
     }

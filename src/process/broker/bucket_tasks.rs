@@ -107,7 +107,7 @@ pub(super) fn maintain_bucket(
     let known = KnownDamage::load(&config.data_dir, context.paths.cluster_prefix().to_owned());
     let (archive, intact_since_ms) = (recovery.archive.clone(), known.archive_intact_since_ms);
     [
-        cluster.spawn_with_confirmed_clock(collector.run_reporting(Some(damaged.clone()), config.restore_window)),
+        cluster.spawn_with_confirmed_clock(collector.run(damaged.clone(), config.restore_window)),
         tokio::spawn(rehearse_regularly(archive, cluster.clone(), config.clone(), damaged.clone(), intact_since_ms)),
         known.keep(context, damaged.clone()),
     ]

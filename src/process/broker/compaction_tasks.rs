@@ -90,9 +90,8 @@ pub(super) fn start_compaction(
     let runner = Arc::new(JobRunner::new(compactor));
     rpc.set_job_runner(&runner);
     background.push(tokio::spawn(run_compaction(runner, config.erase_interval, erasure_metrics)));
-    background.push(
-        cluster.spawn_with_confirmed_clock(cleaner.run_with(config.cleaner_map_bytes, config.compaction_delay_max)),
-    );
+    background
+        .push(cluster.spawn_with_confirmed_clock(cleaner.run(config.cleaner_map_bytes, config.compaction_delay_max)));
     background.push(tokio::spawn(expire_damage_reports(cache.damaged().clone(), shards.clone())));
     Repairer { shards: shards.clone(), publisher, catch_up_cache: cache.for_catch_up(), turn: Default::default() }
 }

@@ -21,8 +21,7 @@ pub(super) fn start_console(
     rpc: &RpcService,
     http: Option<&HttpServer>,
 ) -> JoinHandle<()> {
-    let mut history = HistoryRecorder::new(&sources);
-    history.checker = Some(Arc::new(SelfChecker {
+    let checker = Arc::new(SelfChecker {
         config: context.config.clone(),
         cluster: context.cluster.clone(),
         shards: context.shards.clone(),
@@ -32,12 +31,12 @@ pub(super) fn start_console(
         segments: context.journal.segments.clone(),
         early: context.early.clone(),
         impairment: context.impairment.clone(),
-    }));
-    let history = Arc::new(history);
+    });
+    let history = Arc::new(HistoryRecorder::new(&sources, checker));
     rpc.set_history(history.clone());
     if let Some(http) = http {
-        let archive = Some(context.recovery.archive.clone());
-        http.attach(console::all_routes(sources, history.clone(), archive, Some(fetch), Some(mirrors), token_keys));
+        let archive = context.recovery.archive.clone();
+        http.attach(console::routes(sources, history.clone(), archive, fetch, mirrors, token_keys));
     }
     tokio::spawn(history.run())
 }

@@ -30,7 +30,7 @@ impl ClientListeners {
     pub async fn bind(config: &Config, certificates: CertificateExpiry) -> Result<ClientListeners, StartError> {
         let mut bound = ClientListeners { listeners: Vec::new(), addresses: Vec::new(), certificates };
         for settings in &config.client_listeners {
-            let security = security(config, settings, &bound.certificates).await?;
+            let security = security(settings, &bound.certificates).await?;
             let address = &settings.listen;
             let listener = ClientSocket::bind(address, config.socket_buffer_bytes).await;
             let listener = listener.map_err(|e| listen_error("listener", address, e))?;
@@ -87,13 +87,14 @@ impl ClientListeners {
         stopping: &watch::Receiver<bool>,
     ) -> Result<impl Future<Output = ()> + Send + use<>, StartError> {
         let mut serving = Vec::new();
-        for ((name, socket, security), address) in self.listeners.into_iter().zip(self.addresses) {
+        let bound = self.listeners.into_iter().zip(self.addresses);
+        for (((name, socket, security), address), listener_config) in bound.zip(&config.client_listeners) {
             let error = |cause| StartError::Listen { option: "listener", address: address.to_string(), cause };
             let listener = socket.listen().map_err(error)?;
             let server = server.clone();
             let stopping = stopping.clone();
-            let proxies = config.proxy_protocol_from(&name);
-            serving.push(async move { server.serve_behind(&proxies, listener, &name, security, stopping).await });
+            let proxies = listener_config.proxy_protocol_from.clone();
+            serving.push(async move { server.serve(&proxies, listener, &name, security, stopping).await });
         }
         Ok(async move { drop(join_all(serving).await) })
     }
@@ -138,17 +139,8 @@ fn warn_about_authorizer(config: &Config) {
 ///
 /// # Errors
 /// The files with its certificates or keys cannot be used.
-async fn security(
-    config: &Config,
-    listener: &ListenerConfig,
-    certificates: &CertificateExpiry,
-) -> Result<ListenerSecurity, StartError> {
-    let passwords = config.password_files(Some(&listener.name));
-    let tls = listener
-        .tls
-        .clone()
-        .map(|tls| ListenerTls::with_passwords(tls, passwords, &listener.name, certificates))
-        .transpose();
+async fn security(listener: &ListenerConfig, certificates: &CertificateExpiry) -> Result<ListenerSecurity, StartError> {
+    let tls = listener.tls.clone().map(|tls| ListenerTls::open(tls, &listener.name, certificates)).transpose();
     let tls = tls.map_err(|cause| StartError::Tls { listener: listener.name.clone(), cause })?;
     if let Some(warning) = tls.as_ref().and_then(|tls| tls.check_host(&listener.advertise.host)) {
         warn!(listener = listener.name, "{warning}");
@@ -195,7 +187,7 @@ pub(super) async fn open_http(
             warn!(%address, "without metrics_login, the metrics show everybody the names of topics and groups");
         }
     }
-    Ok(Some(HttpServer::start_with_tls(listener, readiness.clone(), tls)))
+    Ok(Some(HttpServer::start(listener, readiness.clone(), tls)))
 }
 
 fn listen_error(option: &'static str, address: &HostPort, cause: io::Error) -> StartError {

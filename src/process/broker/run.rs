@@ -43,9 +43,8 @@ use crate::lifecycle::{Repairer, advance_settled_watermarks};
 use crate::metadata::{Cluster, DirectoryIdentity, JoinError};
 use crate::mirror::Mirrors;
 use crate::produce::ProduceService;
-use crate::quota::Quotas;
 use crate::replica::{IncomingEntry, LocalShard, LocalShards, ShardReplica, StateCopies};
-use crate::server::{KafkaServer, ServerLimits};
+use crate::server::{KafkaServer, OpenClients, ServerLimits};
 use crate::storage::{self, ObjectPaths, ObjectStore};
 use crate::tls::CertificateExpiry;
 use crate::types::ShardId;
@@ -217,7 +216,7 @@ impl BrokerServer {
         let services = Arc::new(services);
         background.push(tokio::spawn(crate::api::write_dead_letters(services.clone(), stopping.clone())));
         let router = Arc::new(ApiRouter(services));
-        let server = KafkaServer::with_clients(router, ServerLimits::from(config), admin.open_clients.clone());
+        let server = KafkaServer::new(router, ServerLimits::from(config), admin.open_clients.clone());
         background.push(start_cost_accounting(&context, &shard_services, &server));
         let cache_metrics = cache.metrics().clone();
         let sources = MetricSources {
@@ -370,7 +369,7 @@ fn start_shard_tasks(
     let closing = services.clone();
     let closed = move |shard: ShardId| closing.close(shard);
     vec![
-        tokio::spawn(readiness.clone().monitor_start(cluster.clone(), shards.clone(), is_listening.clone())),
+        tokio::spawn(readiness.clone().monitor(cluster.clone(), shards.clone(), is_listening.clone())),
         tokio::spawn(crate::controller::run_controller(cluster.clone(), shards.clone())),
         tokio::spawn(crate::controller::measure_shard_loads(cluster.clone())),
         tokio::spawn(advance_settled_watermarks(cluster.clone(), shards.clone(), settle_interval)),
@@ -447,14 +446,20 @@ fn api_services(
         served_bytes.clone(),
         object_access.clone(),
     );
-    let quotas = Arc::new(Quotas::new(cluster.clone()));
-    let admin_config = AdminConfig::from(config);
-    let mut admin = AdminService::new(cluster.clone(), shards.clone(), replicas.clone(), quotas, admin_config);
+    let open_clients = Arc::new(OpenClients::default());
+    let reports = Arc::new(crate::reports::Reports::new(cluster.clone(), open_clients.clone()));
+    let mut admin = AdminService::new(
+        cluster.clone(),
+        shards.clone(),
+        replicas.clone(),
+        AdminConfig::from(config),
+        Arc::new(repairer),
+        open_clients,
+        reports,
+    );
     fetch.direct_reads = context.direct_reads.clone();
     admin.direct_reads = context.direct_reads.clone();
     admin.audit_log = context.audit_log.clone();
-    admin.repairer = Some(Arc::new(repairer));
-    admin.reports = Some(Arc::new(crate::reports::Reports::new(cluster.clone(), admin.open_clients.clone())));
     admin.auto_restore = config.auto_restore;
     admin.deleted_topic_retention = config.deleted_topic_retention;
     let leaders = (shard_services.sequencers.clone(), shard_services.groups.clone());

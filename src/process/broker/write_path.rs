@@ -88,7 +88,7 @@ impl WritePath {
             vec![tokio::spawn(ChunkWriter::new(uploader(), journal.clone(), config.object_bytes).run(calls))];
         let mut start = |stream| {
             let (sealed, buffers) = mpsc::channel(SEALED_QUEUE);
-            tasks.push(tokio::spawn(uploader().run_stream(stream, buffers)));
+            tasks.push(tokio::spawn(uploader().run(stream, buffers)));
             sealed
         };
         let main = start(Stream::Main);
@@ -100,14 +100,15 @@ impl WritePath {
         let for_mirrors = uploader();
         let topic_paths = TopicPaths {
             strict_memory: StrictMemory::new(config.memory_bytes_max),
-            routes: Some(Routes::new(config, cluster.clone(), journal.clone(), chunks)),
-            early: Some(early.clone()),
-            store: Some(context.recovery.store.clone()),
+            routes: Routes::new(config, cluster.clone(), journal.clone(), chunks),
+            early: early.clone(),
+            store: context.recovery.store.clone(),
         };
         let produce = ProduceService {
             cluster: cluster.clone(),
             slots: Arc::new(SlotResolver::new(cluster.clone(), shards.clone())),
-            ingest: Ingest::start_with_uploaders(IngestConfig::from(config), classes, topic_paths),
+            ingest: Ingest::start(IngestConfig::from(config), classes),
+            paths: topic_paths,
             failed_sequences,
             lanes: lanes.clone(),
             in_flight,

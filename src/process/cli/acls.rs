@@ -1,8 +1,10 @@
 //! `milepost acls`.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use anyhow::{Context, ensure};
+use clap::{ArgGroup, Args, Subcommand};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
@@ -11,14 +13,101 @@ use serde_json::{Value, json};
 
 use crate::api::ACLS_PER_REQUEST_MAX;
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
 use crate::cli::kafka_client::{check_error, string};
 use crate::cli::table::{print_report, table, warn};
 use crate::cli::{topic_names, users};
-use crate::config::access_args::{AclArgs, AclsCommand};
+use crate::config::command_values::{name, user};
 use crate::security::{
-    AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD,
+    AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD, is_acl_network,
 };
 use crate::server::CONTROL_FRAME_BYTES;
+use crate::types::input;
+
+#[derive(Debug, Subcommand)]
+pub enum AclsCommand {
+    /// Show all ACLs, or those that match the flags
+    List(AclArgs),
+    /// Allow or deny users operations on resources
+    #[command(group = any_of("who", &["user"]), group = any_of("what", &["operation"]))]
+    #[command(group = any_of("resource", &["topic", "group", "transactional_id", "cluster"]))]
+    Create(AclArgs),
+    /// Show the ACLs that match the flags; delete them with --execute
+    #[command(group = any_of("filter", &["user", "topic", "group", "transactional_id", "cluster"]))]
+    Delete {
+        /// Delete the ACLs
+        #[arg(long)]
+        execute: bool,
+        #[command(flatten)]
+        acls: AclArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct AclArgs {
+    /// A user, as alice or User:alice, or * for everyone. May be repeated
+    #[arg(long, alias = "principal", value_parser = user)]
+    pub user: Vec<String>,
+    /// Operations, separated by commas: read, write, create, delete, alter, describe, describe-configs, alter-configs,
+    /// cluster-action, idempotent-write or all
+    #[arg(long, value_parser = operations)]
+    pub operation: Vec<Operations>,
+    /// Topics, separated by commas, or * for all
+    #[arg(long, value_delimiter = ',', value_parser = name)]
+    pub topic: Vec<String>,
+    /// A group, or * for all. May be repeated
+    #[arg(long, value_parser = name)]
+    pub group: Vec<String>,
+    /// A transactional id, or * for all. May be repeated
+    #[arg(long, value_name = "ID", value_parser = name)]
+    pub transactional_id: Vec<String>,
+    /// The cluster
+    #[arg(long)]
+    pub cluster: bool,
+    /// The names of the resources are prefixes
+    #[arg(long)]
+    pub prefixed: bool,
+    /// The IP address of the client, a network such as 192.0.2.0/24, or * for all [default for create: *]
+    #[arg(long, value_parser = host)]
+    pub host: Option<String>,
+    /// ACLs that allow [default for create]
+    #[arg(long, conflicts_with = "deny")]
+    pub allow: bool,
+    /// ACLs that deny. They override those that allow
+    #[arg(long)]
+    pub deny: bool,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+type Operations = Vec<Operation>;
+
+fn any_of(id: &'static str, flags: &[&'static str]) -> ArgGroup {
+    ArgGroup::new(id).args(flags).required(true).multiple(true)
+}
+
+/// Brokers compare addresses, so an ACL with a host name would never apply.
+fn host(text: &str) -> Result<String, &'static str> {
+    match input::trim(text) {
+        WILDCARD => Ok(WILDCARD.to_owned()),
+        // It keeps its notation, because filters compare the text.
+        text if is_acl_network(text) => Ok(text.to_owned()),
+        text => {
+            let address: IpAddr =
+                text.parse().map_err(|_| "expected an IP address, a network such as 192.0.2.0/24, or *")?;
+            Ok(address.to_canonical().to_string())
+        }
+    }
+}
+
+fn operations(text: &str) -> Result<Operations, String> {
+    let operation = |item: &str| {
+        let is_named = |known: &Operation| input::is_keyword(&item.replace(['-', '_'], ""), &format!("{known:?}"));
+        Operation::ALL.iter().copied().find(is_named)
+    };
+    let operations: Option<Operations> = input::items(text, ',').map(operation).collect();
+    operations.filter(|list| !list.is_empty()).ok_or_else(|| format!("expected some of {:?}", Operation::ALL))
+}
 
 /// In a filter, the code that matches every type, operation or permission.
 const ANY: i8 = 1;
@@ -246,6 +335,17 @@ mod tests {
             let [earlier, later]: [Acls; 2] = parts(&acls, first).try_into().unwrap();
             assert!(earlier.iter().all(|acl| acl.permission == first && acl.resource_type == ResourceType::Group));
             assert!(&earlier | &later == acls);
+        }
+    }
+
+    #[test]
+    fn the_host_of_an_acl_can_be_a_valid_network() {
+        for network in ["192.0.2.7/24", "0.0.0.0/0", "2001:0DB8::/32", "::1/128"] {
+            assert_eq!(host(&format!(" {network} ")).as_deref(), Ok(network));
+        }
+        for invalid in ["192.0.2.0/33", "192.0.2/24", "192.0.2.0/", "::/129", "::ffff:192.0.2.0/120", "kafka/8", "*/0"]
+        {
+            assert!(host(invalid).is_err(), "{invalid}");
         }
     }
 }

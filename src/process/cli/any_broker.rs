@@ -11,8 +11,9 @@ use milepost_client::{BrokerError, Call, ClientError};
 use milepost_reader::{Reader, ReaderConfig};
 use tokio::time::{Instant, sleep};
 
+use crate::cli::args::ChangeArgs;
 use crate::cli::kafka_client::{KafkaClient, check_error, listed_brokers, string};
-use crate::config::{ChangeArgs, ClientSecurityArgs, HostPort};
+use crate::config::{ClientSecurityArgs, HostPort};
 use crate::kafka_client::requests::host_port;
 use crate::types::{BrokerId, with_causes};
 

@@ -3,21 +3,51 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
+use clap::Subcommand;
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as DescribedConfig;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use serde_json::json;
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ConfigScope;
 use crate::cli::kafka_client::{BROKER_RESOURCE, DELETE, KafkaClient, NO_RESULT, SET, check_error, string};
 use crate::cli::table::{optional, print_report, table, warn};
 use crate::cli::undo::{Configured, with_way_back};
 use crate::config::HostPort;
-use crate::config::maintenance_args::{ConfigScope, DynamicConfigCommand};
+use crate::config::command_values::{key_and_value, name};
 use crate::dynamic_config::ConfigSource;
 use crate::dynamic_config::typed::ConfigsOf;
 use crate::kafka_client::requests::configs_request;
 use crate::types::BrokerId;
+
+#[derive(Debug, Subcommand)]
+pub enum DynamicConfigCommand {
+    /// Show the dynamic configs that are set for all brokers, or all configs of one broker
+    Get {
+        /// Show only these configs, also if they have their default
+        #[arg(value_name = "KEY", value_parser = name)]
+        keys: Vec<String>,
+        #[command(flatten)]
+        scope: ConfigScope,
+    },
+    /// Change dynamic configs of running brokers, such as log.retention.ms=7d
+    Set {
+        /// Configs with Kafka's names
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_and_value)]
+        configs: Vec<(String, String)>,
+        #[command(flatten)]
+        scope: ConfigScope,
+    },
+    /// Return dynamic configs to their defaults
+    Unset {
+        /// Configs with Kafka's names
+        #[arg(required = true, value_name = "KEY", value_parser = name)]
+        keys: Vec<String>,
+        #[command(flatten)]
+        scope: ConfigScope,
+    },
+}
 
 /// `None` deletes a config.
 type Changes = BTreeMap<String, Option<String>>;

@@ -7,15 +7,48 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use clap::Subcommand;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
 };
 
-use crate::config::CertificateCommand;
 use crate::runtime::now;
 use crate::tls::certificate_uri;
 use crate::types::{BrokerId, input};
+
+#[derive(Debug, Subcommand)]
+pub enum CertificateCommand {
+    /// Create a CA, which signs the other certificates. Needed once per cluster
+    Ca {
+        /// Directory for the files
+        dir: PathBuf,
+    },
+    /// Create a certificate for a broker
+    Broker {
+        /// Directory with the files of the CA
+        dir: PathBuf,
+        /// Id of the broker
+        #[arg(long)]
+        id: BrokerId,
+        /// Host names and addresses of the broker, separated by commas. Brokers do not check them, other programs may
+        #[arg(long, value_delimiter = ',')]
+        host: Vec<String>,
+        /// Days until the certificate expires
+        #[arg(long, default_value_t = CERTIFICATE_DAYS)]
+        days: u16,
+    },
+    /// Create a certificate for audit, and for reports over the internal port
+    Reader {
+        /// Directory with the files of the CA
+        dir: PathBuf,
+        /// Days until the certificate expires
+        #[arg(long, default_value_t = CERTIFICATE_DAYS)]
+        days: u16,
+    },
+}
+
+const CERTIFICATE_DAYS: u16 = 30;
 
 const CA: &str = "ca";
 const CA_DAYS: u16 = 3650;

@@ -2,11 +2,12 @@
 
 use serde::Serialize;
 
+use crate::cli::args::{ClusterArgs, ReportArgs};
 use crate::cli::cost::format_misaligned;
 use crate::cli::limited_producers::format_limited;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{bytes, print_report, table};
-use crate::config::{ClusterArgs, ReportArgs, StoreScope};
+use crate::config::StoreScope;
 use crate::console::zone_loss_answer;
 use crate::reports::{ClusterOverview, ReportRequest};
 use crate::status::zone_loss::ZoneDependency;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::{ArgMatches, CommandFactory};
+use clap::{CommandFactory, Subcommand};
 use clap_complete::Shell;
 use nix::unistd::{AccessFlags, access};
 use serde::Serialize;
@@ -13,14 +13,13 @@ use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
 
 use crate::archive::ArchiveKeys;
-use crate::cli::kafka_settings;
+use crate::cli::args::ClusterArgs;
+use crate::cli::broker_configs::DynamicConfigCommand;
+use crate::cli::man_page::man_page;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{print_report, table};
-use crate::config::{
-    Cli, ClusterArgs, Config, ConfigCommand, ListenerConfig, ReferenceFormat, ServeArgs, man_page, markdown_reference,
-    password_files,
-};
-use crate::kafka_client::has_command_config_flag;
+use crate::cli::{Cli, broker_configs, kafka_settings};
+use crate::config::{Config, ListenerConfig, ServeArgs, markdown_reference};
 use crate::metadata::{DirectoryIdentity, IdentityError, JoinError, read_initial_credentials};
 use crate::reports::ReportRequest;
 use crate::server::Jwks;
@@ -29,30 +28,67 @@ use crate::storage::{self, ObjectStore, StorageError, marker};
 use crate::tls::{CertificateExpiry, ListenerTls, internal_tls};
 use crate::types::{BrokerId, with_causes};
 
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Check flags, variables, the file and the certificates as `serve` does, without starting a broker
+    Check {
+        /// Also write and read a small object, to test the bucket and the credentials
+        #[arg(long)]
+        probe_store: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten, next_help_heading = "Settings")]
+        args: Box<ServeArgs>,
+    },
+    /// Print the value and source of every setting; with --bootstrap, --command-config or --internal, compare the
+    /// running brokers
+    Show {
+        /// Print JSON instead of a table
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        cluster: Box<ClusterArgs>,
+        #[command(flatten, next_help_heading = "Settings")]
+        args: Box<ServeArgs>,
+    },
+    /// Print the reference of all settings
+    Reference {
+        /// The man page also describes all commands
+        #[arg(long, default_value = "markdown")]
+        format: ReferenceFormat,
+    },
+    #[command(flatten)]
+    Dynamic(DynamicConfigCommand),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum ReferenceFormat {
+    Markdown,
+    Man,
+}
+
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// # Errors
 /// The configuration is invalid, or the cluster cannot be reached.
 pub async fn run(command: ConfigCommand) -> anyhow::Result<()> {
-    run_with(&ArgMatches::default(), command).await
-}
-
-/// `matches` is the whole command line.
-pub(crate) async fn run_with(matches: &ArgMatches, command: ConfigCommand) -> anyhow::Result<()> {
     match command {
-        ConfigCommand::Check { probe_store, json, args } => check(*args, matches, probe_store, json).await,
+        ConfigCommand::Check { probe_store, json, args } => check(*args, probe_store, json).await,
         ConfigCommand::Show { json, cluster, args }
-            if cluster.bootstrap.is_empty() && cluster.internal.is_empty() && !has_command_config_flag() =>
+            if cluster.bootstrap.is_empty()
+                && cluster.internal.is_empty()
+                && !cluster.security.has_command_config_flag() =>
         {
-            show_local(*args, matches, json)
+            show_local(*args, json)
         }
         ConfigCommand::Show { json, cluster, args } => {
-            let has_settings = *args != ServeArgs::default() || !password_files::from_flags(matches).is_empty();
-            ensure!(!has_settings, "settings and --config cannot be combined with a cluster's address");
+            ensure!(*args == ServeArgs::default(), "settings and --config cannot be combined with a cluster's address");
             show_cluster(&cluster, json).await
         }
         ConfigCommand::Reference { format: ReferenceFormat::Markdown } => print(markdown_reference()),
         ConfigCommand::Reference { format: ReferenceFormat::Man } => print(man_page()),
+        ConfigCommand::Dynamic(command) => broker_configs::run(command).await,
     }
 }
 
@@ -82,10 +118,10 @@ struct CheckReport {
     store_problems: Vec<String>,
 }
 
-async fn check(args: ServeArgs, matches: &ArgMatches, probe_store: bool, json: bool) -> anyhow::Result<()> {
+async fn check(args: ServeArgs, probe_store: bool, json: bool) -> anyhow::Result<()> {
     let (mut warnings, mut store_problems) = (Vec::new(), Vec::new());
     let checking = async {
-        let config = kafka_settings::load_config(args, matches)?;
+        let config = kafka_settings::load_config(args)?;
         warnings.extend(config.ignored_environment.iter().map(|name| {
             let hint = kafka_settings::hint(name).map(|hint| format!("; {hint}"));
             format!("{name}: there is no such setting{}", hint.unwrap_or_default())
@@ -151,7 +187,7 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
         storage::check_store_url(url).map_err(anyhow::Error::msg).context("store")?;
     }
     for listener in &config.client_listeners {
-        check_listener(config, listener, warnings).await.with_context(|| format!("listener {}", listener.name))?;
+        check_listener(listener, warnings).await.with_context(|| format!("listener {}", listener.name))?;
     }
     crate::console::open_tls(config, &CertificateExpiry::default())?;
     config.check_internal_port()?;
@@ -196,10 +232,9 @@ async fn check_files(config: &Config, warnings: &mut Vec<String>) -> anyhow::Res
     Ok(())
 }
 
-async fn check_listener(config: &Config, listener: &ListenerConfig, warnings: &mut Vec<String>) -> anyhow::Result<()> {
+async fn check_listener(listener: &ListenerConfig, warnings: &mut Vec<String>) -> anyhow::Result<()> {
     if let Some(tls) = listener.tls.clone() {
-        let passwords = config.password_files(Some(&listener.name));
-        let tls = ListenerTls::with_passwords(tls, passwords, &listener.name, &CertificateExpiry::default())?;
+        let tls = ListenerTls::open(tls, &listener.name, &CertificateExpiry::default())?;
         warnings.extend(tls.check_host(&listener.advertise.host));
     }
     // A broker also starts if a server with the keys does not respond.
@@ -229,8 +264,8 @@ fn check_writable(path: &Path) -> anyhow::Result<()> {
     result.with_context(|| format!("cannot write to {}", path.display()))
 }
 
-fn show_local(args: ServeArgs, matches: &ArgMatches, json: bool) -> anyhow::Result<()> {
-    print_report(&kafka_settings::load_config(args, matches)?.settings, json, |settings| {
+fn show_local(args: ServeArgs, json: bool) -> anyhow::Result<()> {
+    print_report(&kafka_settings::load_config(args)?.settings, json, |settings| {
         let rows =
             settings.iter().map(|own| vec![own.name.clone(), own.source.to_string(), value_text(own.value.as_deref())]);
         table(&["SETTING", "SOURCE", "VALUE"], &rows.collect::<Vec<_>>())

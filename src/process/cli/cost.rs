@@ -1,21 +1,88 @@
 //! `milepost cost`: the cost of a running cluster by topic, or that of a planned one.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
-use clap::ArgMatches;
-use clap::parser::ValueSource;
+use clap::Args;
 use serde::Serialize;
 
+use crate::cli::args::ClusterArgs;
 use crate::cli::limited_producers::format_limited;
 use crate::cli::report_client::read_report;
 use crate::cli::table::{bytes, print_report, table};
-use crate::config::{Cloud, CostArgs, PlannedArgs, Prices};
+use crate::config::{Cloud, Prices};
 use crate::cost::model::{self, ClusterCosts, ClusterSpec};
 use crate::cost::{Dollars, LimitedProducer, MisalignedClient, SECONDS_PER_MONTH, TopicUsage, UNKNOWN_ZONE};
 use crate::reports::{CostSample, ReportRequest};
-use crate::status::{ClusterCost, cost_of_brokers};
+use crate::status::{ClusterCost, cluster_cost};
 use crate::types::StorageClass;
+
+#[derive(Debug, Args)]
+pub struct CostArgs {
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+    /// Seconds for which a running cluster is measured; 0 for the time since the start of each broker
+    #[arg(long, default_value_t = 10, conflicts_with = "mb_per_second")]
+    pub seconds: u16,
+    /// Print JSON instead of tables
+    #[arg(long)]
+    pub json: bool,
+    /// Compute the cost of a planned cluster whose producers write this much in total, after compression
+    #[arg(long, value_parser = positive, help_heading = PLANNED, conflicts_with_all = ["bootstrap", "internal"])]
+    pub mb_per_second: Option<f64>,
+    #[command(flatten)]
+    pub planned: PlannedArgs,
+}
+
+const PLANNED: &str = "Planned cluster";
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = PLANNED)]
+#[group(multiple = true, requires = "mb_per_second")]
+pub struct PlannedArgs {
+    /// Brokers in all zones
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub brokers: u32,
+    /// Zones with brokers and clients [default: 3, or the number of brokers if it is lower]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub zones: Option<u32>,
+    /// Topics that are written to
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub topics: u32,
+    /// Partitions of all topics [default: 16 for each topic]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub partitions: Option<u32>,
+    /// How often each record is consumed
+    #[arg(long, default_value_t = 1)]
+    pub fan_out: u32,
+    /// Consumers in all groups
+    #[arg(long, default_value_t = 0)]
+    pub group_members: u32,
+    /// Size of the batches of producers. Without this flag, a light load has smaller ones, down to one record of 1 KB
+    /// [default: 16]
+    #[arg(long, value_parser = positive)]
+    pub batch_kb: Option<f64>,
+    /// Producers are idempotent
+    #[arg(long)]
+    pub idempotent: bool,
+    /// The setting `puts_per_second` of each broker
+    #[arg(long, default_value_t = 10.0, value_parser = positive)]
+    pub puts_per_second: f64,
+    /// The setting `object_bytes`
+    #[arg(long, default_value_t = 7.34, value_parser = positive)]
+    pub object_mb: f64,
+    /// File with prices, as in the setting `prices_file` [default: list prices of the cloud]
+    #[arg(long)]
+    pub prices_file: Option<PathBuf>,
+    /// The cloud whose list prices apply [default: aws]
+    #[arg(long)]
+    pub cloud: Option<Cloud>,
+}
+
+fn positive(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|number| (1e-6..=1e9).contains(number)).ok_or("must be a number from 0.000001 to 1e9")
+}
 
 /// JSON has all of them.
 const CLIENTS_SHOWN_MAX: usize = 20;
@@ -27,27 +94,12 @@ const ZONAL_ZONES_MIN: f64 = 3.0;
 const MSK_ZONES: [f64; 2] = [2.0, 3.0];
 const MSK: &str = "Amazon MSK";
 
-/// Runs `milepost cost` without `--cloud`.
 pub async fn run(args: CostArgs) -> anyhow::Result<()> {
-    run_in(Cloud::Aws, true, args).await
-}
-
-/// The value of `--cloud` in the whole command line.
-fn cloud(matches: &ArgMatches) -> Cloud {
-    *matches.subcommand_matches("cost").and_then(|cost| cost.get_one("cloud")).unwrap_or(&Cloud::Aws)
-}
-
-/// `matches` is the whole command line.
-pub(crate) async fn run_with(matches: &ArgMatches, args: CostArgs) -> anyhow::Result<()> {
-    let batch_size = matches.subcommand_matches("cost").and_then(|cost| cost.value_source("batch_kb"));
-    run_in(cloud(matches), batch_size == Some(ValueSource::CommandLine), args).await
-}
-
-async fn run_in(cloud: Cloud, has_batch_size: bool, args: CostArgs) -> anyhow::Result<()> {
     if let Some(mb_per_second) = args.mb_per_second {
+        let cloud = args.planned.cloud.unwrap_or(Cloud::Aws);
         let prices = cloud.list_prices().with_file(args.planned.prices_file.as_deref())?;
         let mut cluster = cluster_spec(mb_per_second, &args.planned)?;
-        if !has_batch_size {
+        if args.planned.batch_kb.is_none() {
             cluster.batch_bytes = model::lingering_batch_bytes(&cluster);
         }
         let planned = planned_cost(cluster, cloud, &prices);
@@ -58,7 +110,7 @@ async fn run_in(cloud: Cloud, has_batch_size: bool, args: CostArgs) -> anyhow::R
     tokio::time::sleep(Duration::from_secs(args.seconds.into())).await;
     let CostSample { live_brokers, reports, limited_producers } = sample().await?;
     ensure!(!reports.is_empty(), "no broker has reported its cost");
-    let measured = MeasuredCost { cost: cost_of_brokers(&live_brokers, &earlier.reports, &reports), limited_producers };
+    let measured = MeasuredCost { cost: cluster_cost(&live_brokers, &earlier.reports, &reports), limited_producers };
     print_report(&measured, args.json, |of| format_measured(&of.cost) + &format_limited(&of.limited_producers))
 }
 
@@ -143,7 +195,7 @@ fn cluster_spec(mb_per_second: f64, args: &PlannedArgs) -> anyhow::Result<Cluste
     let partitions = args.partitions.unwrap_or(args.topics.saturating_mul(16));
     ensure!(zones <= args.brokers, "--zones: each zone needs a broker");
     ensure!(args.topics <= partitions, "--partitions: each topic needs a partition");
-    ensure!(args.batch_kb <= args.object_mb * 1e3, "--batch-kb: a batch must fit into an object");
+    ensure!(args.batch_kb.unwrap_or(16.0) <= args.object_mb * 1e3, "--batch-kb: a batch must fit into an object");
     Ok(ClusterSpec {
         brokers: args.brokers.into(),
         zones: zones.into(),
@@ -151,7 +203,7 @@ fn cluster_spec(mb_per_second: f64, args: &PlannedArgs) -> anyhow::Result<Cluste
         topics: args.topics.into(),
         partitions: partitions.into(),
         bytes_per_second: mb_per_second * 1e6,
-        batch_bytes: args.batch_kb * 1e3,
+        batch_bytes: args.batch_kb.unwrap_or(16.0) * 1e3,
         idempotent: args.idempotent,
         flush_seconds: 1.0 / args.puts_per_second,
         object_bytes_max: args.object_mb * 1e6,
@@ -238,12 +290,12 @@ mod tests {
     use clap::{CommandFactory, FromArgMatches, Parser};
 
     use super::*;
-    use crate::config::Cli;
+    use crate::cli::Cli;
 
     fn plan(flags: &[&str]) -> String {
         let matches = Cli::command().get_matches_from(["milepost", "cost", "--mb-per-second=50"].iter().chain(flags));
         let args = PlannedArgs::from_arg_matches(matches.subcommand_matches("cost").unwrap()).unwrap();
-        let cloud = cloud(&matches);
+        let cloud = args.cloud.unwrap_or(Cloud::Aws);
         format_planned(&planned_cost(cluster_spec(50.0, &args).unwrap(), cloud, &cloud.list_prices()))
     }
 

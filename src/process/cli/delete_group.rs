@@ -3,21 +3,35 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
+use clap::Args;
 use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use kafka_protocol::messages::{DeleteGroupsRequest, OffsetDeleteRequest};
 use serde_json::json;
 
 use crate::cli::any_broker::{AnyBroker, Coordinator};
+use crate::cli::args::{ChangeArgs, TopicSelection};
 use crate::cli::kafka_client::{NO_RESULT, check_error, string};
 use crate::cli::partitions::Partitions;
 use crate::cli::reset_offsets::read_group;
 use crate::cli::table::{print_report, shortened};
 use crate::cli::topic_names::TopicNames;
 use crate::cli::undo::UndoPoint;
-use crate::config::maintenance_args::GroupDeletion;
 use crate::protocol::ErrorCode;
 
-pub(crate) async fn run(GroupDeletion::Delete { group, topic, if_exists, args }: GroupDeletion) -> anyhow::Result<()> {
+#[derive(Debug, Args)]
+pub struct DeleteGroupArgs {
+    group: String,
+    /// Delete only the offsets of topics as in a,b, or of partitions as in orders:0,3
+    #[arg(long, value_name = "TOPIC[:PARTITIONS]")]
+    topic: Option<TopicSelection>,
+    /// Succeed if there is no such group
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    args: ChangeArgs,
+}
+
+pub(crate) async fn run(DeleteGroupArgs { group, topic, if_exists, args }: DeleteGroupArgs) -> anyhow::Result<()> {
     let broker = AnyBroker::connect(&args).await?;
     let (partitions, subject) = match &topic {
         Some(selection) => {

@@ -7,11 +7,12 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ClusterArgs;
 use crate::cli::broker_configs;
 use crate::cli::cluster::format_zone_dependencies;
 use crate::cli::report_client::read_report;
 use crate::cli::table::print_report;
-use crate::config::{ClusterArgs, HostPort, StoreScope};
+use crate::config::{HostPort, StoreScope};
 use crate::metadata::DRAIN_CONFIG;
 use crate::reports::{DrainStatus, Remaining, ReportRequest};
 use crate::status::zone_loss::ZoneDependency;

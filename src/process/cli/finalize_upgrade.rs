@@ -1,16 +1,32 @@
 //! `milepost finalize-upgrade`: raises the format level of the cluster, after all brokers run the new release.
 
 use anyhow::bail;
+use clap::Args;
 use kafka_protocol::messages::UpdateFeaturesRequest;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use serde_json::json;
 
+use crate::cli::args::ClusterArgs;
 use crate::cli::kafka_client::{KafkaClient, check_error, string};
 use crate::cli::report_client::read_report;
-use crate::config::FinalizeUpgradeArgs;
 use crate::metadata::FORMAT_FEATURE;
 use crate::reports::{ReportRequest, UpgradePlan};
 use crate::types::FormatLevel;
+
+#[derive(Debug, Args)]
+pub struct FinalizeUpgradeArgs {
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+    /// The new format level [default: the highest level of the newest broker]
+    #[arg(long)]
+    pub level: Option<i16>,
+    /// Only check whether the level can be raised
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub json: bool,
+}
 
 /// Kafka's `FeatureUpdate.UpgradeType`.
 const UPGRADE: i8 = 1;

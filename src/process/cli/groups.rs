@@ -3,19 +3,43 @@
 use std::collections::HashMap;
 
 use anyhow::{Context, ensure};
+use clap::Subcommand;
 
+use crate::cli::args::ReportArgs;
+use crate::cli::delete_group::DeleteGroupArgs;
 use crate::cli::report_client::{check_available, read_report};
-use crate::cli::reset_offsets::reset;
+use crate::cli::reset_offsets::{ResetArgs, reset};
 use crate::cli::table::{optional, print_report, shortened, table};
-use crate::config::{GroupsCommand, ReportArgs};
+use crate::cli::undo::RestoreGroupArgs;
+use crate::cli::{delete_group, undo};
 use crate::reports::ReportRequest;
 use crate::status::{GroupList, GroupReport, MemberReport, PartitionLag};
+
+#[derive(Debug, Subcommand)]
+pub enum GroupsCommand {
+    /// Show all groups, with their lag in records and seconds
+    List(ReportArgs),
+    /// Show the members of a group, and its lag in each partition
+    Describe {
+        group: String,
+        #[command(flatten)]
+        args: ReportArgs,
+    },
+    /// Show new offsets for a group without members; commit them with --execute
+    Reset(ResetArgs),
+    /// Delete a group without members, or its offsets for a topic
+    Delete(DeleteGroupArgs),
+    /// Show the offsets that a group had at an earlier time; commit them with --execute
+    Restore(RestoreGroupArgs),
+}
 
 pub async fn run(command: GroupsCommand) -> anyhow::Result<()> {
     match command {
         GroupsCommand::List(args) => list(&args).await,
         GroupsCommand::Describe { group, args } => describe(&group, &args).await,
         GroupsCommand::Reset(args) => reset(&args).await,
+        GroupsCommand::Delete(args) => delete_group::run(args).await,
+        GroupsCommand::Restore(args) => undo::restore_group(args).await,
     }
 }
 

@@ -3,9 +3,9 @@
 use anyhow::ensure;
 use serde_json::Value;
 
+use crate::cli::args::ReportArgs;
 use crate::cli::report_client::read_report;
 use crate::cli::table::print_report;
-use crate::config::ReportArgs;
 use crate::reports::ReportRequest;
 
 /// Runs `milepost health`.

@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use anyhow::anyhow;
-use clap::ArgMatches;
 
 use crate::config::{Config, ConfigError, ServeArgs, is_service_link, similar_setting};
 use crate::dynamic_config::broker;
@@ -50,10 +49,10 @@ const IN_MILLISECONDS: &[(&str, &str)] = &[
     ("log.roll.hours", "log.roll.ms"),
 ];
 
-/// [`Config::load`] with all flags. If the file is one of Kafka, the error has the counterpart of each key.
-pub(crate) fn load_config(args: ServeArgs, matches: &ArgMatches) -> anyhow::Result<Config> {
+/// As [`Config::load`]. If the file is one of Kafka, the error has the counterpart of each key.
+pub(crate) fn load_config(args: ServeArgs) -> anyhow::Result<Config> {
     let error = match Config::load(args) {
-        Ok(config) => return Ok(config.with_added_flags(matches)),
+        Ok(config) => return Ok(config),
         Err(error) => error,
     };
     let ConfigError::File { path, .. } = &error else { return Err(error.into()) };

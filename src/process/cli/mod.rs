@@ -4,10 +4,14 @@
 
 pub(crate) mod acls;
 mod any_broker;
+pub mod args;
+mod argument_checks;
 pub mod audit;
 pub(crate) mod broker_configs;
+pub mod brokers;
 pub mod certificate;
 pub mod cluster;
+mod command;
 pub mod config;
 pub(crate) mod config_wait;
 pub mod cost;
@@ -15,6 +19,8 @@ pub(crate) mod delete_group;
 pub(crate) mod diagnosis;
 pub mod drain;
 pub mod finalize_upgrade;
+#[cfg(test)]
+mod golden_test;
 pub mod groups;
 pub mod health;
 pub mod inspect;
@@ -22,11 +28,11 @@ pub(crate) mod json_record;
 pub(crate) mod kafka_client;
 pub(crate) mod kafka_settings;
 mod limited_producers;
+mod man_page;
 pub(crate) mod mirror;
 mod partitions;
 pub(crate) mod quotas;
 pub(crate) mod read;
-pub(crate) mod remove_broker;
 pub mod repair;
 mod replication_factor;
 mod report_client;
@@ -43,3 +49,6 @@ mod undated;
 pub(crate) mod undo;
 pub(crate) mod users;
 pub(crate) mod write;
+
+pub(crate) use argument_checks::check_arguments;
+pub use command::{Cli, CliCommand};

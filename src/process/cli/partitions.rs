@@ -8,10 +8,10 @@ use milepost_reader::{Position, ReaderConfig};
 use uuid::Uuid;
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::{Isolation, TopicSelection};
 use crate::cli::topic_names::TopicNames;
 use crate::cli::undated::{Older, keep_undated};
-use crate::config::record_args::Isolation;
-use crate::config::{PointInTime, TopicSelection};
+use crate::config::PointInTime;
 use crate::runtime::now_ms;
 
 /// Partitions of one topic. The methods return an offset for each of them.

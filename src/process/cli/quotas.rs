@@ -3,15 +3,81 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
+use clap::{Args, Subcommand, ValueEnum};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use serde_json::json;
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
 use crate::cli::kafka_client::{NO_RESULT, check_error, string};
 use crate::cli::table::{print_report, shortened, table};
-use crate::config::ChangeArgs;
-use crate::config::access_args::{EntityKind, QuotaEntity, QuotasCommand};
+use crate::config::ByteSize;
+use crate::config::command_values::{byte_rate, key_and_value, name, user, without_per_second};
+
+#[derive(Debug, Subcommand)]
+pub enum QuotasCommand {
+    /// Show all quotas
+    List(ChangeArgs),
+    /// Set quotas. They apply to each broker separately
+    Set {
+        /// producer_byte_rate or consumer_byte_rate (per second, such as 10MB), request_percentage,
+        /// controller_mutation_rate; for an address connection_creation_rate
+        #[arg(required = true, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = quota)]
+        quotas: Vec<(String, f64)>,
+        #[command(flatten)]
+        entity: QuotaEntity,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+    /// Delete quotas
+    Delete {
+        /// The quotas to delete [default: all of this user, client id or address]
+        #[arg(value_name = "KEY", value_delimiter = ',', value_parser = quota_key)]
+        keys: Vec<String>,
+        #[command(flatten)]
+        entity: QuotaEntity,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub struct QuotaEntity {
+    /// For this user
+    #[arg(long, value_parser = user)]
+    pub user: Option<String>,
+    /// For this client id. Can be combined with a user
+    #[arg(long, value_parser = name)]
+    pub client_id: Option<String>,
+    /// For this IP address
+    #[arg(long, value_parser = name)]
+    pub ip: Option<String>,
+    /// For each one that has no quota of its own. May be repeated
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    pub default: Vec<EntityKind>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum EntityKind {
+    User,
+    ClientId,
+    Ip,
+}
+
+fn quota_key(text: &str) -> Result<String, &'static str> {
+    Ok(name(text)?.to_ascii_lowercase().replace(['-', '.'], "_"))
+}
+
+fn quota(text: &str) -> Result<(String, f64), &'static str> {
+    let (key, value) = key_and_value(text)?;
+    let key = quota_key(&key)?;
+    let size = byte_rate(&value).ok().filter(|_| key.ends_with("byte_rate")).map(|ByteSize(bytes)| bytes as f64);
+    let number = if key.ends_with("percentage") { value.trim_end_matches('%') } else { without_per_second(&value) };
+    let value = number.trim_end().parse().ok().or(size).filter(|value| value.is_finite() && *value > 0.0);
+    Ok((key, value.ok_or("expected a number above 0, or for a byte rate a size such as 10MB")?))
+}
 
 /// Kafka's entity types.
 const TYPES: [&str; 3] = ["user", "client-id", "ip"];

@@ -9,10 +9,11 @@ use serde_json::json;
 
 use crate::api::{PackedObjects, PointerName, PointerSearch, REPAIR_TAG, RepairRequest, RepairResponse};
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
 use crate::cli::kafka_client::{KafkaClient, listed_brokers};
 use crate::cli::report_client::check_available;
 use crate::cli::topic_names::TopicNames;
-use crate::config::{ChangeArgs, HostPort};
+use crate::config::HostPort;
 use crate::lifecycle::{Damage, RepairMode};
 use crate::types::{ShardId, with_causes};
 

@@ -10,26 +10,22 @@ use serde::de::DeserializeOwned;
 
 use crate::api::REPORT_TAG;
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ClusterArgs;
 use crate::cli::audit::{any_live_broker, read_root_state};
 use crate::cli::kafka_client::check_error;
-use crate::config::ClusterArgs;
 use crate::reports::{Report, ReportRequest, collect};
 use crate::security::Permissions;
 use crate::status::{ClusterSnapshot, StatusClient};
 use crate::types::ShardId;
 
-/// Uses the internal port if the command has a certificate for it, or if the broker is of release 0.1.0, which has no reports.
-/// Brokers that don't respond are named on stderr.
+/// Uses the internal port if the command has a certificate for it. Brokers that don't respond are named on stderr.
 pub(super) async fn read_report<T: DeserializeOwned>(
     cluster: &ClusterArgs,
     request: ReportRequest,
 ) -> anyhow::Result<T> {
     let is_internal = !cluster.internal.is_empty() || cluster.internal_tls()?.is_some();
-    let received = if is_internal { None } else { request_report(cluster, &request).await? };
-    let json = match received {
-        Some(json) => json,
-        None => collect_report(cluster, &request).await?,
-    };
+    let json =
+        if is_internal { collect_report(cluster, &request).await? } else { request_report(cluster, &request).await? };
     let report: Report<T> = serde_json::from_slice(&json).context("the broker's report is malformed")?;
     for (broker, error) in &report.broker_errors {
         eprintln!("broker {broker}: {error}");
@@ -37,13 +33,14 @@ pub(super) async fn read_report<T: DeserializeOwned>(
     Ok(report.content)
 }
 
-async fn request_report(cluster: &ClusterArgs, request: &ReportRequest) -> anyhow::Result<Option<Bytes>> {
+async fn request_report(cluster: &ClusterArgs, request: &ReportRequest) -> anyhow::Result<Bytes> {
     let broker = AnyBroker::connect_to(&cluster.bootstrap, &cluster.security).await?;
     let field = serde_json::to_vec(request)?.into();
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(REPORT_TAG, field);
     let mut response = broker.send(&request).await?;
     check_error(response.error_code, response.error_message.as_deref())?;
-    Ok(response.unknown_tagged_fields.remove(&REPORT_TAG))
+    let report = response.unknown_tagged_fields.remove(&REPORT_TAG);
+    report.context("the broker sends no report: it is no broker of Milepost, or its release is older than 0.2.0")
 }
 
 async fn collect_report(cluster: &ClusterArgs, request: &ReportRequest) -> anyhow::Result<Bytes> {

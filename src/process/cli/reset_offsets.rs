@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
+use clap::{ArgGroup, Args};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use serde::Serialize;
 
 use crate::cli::any_broker::{AnyBroker, Coordinator};
+use crate::cli::args::{ChangeArgs, Isolation, TopicSelection};
 use crate::cli::kafka_client::{KafkaClient, check_error, string};
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::share_offsets;
@@ -15,9 +17,35 @@ use crate::cli::table::{optional, print_report, table};
 use crate::cli::topic_names::TopicNames;
 use crate::cli::undated::Older;
 use crate::cli::undo::UndoPoint;
-use crate::config::record_args::Isolation;
-use crate::config::{HostPort, ResetArgs, TopicSelection};
+use crate::config::{HostPort, PointInTime};
 use crate::protocol::ErrorCode;
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("target").required(true)))]
+pub struct ResetArgs {
+    pub group: String,
+    /// Topics as in a,b or 'shop-.*', or partitions as in orders:0,3. May be repeated [default: all partitions for which
+    /// the group has an offset]
+    #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]")]
+    pub topics: Vec<TopicSelection>,
+    /// To the first record that has not been deleted
+    #[arg(long, group = "target")]
+    pub to_earliest: bool,
+    /// To the end of each partition
+    #[arg(long, group = "target")]
+    pub to_latest: bool,
+    /// To this offset, or to the nearest one that the partition has
+    #[arg(long, group = "target", value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    pub to_offset: Option<i64>,
+    /// To the first record at or after a time (2026-03-01T08:00:00Z), a date, or a duration before now (90min)
+    #[arg(long, group = "target", value_name = "TIME")]
+    pub to_time: Option<PointInTime>,
+    /// Commit the new offsets
+    #[arg(long)]
+    pub execute: bool,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
 
 const EMPTY_STATE: &str = "Empty";
 

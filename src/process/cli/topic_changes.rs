@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
+use clap::{ArgGroup, Args};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -18,6 +19,7 @@ use uuid::Uuid;
 
 use crate::api::{DELETED_TOPIC_TAG, DeletedTopicAction, DeletedTopicRequest};
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::{ChangeArgs, ClusterArgs};
 use crate::cli::broker_configs::translated;
 use crate::cli::kafka_client::{DELETE, NO_RESULT, REQUEST_TIMEOUT_MS, SET, TOPIC_RESOURCE, check_error, string};
 use crate::cli::replication_factor;
@@ -25,11 +27,55 @@ use crate::cli::report_client::read_report;
 use crate::cli::table::{print_report, warn};
 use crate::cli::topic_names::{TopicNames, existing};
 use crate::cli::undo::{Configured, UndoPoint, hint_at_undelete, with_way_back};
-use crate::config::{AlterTopicArgs, ChangeArgs, ClusterArgs, CreateTopicArgs};
+use crate::config::command_values::{key_and_value, name};
 use crate::dynamic_config::typed::ConfigsOf;
 use crate::metadata::is_internal;
 use crate::protocol::ErrorCode;
 use crate::reports::{DeletedTopics, ReportRequest};
+
+#[derive(Debug, Args)]
+pub struct CreateTopicArgs {
+    /// A topic, or several as in a,b
+    pub name: String,
+    /// Number of partitions [default: that of the brokers]
+    #[arg(long, short, value_parser = clap::value_parser!(i32).range(1..))]
+    pub partitions: Option<i32>,
+    /// Replicas of the batch pointers [default: that of the brokers]
+    #[arg(long, short, value_parser = clap::value_parser!(i16).range(1..))]
+    pub replication_factor: Option<i16>,
+    /// A topic config, such as retention.ms=7d. May be repeated
+    #[arg(long = "config", short, value_name = "KEY=VALUE", value_parser = key_and_value)]
+    pub configs: Vec<(String, String)>,
+    /// Succeed if the topic exists, and leave it unchanged
+    #[arg(long)]
+    pub if_not_exists: bool,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+pub struct AlterTopicArgs {
+    /// A topic, several as in a,b, or a regular expression as in 'shop-.*'
+    pub name: String,
+    /// The new number of partitions. It can only grow
+    #[arg(long, short, group = "change", value_parser = clap::value_parser!(i32).range(1..))]
+    pub partitions: Option<i32>,
+    /// Set a topic config. May be repeated
+    #[arg(long = "config", short, group = "change", value_name = "KEY=VALUE", value_parser = key_and_value)]
+    pub configs: Vec<(String, String)>,
+    /// Return a topic config to its default. May be repeated
+    #[arg(long = "delete-config", group = "change", value_name = "KEY", value_parser = name)]
+    pub deleted_configs: Vec<String>,
+    /// The new number of replicas. The command waits until they have caught up
+    #[arg(long, short, group = "change", value_parser = clap::value_parser!(u16).range(1..))]
+    pub replication_factor: Option<u16>,
+    /// Change the topics that a regular expression matches. Topics that are named need no --execute
+    #[arg(long)]
+    pub execute: bool,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
 
 #[derive(Serialize)]
 struct TopicChange {
@@ -135,7 +181,8 @@ async fn create_one(
     Ok(TopicChange { partitions, replication_factor, ..TopicChange::new(name, true, &text) })
 }
 
-pub(super) async fn alter(mut alter: AlterTopicArgs, factor: Option<u16>, execute: bool) -> anyhow::Result<()> {
+pub(super) async fn alter(mut alter: AlterTopicArgs) -> anyhow::Result<()> {
+    let AlterTopicArgs { replication_factor: factor, execute, .. } = alter;
     alter.configs = translated(ConfigsOf::Topic, &alter.configs)?;
     alter.deleted_configs = ConfigsOf::Topic.deletions(&alter.deleted_configs, warn);
     let names = TopicNames::parse(&alter.name)?;

@@ -6,38 +6,103 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::Context;
 use clap::Subcommand;
 use serde_json::json;
+use uuid::Uuid;
 
+use crate::cli::args::{ChangeArgs, ClusterArgs, ReportArgs};
 use crate::cli::report_client::{check_available, read_report};
 use crate::cli::table::{bytes, optional, print_report, table, warn};
-use crate::cli::topic_changes;
+use crate::cli::topic_changes::{AlterTopicArgs, CreateTopicArgs};
 use crate::cli::topic_names::TopicNames;
-use crate::config::{ClusterArgs, PatternArgs, ReportArgs, TopicsCommand};
+use crate::cli::trim::TrimArgs;
+use crate::cli::undo::RestoreTopicArgs;
+use crate::cli::{topic_changes, trim, undo};
 use crate::metadata::Configs;
 use crate::reports::{DeletedTopics, ReportRequest};
 use crate::status::{PartitionStatus, TopicList, TopicReport};
 use crate::types::Timestamp;
 
-pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
-    run_with(PatternArgs::default(), command).await
+#[derive(Debug, Subcommand)]
+pub enum TopicsCommand {
+    /// Show all topics, with their records and bytes
+    List {
+        /// Only these, as in a,b or 'shop-.*'
+        topics: Option<String>,
+        /// Include __consumer_offsets and __transaction_state
+        #[arg(long)]
+        all: bool,
+        /// Show the deleted topics that can be undeleted instead
+        #[arg(long, conflicts_with = "all")]
+        deleted: bool,
+        #[command(flatten)]
+        args: ReportArgs,
+    },
+    /// Show the configs and partitions of a topic, with their pointers, objects and bytes
+    Describe {
+        /// A topic, several as in a,b, or a regular expression as in 'shop-.*'
+        name: String,
+        #[command(flatten)]
+        args: ReportArgs,
+    },
+    /// Create a topic
+    Create(CreateTopicArgs),
+    /// Add partitions to a topic, or change its configs or its replication factor
+    Alter(AlterTopicArgs),
+    /// Delete a topic, with its records and the offsets that groups have committed for it
+    Delete {
+        /// A topic, several as in a,b, or a regular expression as in 'shop-.*'
+        name: String,
+        /// Succeed if there is no such topic
+        #[arg(long)]
+        if_exists: bool,
+        /// Remove the topic now, also if it is deleted already. It cannot be undeleted then
+        #[arg(long)]
+        purge: bool,
+        /// The id of the topic to purge, if several have this name
+        #[arg(long, requires = "purge")]
+        id: Option<Uuid>,
+        /// Change the topics that a regular expression matches. Topics that are named need no --execute
+        #[arg(long)]
+        execute: bool,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+    /// Bring back a deleted topic, with its records, configs and the offsets of groups
+    Undelete {
+        /// A topic, or several as in a,b
+        name: String,
+        /// A new name for the topic [default: its former name]
+        #[arg(long = "as", value_name = "NEW")]
+        new_name: Option<String>,
+        /// The id of the topic, if several deleted ones have this name
+        #[arg(long)]
+        id: Option<Uuid>,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+    /// Show the records before an offset or a time; delete them with --execute
+    Trim(TrimArgs),
+    /// Show a topic as it was at an earlier time; copy it to a new, read-only topic with --execute
+    Restore(RestoreTopicArgs),
 }
 
-pub(crate) async fn run_with(
-    PatternArgs { listed, execute, replication_factor }: PatternArgs,
-    command: TopicsCommand,
-) -> anyhow::Result<()> {
+pub async fn run(command: TopicsCommand) -> anyhow::Result<()> {
     match command {
-        TopicsCommand::ListDeleted(args) => list_deleted(listed.as_deref(), &args).await,
-        TopicsCommand::List { all, args } => list(listed.as_deref(), all, &args).await,
+        TopicsCommand::List { deleted: true, topics, args, .. } => list_deleted(topics.as_deref(), &args).await,
+        TopicsCommand::List { topics, all, args, .. } => list(topics.as_deref(), all, &args).await,
         TopicsCommand::Describe { name, args } => describe(&name, args.cluster, args.json).await,
         TopicsCommand::Create(args) => topic_changes::create(args).await,
-        TopicsCommand::Alter(args) => topic_changes::alter(args, replication_factor, execute).await,
+        TopicsCommand::Alter(args) => topic_changes::alter(args).await,
         TopicsCommand::Undelete { name, new_name, id, args } => {
             topic_changes::undelete(&name, id, new_name.as_deref(), &args).await
         }
-        TopicsCommand::Purge { name, id, if_exists, args } => topic_changes::purge(&name, id, if_exists, &args).await,
-        TopicsCommand::Delete { name, if_exists, args } => {
+        TopicsCommand::Delete { purge: true, name, id, if_exists, args, .. } => {
+            topic_changes::purge(&name, id, if_exists, &args).await
+        }
+        TopicsCommand::Delete { name, if_exists, execute, args, .. } => {
             topic_changes::delete(&name, if_exists, execute, &args).await
         }
+        TopicsCommand::Trim(args) => trim::run(args).await,
+        TopicsCommand::Restore(args) => undo::restore_topic(args).await,
     }
 }
 
@@ -78,8 +143,7 @@ async fn list_deleted(listed: Option<&str>, args: &ReportArgs) -> anyhow::Result
     print_report(&list, args.json, |_| table(&header, &rows.collect::<Vec<_>>()))
 }
 
-/// Runs `milepost topics describe NAME`.
-pub async fn describe(name: &str, cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
+async fn describe(name: &str, cluster: ClusterArgs, json: bool) -> anyhow::Result<()> {
     let names = TopicNames::parse(name)?;
     let selected = if names.is_pattern() {
         let list: TopicList = read_report(&cluster, ReportRequest::Topics).await?;
@@ -106,11 +170,9 @@ pub async fn describe(name: &str, cluster: ClusterArgs, json: bool) -> anyhow::R
 
 /// Also returns the number of live partitions.
 async fn read_topic(name: &str, cluster: &ClusterArgs) -> anyhow::Result<(TopicReport, usize)> {
-    let hint = TopicsCommand::has_subcommand(name).then(|| format!(" (did you mean `milepost topics {name}`?)"));
-    let hint = hint.unwrap_or_default();
     let reading = read_report(cluster, ReportRequest::Topic { name: name.to_owned() });
-    let found: Option<(TopicReport, usize)> = reading.await.with_context(|| format!("topic {name:?}{hint}"))?;
-    found.with_context(|| format!("topic {name:?} does not exist{hint}"))
+    let found: Option<(TopicReport, usize)> = reading.await.with_context(|| format!("topic {name:?}"))?;
+    found.with_context(|| format!("topic {name:?} does not exist"))
 }
 
 fn format_list(list: &TopicList) -> String {

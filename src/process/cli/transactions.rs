@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
+use clap::Subcommand;
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest, TransactionalId,
 };
@@ -10,12 +11,36 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::any_broker::{AnyBroker, Coordinator};
+use crate::cli::args::ChangeArgs;
 use crate::cli::kafka_client::{check_error, listed_brokers, metadata_request, string};
 use crate::cli::table::{optional, print_report, shortened, table};
 use crate::config::HostPort;
-use crate::config::maintenance_args::TransactionsCommand;
 use crate::protocol::ErrorCode;
 use crate::runtime::now_ms;
+
+#[derive(Debug, Subcommand)]
+pub enum TransactionsCommand {
+    /// Show the open transactions, oldest first
+    List {
+        /// Include transactional ids without an open transaction
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+    /// Show the state, producer and partitions of a transactional id
+    Describe {
+        transactional_id: String,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+    /// Abort the open transaction of a transactional id, and fence its producer
+    Abort {
+        transactional_id: String,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+}
 
 const ONGOING: &str = "Ongoing";
 /// In these states, a transaction stops consumers with `read_committed`.

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use clap::{ArgGroup, Args, value_parser};
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use serde_json::{Value, json};
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::{ChangeArgs, Isolation, TopicSelection};
 use crate::cli::kafka_client::{NO_RESULT, REQUEST_TIMEOUT_MS, check_error, string};
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::table::{print_report, table};
@@ -15,8 +17,28 @@ use crate::cli::topic_names::TopicNames;
 use crate::cli::undated::Older;
 use crate::cli::undo::UndoPoint;
 use crate::config::PointInTime;
-use crate::config::maintenance_args::{TopicTrim, TrimArgs};
-use crate::config::record_args::Isolation;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("target").required(true))]
+pub struct TrimArgs {
+    /// A topic, several as in a,b or 'shop-.*', or partitions as in orders:0,3
+    #[arg(value_name = "TOPIC[:PARTITIONS]")]
+    pub topic: TopicSelection,
+    /// Keep the records from this offset on
+    #[arg(long, group = "target", value_name = "OFFSET", value_parser = value_parser!(i64).range(0..))]
+    pub to_offset: Option<i64>,
+    /// Keep the records from a time (2026-03-01T08:00:00Z) or a duration before now (90min) on
+    #[arg(long, group = "target", value_name = "TIME")]
+    pub to_time: Option<PointInTime>,
+    /// Keep no record
+    #[arg(long, group = "target")]
+    pub to_latest: bool,
+    /// Delete the records
+    #[arg(long)]
+    pub execute: bool,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
 
 /// What is deleted from one topic.
 struct Plan {
@@ -26,7 +48,7 @@ struct Plan {
     table: String,
 }
 
-pub(crate) async fn run(TopicTrim::Trim(trim): TopicTrim) -> anyhow::Result<()> {
+pub(crate) async fn run(trim: TrimArgs) -> anyhow::Result<()> {
     // As a timestamp, 0 would keep all records. As a duration, it deletes them all.
     let is_zero = trim.to_time == Some(PointInTime::BeforeNow(Duration::ZERO));
     ensure!(!is_zero, "--to-time 0 is ambiguous: --to-latest deletes all records");

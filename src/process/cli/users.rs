@@ -1,9 +1,10 @@
 //! `milepost users`: SCRAM credentials. Passwords are salted here, and are not sent.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use clap::{Args, Subcommand, value_parser};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -12,13 +13,58 @@ use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScr
 use serde_json::json;
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
 use crate::cli::kafka_client::{NO_RESULT, check_error, string};
 use crate::cli::table::{print_report, shortened, table};
-use crate::config::ChangeArgs;
-use crate::config::access_args::{PasswordArgs, UsersCommand};
+use crate::config::command_values::user;
+use crate::config::{path, sasl_mechanism};
 use crate::kafka_client::{password_from, read_password};
 use crate::protocol::ErrorCode;
-use crate::security::{ScramClient, ScramMechanism};
+use crate::security::{SaslMechanism, ScramClient, ScramMechanism};
+
+#[derive(Debug, Subcommand)]
+pub enum UsersCommand {
+    /// Show the users that have a password
+    List(ChangeArgs),
+    /// Create a user with a password
+    Create(PasswordArgs),
+    /// Change the password of a user
+    Alter(PasswordArgs),
+    /// Delete the password of a user. The ACLs and quotas stay
+    Delete {
+        #[arg(value_parser = user)]
+        name: String,
+        /// Succeed if there is no such user
+        #[arg(long)]
+        if_exists: bool,
+        #[command(flatten)]
+        args: ChangeArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct PasswordArgs {
+    #[arg(value_parser = user)]
+    pub name: String,
+    /// File with the new password, or - for the standard input. A terminal does not show what is typed
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub password_file: PathBuf,
+    /// Only SCRAM-SHA-256 or SCRAM-SHA-512 [default: both for a new user, otherwise those that the user has]
+    #[arg(long, value_name = "NAME", value_parser = scram_mechanism)]
+    pub mechanism: Option<ScramMechanism>,
+    /// Iterations of the password hash [default: 4096 for a new user, otherwise unchanged]
+    #[arg(long, value_parser = value_parser!(u32).range(4096..=16_384))]
+    pub iterations: Option<u32>,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
+
+fn scram_mechanism(text: &str) -> Result<ScramMechanism, &'static str> {
+    match sasl_mechanism(text) {
+        Ok(SaslMechanism::Scram(mechanism)) => Ok(mechanism),
+        _ => Err("must be SCRAM-SHA-256 or SCRAM-SHA-512; PLAIN accepts the password of either"),
+    }
+}
 
 /// The iterations of each mechanism of a user.
 type Credentials = BTreeMap<ScramMechanism, u32>;

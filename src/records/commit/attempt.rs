@@ -116,7 +116,7 @@ impl Drop for Attempt {
 impl Attempt {
     /// On a new connection.
     fn for_tests() -> (Arc<Attempt>, Arc<ConnectionEnd>) {
-        let connection = crate::server::ClientMeter::new([127, 0, 0, 1].into(), "test".into()).end;
+        let connection = crate::server::ConnectionState::new([127, 0, 0, 1].into(), "test".into()).end;
         (Arc::new(Attempt::new(connection.clone(), Duration::from_secs(30), Duration::ZERO)), connection)
     }
 }

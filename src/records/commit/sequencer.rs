@@ -17,7 +17,7 @@ use crate::replica::LocalShard;
 use crate::rpc::RpcResponse;
 use crate::runtime::now_ms;
 use crate::shard::entry::encode_append_entry;
-use crate::shard::{AddedEntry, EntryOutcome, MirrorEntry, ObjectAppend, PRODUCER_BYTES, ShardEntry, ShardState};
+use crate::shard::{EntryOutcome, MirrorEntry, ObjectAppend, PRODUCER_BYTES, ShardEntry, ShardState};
 use crate::simulated::{self, has_mutant};
 use crate::types::{BrokerEpoch, BrokerId, FormatLevel, ShardId, Stream};
 
@@ -148,10 +148,8 @@ impl Sequencers {
             Ok(ShardEntry::Append { .. }) => {
                 drop(respond_to.send(RpcResponse::Rejected("appends need a commit request".into())))
             }
-            Err(e) if AddedEntry::decode(&payload).is_none() => {
-                drop(respond_to.send(RpcResponse::Rejected(e.to_string())))
-            }
-            _ => self.enqueue(shard, SequencerRequest::Entry { payload, respond_to }),
+            Err(e) => drop(respond_to.send(RpcResponse::Rejected(e.to_string()))),
+            Ok(_) => self.enqueue(shard, SequencerRequest::Entry { payload, respond_to }),
         }
         response
     }
@@ -263,7 +261,7 @@ impl Sequencer {
             return true;
         }
         self.proposed_fence = below;
-        self.propose(AddedEntry::FenceStamps { below }.encode(), None, Duration::ZERO, oneshot::channel().0).await
+        self.propose(ShardEntry::FenceStamps { below }.encode(), None, Duration::ZERO, oneshot::channel().0).await
     }
 
     /// Makes the shard reject the new producers of the following append if they have no memory, or else accept them.

@@ -64,7 +64,7 @@ async fn a_full_queue_rejects_requests_of_clients_and_delays_the_others() {
 async fn a_new_leader_refuses_a_stamp_below_the_fence_in_the_log() {
     let (cluster, shard, sequencers, _dir) = start_leader().await;
     let term = shard.group.leadership().borrow().term;
-    let fence = shard.group.propose(AddedEntry::FenceStamps { below: 20 }.encode(), term);
+    let fence = shard.group.propose(ShardEntry::FenceStamps { below: 20 }.encode(), term);
     fence.await.unwrap().await.unwrap();
     let commit = |applied| sequencers.commit(shard.id, append(1, 1, 0).encode(), Some(Stamp { applied, change: 0 }));
     assert_eq!(commit(19).await, Ok(RpcResponse::NotLeader { leader: Some(NodeId(1)) }));

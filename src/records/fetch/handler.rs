@@ -29,7 +29,7 @@ use crate::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
 use crate::protocol::{self, ErrorCode, fetch};
 use crate::replica::ReplicaReader;
 use crate::security::Permissions;
-use crate::server::{ClientMeter, FetchedEnd};
+use crate::server::{ConnectionState, FetchedEnd};
 use crate::types::ResponseMemory;
 use crate::zone::{self, ZoneMapping};
 
@@ -92,7 +92,7 @@ impl FetchService {
         memory: &ResponseMemory,
         permissions: &Permissions,
         poll_time_max: Duration,
-        client: &ClientMeter,
+        client: &ConnectionState,
     ) -> Result<BufList, protocol::ProtocolError> {
         let request: FetchRequest = protocol::decode(version, body)?;
         client.set_rack(&request.rack_id);
@@ -136,7 +136,7 @@ impl FetchService {
         params: &FetchParams,
         locations: &[LocationResult],
         partitions: &[FetchPartition],
-        client: &ClientMeter,
+        client: &ConnectionState,
     ) {
         let with_records = partitions.iter().enumerate().filter(|(_, partition)| !partition.records.is_empty());
         let served = with_records.filter_map(|(at, partition)| Some((at, locations[at].ok()?, partition)));
@@ -156,7 +156,7 @@ impl FetchService {
         params: &mut FetchParams,
         locations: &[LocationResult],
         lookups: &mut [LookupResult],
-        client: &ClientMeter,
+        client: &ConnectionState,
     ) -> Vec<Location> {
         let (Some(direct), Some(lookup)) = (&self.direct_reads, lookup) else { return Vec::new() };
         // Boxed, because it would enlarge the future of every Fetch.

@@ -24,7 +24,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::fetch::FetchPartition;
 use crate::replica::{FetchedPointers, QueryKind, QueryResponse};
 use crate::runtime::with_low_priority;
-use crate::server::ClientMeter;
+use crate::server::ConnectionState;
 use crate::types::ResponseMemory;
 
 /// Queries for one partition of a request after the first. If all of them find only empty batches, the last of these is
@@ -48,7 +48,7 @@ impl FetchService {
         locations: &[LocationResult],
         mut lookups: Vec<LookupResult>,
         memory: &ResponseMemory,
-        client: &ClientMeter,
+        client: &ConnectionState,
     ) -> Vec<FetchPartition> {
         self.limit_replays(params, &mut lookups);
         let (bytes, is_catching_up) = expected_bytes(params, &lookups);
@@ -94,7 +94,7 @@ impl FetchService {
         params: &FetchParams,
         locations: &[LocationResult],
         lookups: Vec<LookupResult>,
-        client: &ClientMeter,
+        client: &ConnectionState,
     ) -> Vec<FetchPartition> {
         let mut remaining_bytes = params.bytes_max;
         let (mut has_records, mut has_only_extents) = (false, true);

@@ -9,7 +9,7 @@ use crate::fetch::FetchService;
 use crate::fetch::locate::PartitionLocation;
 use crate::fetch::request::FetchParams;
 use crate::metadata::{RootState, slice_of};
-use crate::server::{ClientMeter, RedirectUse};
+use crate::server::{ConnectionState, RedirectUse};
 use crate::types::{BrokerId, Offset};
 use crate::zone;
 
@@ -23,7 +23,7 @@ impl FetchService {
         params: &FetchParams,
         location: &PartitionLocation,
         offset: Offset,
-        client: &ClientMeter,
+        client: &ConnectionState,
     ) -> Result<Option<BrokerId>, OutdatedMetadata> {
         let Some(zone) = &params.other_zone else { return Ok(None) };
         let used = client.record_redirect(location.partition, offset);

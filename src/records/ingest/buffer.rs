@@ -1,5 +1,4 @@
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -7,7 +6,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
-use crate::ingest::TopicPaths;
 use crate::ingest::put_token_bucket::PutTokenBucket;
 use crate::metrics::RequestTrace;
 use crate::types::StorageClass;
@@ -91,8 +89,6 @@ impl PutShare {
 pub struct Ingest {
     put_share: PutShare,
     queues: BTreeMap<StorageClass, mpsc::Sender<IngestCall>>,
-    /// The wrapper keeps the auto traits that this type was released with.
-    paths: Arc<AssertUnwindSafe<TopicPaths>>,
 }
 
 impl Ingest {
@@ -100,17 +96,7 @@ impl Ingest {
     /// handle has been dropped and the last buffer is sealed. All classes share one budget.
     pub fn start(
         config: IngestConfig,
-        classes: impl IntoIterator<Item = StorageClass>,
-        uploads: mpsc::Sender<SealedBuffer>,
-    ) -> Ingest {
-        let classes = classes.into_iter().map(|class| (class, uploads.clone()));
-        Ingest::start_with_uploaders(config, classes, TopicPaths::default())
-    }
-
-    pub(crate) fn start_with_uploaders(
-        config: IngestConfig,
         classes: impl IntoIterator<Item = (StorageClass, mpsc::Sender<SealedBuffer>)>,
-        paths: TopicPaths,
     ) -> Ingest {
         let budget = match config.put_budget {
             Some(budget) => PutTokenBucket::new(budget.per_second, budget.capacity, Instant::now()),
@@ -124,11 +110,7 @@ impl Ingest {
             tokio::spawn(buffer.run(calls));
             (class, queue)
         };
-        Ingest { put_share, queues: classes.into_iter().map(start).collect(), paths: Arc::new(AssertUnwindSafe(paths)) }
-    }
-
-    pub(crate) fn paths(&self) -> &TopicPaths {
-        &self.paths
+        Ingest { put_share, queues: classes.into_iter().map(start).collect() }
     }
 
     pub fn put_share(&self) -> &PutShare {

@@ -35,7 +35,7 @@ impl Load {
         let objects = Arc::new(AtomicUsize::new(0));
         tokio::spawn(store_objects(uploads, objects.clone()));
         let config = IngestConfig { put_budget, object_bytes: 1 << 20 };
-        let ingest = Ingest::start(config, [StorageClass::Regional], sealed);
+        let ingest = Ingest::start(config, [(StorageClass::Regional, sealed)]);
         Load { ingest, in_flight: Arc::default(), objects }
     }
 
@@ -119,7 +119,7 @@ async fn with_a_slow_store_only_full_buffers_are_uploaded_beside_others() {
     let (sealed, mut uploads) = mpsc::channel(1);
     let record = sent_batch(&Arc::default()).0.batch.bytes().len();
     let config = IngestConfig { put_budget: None, object_bytes: 5 * record };
-    let ingest = Ingest::start(config, [StorageClass::Regional], sealed);
+    let ingest = Ingest::start(config, [(StorageClass::Regional, sealed)]);
     tokio::spawn(submit_every_millisecond(ingest));
     // These uploads never end.
     let mut in_progress = Vec::new();
@@ -183,7 +183,7 @@ async fn objects_are_full_if_they_fill_faster_than_the_budget_has_tokens() {
     let record = sent_batch(&Arc::default()).0.batch.bytes().len();
     let put_budget = Some(PutBudget { per_second: PER_SECOND as f64, capacity: 36_000.0 });
     let ingest =
-        Ingest::start(IngestConfig { put_budget, object_bytes: 70 * record }, [StorageClass::Regional], sealed);
+        Ingest::start(IngestConfig { put_budget, object_bytes: 70 * record }, [(StorageClass::Regional, sealed)]);
     let put_share = ingest.put_share().clone();
     tokio::spawn(submit_every_millisecond(ingest));
     let mut batches = Vec::new();
@@ -236,7 +236,7 @@ async fn latencies(brokers: usize, puts_per_second: f64, put: fn() -> Duration) 
     let start = |_| {
         let (sealed, uploads) = mpsc::channel(1);
         tokio::spawn(acknowledge(uploads, put));
-        Ingest::start(IngestConfig { put_budget, object_bytes: 4 << 20 }, [StorageClass::Regional], sealed)
+        Ingest::start(IngestConfig { put_budget, object_bytes: 4 << 20 }, [(StorageClass::Regional, sealed)])
     };
     let ingests: Vec<Ingest> = (0..brokers).map(start).collect();
     let in_flight = Arc::default();

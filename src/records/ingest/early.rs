@@ -187,7 +187,6 @@ impl EarlyAcks {
                     this.records_lost.fetch_add(records, Relaxed);
                     if let Some(omitted) = this.loss_log.admit() {
                         error!(
-                            target: "milepost::produce::early",
                             ?partition,
                             records,
                             ?result,

@@ -224,7 +224,7 @@ impl Routes {
         let loads = std::mem::take(&mut state.loads);
         let dollars = state.model.dollars(loads, elapsed.as_secs_f64());
         if state.auto.update(dollars, elapsed.div_duration_f64(auto_class::interval()) as u32) {
-            info!(target: "milepost::produce::routes", uses_journal = !state.auto.uses_bucket, reason = state.auto.reason(), "storage class auto changed");
+            info!(uses_journal = !state.auto.uses_bucket, reason = state.auto.reason(), "storage class auto changed");
         }
         state
     }
@@ -258,18 +258,12 @@ impl TopicPaths {
         window: &ProducerWindow,
         deadline: Instant,
     ) -> ChosenRoutes {
-        if let Some(routes) = &self.routes {
-            routes.promote(topics, window);
-            return routes.enter(topics, deadline).await;
-        }
-        let (_, guard) = watch::channel(());
-        topics.iter().map(|(topic, load)| (*topic, (Route::Bucket(load.class.bucket()), guard.clone()))).collect()
+        self.routes.promote(topics, window);
+        self.routes.enter(topics, deadline).await
     }
 
     pub(crate) fn class_status(&self) -> ClassStatus {
-        let TopicPaths { routes: Some(routes), early: Some(early), .. } = self else {
-            return ClassStatus { obstacle: Some("there is no journal".to_owned()), ..ClassStatus::default() };
-        };
+        let TopicPaths { routes, early, .. } = self;
         let (journal, state) = (&routes.journal, routes.state());
         ClassStatus {
             journal_bytes: journal.segments.bytes(),

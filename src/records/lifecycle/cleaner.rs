@@ -16,7 +16,7 @@ use crate::lifecycle::cleaned_extents::CleanerOutput;
 use crate::lifecycle::cleaning_pass::{LedPartition, Pass, PassError, RepairScope};
 use crate::lifecycle::cleaning_planner::{DuePartition, Pauses, TopicCleaning, next_group};
 use crate::lifecycle::cost_budget::CostBudget;
-use crate::lifecycle::log_cleaner::{CleaningError, KeyOffsetMap, MAP_BYTES_DEFAULT, PassOptions};
+use crate::lifecycle::log_cleaner::{CleaningError, KeyOffsetMap, PassOptions};
 use crate::lifecycle::merge_planner::extents;
 use crate::lifecycle::metrics::CleanerMetrics;
 use crate::lifecycle::publisher::ObjectPublisher;
@@ -94,12 +94,8 @@ impl History {
 
 impl LogCleaner {
     /// Cleans the partition with the highest share of dirty bytes first, together with others if it is small.
-    pub async fn run(self) {
-        self.run_with(MAP_BYTES_DEFAULT, Duration::ZERO).await;
-    }
-
-    /// The same with a key map of this size. Few dirty bytes are cleaned once per `interval`.
-    pub(crate) async fn run_with(mut self, map_bytes: usize, interval: Duration) {
+    /// `map_bytes` is the size of the key map. Few dirty bytes are cleaned once per `interval`.
+    pub(crate) async fn run(mut self, map_bytes: usize, interval: Duration) {
         self.catch_up_cache = self.catch_up_cache.by_pages();
         let mut clock = StoreClock::default();
         let mut configs = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), TopicCleaning::of)

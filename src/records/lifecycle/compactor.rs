@@ -47,10 +47,6 @@ pub struct Compactor {
 }
 
 impl Compactor {
-    pub async fn run(self) {
-        run_compaction(Arc::new(JobRunner::new(self)), Duration::ZERO, Arc::default()).await;
-    }
-
     pub(super) fn led_shards(&self) -> Vec<Arc<LocalShard>> {
         self.shards.all().into_iter().filter(|shard| shard.group.leadership().borrow().is_ready).collect()
     }

@@ -67,11 +67,6 @@ impl CostBudget {
         self.metrics.spent.load(Ordering::Relaxed) >= budget
     }
 
-    /// Adds the price of a job: one PUT, and the GETs if readers have not fetched the objects yet.
-    pub fn spend(&self, job: &CompactionJob) {
-        self.metrics.spent.fetch_add(self.price(1, job.gets()), Ordering::Relaxed);
-    }
-
     /// Adds the price of one merge, or of the jobs of a window. A window reads each write-ahead object once.
     pub(super) fn spend_on_jobs(&self, jobs: &[CompactionJob]) {
         let pointers = jobs.iter().flat_map(|job| &job.inputs).flat_map(|input| &input.pointers);
@@ -142,14 +137,13 @@ mod tests {
         let uploads = Arc::new(UploadCounters::default());
         let budget =
             CostBudget { uploads: uploads.clone(), percent: 50.0, metrics: Arc::default(), started: Instant::now() };
-        let job = CompactionJob { level: 1, inputs: Vec::new() };
-        (0..2_000).for_each(|_| budget.spend(&job));
+        (0..2_000).for_each(|_| budget.spend_on_requests(1, 0));
         assert!(budget.is_exhausted());
         assert_eq!([999_999, 1_000_000].map(|pointers| budget.allows_jobs(pointers)), [false, true]);
         uploads.objects.store(3, Ordering::Relaxed);
         assert!(!budget.is_exhausted());
-        budget.spend(&job);
-        budget.spend(&job);
+        budget.spend_on_requests(1, 0);
+        budget.spend_on_requests(1, 0);
         assert!(budget.is_exhausted());
         tokio::time::advance(std::time::Duration::from_secs(60)).await;
         assert!(!budget.is_exhausted());

@@ -7,7 +7,7 @@ use crate::commit::Sequencers;
 use crate::fetch::{load_batches, load_index, split_batches};
 use crate::replica::LocalShard;
 use crate::runtime::{now_ms, spawn_blocking};
-use crate::shard::{AddedEntry, BatchPointer, ShardState};
+use crate::shard::{BatchPointer, ShardEntry, ShardState};
 use crate::types::Timestamp;
 
 const TOLERANCE_MS: Timestamp = 60_000;
@@ -25,7 +25,7 @@ pub(super) async fn limit_append_times(shard: &LocalShard, sequencers: &Sequence
     let state = shard.replica().read(ShardState::clone);
     let limit = future_after(store_time);
     if let Ok(true) = spawn_blocking(move || state.has_append_time_after(limit)).await {
-        let entry = AddedEntry::LimitAppendTimes { time: store_time.max(now_ms()) };
+        let entry = ShardEntry::LimitAppendTimes { time: store_time.max(now_ms()) };
         let response = sequencers.propose(shard.id, entry.encode()).await;
         warn!(shard = shard.id.0, ?response, "append times were in the future, setting them back");
     }

@@ -144,12 +144,9 @@ pub struct GarbageCollector {
 impl GarbageCollector {
     /// Runs on every broker; works only while this broker leads the root shard. A new leader continues from the stored
     /// cycle of the previous one.
-    pub async fn run(self) {
-        self.run_reporting(None, Duration::ZERO).await;
-    }
-
-    /// As [`Self::run`]. Referenced objects that the store lacks are reported to `damaged`.
-    pub(crate) async fn run_reporting(self, damaged: Option<Arc<DamagedObjects>>, restore_window: Duration) {
+    ///
+    /// Referenced objects that the store lacks are reported to `damaged`.
+    pub(crate) async fn run(self, damaged: Arc<DamagedObjects>, restore_window: Duration) {
         let mut previous: Option<PreviousCycle> = None;
         let mut next = Instant::now();
         loop {
@@ -164,7 +161,7 @@ impl GarbageCollector {
             if previous.is_none() {
                 previous = self.resume().await;
             }
-            let result = self.run_cycle(&mut previous, damaged.as_deref(), restore_window).await;
+            let result = self.run_cycle(&mut previous, &damaged, restore_window).await;
             // After a failure, usually a shard had no leader for a moment.
             next = Instant::now() + self.interval / 10;
             next = previous.as_ref().map_or(next, |previous| previous.usable_at.max(next));
@@ -200,7 +197,7 @@ impl GarbageCollector {
     async fn run_cycle(
         &self,
         last: &mut Option<PreviousCycle>,
-        damaged: Option<&DamagedObjects>,
+        damaged: &DamagedObjects,
         restore_window: Duration,
     ) -> Result<(), CycleError> {
         let previous = last.as_ref().filter(|last| last.usable_at <= Instant::now()).map(|last| &last.cycle);
@@ -214,7 +211,7 @@ impl GarbageCollector {
         };
         let horizon = window.advance(&mut cycle, previous).await?;
         let mut result = self.sweep(&owner, &mut cycle, previous, horizon.as_ref()).await;
-        if let (Ok(()), Some(last), Some(damaged)) = (&result, last.as_ref(), damaged) {
+        if let (Ok(()), Some(last)) = (&result, last.as_ref()) {
             self.report_missing(&cycle, &last.cycle, damaged).await;
         }
         if previous.is_some() {

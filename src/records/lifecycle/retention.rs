@@ -22,7 +22,7 @@ use crate::metadata::{Cluster, Topic};
 use crate::replica::{LocalShard, LocalShards};
 use crate::rpc::RpcResponse;
 use crate::runtime::spawn_blocking;
-use crate::shard::{AddedEntry, BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
+use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
 use crate::simulated;
 use crate::storage::ObjectStore;
 use crate::types::{FormatLevel, Offset, Partition, ShardId, Timestamp, TopicId};
@@ -215,7 +215,7 @@ async fn due_checks(
 async fn expire_tombstones(shard: &LocalShard, sequencers: &Sequencers) {
     let is_leader = shard.group.leadership().borrow().is_ready;
     if is_leader && shard.replica().read(|state| state.groups().has_unlimited_tombstones()) {
-        let _ = sequencers.propose(shard.id, AddedEntry::LimitTombstones {}.encode()).await;
+        let _ = sequencers.propose(shard.id, ShardEntry::LimitTombstones.encode()).await;
     }
 }
 

@@ -159,10 +159,7 @@ impl<'a> Sweep<'a> {
         self.metrics.objects_kept.store(objects_kept, Relaxed);
         self.metrics.bytes_kept.store(bytes_kept, Relaxed);
         self.metrics.bytes_unreferenced.store(one_copy.saturating_sub(referenced_bytes), Relaxed);
-        info!(
-            target: "milepost::lifecycle::garbage_collector",
-            objects_deleted, bytes_deleted, objects_kept, bytes_kept, "garbage collection complete"
-        );
+        info!(objects_deleted, bytes_deleted, objects_kept, bytes_kept, "garbage collection complete");
     }
 }
 

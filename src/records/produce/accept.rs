@@ -111,7 +111,7 @@ impl ProduceService {
             };
             if let Ok((resolved, _)) = &resolved {
                 let records = topic.partitions.iter().map(|partition| partition.records.len());
-                client.meter.add_received(resolved.id, records.sum());
+                client.state.add_received(resolved.id, records.sum());
             }
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
@@ -234,7 +234,6 @@ impl ProduceService {
         let sequenced = self.check_sequences(partition, &batches, validation)?;
         let attempt = self.partition_attempt(shard, partition, &batches, validation)?;
         let is_early = config.acknowledges_early
-            && self.ingest.paths().early.is_some()
             && validation.acks == 1
             && batches.iter().all(|batch| producer_sequence(batch).is_none());
         Ok(AcceptedPartition {

@@ -35,13 +35,13 @@ use tokio::time::Instant;
 
 use crate::batch::BufList;
 use crate::commit::{Attempt, CommitLanes, InFlightBarrier, SlotResolver, TxnMarkerClient};
-use crate::ingest::Ingest;
+use crate::ingest::{Ingest, TopicPaths};
 use crate::metadata::{Cluster, RootState};
 use crate::metrics::RequestTrace;
 use crate::protocol::{ErrorCode, ProtocolError, produce};
 use crate::replica::LocalShards;
 use crate::security::Permissions;
-use crate::server::ClientMeter;
+use crate::server::ConnectionState;
 use crate::upload::FailedSequences;
 
 pub use frame::ProduceFrame;
@@ -62,6 +62,7 @@ pub struct ProduceService {
     pub cluster: Cluster,
     pub slots: Arc<SlotResolver>,
     pub ingest: Ingest,
+    pub(crate) paths: TopicPaths,
     pub failed_sequences: Arc<FailedSequences>,
     pub lanes: Arc<CommitLanes>,
     /// The requests with batches that are still waiting for their commit results.
@@ -76,7 +77,7 @@ pub struct ProduceService {
 #[derive(Clone, Copy)]
 pub(crate) struct ProducingClient<'a> {
     pub permissions: &'a Permissions,
-    pub meter: &'a ClientMeter,
+    pub state: &'a ConnectionState,
     pub zone: &'a (dyn Fn(&RootState) -> Option<String> + Sync),
     /// False for the broker's own writes, which always come to this broker.
     pub can_move: bool,
@@ -95,7 +96,7 @@ pub enum ProduceOutcome {
 
 impl ProduceService {
     fn lacks_store(&self) -> bool {
-        self.ingest.paths().store.as_ref().is_some_and(|store| store.is_unreachable())
+        self.paths.store.is_unreachable()
     }
 
     /// Until a retry may succeed. Some clients give up after a few retries. In librdkafka 2.16 the backoff overflows with the
@@ -117,10 +118,10 @@ impl ProduceService {
         body: Bytes,
         frame: ProduceFrame,
         permissions: &Permissions,
-        client: &ClientMeter,
+        client: &ConnectionState,
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         self.start_for(
-            ProducingClient { permissions, meter: client, zone: &|_| None, can_move: false, is_java: false },
+            ProducingClient { permissions, state: client, zone: &|_| None, can_move: false, is_java: false },
             version,
             body,
             frame,
@@ -137,20 +138,20 @@ impl ProduceService {
     ) -> Result<BoxFuture<'static, Result<ProduceOutcome, ProtocolError>>, ProtocolError> {
         let request = produce::decode(version, body, &produce::ProduceLimits::default())?;
         let acks = request.acks;
-        let in_window = client.meter.window.enter(&request);
+        let in_window = client.state.window.enter(&request);
         let client_timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
         let timeout = if acks == 0 { NO_TIMEOUT } else { client_timeout.clamp(accept::TIMEOUT_MIN, TIMEOUT_MAX) };
         let memory = frame.memory.clone();
         let is_refused = self.lacks_store();
         if acks == 0 {
             // No retry overtakes these requests, and a close would lose those in the socket.
-            client.meter.end.leave_service_epoch();
+            client.state.end.leave_service_epoch();
         } else {
-            client.meter.end.join_service_epoch(|| self.cluster.watch_service_epoch());
+            client.state.end.join_service_epoch(|| self.cluster.watch_service_epoch());
         }
         // During a pause of the process, the request may have waited in its socket.
         let age = RequestTrace::current_age() + self.cluster.pauses().recent();
-        let attempt = (acks != 0).then(|| Arc::new(Attempt::new(client.meter.end.clone(), client_timeout, age)));
+        let attempt = (acks != 0).then(|| Arc::new(Attempt::new(client.state.end.clone(), client_timeout, age)));
         let accepted = self.accept_request(version, request, frame, client, attempt).await;
         let this = self.clone();
         Ok(Box::pin(async move {
@@ -164,8 +165,7 @@ impl ProduceService {
                     this.delay_refusal(timeout).await;
                 }
                 if topics.iter().any(|topic| topic.strict.is_some()) {
-                    let waiting =
-                        strict::wait_for_archive(&this.cluster, &this.ingest.paths().strict_memory, topics, deadline);
+                    let waiting = strict::wait_for_archive(&this.cluster, &this.paths.strict_memory, topics, deadline);
                     // The box keeps the future of other requests small.
                     let Some(results) = Box::pin(waiting).await else {
                         return Ok(ProduceOutcome::Close(ErrorCode::RequestTimedOut));

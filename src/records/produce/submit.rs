@@ -70,9 +70,9 @@ impl ProduceService {
             let load = topics.entry((partition.topic, shard)).or_insert(TopicLoad { class, is_relaxed, bytes: 0 });
             load.bytes += batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
         }
-        let routes = self.ingest.paths().choose_routes(&mut topics, &client.meter.window, limit.deadline).await;
+        let routes = self.paths.choose_routes(&mut topics, &client.state.window, limit.deadline).await;
         let needs_speed = topics.values().any(|load| load.class == TopicClass::Journal);
-        let may_wait = !needs_speed && client.meter.window.has_pipelined();
+        let may_wait = !needs_speed && client.state.window.has_pipelined();
         let has_response = limit.attempt.is_some();
         let memory = self.admit(&mut partitions, &routes, memory, limit).await;
         let (mut early, mut tickets) = (BTreeMap::<ShardId, Vec<_>>::new(), BTreeMap::new());
@@ -106,7 +106,6 @@ impl ProduceService {
         mut memory: MemoryPermit,
         AdmissionLimit { attempt, deadline }: AdmissionLimit<'_>,
     ) -> MemoryPermit {
-        let Some(store) = &self.ingest.paths().store else { return memory };
         for class in StorageClass::ALL {
             let is_in_class = |of: &&AcceptedPartition| {
                 routes.get(&(of.partition.topic, of.shard)).is_some_and(|(route, _)| *route == Route::Bucket(class))
@@ -116,7 +115,7 @@ impl ProduceService {
             if bytes == 0 {
                 continue;
             }
-            let window = store.windows.get(UploadKind::Produced(class));
+            let window = self.paths.store.windows.get(UploadKind::Produced(class));
             let admitted = tokio::select! {
                 biased;
                 admitted = window.admit(bytes) => Some(admitted),
@@ -146,15 +145,14 @@ impl ProduceService {
         shard: ShardId,
         partitions: Vec<&mut Checked>,
     ) -> Option<Arc<Ticket>> {
-        let early = self.ingest.paths().early.as_ref()?;
+        let early = &self.paths.early;
         let Some((ticket, view)) = early.admit(shard).await else {
             partitions.into_iter().for_each(|checked| *checked = Err(ErrorCode::NotEnoughReplicas.into()));
             return None;
         };
         let zone = (client.zone)(&view);
         let serving = view.serving_brokers(zone.as_deref());
-        let has_store = self.ingest.paths().store.as_ref().is_none_or(|store| store.has_lease());
-        let is_keeping_up = has_store && early.is_keeping_up(shard);
+        let is_keeping_up = self.paths.store.has_lease() && early.is_keeping_up(shard);
         for checked in partitions {
             let Ok(accepted) = checked else { continue };
             match view.shard(shard).and_then(|shard| serving(shard, slice_of(&accepted.partition))) {
@@ -176,17 +174,14 @@ impl ProduceService {
             // During shutdown the batches are dropped, and their result receivers fail.
             match route {
                 Route::Journal => {
-                    let routes = self.ingest.paths().routes.as_ref().expect("they have chosen the journal");
                     let call = ChunkCall { batches: call.batches, trace: call.trace, may_wait: submission.may_wait };
-                    _ = routes.chunks.send(call).await;
+                    _ = self.paths.routes.chunks.send(call).await;
                 }
                 Route::Bucket(class) => _ = self.ingest.submit(class, call).await,
             }
         }
-        if let Some(early) = &self.ingest.paths().early
-            && !submission.early_batches.is_empty()
-        {
-            early.follow(submission.early_batches);
+        if !submission.early_batches.is_empty() {
+            self.paths.early.follow(submission.early_batches);
         }
     }
 }

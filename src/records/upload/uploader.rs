@@ -123,11 +123,7 @@ type Uploaded = (StoredObject, Instant, OwnedSemaphorePermit);
 
 impl Uploader {
     /// Runs until the queue is closed and every object has been submitted.
-    pub async fn run(self, buffers: mpsc::Receiver<SealedBuffer>) {
-        self.run_stream(Stream::Main, buffers).await;
-    }
-
-    pub(crate) async fn run_stream(self, stream: Stream, mut buffers: mpsc::Receiver<SealedBuffer>) {
+    pub(crate) async fn run(self, stream: Stream, mut buffers: mpsc::Receiver<SealedBuffer>) {
         let this = Arc::new(self);
         let limits = [OBJECTS_IN_FLIGHT_MAX, UPLOADS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
         let mut uploads: FuturesOrdered<JoinHandle<Option<Uploaded>>> = FuturesOrdered::new();
@@ -179,8 +175,7 @@ impl Uploader {
         // Directory buckets need one buffer. Otherwise each attempt at each bucket would make its own copy.
         let bytes = if buffer.class == StorageClass::Zonal { bytes.into_joined() } else { bytes };
         let (store, deadline) = (&*self.store, Instant::now() + put_timeout);
-        let put =
-            Durable::put_hedged_in_turn(store, &self.paths, id, bytes.clone(), deadline, &self.hedger, Some(&turn));
+        let put = Durable::put_hedged(store, &self.paths, id, bytes.clone(), deadline, &self.hedger, Some(&turn));
         let mut stored = tokio::select! {
             biased;
             stored = put => stored,
@@ -198,9 +193,7 @@ impl Uploader {
             }
             // The store accepts other objects, and these would wait behind this one for ever.
             let is_lasting = self.acceptance.duration() > put_timeout;
-            if is_lasting && matches!(error, StorageError::Refused { .. })
-                || matches!(error, StorageError::AlreadyExists { .. })
-            {
+            if is_lasting && error.is_refusal() || matches!(error, StorageError::AlreadyExists { .. }) {
                 error!(%error, sequence, "object refused: its records with acks=0 or an early acknowledgement are lost");
                 return None;
             }

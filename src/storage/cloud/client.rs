@@ -100,14 +100,16 @@ async fn gcs_token(variables: Variables, service: CloudService) -> Result<Token,
     if let Some(token) = variables.get("GOOGLE_BEARER_TOKEN") {
         builder = builder.with_bearer_token(token);
     } else if let Some(key) = variables.get("GOOGLE_SERVICE_ACCOUNT_KEY") {
-        builder = builder.with_service_account_key(key.trim_start_matches('\u{feff}'));
+        builder = builder.with_service_account_key(input::trim(key));
     } else if let Some(file) = [FILE, "GOOGLE_SERVICE_ACCOUNT_PATH"].iter().find_map(|name| variables.get(*name)) {
         // The library's error has the path, which is a secret if the variable holds the content by mistake.
         let content = tokio::fs::read(file).await.map_err(|e| format!("the file in {FILE}: {e}"))?;
-        // The library reads only UTF-8 without a BOM.
-        builder = match input::decode(&content).filter(|text| text.as_bytes() != content) {
-            Some(key) => builder.with_service_account_key(key),
-            None => builder.with_application_credentials(file),
+        let text = input::decode(&content).ok_or_else(|| format!("the file in {FILE} must be text in UTF-8"))?;
+        // The library takes a user's credentials only as a path, and reads that file as UTF-8 without a BOM.
+        builder = if text.as_bytes() == content {
+            builder.with_application_credentials(file)
+        } else {
+            builder.with_service_account_key(text)
         };
     }
     let client = builder.with_http_connector(service).with_retry(retries(TOKEN_RETRIES)).build();

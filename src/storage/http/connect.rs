@@ -17,7 +17,7 @@ use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use rand::seq::SliceRandom;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tower_service::Service;
@@ -103,17 +103,28 @@ impl Connector {
             }
             Some(_) => return Err("HTTPS_PROXY must be an http:// URL".into()),
         };
-        let cause = match timeout(CONNECT_TIMEOUT, connecting).await {
+        let error: BoxError = match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => return Ok(reset_on_close(connection)),
-            Ok(Err(error)) => with_causes(&*error),
-            Err(_) => format!("no connection within {CONNECT_TIMEOUT:?}"),
+            Ok(Err(error)) => error,
+            Err(_) => format!("no connection within {CONNECT_TIMEOUT:?}").into(),
         };
-        let advice = if cause.contains("UnknownIssuer") {
+        let cause = with_causes(&*error);
+        let advice = if is_unknown_issuer(&*error) {
             "add its CA to SSL_CERT_FILE"
         } else {
             "check the address and the network"
         };
         Err(format!("{route}: {cause}: {advice}").into())
+    }
+}
+
+fn is_unknown_issuer(error: &(dyn Error + 'static)) -> bool {
+    // The `source` of an `io::Error` skips the error that it wraps.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(inner) => is_unknown_issuer(inner),
+        None => {
+            matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)))
+        }
     }
 }
 

@@ -113,6 +113,9 @@ impl<T: Clone + Send + 'static> CredentialsCache<T> {
         let may_pass = (is_rejected || response.status == 403 && is_renewing) && self.observed.has_succeeded();
         match response.classify(attempt) {
             StorageError::Refused { operation, reason } if may_pass => StorageError::Retryable { operation, reason },
+            StorageError::Denied { operation, reason, .. } => {
+                StorageError::Denied { operation, reason, is_transient: may_pass }
+            }
             error => error,
         }
     }

@@ -14,8 +14,6 @@ use crate::storage::http::{Attempt, HttpError, header};
 /// Longer texts of a server are cut.
 const TEXT_CHARS_MAX: usize = 500;
 
-const GRANT: &str = "grant the permission to";
-
 /// A response that reports an error.
 #[derive(Debug, Clone, Default)]
 pub struct ErrorResponse {
@@ -129,24 +127,36 @@ impl ErrorResponse {
             | (_, "RequestTimeTooSkewed" | "InternalError" | "ServiceUnavailable", _) => {
                 StorageError::retryable(operation, self)
             }
-            _ => refused(&self.advice(attempt)),
+            _ => match self.advice(attempt) {
+                Some(advice) => refused(&advice),
+                None => {
+                    StorageError::denied(operation, format!("{self}: grant the permission to {}", permission(attempt)))
+                }
+            },
         }
     }
 
-    fn advice(&self, attempt: Attempt<'_>) -> String {
+    /// `None` if only a permission is missing.
+    fn advice(&self, attempt: Attempt<'_>) -> Option<String> {
         let is_elsewhere = matches!(self.status, 300..400) || self.code == "AuthorizationHeaderMalformed";
-        match (&self.region, &self.location, attempt) {
-            (Some(region), ..) if is_elsewhere => format!("set region={region} in the store's URL"),
-            (_, Some(location), _) if is_elsewhere => format!("redirected to {location}: correct the endpoint"),
+        Some(match (&self.region, &self.location) {
+            (Some(region), _) if is_elsewhere => format!("set region={region} in the store's URL"),
+            (_, Some(location)) if is_elsewhere => format!("redirected to {location}: correct the endpoint"),
             _ if self.rejects_credentials(attempt) => "check the credentials".to_owned(),
             _ if self.code == "AuthorizationFailure" => {
                 "check the credentials and the account's network rules".to_owned()
             }
             _ if self.status != 403 => "check the store's URL".to_owned(),
-            (.., Attempt::Put { .. }) => format!("{GRANT} create objects, or set `sse` if a policy of S3 requires it"),
-            (.., Attempt::Get(..) | Attempt::Head(_)) => format!("{GRANT} read objects"),
-            (.., Attempt::List | Attempt::Delete) => format!("{GRANT} {} objects", attempt.operation()),
-        }
+            _ => return None,
+        })
+    }
+}
+
+fn permission(attempt: Attempt<'_>) -> String {
+    match attempt {
+        Attempt::Put { .. } => "create objects, or set `sse` if a policy of S3 requires it".to_owned(),
+        Attempt::Get(..) | Attempt::Head(_) => "read objects".to_owned(),
+        Attempt::List | Attempt::Delete => format!("{} objects", attempt.operation()),
     }
 }
 
@@ -163,11 +173,6 @@ impl fmt::Display for ErrorResponse {
 
 pub fn request_id(headers: &HeaderMap) -> Option<&str> {
     ["x-amz-request-id", "x-ms-request-id", "x-guploader-uploadid"].into_iter().find_map(|name| header(headers, name))
-}
-
-/// Whether only the permission for this kind of request is missing, so that others may succeed.
-pub fn is_denied(error: &StorageError) -> bool {
-    matches!(error, StorageError::Refused { reason, .. } | StorageError::Retryable { reason, .. } if reason.contains(GRANT))
 }
 
 /// Makes the text of a server safe for a log or a terminal.

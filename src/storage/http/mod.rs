@@ -31,7 +31,7 @@ use self::body::{UnsentBytes, read_document, request_body};
 pub(super) use self::connect::ConnectOptions;
 use self::connect::Connector;
 pub(super) use self::credentials::{CredentialsCache, Loaded};
-pub(super) use self::errors::{ErrorResponse, date_of_error, find_cause, is_denied, one_line};
+pub(super) use self::errors::{ErrorResponse, date_of_error, find_cause, one_line};
 pub(crate) use self::observed::{BucketSetting, Observed};
 use crate::config::is_unprotected;
 use crate::storage::{ChunkedBytes, StorageError};

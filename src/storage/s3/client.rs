@@ -20,7 +20,7 @@ use crate::kafka_client::IamOptions;
 use crate::storage::StorageError;
 use crate::storage::http::{ConnectOptions, CredentialsCache, HttpClient, Loaded, Observed, one_line};
 use crate::storage::s3::direct::{DirectClient, ObjectLocation};
-use crate::storage::s3::{S3Config, S3Options, S3Store, sdk_http};
+use crate::storage::s3::{S3Config, S3Store, sdk_http};
 use crate::types::{input, with_causes};
 
 /// Credentials without an expiry are loaded again after this time.
@@ -34,9 +34,9 @@ const DIRECTORY_BUCKET_SUFFIXES: [&str; 2] = ["--x-s3", "--xa-s3"];
 ///
 /// # Errors
 /// [`StorageError::Refused`] if no region or no credentials are configured.
-pub async fn connect(config: S3Config, options: S3Options, observed: Arc<Observed>) -> Result<S3Store, StorageError> {
+pub async fn connect(config: S3Config, observed: Arc<Observed>) -> Result<S3Store, StorageError> {
     let ca_file = input::variable("AWS_CA_BUNDLE").map(Into::into);
-    let http = HttpClient::new(ConnectOptions { ca_file, ..ConnectOptions::new(options.uses_proxy) }, observed.clone());
+    let http = HttpClient::new(ConnectOptions { ca_file, ..ConnectOptions::new(config.uses_proxy) }, observed.clone());
     let mut defaults = defaults(&http).no_credentials();
     let region =
         config.region.clone().or_else(|| ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().find_map(input::variable));
@@ -68,7 +68,7 @@ pub async fn connect(config: S3Config, options: S3Options, observed: Arc<Observe
         // The defaults send trailers that other servers refuse, and this module has its own checksums.
         .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
         .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
-        .force_path_style(options.has_bucket_in_path.unwrap_or(config.endpoint.is_some()));
+        .force_path_style(config.has_bucket_in_path.unwrap_or(config.endpoint.is_some()));
     if let Some(endpoint) = &config.endpoint {
         client_config = client_config.endpoint_url(endpoint);
     }
@@ -89,7 +89,7 @@ pub async fn connect(config: S3Config, options: S3Options, observed: Arc<Observe
         credentials,
         bucket: config.bucket,
         prefix: if config.prefix.is_empty() { String::new() } else { config.prefix + "/" },
-        encryption_headers: options.encryption_headers,
+        encryption_headers: config.encryption_headers,
     })
 }
 

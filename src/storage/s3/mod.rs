@@ -40,7 +40,7 @@ use crate::storage::{
 use crate::types::{ByteRange, with_causes};
 
 /// Location of the objects and how to access them.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct S3Config {
     pub bucket: String,
     /// Prefix of all keys, without slashes at its ends; empty for the whole bucket.
@@ -50,11 +50,6 @@ pub struct S3Config {
     pub region: Option<String>,
     /// `None` uses the default chain: environment, profile, web identity, container, instance.
     pub credentials: Option<Credentials>,
-}
-
-/// Options that only a URL can set. Programs build [`S3Config`] by its fields, so it cannot get new ones.
-#[derive(Debug, Default)]
-pub(crate) struct S3Options {
     pub encryption_headers: Vec<(&'static str, String)>,
     /// `None`: only with an endpoint.
     pub has_bucket_in_path: Option<bool>,
@@ -84,7 +79,7 @@ impl S3Store {
     /// [`StorageError::Refused`] if no region or no credentials are configured.
     pub async fn open(config: S3Config) -> Result<S3Store, StorageError> {
         let observed = Arc::new(Observed::new(&config.bucket));
-        connect(config, S3Options::default(), observed).await
+        connect(config, observed).await
     }
 
     /// The key in the bucket.

@@ -9,7 +9,6 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::config::is_unprotected;
 use crate::storage::fault::StoreFault;
-use crate::storage::http::is_denied;
 use crate::storage::zonal::testing::test_zones;
 use crate::storage::{crc32c, layout, list_pages, put_idempotent};
 use crate::types::{Partition, ShardId, TopicId};
@@ -30,6 +29,7 @@ async fn connect_to(endpoint: String, secret_key: &str, bucket: &str) -> S3Store
         endpoint: Some(endpoint),
         region: None,
         credentials: Some(Credentials::new(access_key, secret_key, None, None, "test")),
+        ..S3Config::default()
     };
     S3Store::open(config).await.unwrap()
 }
@@ -110,9 +110,9 @@ async fn a_denied_delete_fails_for_each_key_and_a_missing_key_is_hidden_without_
     put(&store, "key").await.unwrap();
     server.control().with_settings(|settings| settings.denied = vec![Operation::Delete, Operation::List]);
     let failed = store.delete_each(&[key("key"), key("absent")]).await.unwrap();
-    assert!(failed.len() == 2 && failed.iter().all(|(_, error)| is_denied(error)), "{failed:?}");
+    assert!(failed.len() == 2 && failed.iter().all(|(_, error)| error.is_denied()), "{failed:?}");
     assert_eq!(store.get(&key("key")).await.unwrap(), "bytes");
-    assert!(is_denied(&store.get(&key("absent")).await.unwrap_err()));
+    assert!(store.get(&key("absent")).await.unwrap_err().is_denied());
 }
 
 #[tokio::test(flavor = "multi_thread")]

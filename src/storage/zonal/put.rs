@@ -117,12 +117,14 @@ impl ReplicatedPut {
         let reason = |error: &StorageError| format!("{} of {majority} copies, then: {error}", self.created);
         let permanent = self.failed.iter().find(|(_, error)| !error.is_transient());
         match (permanent, self.failed.last()) {
+            (Some((_, error)), _) if error.is_denied() => StorageError::denied("put", reason(error)),
             (Some((_, error)), _) => StorageError::refused("put", reason(error)),
             (None, Some((_, error))) => {
-                let all_retryable =
-                    self.failed.iter().all(|(_, error)| matches!(error, StorageError::Retryable { .. }));
+                let all_retryable = self.failed.iter().all(|(_, error)| error.is_retryable());
                 let had_no_effect = self.created == 0 && self.pending.is_empty() && all_retryable;
-                if had_no_effect {
+                if had_no_effect && error.is_denied() {
+                    StorageError::Denied { operation: "put", reason: reason(error), is_transient: true }
+                } else if had_no_effect {
                     StorageError::retryable("put", reason(error))
                 } else {
                     StorageError::outcome_unknown("put", reason(error))

@@ -32,7 +32,7 @@ const WRONG_HEADER: &str = "the key of a header is not UTF-8, and is escaped";
 static NULL: Value = Value::Null;
 
 /// The part of a record that has a mismatch. Of several, a row names the greatest, so that the repair of another one does not clear it.
-#[derive(PartialEq, PartialOrd)]
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(super) enum Concern {
     Value,
     /// The row may lack its bytes.

@@ -7,6 +7,7 @@ use iceberg::spec::Schema;
 
 use super::arrays::Kept;
 use super::connect::{Connect, is_envelope};
+use super::stored_error::{StoredError, WITHOUT_EXCLUDED};
 use super::{
     Columns, DEPTH_MAX, DeclaredColumn, ErrorKind, ExcludedField, Fields, KEY_FIELDS, Layout, Row, RowError, Value,
     json_text, parse_any_json, parse_json,
@@ -15,9 +16,6 @@ use crate::args::{Format, RunArgs};
 use crate::registry::{Framing, Message, Part, Registry, SchemaId};
 use crate::table::Progress;
 use crate::{Fatal, one_line};
-
-/// Ends the error of a row whose `_kafka_value` is not the bytes of its record.
-const WITHOUT_EXCLUDED: &str = "; _kafka_value is JSON without the excluded fields";
 
 enum Codec {
     Text,
@@ -328,11 +326,11 @@ impl Decoder {
     }
 
     /// The fields of a stored row with this error. Its value may be the JSON that [`Decoder::kept`] writes instead of the bytes.
-    pub(super) fn decode_kept<'a>(&self, row: &'a Row, error: Option<&str>) -> Fields<'a> {
+    pub(super) fn decode_kept<'a>(&self, row: &'a Row, error: Option<StoredError>) -> Fields<'a> {
         let (record, failure) = self.decode(row);
         let mut fields = into_fields(record);
         if failure.is_some()
-            && error.is_none_or(|text| text.ends_with(WITHOUT_EXCLUDED))
+            && error.is_none_or(|error| error.has_json_value)
             && matches!(self.value.decode(row, None, &mut None), Some(Err(_)))
         {
             fields.extend(row.part(Part::Value).and_then(|json| parse_json(json).ok()).into_iter().flatten());
@@ -341,11 +339,11 @@ impl Decoder {
     }
 
     /// Whether the `_kafka_value` of a row with this error has the format of the records.
-    pub(super) fn reads_kept_value(&self, error: &str) -> bool {
+    pub(super) fn reads_kept_value(&self, error: StoredError) -> bool {
         match self.value.codec {
             None => false,
             Some(Codec::Json) => true,
-            Some(_) => !error.ends_with(WITHOUT_EXCLUDED),
+            Some(_) => !error.has_json_value,
         }
     }
 

@@ -13,8 +13,9 @@ use arrow_select::interleave::interleave;
 use serde::{Deserialize, Serialize};
 
 use super::arrays::column_array;
-use super::refill::{MISMATCH, Outcomes, VALUE, column, errors, has_key_fields, record_of, stored};
+use super::refill::{Outcomes, VALUE, column, errors, has_key_fields, record_of, stored};
 use super::stored::Stored;
+use super::stored_error::{MISMATCH, StoredError};
 use super::{Decoder, Fields, KEY_FIELDS, RefillCounts, Row, Value, is_record_column};
 
 /// A Bloom filter of the names of fields with empty values. Records may have any number of names, and each snapshot stores it.
@@ -92,7 +93,9 @@ pub fn fillable_rows(batch: &RecordBatch, decoder: &Decoder, names: EmptyFields)
     for (position, error) in errors(batch)?.iter().enumerate() {
         // The key of a row from before `--key-format` may look like any schema id.
         let reads_key = names.may_contain(KEY_FIELDS) && (has_key_fields(batch, position) || !decoder.has_key_ids());
-        if error.is_none_or(|error| error.starts_with(MISMATCH)) && (reads_key || values.is_valid(position)) {
+        if error.map(StoredError::parse).is_none_or(StoredError::is_mismatch)
+            && (reads_key || values.is_valid(position))
+        {
             let (row, _) = record_of(&columns, position)?;
             found.extend([(position, Row { key: row.key.filter(|_| reads_key), ..row })]);
         }
@@ -124,7 +127,8 @@ pub fn fill_batch(
     let lacks_column = |name: &str| name != KEY_FIELDS && (is_record_column(name) || column(batch, name).is_err());
     let mut candidates = Vec::new();
     for (&position, row) in positions.iter().zip(rows) {
-        let mut fields = decoder.decode_kept(row, errors.is_valid(position).then(|| errors.value(position)));
+        let error = errors.is_valid(position).then(|| StoredError::parse(errors.value(position)));
+        let mut fields = decoder.decode_kept(row, error);
         fields.retain(|(_, value)| contains_empty(value));
         let needs_bytes = fields.iter().any(|(name, _)| lacks_column(name));
         candidates.push(Candidate { position, row, fields, is_filled: false, needs_bytes, mismatch: None });

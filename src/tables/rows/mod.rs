@@ -20,6 +20,7 @@ mod promotion;
 mod refill;
 mod repair;
 mod stored;
+mod stored_error;
 mod value;
 
 use std::ops::Range;

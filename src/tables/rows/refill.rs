@@ -16,13 +16,13 @@ use super::columns::NewType;
 use super::path::Step;
 use super::repair::repaired;
 use super::stored::Stored;
+use super::stored_error::{MISMATCH, StoredError};
 use super::{
     Decoder, EmptyFields, ErrorCounts, Header, KEY_FIELDS, Row, TIMESTAMP_COLUMN, TypeChange, Value, is_record_column,
 };
 
 const ERROR: &str = "_kafka_error";
 pub const VALUE: &str = "_kafka_value";
-pub(super) const MISMATCH: &str = "mismatch: ";
 
 pub struct Refill<'a> {
     pub schema: &'a SchemaRef,
@@ -104,12 +104,13 @@ pub fn repairable_rows(batch: &RecordBatch, decoder: &Decoder) -> Result<(Vec<us
     let columns = stored(batch, |field| is_record_column(field.name()));
     let mut found = (Vec::new(), Vec::new());
     for (position, error) in errors(batch)?.iter().enumerate() {
-        if let Some(text) = error.and_then(|error| error.strip_prefix(MISMATCH))
-            && decoder.reads_kept_value(text)
+        if let Some(error) = error.map(StoredError::parse)
+            && let Some(concern) = error.mismatch
+            && decoder.reads_kept_value(error)
             && let (mut row, is_tombstone) = record_of(&columns, position)?
             && (row.value.is_some() || is_tombstone)
         {
-            row.key = row.key.filter(|_| has_key_fields(batch, position) || Concern::of(text) == Concern::Key);
+            row.key = row.key.filter(|_| has_key_fields(batch, position) || concern == Concern::Key);
             found.extend([(position, row)]);
         }
     }
@@ -199,7 +200,8 @@ impl Refill<'_> {
         )?;
         let mut sources = vec![None; old.num_rows()];
         for (index, error) in errors(&fresh)?.iter().enumerate() {
-            sources[positions[index]] = error.is_none_or(|error| error.starts_with(MISMATCH)).then_some(index);
+            sources[positions[index]] =
+                error.map(StoredError::parse).is_none_or(StoredError::is_mismatch).then_some(index);
         }
         let mut columns = Vec::new();
         for field in self.schema.fields().iter().filter(|field| !is_record_column(field.name())) {
@@ -218,10 +220,10 @@ impl Refill<'_> {
         {
             // The bytes of the key may be excluded.
             let has_key = rows[index].key.is_some();
-            let keeps_error = match Concern::of(&errors(old)?.value(position)[MISMATCH.len()..]) {
-                Concern::Record => true,
-                Concern::Key => !has_key,
-                Concern::Value => !has_key && changes_key && has_key_fields(old, position),
+            let keeps_error = match StoredError::parse(errors(old)?.value(position)).mismatch {
+                Some(Concern::Record) | None => true,
+                Some(Concern::Key) => !has_key,
+                Some(Concern::Value) => !has_key && changes_key && has_key_fields(old, position),
             };
             let mut compared = columns.iter().filter(|(is_key, ..)| has_key || !is_key);
             let kept = || values.is_valid(index).then(|| values.value(index).to_vec());

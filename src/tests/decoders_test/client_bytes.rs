@@ -66,16 +66,6 @@ fn seeds<T: Encodable + Default>(versions: RangeInclusive<i16>, full: &T) -> Vec
     versions.map(|version| (version, seeds_of(version).into_iter().flatten().collect())).collect()
 }
 
-/// Inserts `bytes` into each seed at position `at`.
-fn with_bytes(seeds: Vec<(i16, Vec<Vec<u8>>)>, at: usize, bytes: &[u8]) -> Vec<Vec<u8>> {
-    let insert = |mut seed: Vec<u8>| {
-        let at = at.min(seed.len());
-        seed.splice(at..at, bytes.iter().copied());
-        seed
-    };
-    seeds.into_iter().flat_map(|(_, seeds)| seeds).map(insert).collect()
-}
-
 /// Fuzzes the decoder of one API in all its versions. `full` is a request with a value in every field.
 fn fuzz_api<T: Encodable + Decodable + Default + 'static>(fuzz: &mut Fuzzer, key: ApiKey, full: &T) {
     let api = find_api(key as i16).unwrap();
@@ -201,21 +191,12 @@ fn fuzz_share_requests(fuzz: &mut Fuzzer) {
     let topic = share_fetch_request::FetchTopic::default().with_partitions(vec![partition; 2]);
     let request = ShareFetchRequest::default().with_topics(vec![topic]);
     fuzz_api(fuzz, ApiKey::ShareFetch, &request);
-    // The encoder does not support version 2. It has two more fields after two empty names and six numbers.
-    let version_2 = with_bytes(seeds(1..=1, &request), 2 + 6 * 4, &[1, 1]);
-    fuzz.run("ShareFetch 2", &version_2, RESERVED_MEMORY, unchanged, |bytes| {
-        drop(protocol::share::decode_share_fetch(2, bytes))
-    });
     let ack = share_acknowledge_request::AcknowledgementBatch::default().with_acknowledge_types(vec![1, 2]);
     let partition =
         share_acknowledge_request::AcknowledgePartition::default().with_acknowledgement_batches(vec![ack; 2]);
     let topic = share_acknowledge_request::AcknowledgeTopic::default().with_partitions(vec![partition; 2]);
     let request = ShareAcknowledgeRequest::default().with_topics(vec![topic]);
     fuzz_api(fuzz, ApiKey::ShareAcknowledge, &request);
-    let version_2 = with_bytes(seeds(1..=1, &request), 2 + 4, &[1]);
-    fuzz.run("ShareAcknowledge 2", &version_2, RESERVED_MEMORY, unchanged, |bytes| {
-        drop(protocol::share::decode_share_acknowledge(2, bytes))
-    });
     let request = ShareGroupHeartbeatRequest::default().with_subscribed_topic_names(Some(vec![name(); 3]));
     fuzz_api(fuzz, ApiKey::ShareGroupHeartbeat, &request);
     let request = ShareGroupDescribeRequest::default().with_group_ids(vec![StrBytes::from_static_str("g").into(); 3]);

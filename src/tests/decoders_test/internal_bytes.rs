@@ -14,8 +14,8 @@ use crate::shard::group::{GroupExpiration, GroupExpirationBatch};
 use crate::shard::share::{DeliveryRange, SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
 use crate::shard::transaction::{TransactionChange, TransactionEntry};
 use crate::shard::{
-    AddedEntry, BatchMetadata, BatchTransaction, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches,
-    ProducerSequence, Rejection, ShardEntry, ShardState, TxnMarkerTarget, WriteTxnMarkers,
+    BatchMetadata, BatchTransaction, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, ProducerSequence,
+    Rejection, ShardEntry, ShardState, TxnMarkerTarget, WriteTxnMarkers,
 };
 use crate::storage::{ObjectKey, layout, paths};
 use crate::types::{
@@ -150,12 +150,11 @@ fn decoding_shard_entries_allocates_in_proportion_to_their_size() {
             term: 2,
             updates: vec![delivery_update(3), delivery_update(400)],
         }),
+        ShardEntry::LimitAppendTimes { time: 1 << 40 },
     ];
     fuzz.run("shard entry", &entries.map(|entry| entry.encode().to_vec()), VARINT_FORMAT, unchanged, |bytes| {
         let _ = ShardEntry::decode(&bytes);
     });
-    let added = AddedEntry::LimitAppendTimes { time: 1 << 40 }.encode().to_vec();
-    fuzz.run("added entry", &[added], VARINT_FORMAT, unchanged, |bytes| _ = AddedEntry::decode(&bytes));
     fuzz.run("shard snapshot", &[ShardState::default().to_snapshot().to_vec()], MESSAGE_PACK, unchanged, |bytes| {
         let _ = ShardState::from_snapshot(&bytes);
     });

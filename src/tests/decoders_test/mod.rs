@@ -9,8 +9,8 @@ mod extents;
 mod internal_bytes;
 mod journal;
 mod keystores;
-mod latest_codec;
 mod mirror;
+mod nested_arrays;
 mod reader;
 
 use milepost_test_support::fuzz::CountingAllocator;

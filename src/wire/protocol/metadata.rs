@@ -33,22 +33,18 @@ pub struct PartitionRun {
     pub leaders: Vec<Option<BrokerId>>,
 }
 
-/// `response` is without topics.
-///
-/// # Errors
-/// A field is set that this version does not have: a bug of the caller.
-pub fn encode(version: i16, response: &MetadataResponse, topics: &[TopicMetadata]) -> Result<BufList, ProtocolError> {
-    encode_with_order(version, response, topics, |_, _| false)
-}
-
 /// Begins the replicas with the leader, if that is one of them.
 pub(crate) fn list_leader_first(partition: &mut MetadataResponsePartition) {
     let position = partition.replica_nodes.iter().position(|replica| *replica == partition.leader_id);
     partition.replica_nodes.rotate_left(position.unwrap_or(0));
 }
 
-/// As [`encode`], with [`list_leader_first`] for the runs that `begins_with_leader` selects by their first index.
-pub(crate) fn encode_with_order(
+/// `response` is without topics. `list_leader_first` applies to the runs that `begins_with_leader` selects by their
+/// first index.
+///
+/// # Errors
+/// A field is set that this version does not have: a bug of the caller.
+pub fn encode(
     version: i16,
     response: &MetadataResponse,
     topics: &[TopicMetadata],
@@ -156,7 +152,7 @@ mod tests {
         let leaders = [2, 3, 9, 2].map(|id| Some(BrokerId(id))).to_vec();
         let partitions = vec![PartitionRun { first: partition(7, &[1, 2, 3]), leaders }];
         let topics = [TopicMetadata { topic: MetadataResponseTopic::default(), partitions }];
-        let encoded = encode_with_order(12, &MetadataResponse::default(), &topics, |_, _| true).unwrap();
+        let encoded = encode(12, &MetadataResponse::default(), &topics, |_, _| true).unwrap();
         let decoded: MetadataResponse = crate::protocol::decode(12, encoded.to_vec().into()).unwrap();
         let replicas =
             decoded.topics[0].partitions.iter().map(|of| Vec::from_iter(of.replica_nodes.iter().map(|id| id.0)));
@@ -204,7 +200,7 @@ mod tests {
             for count in 0..=topics.len() {
                 let expected: Vec<_> = expected_topics[..count].iter().cloned().map(without_operations).collect();
                 let expected = crate::protocol::encode(version, &response.clone().with_topics(expected)).unwrap();
-                let encoded = encode(version, &response, &topics[..count]).unwrap();
+                let encoded = encode(version, &response, &topics[..count], |_, _| false).unwrap();
                 assert_eq!(encoded.to_vec(), expected.to_vec(), "version {version}, {count} topics");
             }
         }

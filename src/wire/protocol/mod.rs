@@ -14,13 +14,12 @@
 mod error_code;
 pub mod fetch;
 mod header;
-pub(crate) mod latest;
 pub mod metadata;
 mod nullable_fields;
 pub mod produce;
 mod reader;
 mod response_error;
-pub mod share;
+mod string_limit;
 mod writer;
 
 #[cfg(test)]
@@ -63,6 +62,10 @@ pub enum TopicRef {
 }
 
 impl TopicRef {
+    pub fn new(has_ids: bool, name: &StrBytes, id: uuid::Uuid) -> TopicRef {
+        if has_ids { TopicRef::Id(id.into()) } else { TopicRef::Name(name.clone()) }
+    }
+
     /// Kafka's error code if there is no such topic.
     pub fn unknown_topic_error(&self) -> ErrorCode {
         match self {
@@ -76,8 +79,8 @@ impl TopicRef {
 ///
 /// # Errors
 /// The bytes do not follow the schema of this version: close the connection.
-pub fn decode<T: Decodable + 'static>(version: i16, mut body: Bytes) -> Result<T, ProtocolError> {
-    let message = T::decode(&mut body, version).map_err(|error| ProtocolError::Codec(error.to_string()))?;
+pub fn decode<T: Decodable + 'static>(version: i16, body: Bytes) -> Result<T, ProtocolError> {
+    let message = string_limit::decode(version, body)?;
     nullable_fields::check_nulls(&message, version)?;
     Ok(message)
 }
@@ -93,4 +96,8 @@ pub fn encode<T: Encodable + 'static>(version: i16, body: &T) -> Result<BufList,
     let mut out = BytesMut::with_capacity(128);
     body.encode(&mut out, version).map_err(|error| ProtocolError::Codec(error.to_string()))?;
     Ok(BufList::from(out))
+}
+
+pub fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
 }

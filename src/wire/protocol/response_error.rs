@@ -13,10 +13,10 @@ macro_rules! first_at {
 }
 
 macro_rules! error_fields {
-    ($name:ident, $codec:ident; $($response:ident: $($($field:ident).+),+;)*) => {
+    ($($response:ident: $($($field:ident).+),+;)*) => {
         /// The first error code of a response, outer ones first; 0 if it has none, or if the message is no response.
-        pub(super) fn $name(message: &dyn Any) -> i16 {
-            $(if let Some(response) = message.downcast_ref::<$codec::messages::$response>() {
+        pub(super) fn first_error(message: &dyn Any) -> i16 {
+            $(if let Some(response) = message.downcast_ref::<kafka_protocol::messages::$response>() {
                 return None$(.or_else(|| first_at!(response, $($field).+)))+.unwrap_or(0);
             })*
             0
@@ -25,19 +25,20 @@ macro_rules! error_fields {
 }
 
 error_fields! {
-    first_error, kafka_protocol;
     ProduceResponse: responses.partition_responses.error_code;
     AddOffsetsToTxnResponse: error_code;
     AddPartitionsToTxnResponse:
         error_code,
         results_by_transaction.topic_results.results_by_partition.partition_error_code,
         results_by_topic_v3_and_below.results_by_partition.partition_error_code;
+    AddRaftVoterResponse: error_code;
     AlterClientQuotasResponse: entries.error_code;
     AlterConfigsResponse: responses.error_code;
     AlterPartitionReassignmentsResponse: error_code, responses.partitions.error_code;
     AlterReplicaLogDirsResponse: results.partitions.error_code;
     AlterShareGroupOffsetsResponse: error_code, responses.partitions.error_code;
     AlterUserScramCredentialsResponse: results.error_code;
+    ApiVersionsResponse: error_code;
     ConsumerGroupDescribeResponse: groups.error_code;
     ConsumerGroupHeartbeatResponse: error_code;
     CreateAclsResponse: results.error_code;
@@ -45,6 +46,7 @@ error_fields! {
     CreatePartitionsResponse: results.error_code;
     CreateTopicsResponse: topics.error_code;
     DeleteAclsResponse: filter_results.error_code, filter_results.matching_acls.error_code;
+    DeleteGroupsResponse: results.error_code;
     DeleteRecordsResponse: topics.partitions.error_code;
     DeleteShareGroupOffsetsResponse: error_code, responses.error_code;
     DeleteTopicsResponse: responses.error_code;
@@ -54,8 +56,10 @@ error_fields! {
     DescribeConfigsResponse: results.error_code;
     DescribeDelegationTokenResponse: error_code;
     DescribeGroupsResponse: groups.error_code;
+    DescribeLogDirsResponse: error_code, results.error_code;
     DescribeProducersResponse: topics.partitions.error_code;
     DescribeQuorumResponse: error_code, topics.partitions.error_code;
+    DescribeShareGroupOffsetsResponse: groups.error_code, groups.topics.partitions.error_code;
     DescribeTopicPartitionsResponse: topics.error_code, topics.partitions.error_code;
     DescribeTransactionsResponse: transaction_states.error_code;
     DescribeUserScramCredentialsResponse: error_code, results.error_code;
@@ -75,7 +79,13 @@ error_fields! {
     ListPartitionReassignmentsResponse: error_code;
     ListTransactionsResponse: error_code;
     MetadataResponse: error_code, topics.error_code, topics.partitions.error_code;
+    OffsetCommitResponse: topics.partitions.error_code;
     OffsetDeleteResponse: error_code, topics.partitions.error_code;
+    OffsetFetchResponse:
+        error_code,
+        topics.partitions.error_code,
+        groups.error_code,
+        groups.topics.partitions.error_code;
     OffsetForLeaderEpochResponse: topics.partitions.error_code;
     PushTelemetryResponse: error_code;
     RemoveRaftVoterResponse: error_code;
@@ -86,29 +96,14 @@ error_fields! {
     ShareFetchResponse: error_code, responses.partitions.acknowledge_error_code, responses.partitions.error_code;
     ShareGroupDescribeResponse: groups.error_code;
     ShareGroupHeartbeatResponse: error_code;
-    SyncGroupResponse: error_code;
-    UnregisterBrokerResponse: error_code;
-    UpdateFeaturesResponse: error_code, results.error_code;
-}
-
-error_fields! {
-    first_error_of_latest, kafka_latest;
-    AddRaftVoterResponse: error_code;
-    ApiVersionsResponse: error_code;
-    DeleteGroupsResponse: results.error_code;
-    DescribeLogDirsResponse: error_code, results.error_code;
-    DescribeShareGroupOffsetsResponse: groups.error_code, groups.topics.partitions.error_code;
-    OffsetCommitResponse: topics.partitions.error_code;
-    OffsetFetchResponse:
-        error_code,
-        topics.partitions.error_code,
-        groups.error_code,
-        groups.topics.partitions.error_code;
-    TxnOffsetCommitResponse: topics.partitions.error_code;
-    WriteTxnMarkersResponse: markers.topics.partitions.error_code;
     StreamsGroupDescribeResponse: groups.error_code;
     StreamsGroupHeartbeatResponse: error_code;
     StreamsGroupTopologyDescriptionUpdateResponse: error_code;
+    SyncGroupResponse: error_code;
+    TxnOffsetCommitResponse: topics.partitions.error_code;
+    UnregisterBrokerResponse: error_code;
+    UpdateFeaturesResponse: error_code, results.error_code;
+    WriteTxnMarkersResponse: markers.topics.partitions.error_code;
 }
 
 #[cfg(test)]

@@ -37,6 +37,8 @@ pub enum JwksError {
     File(#[from] io::Error),
     #[error("{0}")]
     Http(String),
+    #[error("the key set must be text in UTF-8")]
+    Encoding,
     #[error(transparent)]
     Invalid(#[from] InvalidJwks),
 }
@@ -117,8 +119,8 @@ async fn read(jwks_url: &Url, verifier: &TokenVerifier) -> Result<TokenVerifier,
         let response = timeout(TIMEOUT, get(jwks_url)).await.unwrap_or_else(|_| Err("no response in time".into()));
         response.map_err(|error| JwksError::Http(with_causes(&*error)))?
     };
-    let document = input::decode(&document).map_or(document, String::into_bytes);
-    Ok(verifier.with_keys(&document)?)
+    let document = input::decode(&document).ok_or(JwksError::Encoding)?;
+    Ok(verifier.with_keys(document.as_bytes())?)
 }
 
 fn is_file(url: &Url) -> bool {

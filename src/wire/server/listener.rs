@@ -118,12 +118,8 @@ pub struct KafkaServer {
 }
 
 impl KafkaServer {
-    pub fn new(router: Arc<dyn Router>, limits: ServerLimits) -> Arc<KafkaServer> {
-        KafkaServer::with_clients(router, limits, Arc::default())
-    }
-
     /// The server keeps `open_clients` up to date.
-    pub(crate) fn with_clients(
+    pub(crate) fn new(
         router: Arc<dyn Router>,
         limits: ServerLimits,
         open_clients: Arc<OpenClients>,
@@ -212,18 +208,8 @@ impl KafkaServer {
 
     /// Accepts connections until `shutdown` becomes true. Returns when the last connection has closed: requests in
     /// progress may finish within `drain_timeout`.
-    pub async fn serve(
-        self: Arc<Self>,
-        listener: TcpListener,
-        name: &str,
-        security: ListenerSecurity,
-        shutdown: watch::Receiver<bool>,
-    ) {
-        self.serve_behind(&[], listener, name, security, shutdown).await;
-    }
-
-    /// As [`KafkaServer::serve`]. Connections from `proxies` must begin with a PROXY header.
-    pub(crate) async fn serve_behind(
+    /// Connections from `proxies` must begin with a PROXY header.
+    pub(crate) async fn serve(
         self: Arc<Self>,
         proxies: &[IpNet],
         listener: TcpListener,
@@ -347,9 +333,9 @@ impl KafkaServer {
             let result = self.time_slice.run(connection).await;
             match &result {
                 Ok(()) | Err(ConnectionError::Io(_) | ConnectionError::IncompleteFrame) => {
-                    client.meter.end.mark_closed_by_client()
+                    client.state.end.mark_closed_by_client()
                 }
-                Err(_) => client.meter.end.mark_closed_by_broker(),
+                Err(_) => client.state.end.mark_closed_by_broker(),
             }
             match result {
                 Ok(()) => debug!(%client, "connection closed"),
@@ -404,7 +390,7 @@ impl KafkaServer {
         crate::runtime::prepare_socket(&socket)?;
         let handle = SocketHandle::of(&socket);
         let (read, write) = socket.into_split();
-        let write = client.meter.socket.attach(handle, write);
+        let write = client.state.socket.attach(handle, write);
         session::run(self, client, (read, write), shutdown).await
     }
 
@@ -424,7 +410,7 @@ impl KafkaServer {
         };
         let handle = SocketHandle::of(stream.get_ref().0);
         let (read, write) = tokio::io::split(stream);
-        let write = client.meter.socket.attach(handle, write);
+        let write = client.state.socket.attach(handle, write);
         session::run(self, client, (read, write), shutdown).await
     }
 }
@@ -448,7 +434,7 @@ impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.server.metrics.connections_open.fetch_sub(1, Relaxed);
         self.server.metrics.connections_closed.fetch_add(1, Relaxed);
-        self.server.active_clients.add(&self.client.meter);
+        self.server.active_clients.add(&self.client.state);
         self.server.open_clients.remove(&self.client);
         self.server.router.connection_closed(&self.client);
     }

@@ -63,36 +63,24 @@ impl Default for ServerMetrics {
 impl ServerMetrics {
     /// Number of started requests of an API.
     pub fn requests(&self, api: ApiKey) -> u64 {
-        self.requests_of(api as i16)
-    }
-
-    pub(crate) fn requests_of(&self, api: i16) -> u64 {
         self.requests.get(api as usize).map_or(0, |count| count.load(Relaxed))
     }
 
     /// The durations of the finished requests of an API.
     pub fn durations(&self, api: ApiKey) -> HistogramSnapshot {
-        self.durations_of(api as i16)
-    }
-
-    pub(crate) fn durations_of(&self, api: i16) -> HistogramSnapshot {
         self.finished.get(api as usize).map(|api| api.durations.snapshot()).unwrap_or_default()
     }
 
     /// Numbers of finished requests of an API, by the first error code in the response. `None` is for requests that closed
     /// their connection without a response.
     pub fn results(&self, api: ApiKey) -> impl Iterator<Item = (Option<i16>, u64)> {
-        self.results_of(api as i16)
-    }
-
-    pub(crate) fn results_of(&self, api: i16) -> impl Iterator<Item = (Option<i16>, u64)> {
         let codes = std::iter::once(None).chain((FIRST_CODE..).map(Some));
         let counts = self.finished.get(api as usize).into_iter().flat_map(|api| &api.results);
         codes.zip(counts.map(|count| count.load(Relaxed)))
     }
 
     /// Called when the response to a request is the next one to be written.
-    pub(super) fn observe_response(&self, api: i16, trace: &RequestTrace, outcome: &RequestOutcome) {
+    pub(super) fn observe_response(&self, api: ApiKey, trace: &RequestTrace, outcome: &RequestOutcome) {
         let Some(finished) = self.finished.get(api as usize) else { return };
         let result = match outcome {
             RequestOutcome::Close(_) => 0,
@@ -103,14 +91,14 @@ impl ServerMetrics {
         }
         let duration = trace.duration();
         finished.durations.observe(duration);
-        match ApiKey::try_from(api) {
-            Ok(ApiKey::Produce) => self.stages.observe_produce(trace, duration),
-            Ok(ApiKey::Fetch) => self.stages.observe_fetch(trace, duration),
+        match api {
+            ApiKey::Produce => self.stages.observe_produce(trace, duration),
+            ApiKey::Fetch => self.stages.observe_fetch(trace, duration),
             _ => {}
         }
     }
 
-    pub(super) fn count_request(&self, api: i16) {
+    pub(super) fn count_request(&self, api: ApiKey) {
         if let Some(count) = self.requests.get(api as usize) {
             count.fetch_add(1, Relaxed);
         }

@@ -42,8 +42,8 @@
 mod address_counter;
 mod address_queues;
 mod bare_sasl;
-mod client_meter;
 mod connection_end;
+mod connection_state;
 mod deferred_reads;
 mod fetched_ends;
 mod frames;
@@ -85,8 +85,8 @@ use futures::future::BoxFuture;
 use milepost_raft::AddressShare;
 
 pub use address_queues::AddressQueues;
-pub use client_meter::{ActiveClients, ClientMeter, ClientTraffic, RecordBytes};
 pub(crate) use connection_end::{ConnectionEnd, LATE_AFTER_MAX};
+pub use connection_state::{ActiveClients, ClientTraffic, ConnectionState, RecordBytes};
 pub(crate) use deferred_reads::DeferredReads;
 pub(crate) use fetched_ends::FetchedEnd;
 pub use jwks::{Jwks, JwksError};
@@ -143,7 +143,7 @@ pub struct ClientConnection {
     pub listener: Arc<str>,
     /// Name and version of the client software, if the client has sent them (KIP-511).
     pub software: OnceLock<Arc<(String, String)>>,
-    pub meter: Arc<ClientMeter>,
+    pub state: Arc<ConnectionState>,
     /// Not used by the broker, which orders the requests of a transactional producer across connections.
     pub adding_partitions: tokio::sync::Mutex<()>,
     /// A hash of the group id. See [`ClientConnection::is_new_offset_change`].
@@ -178,7 +178,7 @@ impl ClientConnection {
         ClientConnection {
             id,
             address,
-            meter: Arc::new(ClientMeter::new(address.ip(), listener.clone())),
+            state: Arc::new(ConnectionState::new(address.ip(), listener.clone())),
             listener,
             software: OnceLock::new(),
             adding_partitions: tokio::sync::Mutex::new(()),
@@ -317,23 +317,6 @@ pub trait Router: Send + Sync + 'static {
     /// read when this returns, so a handler can apply back-pressure by waiting. The returned future yields the
     /// response, which may take longer. It is dropped when the connection closes.
     async fn start(&self, client: &Arc<ClientConnection>, request: KafkaRequest) -> ResponseFuture;
-
-    /// For an API that [`ApiKey`] lacks: one with the same headers and limits, which stands in for it in [`KafkaRequest`].
-    #[doc(hidden)]
-    fn stand_in(&self, _api_key: i16, _version: i16) -> Option<ApiKey> {
-        None
-    }
-
-    /// As [`Router::start`], with the key that the client has sent.
-    #[doc(hidden)]
-    async fn start_with_key(
-        &self,
-        _api_key: i16,
-        client: &Arc<ClientConnection>,
-        request: KafkaRequest,
-    ) -> ResponseFuture {
-        self.start(client, request).await
-    }
 
     /// Called for each new connection. Returns the time for which the listener accepts no other one.
     fn accept_delay(&self) -> Duration {

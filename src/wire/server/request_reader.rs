@@ -68,8 +68,6 @@ pub(super) struct StartedRequest {
 /// Data for encoding and sending the response to a request.
 pub(super) struct ResponseContext {
     pub(super) api: ApiKey,
-    /// Differs from `api` if that is a stand-in.
-    pub(super) key: i16,
     pub(super) version: i16,
     pub(super) correlation_id: i32,
     /// See [`bare_sasl`].
@@ -153,15 +151,14 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         memory.charge_complete().await?;
         let poll_time_max = memory.poll_time_max();
         let metrics = self.server.metrics();
-        let key = arriving.prefix.api_key;
-        metrics.count_request(key);
+        metrics.count_request(api);
         let response_memory = ResponseMemory::new(self.server.response_pool());
         // No deadlock: a request that waits here already has its whole frame, and a request that is being decoded waits
         // for no other memory.
         let decoding = match api {
             // The decoder of Produce shares the frame and limits its other allocations.
             ApiKey::Produce => None,
-            _ => Some(budget.acquire_decoding(frame.len() * nesting_factor(key)).await),
+            _ => Some(budget.acquire_decoding(frame.len() * nesting_factor(api)).await),
         };
         let (memory, displaced) = self.memory_until_processed(api, frame.len(), memory)?;
         let RequestHeader { client_id, body } = match version {
@@ -169,8 +166,8 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             _ if self.frames.is_bare => RequestHeader { client_id: None, body: bare_sasl::request_body(frame)? },
             _ => RequestHeader::parse(api, version, frame)?,
         };
-        self.client.meter.activity.add_request(api, arriving.bytes);
-        self.client.meter.set_client_id(client_id.as_deref().unwrap_or(""));
+        self.client.state.activity.add_request(api, arriving.bytes);
+        self.client.state.set_client_id(client_id.as_deref().unwrap_or(""));
         let request = KafkaRequest {
             api,
             version,
@@ -182,12 +179,11 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             response_memory: response_memory.clone(),
             poll_time_max,
         };
-        let response = trace.scope(self.server.router().start_with_key(key, &self.client, request)).await;
+        let response = trace.scope(self.server.router().start(&self.client, request)).await;
         drop(decoding);
-        self.server.active_clients().add(&self.client.meter);
+        self.server.active_clients().add(&self.client.state);
         let context = ResponseContext {
             api,
-            key,
             version: version.max(0),
             correlation_id: arriving.prefix.correlation_id,
             is_bare: self.frames.is_bare,
@@ -225,7 +221,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
                 () = &mut self.shutdown => return Ok(None),
                 arriving = self.frames.next() => {
                     if matches!(arriving, Ok(None) | Err(ConnectionError::Io(_))) {
-                        self.client.meter.end.mark_closed_by_client();
+                        self.client.state.end.mark_closed_by_client();
                     }
                     return arriving;
                 }
@@ -270,14 +266,13 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
             ApiSupport::Supported(api) => (api, prefix.version),
             ApiSupport::UnsupportedApiVersions => (ApiKey::ApiVersions, UNSUPPORTED_VERSION),
             ApiSupport::Unsupported => {
-                let unsupported = ConnectionError::Unsupported { key: prefix.api_key, version: prefix.version };
-                (self.server.router().stand_in(prefix.api_key, prefix.version).ok_or(unsupported)?, prefix.version)
+                return Err(ConnectionError::Unsupported { key: prefix.api_key, version: prefix.version });
             }
         };
         let limits = self.server.limits();
         let max = match api {
             ApiKey::Produce => limits.request_bytes_max,
-            _ if api as i16 != prefix.api_key => limits.control_bytes_max() / nesting_factor(prefix.api_key),
+            _ if STREAMS_APIS.contains(&api) => limits.control_bytes_max() / nesting_factor(api),
             _ => limits.control_bytes_max(),
         };
         if arriving.bytes > max {
@@ -291,12 +286,16 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
     }
 }
 
+/// Their frames are smaller by their [`nesting_factor`], so that they need no more memory than others.
+const STREAMS_APIS: [ApiKey; 3] =
+    [ApiKey::StreamsGroupHeartbeat, ApiKey::StreamsGroupDescribe, ApiKey::StreamsGroupTopologyDescriptionUpdate];
+
 /// Multiplies [`DECODING_EXPANSION`] for requests with nested arrays of large structs, each of which reserves memory.
-pub(crate) fn nesting_factor(key: i16) -> usize {
-    match ApiKey::try_from(key) {
-        Ok(ApiKey::OffsetFetch) => 2,
-        Ok(_) => 1,
-        Err(_) => 4,
+pub(crate) fn nesting_factor(api: ApiKey) -> usize {
+    match api {
+        ApiKey::OffsetFetch => 2,
+        _ if STREAMS_APIS.contains(&api) => 4,
+        _ => 1,
     }
 }
 

@@ -16,7 +16,7 @@ use crate::server::request_reader::{RequestCharge, RequestReader, ResponseContex
 use crate::server::response_writer::ResponseWriter;
 use crate::server::time_slice::yield_after_long_poll;
 use crate::server::{
-    ClientConnection, ClientMeter, ConnectionError, KafkaServer, RequestOutcome, ServerMetrics, bare_sasl,
+    ClientConnection, ConnectionError, ConnectionState, KafkaServer, RequestOutcome, ServerMetrics, bare_sasl,
 };
 
 /// Runs a connection until it is closed. A single task polls reading, the requests in progress and writing
@@ -31,7 +31,7 @@ pub(super) async fn run(
     // The time until which a throttled client is not read from.
     let (mute_sender, muted_until) = watch::channel(None);
     let pipeline = Arc::new(Semaphore::new(limits.pipeline_max));
-    let meter = client.meter.clone();
+    let state = client.state.clone();
     let mut eviction = server.router().eviction(&client);
     // Boxed, because it is moved for each request.
     let reader = Box::new(RequestReader {
@@ -92,7 +92,7 @@ pub(super) async fn run(
                     }
                 }
             }
-            written = writer.write(), if !writer.is_empty() => count_sent(&server, &meter, written? as u64),
+            written = writer.write(), if !writer.is_empty() => count_sent(&server, &state, written? as u64),
             request = next(&mut requests), if requests.is_some() => match request {
                 Some(Ok(started)) => {
                     pending.push_back(finish(started));
@@ -109,10 +109,10 @@ pub(super) async fn run(
     }
 }
 
-fn count_sent(server: &KafkaServer, meter: &Arc<ClientMeter>, bytes: u64) {
+fn count_sent(server: &KafkaServer, state: &Arc<ConnectionState>, bytes: u64) {
     server.metrics().bytes_out.fetch_add(bytes, Relaxed);
-    meter.activity.add_sent(bytes);
-    server.active_clients().add(meter);
+    state.activity.add_sent(bytes);
+    server.active_clients().add(state);
 }
 
 async fn until(at: Option<Instant>) {
@@ -165,7 +165,7 @@ fn encode_response(
     context: ResponseContext,
     outcome: RequestOutcome,
 ) -> Result<Option<(BufList, RequestCharge)>, ConnectionError> {
-    metrics.observe_response(context.key, &context.trace, &outcome);
+    metrics.observe_response(context.api, &context.trace, &outcome);
     match outcome {
         RequestOutcome::Response(body) | RequestOutcome::Throttled(Some(body), _) => {
             if context.is_bare {

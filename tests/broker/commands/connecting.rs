@@ -69,7 +69,6 @@ async fn each_form_of_a_connection_works_or_names_its_fault() {
     let line = format!("topics list --bootstrap-server ,\tSASL_SSL://{address},\t{address},");
     assert_eq!(shell.listed(&line, "topic").await, ["t"]);
     shell.fails("topics list --bootstrap=", "empty").await;
-    shell.fails("topic list", "`milepost topics list`").await;
     shell.fails("groups reset g --to-time 30M", "min or months").await;
     shell.ok(&format!("groups reset \u{202e}{} --topic t --to-time 2026-03-01 --execute", "g".repeat(3000))).await;
     let groups = shell.ok("groups list").await;

@@ -41,6 +41,7 @@ async fn start_s3() -> (S3Server, Arc<dyn ObjectStore>) {
         endpoint: Some(server.url()),
         region: Some("us-east-1".to_owned()),
         credentials: Some(Credentials::new(options.access_key, options.secret_key, None, None, "test")),
+        ..S3Config::default()
     };
     (server, Arc::new(S3Store::open(config).await.unwrap()))
 }

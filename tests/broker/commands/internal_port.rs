@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Command, CommandFactory};
 use milepost::broker::{BrokerServer, StartError};
-use milepost::config::{Cli, Config};
+use milepost::cli::Cli;
+use milepost::config::Config;
 use milepost_raft::{CallError, PeerClient};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,7 +30,7 @@ const LOCAL: &str = "serve; inspect raft-log; inspect object; certificate ca; ce
 /// In an order in which each succeeds. The standard input is `salary`.
 const WITH_ONE_BROKER: &str = "topics create payroll --partitions 1; topics alter payroll --config retention.ms=-1; \
     write payroll; read payroll; groups reset accountants --topic payroll --to-latest --execute; topics list; \
-    topics describe payroll; topic payroll; groups list; groups describe accountants; cluster; health; brokers list; \
+    topics describe payroll; groups list; groups describe accountants; cluster; health; brokers list; \
     cost --seconds 0; finalize-upgrade --dry-run; repair --topic payroll; connections; \
     support-bundle bundle.json; topics restore payroll --to 1s --as payroll-old --execute; \
     groups restore accountants --to 1s --execute; topics trim payroll-old --to-latest; topics delete payroll-old; \
@@ -45,7 +46,7 @@ const WITH_ONE_BROKER: &str = "topics create payroll --partitions 1; topics alte
     mirror recopy old --topics copied; mirror delete old";
 
 /// Those that have the flag `--internal`, except for `audit` and `brokers drain`.
-const REPORTS: &str = "topics list; topics describe payroll; topic payroll; groups list; groups describe accountants; \
+const REPORTS: &str = "topics list; topics describe payroll; groups list; groups describe accountants; \
     cluster; health; brokers list; cost --seconds 0; finalize-upgrade --dry-run; config show";
 
 fn acl_config(cluster: &TestCluster, id: usize, seeds: &[usize], more: &[String]) -> Config {

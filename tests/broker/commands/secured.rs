@@ -48,7 +48,8 @@ async fn an_empty_cluster_is_set_up_used_and_shrunk() {
 }
 
 /// Commands that a user with only the resources `own…` may not run.
-const DENIED: &str = "topic other; topic missing; topics create other2; topics alter other --partitions 9; \
+const DENIED: &str = "topics describe other; topics describe missing; topics create other2; \
+    topics alter other --partitions 9; \
     topics delete other; topics delete other-old --purge; topics undelete other-old; topics trim other --to-latest; \
     read other; write other; groups describe other; groups describe missing; groups reset other --to-latest; \
     groups reset own --topic other --to-latest; groups delete other; groups delete own --topic other; \
@@ -90,10 +91,10 @@ async fn a_restricted_user_sees_only_their_own_resources() {
     }
     assert_eq!(admin.listed("groups list", "lag").await, [4, 4]);
     assert_eq!(alice.listed("groups list", "lag").await, [2]);
-    let topic = alice.json("topic own").await;
+    let topic = alice.json("topics describe own").await;
     assert_eq!([&topic["configs"], &topic["zones"]], [&json!({}), &json!([])]);
     admin.ok("acls create --user alice --operation describe-configs --topic own").await;
-    assert_eq!(alice.json("topic own").await["configs"]["retention.ms"], "86400000");
+    assert_eq!(alice.json("topics describe own").await["configs"]["retention.ms"], "86400000");
     for line in DENIED.split("; ") {
         alice.fails(line, "AuthorizationFailed").await;
     }

@@ -40,9 +40,9 @@ async fn configs_quotas_and_names_are_understood_or_reported() {
     let admin = log_in(dir.path(), &broker, "admin");
     admin.ok("topics create t -p 3 -c retention.ms=7d --config milepost.storage.class=Regional").await;
     let configs = json!({ "retention.ms": "604800000", "milepost.storage.class": "regional" });
-    assert_eq!(admin.json("topic t").await["configs"], configs);
+    assert_eq!(admin.json("topics describe t").await["configs"], configs);
     admin.ok("topics alter t --delete-config Retention.ms,milepost.storage.class -c retention.bytes=1KiB").await;
-    assert_eq!(admin.json("topic t").await["configs"], json!({ "retention.bytes": "1024" }));
+    assert_eq!(admin.json("topics describe t").await["configs"], json!({ "retention.bytes": "1024" }));
     admin.fails("config set log.retention.hours=24", "log.retention.ms=24h").await;
     admin.warns("config set log.retention.ms=24h", "", "using log.retention.ms=86400000").await;
     assert_eq!(admin.json("config get LOG_RETENTION_MS").await["configs"][0]["value"], "86400000");

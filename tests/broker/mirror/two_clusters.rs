@@ -1,6 +1,6 @@
 //! A second region.
 
-use kafka_latest::messages::{
+use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, GroupId, TopicName, alter_share_group_offsets_request as alter,
 };
 use kafka_protocol::messages::{ApiKey, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};

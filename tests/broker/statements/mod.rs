@@ -1,4 +1,4 @@
-//! States in which a statement of success would be false, or an advice harmful. docs/operations.md lists the statements.
+//! States in which a statement of success would be false, or an advice harmful. docs/failures.md lists the statements.
 
 mod background_work;
 mod commands;

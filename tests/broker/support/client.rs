@@ -2,7 +2,7 @@ use std::net::SocketAddr;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use milepost::broker::BrokerServer;
 use milepost::protocol::decode;
 use milepost_test_support::kafka::{ByteStream, KafkaConnection, encode_body};
@@ -41,17 +41,8 @@ impl TestClient {
         self.receive(key, version).await
     }
 
-    /// With the schemas of Kafka 4.4.
-    pub async fn call<R: kafka_latest::protocol::Request>(&mut self, version: i16, request: &R) -> R::Response {
-        use kafka_latest::messages::{RequestHeader, ResponseHeader};
-        use kafka_latest::protocol::{Decodable as _, Encodable as _, HeaderVersion as _};
-        let mut frame = bytes::BytesMut::new();
-        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
-        header.encode(&mut frame, R::header_version(version)).unwrap();
-        request.encode(&mut frame, version).unwrap();
-        let mut response = self.exchange_frames(&frame).await.unwrap();
-        ResponseHeader::decode(&mut response, R::Response::header_version(version)).unwrap();
-        R::Response::decode(&mut response, version).unwrap()
+    pub async fn call<R: Request<Response: 'static>>(&mut self, version: i16, request: &R) -> R::Response {
+        self.request(ApiKey::try_from(R::KEY).unwrap(), version, request).await
     }
 
     pub async fn send(&mut self, key: ApiKey, version: i16, request: &impl Encodable) {

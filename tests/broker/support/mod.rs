@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milepost::broker::{BrokerServer, StartError};
-use milepost::config::{Cli, CliCommand, Config};
+use milepost::config::{Config, ServeArgs};
 use milepost::storage::ObjectStore;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -75,12 +75,10 @@ pub fn config(data_dir: &Path, flags: &[impl AsRef<str>]) -> Config {
     let data_dir = format!("--data-dir={}", data_dir.display());
     let named = |name: &str| flags.iter().any(|flag| flag.as_ref().starts_with(name));
     let is_free = |name: &&str| !(named(name) || *name == "--listen=" && named("--listeners="));
-    let fixed = ["milepost", "serve", &data_dir].into_iter().map(str::to_owned);
     let listeners =
         ["--listen=", "--internal-listen="].iter().copied().filter(is_free).map(|name| format!("{name}127.0.0.1:0"));
-    let all = fixed.chain(listeners).chain(flags.iter().map(|flag| flag.as_ref().to_owned()));
-    let cli = <Cli as clap::Parser>::try_parse_from(all).unwrap();
-    let CliCommand::Serve(args) = cli.command else { unreachable!("the command is serve") };
+    let all = [data_dir].into_iter().chain(listeners).chain(flags.iter().map(|flag| flag.as_ref().to_owned()));
+    let args = ServeArgs::from_flags(all).unwrap();
     let gc_interval = flags.iter().find_map(|flag| flag.as_ref().strip_prefix("--gc-interval=")).unwrap_or("1h");
-    Config::load_from(*args, [("MILEPOST_RESTORE_WINDOW".to_owned(), gc_interval.to_owned())]).unwrap()
+    Config::load_from(args, [("MILEPOST_RESTORE_WINDOW".to_owned(), gc_interval.to_owned())]).unwrap()
 }

@@ -1,6 +1,5 @@
 //! A member of a share group for tests, and a broker with records for it.
 
-use kafka_latest::protocol::{Decodable as _, Encodable as _};
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch as ShareAcknowledgementBatch,
@@ -9,7 +8,6 @@ use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchP
 use kafka_protocol::messages::*;
 use milepost::batch::BatchHeader;
 use milepost::broker::BrokerServer;
-use milepost_test_support::kafka::encode_body;
 use uuid::Uuid;
 
 use crate::support::{TEST_TIMEOUT, TOPIC, TestClient, TestTopic, start_broker_in, str_bytes};
@@ -56,13 +54,7 @@ impl ShareTestMember {
 
     pub async fn fetch(&mut self, records: i32, wait_ms: i32, acks: &[(i64, i64, i8)]) -> ShareFetchResponse {
         let request = self.fetch_request(records, wait_ms, acks);
-        // Only the newer codec has the mode. The responses of both versions are equal.
-        let request =
-            kafka_latest::messages::ShareFetchRequest::decode(&mut encode_body(&request, 1).unwrap(), 1).unwrap();
         let response = self.client.call(2, &request.with_share_acquire_mode((!self.takes_whole_batches).into())).await;
-        let mut bytes = bytes::BytesMut::new();
-        response.encode(&mut bytes, 1).unwrap();
-        let response: ShareFetchResponse = milepost::protocol::decode(1, bytes.freeze()).unwrap();
         if response.error_code == 0 {
             self.epoch += 1;
         }

@@ -4,8 +4,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use milepost::cli::args::ClusterArgs;
 use milepost::cli::drain::drain;
-use milepost::config::{ClusterArgs, HostPort};
+use milepost::config::HostPort;
 use milepost::types::BrokerId;
 use rand::seq::SliceRandom;
 

@@ -71,7 +71,7 @@ impl Gate {
             passwords: Arc::new(Passwords::new(admin)),
             tokens: Tokens(token_keys),
             sessions: Sessions::new(config.console_login_lifetime),
-            trusted_proxies: config.trusted_proxies(),
+            trusted_proxies: config.console_trusted_proxies.clone(),
             requires_login: config.console_login,
             allows_remote_records: config.allow_remote_records_without_login,
             requires_certificate: require_certificate(&config.client_listeners)
@@ -90,13 +90,7 @@ impl Gate {
     fn audit(&self, peer: Peer, user: Option<&str>) -> RequestAudit {
         let connection = Arc::new(ClientConnection::new(0, peer.address, LISTENER.into()));
         connection.set_principal(user.map_or_else(Principal::anonymous, Principal::user));
-        RequestAudit {
-            log: self.audit_log.clone(),
-            connection,
-            client_id: None,
-            api: ApiKey::SaslAuthenticate,
-            added_api: None,
-        }
+        RequestAudit { log: self.audit_log.clone(), connection, client_id: None, api: ApiKey::SaslAuthenticate }
     }
 
     /// Users and ACLs count too, because other brokers may have security settings that this one lacks.

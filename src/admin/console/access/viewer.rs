@@ -34,13 +34,7 @@ pub struct Viewer {
 impl Viewer {
     /// A denial is written to the audit log under `api`.
     pub fn require(&self, api: ApiKey, operation: Operation, resource: Resource<'_>) -> Result<(), Failure> {
-        let audit = RequestAudit {
-            log: self.log.clone(),
-            connection: self.connection.clone(),
-            client_id: None,
-            api,
-            added_api: None,
-        };
+        let audit = RequestAudit { log: self.log.clone(), connection: self.connection.clone(), client_id: None, api };
         if self.permissions.clone().with_log(Arc::new(audit)).allows(operation, resource) {
             return Ok(());
         }

@@ -50,7 +50,7 @@ pub struct Collector {
     /// Pages with work for each topic take turns, so that they use at most one core.
     pub large_tasks: Arc<Semaphore>,
     lag_history: Arc<Mutex<LagHistory>>,
-    mirrors: Option<Arc<Mirrors>>,
+    mirrors: Arc<Mirrors>,
     state: ReportCache<(), ClusterState>,
     histories: ReportCache<HistoryRequest, Histories>,
     recovery: ReportCache<(), Recovery>,
@@ -76,8 +76,8 @@ impl Collector {
     pub fn start(
         sources: &MetricSources,
         recorder: Arc<HistoryRecorder>,
-        fetch: Option<Arc<FetchService>>,
-        mirrors: Option<Arc<Mirrors>>,
+        fetch: Arc<FetchService>,
+        mirrors: Arc<Mirrors>,
     ) -> Arc<Collector> {
         let seconds = Duration::from_secs;
         let collector = Arc::new(Collector {
@@ -165,8 +165,8 @@ impl Collector {
     }
 
     pub(super) async fn mirrors(&self) -> Option<Arc<MirrorsReport>> {
-        let Some(mirrors) = self.mirrors.clone() else { return Some(Arc::default()) };
-        self.mirror_report.get((), async move { mirrors.report().await }).await
+        let mirrors = self.mirrors.clone();
+        self.mirror_report.get((), async move { mirrors.reporter.report().await }).await
     }
 
     pub async fn settings(&self, state: &Arc<ClusterState>) -> Option<Arc<SettingsReport>> {

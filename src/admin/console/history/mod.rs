@@ -72,12 +72,11 @@ pub struct BrokerHistory {
     pub misaligned_dollars: f64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) limited_producers: Vec<LimitedProducer>,
-    /// `None` from a broker that is stopping, or whose release has no journal.
+    /// `None` from a broker that is stopping.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) journal: Option<JournalHealth>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) open_transactions: Vec<OpenTransaction>,
-    /// `None` from releases up to 0.2.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) check: Option<SelfCheck>,
 }
@@ -148,7 +147,7 @@ pub struct HistoryRecorder {
     started: Instant,
     state: Mutex<RecorderState>,
     background: BackgroundWork,
-    pub(crate) checker: Option<Arc<SelfChecker>>,
+    pub(crate) checker: Arc<SelfChecker>,
 }
 
 struct RecorderState {
@@ -168,7 +167,7 @@ struct Counters {
 }
 
 impl HistoryRecorder {
-    pub fn new(sources: &MetricSources) -> HistoryRecorder {
+    pub(crate) fn new(sources: &MetricSources, checker: Arc<SelfChecker>) -> HistoryRecorder {
         let rings = Window::ALL.map(HistoryRing::new);
         HistoryRecorder {
             cluster: sources.cluster.clone(),
@@ -185,7 +184,7 @@ impl HistoryRecorder {
             data_dir: sources.config.data_dir.clone(),
             started: Instant::now(),
             background: BackgroundWork::new(sources),
-            checker: None,
+            checker,
             state: Mutex::new(RecorderState {
                 rings,
                 events: EventLog::default(),
@@ -242,7 +241,7 @@ impl HistoryRecorder {
     }
 
     fn record_journal(&self) -> Option<JournalHealth> {
-        let status = self.produce.upgrade()?.ingest.paths().class_status();
+        let status = self.produce.upgrade()?.paths.class_status();
         Some(self.state().journal.record(status))
     }
 
@@ -265,8 +264,8 @@ impl HistoryRecorder {
     fn history(&self, request: HistoryRequest) -> BrokerHistory {
         let health = self.health();
         let journal = self.record_journal();
-        let mut check = self.checker.as_deref().map(SelfChecker::run);
-        check.iter_mut().for_each(|check| check.findings.extend(self.background.findings()));
+        let mut check = self.checker.run();
+        check.findings.extend(self.background.findings());
         let limited_producers = self.cost.limited_producers();
         let clients = self.cost.misaligned_clients();
         let open_transactions = if request.with_transactions { transactions::oldest(&self.shards) } else { Vec::new() };
@@ -288,7 +287,7 @@ impl HistoryRecorder {
             limited_producers,
             journal,
             open_transactions,
-            check,
+            check: Some(check),
         }
     }
 

@@ -18,8 +18,7 @@ impl MetricSources {
         });
         let help = "1 for each broker that is impaired, according to the cluster metadata";
         encode_gauge_family(encoder, "broker_impaired", help, impaired)?;
-        let is_saturated =
-            self.produce.ingest.paths().store.as_ref().is_some_and(|store| is_store_saturated(store, &view));
+        let is_saturated = is_store_saturated(&self.produce.paths.store, &view);
         let help = "1 while uploads wait for a link or a store that carries as much as it can";
         encode_gauge(encoder, "store_saturated", help, is_saturated.into())?;
         let (delays, help) = (RUNTIME_DELAYS.snapshot(), "How late a timer runs on the threads of clients and Raft");

@@ -8,7 +8,7 @@ use super::{MetricSources, encode_counter, encode_gauge};
 
 impl MetricSources {
     pub(super) fn encode_journal(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let status = self.produce.ingest.paths().class_status();
+        let status = self.produce.paths.class_status();
         let gauges = [
             ("journal_available", "0 if journal topics would use the bucket now", f64::from(status.obstacle.is_none())),
             ("journal_bytes", "Bytes of segments that wait for the bucket", status.journal_bytes as f64),

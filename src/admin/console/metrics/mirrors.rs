@@ -45,7 +45,7 @@ impl fmt::Debug for MirrorMetrics {
 
 impl Collector for MirrorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let reports = self.0.local_report();
+        let reports = self.0.reporter.local_report();
         let named = reports.iter().filter(|mirror| !mirror.name.is_empty());
         let mirrors: Vec<_> = named.map(|mirror| (mirror, Totals::of(&mirror.topics))).collect();
         for (name, help, read) in GAUGES {

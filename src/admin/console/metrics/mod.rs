@@ -1,6 +1,5 @@
 //! `/metrics`: the metrics of this broker. docs/metrics.md lists them.
 
-mod aliases;
 mod archive;
 mod direct_reads;
 mod impairment;
@@ -81,9 +80,9 @@ pub struct MetricSources {
 /// The route `/metrics`.
 pub(super) fn router(
     sources: MetricSources,
-    archive: Option<Arc<Archive>>,
-    mirrors: Option<Arc<Mirrors>>,
-    checker: Option<Arc<SelfChecker>>,
+    archive: Arc<Archive>,
+    mirrors: Arc<Mirrors>,
+    checker: Arc<SelfChecker>,
 ) -> Router {
     let groups = sources.groups.clone();
     let registry = Arc::new(registry(sources, archive, mirrors, checker));
@@ -106,9 +105,9 @@ pub(super) fn router(
 
 fn registry(
     sources: MetricSources,
-    archive: Option<Arc<Archive>>,
-    mirrors: Option<Arc<Mirrors>>,
-    checker: Option<Arc<SelfChecker>>,
+    archive: Arc<Archive>,
+    mirrors: Arc<Mirrors>,
+    checker: Arc<SelfChecker>,
 ) -> Registry {
     let mut all = process_registry(sources.readiness.clone());
     let registry = all.sub_registry_with_prefix("milepost");
@@ -116,16 +115,10 @@ fn registry(
     sources.cost.register(registry);
     sources.zonal.iter().for_each(|zonal| zonal.metrics().register(registry));
     registry.register_collector(Box::new(stored_records::StoredRecordMetrics::new(&sources)));
-    if let Some(archive) = archive {
-        registry.register_collector(Box::new(archive::ArchiveMetrics { archive, cluster: sources.cluster.clone() }));
-    }
-    if let Some(mirrors) = mirrors {
-        registry.register_collector(Box::new(mirrors::MirrorMetrics(mirrors)));
-    }
-    if let Some(checker) = checker {
-        registry.register_collector(Box::new(tolerance::Tolerances(checker.clone())));
-        registry.register_collector(Box::new(restore_risks::RestoreRisks(checker)));
-    }
+    registry.register_collector(Box::new(archive::ArchiveMetrics { archive, cluster: sources.cluster.clone() }));
+    registry.register_collector(Box::new(mirrors::MirrorMetrics(mirrors)));
+    registry.register_collector(Box::new(tolerance::Tolerances(checker.clone())));
+    registry.register_collector(Box::new(restore_risks::RestoreRisks(checker)));
     registry.register_collector(Box::new(sources));
     all
 }
@@ -156,8 +149,7 @@ impl Collector for MetricSources {
         self.encode_lifecycle(&mut encoder)?;
         self.encode_shards(&mut encoder)?;
         self.encode_transactions(&mut encoder)?;
-        self.encode_peers(&mut encoder)?;
-        self.encode_aliases(&mut encoder)
+        self.encode_peers(&mut encoder)
     }
 }
 

@@ -8,7 +8,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
-use crate::api::{Api, all_apis};
+use crate::api::{APIS, Api};
 use crate::console::metrics::{MetricSources, encode_gauge};
 use crate::metrics::{FetchStage, HistogramSnapshot, ProduceStage};
 use crate::protocol::ApiKey;
@@ -19,18 +19,17 @@ impl MetricSources {
         let server = self.server.metrics();
         // Most APIs are rarely used, and have series only from their first request on.
         let is_exported =
-            |api: &&Api| matches!(api.key, ApiKey::Produce | ApiKey::Fetch) || server.requests_of(api.number()) > 0;
-        let apis: Vec<&Api> = all_apis().filter(is_exported).collect();
+            |api: &&Api| matches!(api.key, ApiKey::Produce | ApiKey::Fetch) || server.requests(api.key) > 0;
+        let apis: Vec<&Api> = APIS.iter().filter(is_exported).collect();
         let help = "Kafka requests, by the first error in their response";
         let mut metric = encoder.encode_descriptor("requests", help, None, MetricType::Counter)?;
         for api in &apis {
-            for (code, count) in server.results_of(api.number()).filter(|(code, count)| *count > 0 || *code == Some(0))
-            {
+            for (code, count) in server.results(api.key).filter(|(code, count)| *count > 0 || *code == Some(0)) {
                 let labels = [("api", api.name()), ("error", error_name(code))];
                 ConstCounter::new(count).encode(metric.encode_family(&labels)?)?;
             }
         }
-        let durations = apis.iter().map(|api| ([("api", api.name())], server.durations_of(api.number())));
+        let durations = apis.iter().map(|api| ([("api", api.name())], server.durations(api.key)));
         let help = "Duration of Kafka requests, without the time that a Fetch waits for new records";
         encode_histograms(encoder, "request_seconds", help, durations)
     }

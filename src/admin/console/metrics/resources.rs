@@ -16,7 +16,7 @@ impl MetricSources {
         let mut budgets = self.server.memory_usage().to_vec();
         budgets.extend([
             self.produce.recompressor.memory_usage(),
-            self.produce.ingest.paths().strict_memory.usage(),
+            self.produce.paths.strict_memory.usage(),
             self.cache.memory_usage(),
         ]);
         let used = budgets.iter().map(|usage| ([("budget", usage.budget)], usage.bytes as f64));

@@ -37,14 +37,13 @@ const SEARCHES_MAX: usize = 2;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct RecordBrowser {
-    /// `None` in the routes that an embedding program creates.
-    fetch: Option<Arc<FetchService>>,
+    fetch: Arc<FetchService>,
     turns: Arc<Semaphore>,
     cursors: Cursors,
 }
 
 impl RecordBrowser {
-    pub fn new(fetch: Option<Arc<FetchService>>) -> RecordBrowser {
+    pub fn new(fetch: Arc<FetchService>) -> RecordBrowser {
         RecordBrowser { fetch, turns: Arc::new(Semaphore::new(SEARCHES_MAX)), cursors: Cursors::default() }
     }
 
@@ -55,7 +54,7 @@ impl RecordBrowser {
     }
 
     async fn read_partitions(&self, query: Query, viewer: &Viewer) -> Result<Found, Failure> {
-        let fetch = self.fetch.as_deref().ok_or_else(|| unavailable("This console has no read path"))?;
+        let fetch = &*self.fetch;
         let topic = fetch.cluster.view().topic_by_name(&query.topic).cloned();
         let topic = topic.ok_or_else(|| Failure::not_found("topic", &query.topic))?;
         let turn = self.turns.clone().acquire_owned().await.expect("the semaphore is never closed");

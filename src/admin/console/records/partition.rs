@@ -130,7 +130,7 @@ impl TopicReader<'_> {
         // The number of searches limits the memory.
         let memory = ResponseMemory::new(&ResponseMemoryPool::new(RESPONSE_BYTES_MAX));
         let Viewer { permissions, connection, .. } = self.viewer;
-        let body = self.fetch.fetch(FETCH_VERSION, body, &memory, permissions, WAIT, &connection.meter).await;
+        let body = self.fetch.fetch(FETCH_VERSION, body, &memory, permissions, WAIT, &connection.state).await;
         let response: FetchResponse =
             body.and_then(|body| decode(FETCH_VERSION, body.to_vec().into())).map_err(unavailable)?;
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();

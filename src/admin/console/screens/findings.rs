@@ -104,10 +104,5 @@ impl Problems {
             let title = format!("Uploads, disks and certificates of {} were not checked.", named("broker", &silent));
             self.add(Warning, title, "The request failed or was refused, or the broker has just started.", None);
         }
-        let older: Vec<_> = histories.0.iter().filter(|(_, of)| of.check.is_none()).map(|(id, _)| id).collect();
-        if !older.is_empty() {
-            let title = format!("Readiness, store and archive keys of {} are unknown.", named("broker", &older));
-            self.add(Info, title, "Releases up to 0.2.0 do not report them.", None);
-        }
     }
 }

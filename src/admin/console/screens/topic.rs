@@ -236,7 +236,7 @@ fn readers(list: &GroupList, topic: &str, viewer: &Viewer) -> Vec<Reader> {
 
 pub(super) fn configs(collector: &Collector, root: &RootState, own: &Configs) -> Vec<TopicConfig> {
     let resolver = collector.static_configs.resolver(root, collector.cluster.broker_id());
-    let configs = dynamic_config::topic::all().filter_map(|config| {
+    let configs = dynamic_config::TOPIC_CONFIGS.iter().filter_map(|config| {
         let (_, value, source) = resolver.synonyms(Some((own, ConfigSource::DynamicTopic)), config).next()?;
         let source = match source {
             ConfigSource::DynamicTopic => "topic",

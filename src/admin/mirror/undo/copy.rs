@@ -13,13 +13,13 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::rounds::{Cursor, Piece, Rounds};
+use crate::archive::Archive;
 use crate::cache::Cache;
 use crate::commit::SlotResolver;
 use crate::controller::ServedBytes;
 use crate::dynamic_config::TopicClass;
 use crate::metadata::{MirrorState, MirrorTopic, PointId, Topic};
-use crate::mirror::Mirrors;
-use crate::mirror::assignment::CopiedTopic;
+use crate::mirror::assignment::{CopiedTopic, Copying};
 use crate::mirror::records::Continuation;
 use crate::mirror::source::text;
 use crate::mirror::uploader::{Feedback, Fetched, Part, Uploads};
@@ -39,16 +39,27 @@ const TIME_MAX: Duration = Duration::from_secs(86_400);
 pub(super) struct Fatal(pub String);
 
 /// Runs a task for each unfinished restore, and starts it again if it ends.
-pub(in crate::mirror) async fn follow_restores(mirrors: Arc<Mirrors>, uploads: Uploads, clients: Arc<ServedBytes>) {
-    let (mut tasks, mut applied) = (JoinSet::new(), mirrors.cluster.root().applied());
+pub(in crate::mirror) async fn follow_restores(
+    copying: Arc<Copying>,
+    archive: Arc<Archive>,
+    uploads: Uploads,
+    clients: Arc<ServedBytes>,
+) {
+    let (mut tasks, mut applied) = (JoinSet::new(), copying.local.cluster.root().applied());
     let mut running: BTreeMap<TopicId, AbortHandle> = BTreeMap::new();
     loop {
         let mut outdated = std::mem::take(&mut running);
-        for (topic, copy) in mirrors.cluster.view().mirror_topics() {
+        for (topic, copy) in copying.local.cluster.view().mirror_topics() {
             let Some(point) = copy.unfinished_restore().filter(|_| topic.is_live()) else { continue };
             let task = outdated.remove(&topic.id).filter(|task| !task.is_finished()).unwrap_or_else(|| {
-                let copier =
-                    Copier::new(mirrors.clone(), topic.clone(), copy.clone(), uploads.clone(), clients.clone());
+                let copier = Copier::new(
+                    copying.clone(),
+                    archive.clone(),
+                    topic.clone(),
+                    copy.clone(),
+                    uploads.clone(),
+                    clients.clone(),
+                );
                 tasks.spawn(copier.run(point))
             });
             running.insert(topic.id, task);
@@ -63,7 +74,8 @@ pub(in crate::mirror) async fn follow_restores(mirrors: Arc<Mirrors>, uploads: U
 }
 
 struct Copier {
-    mirrors: Arc<Mirrors>,
+    copying: Arc<Copying>,
+    archive: Arc<Archive>,
     topic: Arc<Topic>,
     copy: Arc<MirrorTopic>,
     target: Arc<CopiedTopic>,
@@ -82,7 +94,8 @@ struct Pass {
 
 impl Copier {
     fn new(
-        mirrors: Arc<Mirrors>,
+        copying: Arc<Copying>,
+        archive: Arc<Archive>,
         topic: Arc<Topic>,
         copy: Arc<MirrorTopic>,
         uploads: Uploads,
@@ -93,12 +106,12 @@ impl Copier {
             source_id: copy.source_id,
             revision: copy.revision,
             epoch_base: topic.epoch_base,
-            class: TopicClass::of(&topic.configs, mirrors.resolver(&mirrors.cluster.view())).bucket(),
+            class: TopicClass::of(&topic.configs, copying.local.resolver(&copying.local.cluster.view())).bucket(),
             stale_at: None,
         });
-        let slots = SlotResolver::new(mirrors.cluster.clone(), mirrors.shards.clone());
-        let cache = mirrors.cache.for_catch_up().by_pages();
-        Copier { mirrors, topic, copy, target, uploads, clients, slots, cache }
+        let slots = SlotResolver::new(copying.local.cluster.clone(), copying.local.shards.clone());
+        let cache = copying.logs.cache.for_catch_up().by_pages();
+        Copier { copying, archive, topic, copy, target, uploads, clients, slots, cache }
     }
 
     async fn run(self, point: PointId) {
@@ -107,7 +120,7 @@ impl Copier {
         let result = match copied.unwrap_or_else(|_| Err(Fatal("the restore did not end within a day".into()).into())) {
             Ok(()) => self.finish().await,
             Err(error) if is_fatal(&error) => {
-                self.mirrors.fail_topic(self.topic.id, self.copy.revision, &text(&error)).await
+                self.copying.local.fail_topic(self.topic.id, self.copy.revision, &text(&error)).await
             }
             Err(error) => Err(error),
         };
@@ -115,20 +128,20 @@ impl Copier {
     }
 
     fn report(&self, problem: Option<&anyhow::Error>) {
-        self.mirrors.findings.set_problem(&self.copy.mirror, Some(self.topic.id), "restore", problem.map(text));
+        self.copying.findings.set_problem(&self.copy.mirror, Some(self.topic.id), "restore", problem.map(text));
     }
 
     async fn finish(&self) -> anyhow::Result<()> {
         // A restore of the cluster must not find a complete topic that lacks records.
         let shards = Vec::from_iter(BTreeSet::from_iter(self.topic.placement.clone()));
-        self.mirrors.wait_for_archive(&shards).await?;
-        self.mirrors.update(vec![(self.topic.id, self.copy.with_state(MirrorState::ReadOnly))]).await?;
+        self.copying.local.wait_for_archive(&shards).await?;
+        self.copying.local.update(vec![(self.topic.id, self.copy.with_state(MirrorState::ReadOnly))]).await?;
         info!(topic = self.topic.name, "topic restored");
         Ok(())
     }
 
     async fn copy_topic(&self, point: PointId) -> anyhow::Result<()> {
-        let mut past = PastCluster::load(&self.mirrors.archive, Wanted::Point(point)).await?;
+        let mut past = PastCluster::load(&self.archive, Wanted::Point(point)).await?;
         let source = past.root.topic(self.copy.source_id).cloned();
         let source = source.ok_or_else(|| Fatal("the restore point lacks the topic".into()))?;
         for shard in BTreeSet::from_iter(source.placement.clone()) {
@@ -155,7 +168,7 @@ impl Copier {
         let targets = Vec::from_iter(
             sources.iter().map(|of| self.target_of(of)).map(|(id, shard)| (id, shard, self.topic.epoch_base)),
         );
-        let copied = self.mirrors.local_offsets(targets.into_iter()).await;
+        let copied = self.copying.logs.local_offsets(targets.into_iter()).await;
         sources.iter().zip(copied).map(|(source, copied)| Ok((source.id.index, copied?.end))).collect()
     }
 
@@ -168,7 +181,7 @@ impl Copier {
                 cursors.push_back(Cursor { source: source.clone(), offset: end.max(source.log_start_offset) });
             }
         }
-        let mut rounds = Rounds::new(self.cache.clone(), ROUND_BYTES_MAX.min(self.mirrors.memory_bytes / 4), cursors);
+        let mut rounds = Rounds::new(self.cache.clone(), ROUND_BYTES_MAX.min(self.copying.memory_bytes / 4), cursors);
         while !pass.feedback.is_lost.load(Relaxed)
             && let Some(round) = rounds.next().await?
         {
@@ -190,8 +203,8 @@ impl Copier {
     }
 
     async fn send(&self, round: Vec<Piece>, pass: &mut Pass) -> anyhow::Result<()> {
-        let bytes = round.iter().map(Piece::bytes).sum::<usize>().min(self.mirrors.memory_bytes / 2);
-        let memory = self.mirrors.memory.clone().acquire_many_owned(bytes as u32).await?;
+        let bytes = round.iter().map(Piece::bytes).sum::<usize>().min(self.copying.memory_bytes / 2);
+        let memory = self.copying.memory.clone().acquire_many_owned(bytes as u32).await?;
         let loads = Vec::from_iter(round.into_iter().map(|piece| piece.load(&self.cache)));
         let mut parts = Vec::new();
         for (piece, loaded) in try_join_all(loads).await? {

@@ -13,6 +13,7 @@ mod messages;
 mod plan;
 mod rounds;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -22,8 +23,12 @@ use tokio::time::timeout;
 pub(super) use copy::follow_restores;
 pub(crate) use messages::*;
 
-use super::Mirrors;
-use crate::api::RequestContext;
+use super::local_cluster::LocalCluster;
+use super::local_offsets::LocalLogs;
+use super::report::Reporter;
+use super::topics::Reservations;
+use crate::api::{AdminService, RequestContext};
+use crate::archive::Archive;
 use crate::metadata::{ArchivePhase, MirrorChange, MirrorState, MirrorTopic, is_internal};
 use crate::restore::format_time;
 use crate::runtime::now_ms;
@@ -40,7 +45,18 @@ pub(super) struct Plans {
     groups: Loads<PastGroup>,
 }
 
-impl Mirrors {
+/// Handles [`UndoRequest`]s.
+pub(super) struct Restores {
+    pub local: Arc<LocalCluster>,
+    pub logs: Arc<LocalLogs>,
+    pub admin: Arc<AdminService>,
+    pub archive: Arc<Archive>,
+    pub plans: Plans,
+    pub reservations: Arc<Reservations>,
+    pub reporter: Arc<Reporter>,
+}
+
+impl Restores {
     /// The caller has checked the permission.
     pub(super) async fn handle_undo(&self, context: &RequestContext, request: UndoRequest) -> anyhow::Result<Value> {
         let details = serde_json::to_string(&request)?;
@@ -49,28 +65,28 @@ impl Mirrors {
             UndoRequest::Progress { topic } => Ok(to_value(self.restore_progress(&topic).await)?),
             UndoRequest::Group { group, time } => {
                 self.expect_archive()?;
-                let load = Box::pin(find_group(self.archive.clone(), self.cluster.clone(), group.clone(), time));
-                let Some(past) = self.undo_plans.groups.poll((group.clone(), time), load).await? else {
+                let load = Box::pin(find_group(self.archive.clone(), self.local.cluster.clone(), group.clone(), time));
+                let Some(past) = self.plans.groups.poll((group.clone(), time), load).await? else {
                     return Ok(Value::Null);
                 };
                 context.audit.log_details("RestoreGroup", format!("Group:{group}"), details);
                 Ok(to_value(past)?)
             }
             UndoRequest::Topic { topic, time, new_name, execute } => {
-                let has_level = self.cluster.format_level() >= FormatLevel::THIRD;
+                let has_level = self.local.cluster.format_level() >= FormatLevel::THIRD;
                 ensure!(
                     has_level,
                     "this needs format level 3: run `milepost finalize-upgrade`, which ends the way back to 0.2.0"
                 );
                 self.expect_archive()?;
                 ensure!(!is_internal(&topic), "{topic} stores no records: see `milepost groups restore`");
-                let load = Box::pin(find_topic(self.archive.clone(), self.cluster.clone(), topic.clone(), time));
-                let Some(plan) = self.undo_plans.topics.poll((topic.clone(), time), load).await? else {
+                let load = Box::pin(find_topic(self.archive.clone(), self.local.cluster.clone(), topic.clone(), time));
+                let Some(plan) = self.plans.topics.poll((topic.clone(), time), load).await? else {
                     return Ok(Value::Null);
                 };
                 if let Some(change) = self.prepare_restore(&plan, &new_name).await?.filter(|_| execute) {
                     context.audit.log_details("RestoreTopic", format!("Topic:{topic}"), details);
-                    self.change(change).await?;
+                    self.local.change(change).await?;
                 }
                 Ok(to_value(plan.report)?)
             }
@@ -78,18 +94,18 @@ impl Mirrors {
     }
 
     fn expect_archive(&self) -> anyhow::Result<()> {
-        let is_enabled = self.cluster.view().is_archive_enabled();
+        let is_enabled = self.local.cluster.view().is_archive_enabled();
         ensure!(is_enabled, "there is no log archive: it needs format level 2 and milepost.archive.enable");
         Ok(())
     }
 
     async fn current_point(&self) -> anyhow::Result<Option<Timestamp>> {
-        let shards = Vec::from_iter(self.cluster.view().shards_of(|topic| !topic.deleting));
-        timeout(POINT_TIMEOUT, self.cluster.wait_for_archive(&shards))
+        let shards = Vec::from_iter(self.local.cluster.view().shards_of(|topic| !topic.deleting));
+        timeout(POINT_TIMEOUT, self.local.cluster.wait_for_archive(&shards))
             .await
             .ok()
             .context("the log archive is behind")?;
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let head =
             view.archive_head().filter(|head| view.is_archive_enabled() && head.phase == ArchivePhase::Restorable);
         Ok(head.map(|head| head.segment.time))
@@ -97,7 +113,7 @@ impl Mirrors {
 
     /// `None` if an equal request has created the topic.
     async fn prepare_restore(&self, plan: &TopicPlan, name: &str) -> anyhow::Result<Option<MirrorChange>> {
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         if let Some(existing) = view.topic_colliding_with(name) {
             let copy =
                 view.mirror_topic(existing.id).filter(|copy| copy.source_id == plan.topic.id && existing.name == name);
@@ -113,7 +129,10 @@ impl Mirrors {
         let horizon = view.archive_head().map(|head| head.horizon).unwrap_or_default();
         ensure!(horizon.term == 0 || horizon.time <= plan.point.segment.time, "that time has just left the window");
         ensure!(!is_internal(name), "the name {name:?} is reserved: choose another with --as");
-        ensure!(!self.will_copy(name).await, "the name {name:?} is taken by a mirror: choose another with --as");
+        ensure!(
+            !self.reservations.will_copy(name).await,
+            "the name {name:?} is taken by a mirror: choose another with --as"
+        );
         ensure!(
             view.unfinished_restores().count() < RESTORES_MAX,
             "{RESTORES_MAX} topics are being restored: wait for one of them"
@@ -140,7 +159,7 @@ impl Mirrors {
     }
 
     async fn restore_progress(&self, name: &str) -> Progress {
-        let view = self.cluster.view();
+        let view = self.local.cluster.view();
         let Some(topic) = view.topic_by_name(name) else { return Progress::Unknown };
         let Some(copy) = view.mirror_topic(topic.id) else { return Progress::Unknown };
         match &copy.state {
@@ -148,9 +167,9 @@ impl Mirrors {
             MirrorState::ReadOnly | MirrorState::Promoted if copy.is_applied => return Progress::Complete,
             _ => {}
         }
-        let offsets = self.offsets_of_topics(&[topic]).await.remove(0).unwrap_or_default();
+        let offsets = self.logs.offsets_of_topics(&[topic]).await.remove(0).unwrap_or_default();
         let mut problems = Vec::new();
-        if let Some(report) = self.report().await.mirrors.into_iter().find(|mirror| mirror.name.is_empty()) {
+        if let Some(report) = self.reporter.report().await.mirrors.into_iter().find(|mirror| mirror.name.is_empty()) {
             problems = report.problems;
             problems.extend(report.topics.into_iter().filter(|of| of.name == name).flat_map(|of| of.problems));
         }

@@ -191,6 +191,7 @@ impl RootState {
         response
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table of all kinds of entries")]
     fn apply_entry(&mut self, entry: RootEntry) -> RootResponse {
         match entry {
             RootEntry::AllocateNodeId { directory } => self.allocate_node_id(directory),
@@ -265,6 +266,8 @@ impl RootState {
             RootEntry::Mirror(change) => self.change_mirror(change),
             RootEntry::SetServing { zone, shards } => self.set_serving(&zone, shards),
             RootEntry::SetLoads { shards } => self.set_loads(shards),
+            RootEntry::SetReplicationFactor { topic, factor } => self.set_replication_factor(topic, factor),
+            RootEntry::AssignReplicas { topic, replicas } => self.assign_replicas(topic, replicas),
             #[cfg(feature = "test-format-level")]
             RootEntry::Test => {
                 // Fields are stored by position.

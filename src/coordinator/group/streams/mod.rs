@@ -8,8 +8,8 @@
 //!   while the group has members.
 //! - **Limits**: the constants of `layout.rs` and `group.rs`.
 //!
-//! `modern` is not used: its changes and responses are variants of released enums. Instead, a group is changed in its stored
-//! form, and the log entry is the difference to the previous revision.
+//! Streams groups do not use `modern`. A group is changed in its stored form, and the log entry is the difference to the
+//! previous revision.
 
 mod assignor;
 mod group;

@@ -22,7 +22,6 @@ use crate::dynamic_config::StaticBrokerConfigs;
 use crate::metadata::Cluster;
 use crate::protocol::ErrorCode;
 use crate::replica::{ChangeWaiter, LocalShard};
-use crate::shard::AddedEntry;
 use crate::shard::share::DeadRange;
 use crate::shard::share::{SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
 use crate::shard::{EntryOutcome, Rejection, ShardEntry, Slot};
@@ -334,7 +333,7 @@ impl Coordinator for SharePartitionLeader {
                     proposals.propose(&ShardEntry::SharePartitions(entry), contexts);
                 } else {
                     let letters = contexts.iter().map(|context| context.letters.clone()).collect();
-                    proposals.propose_encoded(AddedEntry::AddDeadLetters { entry, letters }.encode(), contexts);
+                    proposals.propose(&ShardEntry::AddDeadLetters { entry, letters }, contexts);
                 }
             }
             if !std::mem::take(&mut self.must_retry_waiting) {

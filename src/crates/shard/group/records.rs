@@ -28,7 +28,7 @@ pub(super) struct RecordOffsets {
     #[serde(with = "arc_map")]
     groups: OrdMap<String, Arc<GroupRecords>>,
     tombstones: Tombstones,
-    /// Set by the first [`AddedEntry::LimitTombstones`](crate::AddedEntry::LimitTombstones).
+    /// Set by the first [`ShardEntry::LimitTombstones`](crate::ShardEntry::LimitTombstones).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tombstone_bytes: Option<usize>,
 }

@@ -1,8 +1,5 @@
-#[path = "added_state.rs"]
-mod added_state;
-#[path = "copied_offsets.rs"]
 mod copied_offsets;
-#[path = "wall_time.rs"]
+mod streams_and_records;
 mod wall_time;
 
 use std::collections::BTreeMap;
@@ -50,8 +47,8 @@ struct SlotGroups {
     /// Number of the latest commit, see [`CommittedOffset::commit_number`].
     commits: u64,
     /// Not in snapshots below the third level.
-    #[serde(default, skip_serializing_if = "added_state::AddedState::is_empty")]
-    added: added_state::AddedState,
+    #[serde(default, skip_serializing_if = "streams_and_records::StreamsAndRecords::is_empty")]
+    streams_and_records: streams_and_records::StreamsAndRecords,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,7 +162,7 @@ impl SlotGroups {
 
     fn commit(&mut self, group_id: String, now_ms: u64, retention_ms: Option<u64>, offsets: PartitionOffsets) {
         let commit_number = self.next_commit_number();
-        self.added.write_records(&group_id, offsets.iter().map(|(partition, _)| Some(*partition)));
+        self.streams_and_records.write_records(&group_id, offsets.iter().map(|(partition, _)| Some(*partition)));
         let group = self.group_mut(group_id);
         for (partition, committed) in offsets {
             let committed = CommittedOffset { committed_at_ms: now_ms, retention_ms, commit_number, ..committed };
@@ -187,7 +184,7 @@ impl SlotGroups {
             }
             GroupChange::SaveClassic(classic) => {
                 let classic = StoredClassicGroup { saved_at_ms: now_ms, ..classic };
-                self.added.write_records(&group_id, [None]);
+                self.streams_and_records.write_records(&group_id, [None]);
                 self.group_mut(group_id).kind = GroupKind::Classic(Box::new(classic));
             }
             GroupChange::Consumer(change) => {
@@ -232,7 +229,7 @@ impl SlotGroups {
                     group.offsets.remove(partition);
                 }
             }
-            let has_members = group.has_members() || self.added.has_members(group_id);
+            let has_members = group.has_members() || self.streams_and_records.has_members(group_id);
             if *removes_group && group.offsets.is_empty() && !has_members && pending.is_empty() {
                 self.by_id.remove(group_id);
             }
@@ -279,7 +276,7 @@ impl StoredGroups {
                 }
             }
             groups.pending.add_memory(memory);
-            groups.added.add_memory(memory);
+            groups.streams_and_records.add_memory(memory);
         }
     }
 
@@ -314,7 +311,7 @@ impl StoredGroups {
             let current = group.offsets.get(&partition);
             if current.is_none_or(|current| current.commit_number < committed.commit_number) {
                 group.offsets.insert(partition, committed);
-                groups.added.write_records(&group_id, [Some(partition)]);
+                groups.streams_and_records.write_records(&group_id, [Some(partition)]);
             }
         }
         Ok(())
@@ -356,7 +353,11 @@ impl StoredGroups {
     }
 
     fn remove_slot_if_empty(&mut self, slot: Slot) {
-        if self.slots.get(&slot).is_some_and(|of| of.by_id.is_empty() && of.pending.is_empty() && of.added.is_empty()) {
+        if self
+            .slots
+            .get(&slot)
+            .is_some_and(|of| of.by_id.is_empty() && of.pending.is_empty() && of.streams_and_records.is_empty())
+        {
             self.slots.remove(&slot);
         }
     }

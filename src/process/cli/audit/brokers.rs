@@ -5,9 +5,10 @@ use bytes::Bytes;
 use futures::future::join_all;
 use milepost_raft::{PeerClient, TransportTls};
 
+use crate::cli::args::ClusterArgs;
 use crate::cli::broker_configs;
 use crate::cli::kafka_client::{KafkaClient, listed_brokers};
-use crate::config::{ClusterArgs, HostPort};
+use crate::config::HostPort;
 use crate::metadata::{RootState, RootStateMachine};
 use crate::replica::{ReplicaStateBytes, read_replica_state};
 use crate::rpc::{self, RpcResponse};

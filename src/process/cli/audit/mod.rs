@@ -16,11 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail};
 use milepost_raft::{CallError, PeerClient};
 
+use crate::cli::args::ClusterArgs;
 use crate::cli::audit::brokers::{BrokerEndpoint, ListedBrokers, contact_brokers, read_shard_state};
 pub(crate) use crate::cli::audit::brokers::{any_live_broker, read_root_state};
 use crate::cli::audit::check::AuditChecker;
 use crate::cli::kafka_client::KafkaClient;
-use crate::config::{ClusterArgs, HostPort, StoreUrl, StoreUrls};
+use crate::config::{HostPort, StoreUrl, StoreUrls};
 use crate::metadata::RootState;
 use crate::storage::{self, marker};
 use crate::types::{BrokerId, ShardId, with_causes};

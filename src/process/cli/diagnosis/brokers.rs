@@ -8,8 +8,9 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use serde::de::DeserializeOwned;
 
 use crate::api::REPORT_TAG;
+use crate::cli::args::ChangeArgs;
 use crate::cli::kafka_client::{KafkaClient, check_error, listed_brokers};
-use crate::config::{ChangeArgs, HostPort};
+use crate::config::HostPort;
 use crate::reports::{Report, ReportRequest};
 use crate::types::{BrokerId, with_causes};
 

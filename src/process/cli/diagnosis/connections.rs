@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use super::brokers::{Brokers, Failures};
+use crate::cli::args::ConfigScope;
 use crate::cli::table::{bytes, optional, print_report, shortened, table};
-use crate::config::diagnosis_args::ConnectionFilter;
-use crate::config::maintenance_args::ConfigScope;
-use crate::reports::{ConnectionList, ReportRequest};
+use crate::reports::{ConnectionFilter, ConnectionList, ReportRequest};
 
 pub(super) async fn run(filter: ConnectionFilter, scope: &ConfigScope) -> anyhow::Result<()> {
     let brokers = Brokers::connect(&scope.args, scope.broker).await?;

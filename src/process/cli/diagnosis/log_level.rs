@@ -8,10 +8,10 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use serde_json::json;
 
 use super::brokers::{Brokers, Failures};
+use crate::cli::args::ConfigScope;
 use crate::cli::kafka_client::{DELETE, KafkaClient, NO_RESULT, SET, check_error, string};
 use crate::cli::table::{print_report, table};
 use crate::config::HostPort;
-use crate::config::maintenance_args::ConfigScope;
 use crate::kafka_client::requests::configs_request;
 use crate::types::BrokerId;
 

@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 use super::brokers::{Brokers, Failures};
 use super::{connections, log_level};
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
 use crate::cli::broker_configs;
 use crate::cli::kafka_client::KafkaClient;
 use crate::cli::mirror::read_mirrors;
 use crate::cli::table::{escaped, print_report};
-use crate::config::diagnosis_args::ConnectionFilter;
-use crate::config::{ChangeArgs, HostPort, version_and_commit};
+use crate::config::{HostPort, version_and_commit};
 use crate::dynamic_config::ConfigSource;
-use crate::reports::ReportRequest;
+use crate::reports::{ConnectionFilter, ReportRequest};
 use crate::runtime::now_ms;
 use crate::types::BrokerId;
 

@@ -4,11 +4,30 @@
 
 mod raft_log;
 
+use std::path::PathBuf;
+
 use anyhow::Context;
+use clap::Subcommand;
 use serde_json::to_string;
 
-use crate::config::{InspectCommand, StoreUrls};
+use crate::config::{StoreUrl, StoreUrls};
 use crate::storage::{self, ObjectKey};
+
+#[derive(Debug, Subcommand)]
+pub enum InspectCommand {
+    /// Print the entries of a Raft log
+    RaftLog {
+        /// Data directory of a broker
+        dir: PathBuf,
+    },
+    /// Print the index of an object
+    Object {
+        /// Object store, or several separated by commas, as in the setting `store`
+        #[arg(value_delimiter = ',', num_args = 1, required = true)]
+        store: Vec<StoreUrl>,
+        key: String,
+    },
+}
 
 /// Runs `milepost inspect …`.
 pub async fn run(command: InspectCommand) -> anyhow::Result<()> {

@@ -9,13 +9,12 @@ use serde_json::{Value, json};
 
 use crate::cli::table::escaped;
 use crate::dynamic_config;
-use crate::metadata::{AnyRootEntry, ConfigResourceId, DirectoryIdentity, RootEntry, raft_dir};
+use crate::metadata::{ConfigResourceId, DirectoryIdentity, RootEntry, raft_dir};
 use crate::shard::group::{GroupChange, GroupEntry};
 use crate::shard::share::SharePartitionUpdate;
 use crate::shard::transaction::{TransactionChange, TransactionEntry};
 use crate::shard::{
-    AddedEntry, BatchPointer, BrokerFence, CommitResult, Extent, MirrorEntry, ObjectAppend, ReplacePointers,
-    ShardEntry, ShardState,
+    BatchPointer, BrokerFence, CommitResult, Extent, MirrorEntry, ObjectAppend, ReplacePointers, ShardEntry, ShardState,
 };
 use crate::storage::ObjectPaths;
 use crate::types::{ROOT_SHARD, Timestamp};
@@ -81,9 +80,6 @@ impl Printer {
             shard.applied = entry.index;
         }
         let is_applied = is_complete && shard.state.apply(entry.term, &entry.payload).is_ok();
-        if let Some(added) = AddedEntry::decode(&entry.payload) {
-            return (added.name(), json!(added));
-        }
         match ShardEntry::decode(&entry.payload) {
             Ok(ShardEntry::Append { append_time, append }) => {
                 ("append", self.append(entry.group, append_time, append, is_applied))
@@ -233,6 +229,23 @@ fn describe(entry: ShardEntry) -> (&'static str, Value) {
             ("deliver", json!({ "term": entry.term, "of": entry.updates.iter().map(of).collect::<Vec<_>>() }))
         }
         ShardEntry::AdvanceClock { term, clock_ms } => ("group_clock", json!({ "term": term, "clock_ms": clock_ms })),
+        ShardEntry::LimitAppendTimes { time } => ("limit_append_times", json!({ "time": time })),
+        ShardEntry::ChangeStreamsGroup { slot, term, group, .. } => {
+            ("change_streams_group", json!({ "slot": slot, "term": term, "group": group }))
+        }
+        ShardEntry::NameTopics { .. } => ("name_topics", json!({})),
+        ShardEntry::AddDeadLetters { letters, .. } => ("add_dead_letters", json!({ "letters": letters })),
+        ShardEntry::StartShareGroups { topic, partitions, groups } => {
+            ("start_share_groups", json!({ "topic": topic, "partitions": partitions, "groups": groups }))
+        }
+        ShardEntry::SetWallTime { term, clock_ms, time } => {
+            ("set_wall_time", json!({ "term": term, "clock_ms": clock_ms, "time": time }))
+        }
+        ShardEntry::RemoveDeadLetters { slot, group, written } => {
+            ("remove_dead_letters", json!({ "slot": slot, "group": group, "written": written }))
+        }
+        ShardEntry::LimitTombstones => ("limit_tombstones", json!({})),
+        ShardEntry::FenceStamps { below } => ("fence_stamps", json!({ "below": below })),
         #[cfg(feature = "test-format-level")]
         ShardEntry::Test => ("test", Value::Null),
     }
@@ -292,9 +305,8 @@ fn describe_transaction_entry(entry: &TransactionEntry) -> (&'static str, Value)
 }
 
 fn describe_root_entry(payload: &[u8]) -> Value {
-    match AnyRootEntry::decode(payload) {
-        Ok(AnyRootEntry::Added(entry)) => json!(format!("{entry:?}")),
-        Ok(AnyRootEntry::Released(mut entry)) => {
+    match RootEntry::decode(payload) {
+        Ok(mut entry) => {
             hide_secrets(&mut entry);
             json!(format!("{entry:?}"))
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::requests::{read, read_mirrors};
 use super::{counted, lines};
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
 use crate::cli::table::{bytes, optional, print_report, table};
-use crate::config::ChangeArgs;
 use crate::mirror::{
     GroupState, MirrorReport, MirrorRequest, MirrorsReport, NamePattern, TopicProgress, TopicReport, TopicState,
 };

@@ -1,6 +1,7 @@
 //! `milepost mirror`. The brokers do the copying, and get [`MirrorRequest`]s. Only `verify` and `copy-back` connect to the
 //! source themselves.
 
+pub mod args;
 mod compare;
 mod copy_back;
 mod describe;
@@ -14,9 +15,10 @@ use anyhow::anyhow;
 use serde_json::json;
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
+use crate::cli::mirror::args::{AlterMirrorArgs, CreateMirrorArgs, MirrorCommand, MirrorTopics, NamedMirror};
 use crate::cli::table::{is_hidden, print_report};
-use crate::config::mirror_args::{AlterMirrorArgs, CreateMirrorArgs, MirrorCommand, MirrorTopics, NamedMirror};
-use crate::config::{ByteSize, ChangeArgs};
+use crate::config::ByteSize;
 use crate::mirror::{GROUPS_OF_TOPICS, MirrorOptions, MirrorRequest, Preview, TopicState};
 use crate::types::with_causes;
 use requests::change;

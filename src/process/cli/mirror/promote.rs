@@ -12,8 +12,8 @@ use super::describe::state_name;
 use super::lines;
 use super::requests::{change, read_mirrors};
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::mirror::args::{PromoteArgs, SelectedTopics};
 use crate::cli::table::print_report;
-use crate::config::mirror_args::{PromoteArgs, SelectedTopics};
 use crate::mirror::{MirrorReport, MirrorRequest, MirrorsReport, NamePattern, TopicReport, TopicState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -15,12 +15,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::cli::args::Isolation;
 use crate::cli::partitions::{Offsets, Partitions};
 use crate::cli::read::OUTPUT_BUFFER_BYTES;
+use crate::cli::read::args::OutputFormat;
 use crate::cli::read::fetcher::Fetched;
 use crate::cli::read::printer::Printer;
 use crate::cli::table::{bytes, print_report};
-use crate::config::record_args::{Isolation, OutputFormat};
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::cli::read::TopicRange;
+use crate::cli::read::args::ReadArgs;
 use crate::cli::table::bytes;
-use crate::config::record_args::ReadArgs;
 use crate::storage::{ObjectKey, ObjectStore, open_for_reading};
 use crate::types::ByteRange;
 

@@ -8,6 +8,7 @@
 //! fetcher ── chunks ──▶ blocking task: printer ──▶ stdout, or the files of an export
 //! ```
 
+pub mod args;
 mod export;
 mod fetcher;
 mod last;
@@ -21,13 +22,13 @@ use tokio::sync::mpsc;
 
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::partitions::{Offsets, Partitions};
+use crate::cli::read::args::{LogPosition, OutputFormat, ReadArgs};
 use crate::cli::read::export::Export;
 use crate::cli::read::fetcher::{Fetched, fetch_all};
 use crate::cli::read::printer::Printer;
 use crate::cli::table::warn;
 use crate::cli::topic_names::TopicNames;
 use crate::cli::undated::Older;
-use crate::config::record_args::{LogPosition, OutputFormat, ReadArgs};
 use crate::runtime::now_ms;
 
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;

@@ -6,8 +6,8 @@ use anyhow::Context;
 use milepost_reader::{Batch, Chunk, Record};
 
 use crate::cli::json_record;
+use crate::cli::read::args::OutputFormat;
 use crate::cli::table::escaped;
-use crate::config::record_args::OutputFormat;
 
 #[derive(Clone)]
 pub(super) struct Printer {

@@ -1,22 +1,33 @@
 //! `milepost groups restore`: a reset to the offsets of a restore point.
 
 use anyhow::{Context, ensure};
+use clap::Args;
 
 use super::load;
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::{Isolation, TopicSelection};
 use crate::cli::partitions::Partitions;
 use crate::cli::reset_offsets::{Group, PartitionReset, apply, read_group};
 use crate::cli::table::warn;
 use crate::cli::topic_names::TopicNames;
-use crate::config::TopicSelection;
-use crate::config::record_args::Isolation;
-use crate::config::undo_args::GroupRestore;
+use crate::cli::undo::UndoArgs;
 use crate::mirror::undo::{PastGroup, PastOffset, UndoRequest};
 use crate::restore::format_time;
 use crate::runtime::now_ms;
 
+#[derive(Debug, Args)]
+pub struct RestoreGroupArgs {
+    group: String,
+    /// Only topics as in a,b or 'shop-.*', or partitions as in orders:0,3. May be repeated [default: all partitions for
+    /// which the group had an offset]
+    #[arg(long = "topic", value_name = "TOPIC[:PARTITIONS]")]
+    topics: Vec<TopicSelection>,
+    #[command(flatten)]
+    undo: UndoArgs,
+}
+
 pub(crate) async fn restore_group(
-    GroupRestore::Restore { group: id, topics, undo }: GroupRestore,
+    RestoreGroupArgs { group: id, topics, undo }: RestoreGroupArgs,
 ) -> anyhow::Result<()> {
     let request = UndoRequest::Group { group: id.clone(), time: undo.to.timestamp(now_ms()) };
     let broker = AnyBroker::connect(&undo.args).await?;

@@ -5,17 +5,32 @@ mod group;
 mod hint;
 mod topic;
 
+use clap::Args;
 use serde::de::DeserializeOwned;
 
 pub(super) use configs::{Configured, with_way_back};
-pub(crate) use group::restore_group;
+pub(crate) use group::{RestoreGroupArgs, restore_group};
 pub(super) use hint::{UndoPoint, hint_at_undelete};
-pub(crate) use topic::restore_topic;
+pub(crate) use topic::{RestoreTopicArgs, restore_topic};
 
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::ChangeArgs;
 use crate::cli::mirror::requests::change;
+use crate::config::PointInTime;
 use crate::mirror::MirrorRequest;
 use crate::mirror::undo::UndoRequest;
+
+#[derive(Debug, Args)]
+pub struct UndoArgs {
+    /// A time (2026-03-01T08:00:00Z) or a duration before now (90min), within the restore window
+    #[arg(long, value_name = "TIME")]
+    pub to: PointInTime,
+    /// Make the change
+    #[arg(long)]
+    pub execute: bool,
+    #[command(flatten)]
+    pub args: ChangeArgs,
+}
 
 /// Repeats the request until the broker has loaded the restore point.
 async fn load<T: DeserializeOwned>(broker: &AnyBroker, request: UndoRequest) -> anyhow::Result<T> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -10,18 +11,31 @@ use super::hint::command;
 use super::load;
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::table::{bytes, escaped, print_report, table, warn};
-use crate::config::undo_args::{TopicRestore, UndoArgs};
+use crate::cli::undo::UndoArgs;
+use crate::config::command_values::name;
 use crate::mirror::undo::{PastPartition, PastTopic, Progress, UndoRequest};
 use crate::restore::format_time;
 use crate::runtime::now_ms;
 use crate::types::Offset;
+
+#[derive(Debug, Args)]
+pub struct RestoreTopicArgs {
+    /// Its name at that time
+    #[arg(value_parser = name)]
+    topic: String,
+    /// The name of the new topic
+    #[arg(long = "as", value_name = "NEW", value_parser = name)]
+    new_name: String,
+    #[command(flatten)]
+    undo: UndoArgs,
+}
 
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// After a retry, another broker responds, which may not know the new topic yet.
 const UNKNOWN_TIME_MAX: Duration = Duration::from_secs(10);
 
-pub(crate) async fn restore_topic(TopicRestore::Restore { topic, new_name, undo }: TopicRestore) -> anyhow::Result<()> {
+pub(crate) async fn restore_topic(RestoreTopicArgs { topic, new_name, undo }: RestoreTopicArgs) -> anyhow::Result<()> {
     let UndoArgs { to, execute, args } = undo;
     let time = to.timestamp(now_ms());
     let broker = AnyBroker::connect(&args).await?;

@@ -5,6 +5,7 @@
 //! - **Never**: creates a topic.
 //! - **Limits**: one request is in flight, with one batch for each partition.
 
+pub mod args;
 mod lines;
 mod producer;
 mod topic_rules;
@@ -19,14 +20,14 @@ use serde_json::json;
 
 use crate::batch::records::Record;
 use crate::cli::any_broker::AnyBroker;
+use crate::cli::args::TopicSelection;
 use crate::cli::json_record;
 use crate::cli::partitions::Partitions;
 use crate::cli::table::{print_report, warn};
+use crate::cli::write::args::{InputFormat, WriteArgs};
 use crate::cli::write::lines::Lines;
 use crate::cli::write::producer::TopicProducer;
 use crate::cli::write::topic_rules::TopicRules;
-use crate::config::TopicSelection;
-use crate::config::record_args::{InputFormat, WriteArgs};
 use crate::runtime::now_ms;
 use crate::types::Timestamp;
 

@@ -12,7 +12,7 @@ use crate::batch::records::Record;
 use crate::cli::any_broker::AnyBroker;
 use crate::cli::kafka_client::{NO_RESULT, check_error};
 use crate::cli::partitions::Partitions;
-use crate::config::record_args::Compression;
+use crate::cli::write::args::Compression;
 use crate::kafka_client::partitioner::partition_of;
 use crate::kafka_client::requests::{check_produced, produce_request};
 use crate::protocol::ErrorCode;

@@ -454,9 +454,9 @@ async fn the_oldest_of_too_many_connections_without_a_proxy_header_is_closed_and
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (_stop, shutdown) = watch::channel(false);
-    let server = KafkaServer::new(Arc::new(DecodingRouter), ServerLimits::default());
+    let server = KafkaServer::new(Arc::new(DecodingRouter), ServerLimits::default(), Arc::default());
     let proxies = [address.ip().into()];
-    let serving = server.clone().serve_behind(&proxies, listener, "test", ListenerSecurity::default(), shutdown);
+    let serving = server.clone().serve(&proxies, listener, "test", ListenerSecurity::default(), shutdown);
     let clients = async {
         let mut silent = Vec::new();
         for _ in 0..=crate::server::listener::HEADERS_MAX {

@@ -101,10 +101,10 @@ impl TestServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, shutdown) = watch::channel(false);
-        let server = KafkaServer::new(Arc::new(router), limits);
+        let server = KafkaServer::new(Arc::new(router), limits, Arc::default());
         let serving = tokio::spawn({
             let server = server.clone();
-            async move { server.serve(listener, "test", security, shutdown).await }
+            async move { server.serve(&[], listener, "test", security, shutdown).await }
         });
         TestServer { server, address, stop, serving }
     }

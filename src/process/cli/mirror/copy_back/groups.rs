@@ -61,13 +61,8 @@ pub(super) async fn keep_local_commits(
     groups: &mut Vec<Group>,
 ) -> anyhow::Result<()> {
     let topics = pairs.iter().map(|pair| pair.report.name.clone()).collect();
-    let copied: CopiedOffsets = match requests::read(&clusters.local, &MirrorRequest::CopiedOffsets { topics }).await {
-        Err(e) if e.to_string().contains("release has no such request") => {
-            print_warnings(&["the broker's release cannot tell copied offsets apart, so they are set too".to_owned()]);
-            return Ok(());
-        }
-        copied => copied.context("cannot read the groups")?,
-    };
+    let request = MirrorRequest::CopiedOffsets { topics };
+    let copied: CopiedOffsets = requests::read(&clusters.local, &request).await.context("cannot read the groups")?;
     let source = &clusters.source;
     for Group { id, is_share_group, offsets, .. } in groups.iter_mut() {
         let is_share_group = *is_share_group;

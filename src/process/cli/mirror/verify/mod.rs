@@ -16,8 +16,8 @@ use super::copy_back::producer_id;
 use super::logs::{Clusters, TopicPair};
 use super::scan::RecordScan;
 use super::{counted, lines};
+use crate::cli::mirror::args::TopicsAtSource;
 use crate::cli::table::print_report;
-use crate::config::mirror_args::TopicsAtSource;
 use crate::types::Offset;
 
 const CONCURRENT_PARTITIONS: usize = 4;

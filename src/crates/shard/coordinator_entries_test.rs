@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::group::streams::*;
 use crate::group::*;
 use crate::share::*;
-use crate::{AddedEntry, CreatePartitions, EntryOutcome, ShardEntry, ShardState};
+use crate::{CreatePartitions, EntryOutcome, ShardEntry, ShardState};
 
 const SLOT: Slot = Slot(0);
 
@@ -43,11 +43,11 @@ fn expire(state: &mut ShardState, group: &str, topic: u8) {
 }
 
 /// Only this topic exists, with the name `t`.
-fn name(topic: u8) -> AddedEntry {
-    AddedEntry::NameTopics { slots: vec![(SLOT, [(partition(topic).topic, "t".into())].into())] }
+fn name(topic: u8) -> ShardEntry {
+    ShardEntry::NameTopics { slots: vec![(SLOT, [(partition(topic).topic, "t".into())].into())] }
 }
 
-fn join() -> AddedEntry {
+fn join() -> ShardEntry {
     let mut group = StoredStreamsGroup::default();
     let assigned = [(Task { subtopology: 0, partition: 1 }, Role::Standby)].into();
     group.members.insert("m".into(), Arc::new(StreamsMember { assigned, epoch: 2, ..StreamsMember::default() }));
@@ -55,11 +55,11 @@ fn join() -> AddedEntry {
     group.topology =
         Arc::new(Topology { epoch: 3, subtopologies: vec![Subtopology { changelogs, ..Default::default() }] });
     let change = group.revise(&StoredStreamsGroup::default()).unwrap();
-    AddedEntry::ChangeStreamsGroup { slot: SLOT, term: 1, group: "g".into(), change }
+    ShardEntry::ChangeStreamsGroup { slot: SLOT, term: 1, group: "g".into(), change }
 }
 
 /// Offsets 0 to 9, in a share partition with state epoch 1.
-fn reject(state_epoch: u64) -> AddedEntry {
+fn reject(state_epoch: u64) -> ShardEntry {
     let records =
         DeliveryRange { first_offset: Offset(0), last_offset: Offset(9), delivery_count: 1, is_terminal: true };
     let changes = [
@@ -68,11 +68,11 @@ fn reject(state_epoch: u64) -> AddedEntry {
     ];
     let updates = changes.map(|change| SharePartitionUpdate { slot: SLOT, group_id: "s".into(), change }).into();
     let letters = vec![vec![], vec![DeadRange { records, is_rejected: true }]];
-    AddedEntry::AddDeadLetters { entry: SharePartitionEntry { term: 1, updates }, letters }
+    ShardEntry::AddDeadLetters { entry: SharePartitionEntry { term: 1, updates }, letters }
 }
 
-fn written(first: i64, last: i64) -> AddedEntry {
-    AddedEntry::RemoveDeadLetters { slot: SLOT, group: "s".into(), written: vec![(Offset(first), Offset(last))] }
+fn written(first: i64, last: i64) -> ShardEntry {
+    ShardEntry::RemoveDeadLetters { slot: SLOT, group: "s".into(), written: vec![(Offset(first), Offset(last))] }
 }
 
 #[test]
@@ -80,10 +80,11 @@ fn entries_and_their_state_keep_their_bytes() {
     let mut state = shard();
     change(&mut state, "g", commit(0, 5));
     change(&mut state, "g", GroupChange::SaveClassic(StoredClassicGroup::default()));
-    for entry in [name(0), join(), reject(1), written(0, 3)] {
+    let names = ["name_topics", "change_streams_group", "add_dead_letters", "remove_dead_letters"];
+    for (name, entry) in names.into_iter().zip([name(0), join(), reject(1), written(0, 3)]) {
         let bytes = entry.encode();
-        golden::check(&format!("shard/{}", entry.name()), &bytes);
-        assert_eq!(AddedEntry::decode(&bytes), Some(entry));
+        golden::check(&format!("shard/{name}"), &bytes);
+        assert_eq!(ShardEntry::decode(&bytes), Ok(entry));
         assert!((0..bytes.len()).all(|end| shard().apply(1, &bytes[..end]).is_err()));
         state.apply(1, &bytes).unwrap();
     }
@@ -99,7 +100,7 @@ fn a_streams_group_is_fenced_and_expires_only_without_members() {
     }
     expire(&mut state, "g", 0);
     assert!(state.groups.has_members(SLOT, "g"));
-    state.groups.restore_added_state(1);
+    state.groups.restore_streams_and_records(1);
     expire(&mut state, "g", 0);
     assert_eq!(state.groups, StoredGroups::default());
 }
@@ -157,7 +158,7 @@ proptest! {
                 2 => change(&mut state, &group, GroupChange::SaveClassic(StoredClassicGroup::default())),
                 3 => expire(&mut state, &group, topic),
                 4 => state.groups.remove_topic(partition(topic).topic),
-                5 => state.groups.restore_added_state(time),
+                5 => state.groups.restore_streams_and_records(time),
                 6 => live = topic,
                 _ => change(&mut state, &group, commit(topic, time)),
             }
@@ -184,7 +185,7 @@ fn share_groups_start_at_zero_only_where_they_have_no_state() {
     let updates = vec![SharePartitionUpdate { slot: SLOT, group_id: "old".into(), change }];
     state.apply(1, &ShardEntry::SharePartitions(SharePartitionEntry { term: 1, updates }).encode()).unwrap();
     let groups = vec!["new".to_owned(), "old".to_owned()];
-    let entry = AddedEntry::StartShareGroups { topic: TopicId::ZERO, partitions: vec![0, 9], groups };
+    let entry = ShardEntry::StartShareGroups { topic: TopicId::ZERO, partitions: vec![0, 9], groups };
     golden::check("shard/start_share_groups", &entry.encode());
     state.apply(1, &entry.encode()).unwrap();
     let starts = state.share_partitions().all().map(|(_, of)| of.start_offset.0);

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::command_values::{byte_rate, name};
-use super::connection_args::path;
-use super::mistakes::is_topic_character;
-use super::{ByteSize, ChangeArgs, HumanDuration};
+use crate::cli::args::ChangeArgs;
+use crate::config::command_values::{byte_rate, name};
+use crate::config::mistakes::is_topic_character;
+use crate::config::{ByteSize, HumanDuration, path};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum MirrorCommand {
+pub enum MirrorCommand {
     /// Start to copy topics from another cluster, with their offsets
     Create(CreateMirrorArgs),
     /// Show all mirrors, with their settings
@@ -60,7 +60,7 @@ pub(crate) enum MirrorCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NamedMirror {
+pub struct NamedMirror {
     #[arg(value_parser = name)]
     pub name: String,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(crate) struct NamedMirror {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct MirrorTopics {
+pub struct MirrorTopics {
     /// The mirror
     #[arg(value_parser = name)]
     pub name: String,
@@ -80,7 +80,7 @@ pub(crate) struct MirrorTopics {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct TopicsAtSource {
+pub struct TopicsAtSource {
     #[command(flatten)]
     pub selected: MirrorTopics,
     /// File with the properties of a Kafka client for the source: bootstrap.servers, security.protocol, sasl.* and ssl.*
@@ -89,7 +89,7 @@ pub(crate) struct TopicsAtSource {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct SelectedTopics {
+pub struct SelectedTopics {
     /// Select only topics of this mirror
     #[arg(value_parser = name)]
     pub name: Option<String>,
@@ -101,7 +101,7 @@ pub(crate) struct SelectedTopics {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CreateMirrorArgs {
+pub struct CreateMirrorArgs {
     /// Each broker connects to the source with the file NAME.properties in its mirror_sources_dir
     #[arg(value_parser = name)]
     pub name: String,
@@ -127,7 +127,7 @@ pub(crate) struct CreateMirrorArgs {
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
-pub(crate) struct AlterMirrorArgs {
+pub struct AlterMirrorArgs {
     #[arg(value_parser = name)]
     pub name: String,
     /// The topics to copy: regular expressions for whole names, separated by commas
@@ -147,7 +147,7 @@ pub(crate) struct AlterMirrorArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct PromoteArgs {
+pub struct PromoteArgs {
     #[command(flatten)]
     pub selected: SelectedTopics,
     /// Do not wait for the source: records that are not copied yet stay there. Also undoes `demote`

@@ -1,22 +1,25 @@
-//! Requests that the codec of Kafka 4.4 decodes.
+//! Requests whose arrays all claim as many elements as possible.
 
 use bytes::BytesMut;
-use kafka_latest::messages::*;
-use kafka_latest::protocol::Request;
+use kafka_protocol::messages::*;
+use kafka_protocol::protocol::Request;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 
 use super::unchanged;
-use crate::protocol::latest::decode;
+use crate::protocol::decode;
 use crate::server::request_reader::{DECODING_EXPANSION, nesting_factor};
 
 /// `request` has an element in its most deeply nested array.
-fn fuzz_api<R: Request>(fuzz: &mut Fuzzer, request: &R) {
+fn fuzz_api<R: Request + 'static>(fuzz: &mut Fuzzer, request: &R) {
     let (version, mut seed) = (R::VERSIONS.max, BytesMut::new());
     request.encode(&mut seed, version).unwrap();
     // The worst case: each array of one element claims nearly as many as there are bytes.
     let inflated = seed.iter().flat_map(|byte| if *byte == 2 { vec![0x80, 0x20] } else { vec![*byte] });
     let seeds = [seed.to_vec(), inflated.chain([0; 4096]).collect()];
-    let reserved = AllocationLimit { base: 4 << 10, factor: DECODING_EXPANSION * nesting_factor(R::KEY) };
+    let reserved = AllocationLimit {
+        base: 4 << 10,
+        factor: DECODING_EXPANSION * nesting_factor(ApiKey::try_from(R::KEY).unwrap()),
+    };
     fuzz.run(std::any::type_name::<R>(), &seeds, reserved, unchanged, |bytes| drop(decode::<R>(version, bytes)));
 }
 
@@ -53,5 +56,11 @@ fn decoding_stays_within_the_reserved_memory() {
     fuzz_api(&mut fuzz, &DescribeLogDirsRequest::default().with_topics(Some(one(|_| {}))));
     fuzz_api(&mut fuzz, &AddRaftVoterRequest::default().with_listeners(one(|_| {})));
     fuzz_api(&mut fuzz, &ApiVersionsRequest::default());
-    fuzz.finish("requests of Kafka 4.4");
+    fuzz.finish("nested arrays");
+}
+
+#[test]
+fn the_streams_apis_reserve_four_times_as_much_memory() {
+    let factors = [88, 89, 93, 9, 3].map(|key| nesting_factor(ApiKey::try_from(key).unwrap()));
+    assert_eq!(factors, [4, 4, 4, 2, 1]);
 }

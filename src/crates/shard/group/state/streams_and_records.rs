@@ -1,4 +1,5 @@
-//! What a partition of `__consumer_offsets` has from format level 3 on.
+//! The Streams groups of a partition of `__consumer_offsets`, and the offsets of its records. Snapshots have both as one
+//! nested field, from format level 3 on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,13 +14,13 @@ use crate::group::streams::{StoredStreamsGroup, StreamsChange};
 use crate::memory::{HeapBytes, ShardMemory, key_bytes};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct AddedState {
+pub(super) struct StreamsAndRecords {
     #[serde(with = "arc_map")]
     streams: OrdMap<String, Arc<StoredStreamsGroup>>,
     records: Option<RecordOffsets>,
 }
 
-impl AddedState {
+impl StreamsAndRecords {
     pub fn is_empty(&self) -> bool {
         self.streams.is_empty() && self.records.is_none()
     }
@@ -50,9 +51,9 @@ impl SlotGroups {
     pub(super) fn drop_outdated(&mut self, id: &str, clock_ms: u64) {
         let group = self.by_id.get(id).map(Arc::as_ref);
         if group.is_none_or(|group| group.kind != GroupKind::Simple) {
-            self.added.streams.remove(id);
+            self.streams_and_records.streams.remove(id);
         }
-        if let Some(records) = &mut self.added.records {
+        if let Some(records) = &mut self.streams_and_records.records {
             records.remove_missing(id, group, clock_ms);
         }
     }
@@ -61,22 +62,25 @@ impl SlotGroups {
 #[doc(hidden)]
 impl StoredGroups {
     pub fn streams_group(&self, slot: Slot, id: &str) -> Option<&Arc<StoredStreamsGroup>> {
-        self.slots.get(&slot)?.added.streams.get(id)
+        self.slots.get(&slot)?.streams_and_records.streams.get(id)
     }
 
     pub fn streams_groups(&self) -> impl Iterator<Item = (Slot, &String, &Arc<StoredStreamsGroup>)> {
-        self.slots.iter().flat_map(|(slot, of)| of.added.streams.iter().map(|(id, group)| (*slot, id, group)))
+        self.slots
+            .iter()
+            .flat_map(|(slot, of)| of.streams_and_records.streams.iter().map(|(id, group)| (*slot, id, group)))
     }
 
     /// Unlike [`StoredGroup::has_members`](super::StoredGroup::has_members), also for Streams groups.
     pub fn has_members(&self, slot: Slot, id: &str) -> bool {
-        self.get(slot, id).is_some_and(|group| group.has_members() || self.slots[&slot].added.has_members(id))
+        self.get(slot, id)
+            .is_some_and(|group| group.has_members() || self.slots[&slot].streams_and_records.has_members(id))
     }
 
-    /// `None` before the first [`AddedEntry::NameTopics`](crate::AddedEntry::NameTopics) of the slot.
+    /// `None` before the first [`ShardEntry::NameTopics`](crate::ShardEntry::NameTopics) of the slot.
     pub fn log(&self, slot: Slot) -> Option<GroupLog<'_>> {
         let groups = self.slots.get(&slot)?;
-        Some(GroupLog { offsets: groups.added.records.as_ref()?, groups: &groups.by_id })
+        Some(GroupLog { offsets: groups.streams_and_records.records.as_ref()?, groups: &groups.by_id })
     }
 
     /// Whether a Streams group may take this id, with its offsets.
@@ -95,46 +99,63 @@ impl StoredGroups {
             groups.group_mut(id.clone()).kind = GroupKind::Simple;
             groups.drop_outdated(&id, self.clock_ms);
         }
-        Arc::make_mut(groups.added.streams.entry(id).or_default()).apply(change);
+        Arc::make_mut(groups.streams_and_records.streams.entry(id).or_default()).apply(change);
         true
     }
 
     pub(crate) fn name_topics(&mut self, slot: Slot, names: &BTreeMap<TopicId, String>) {
-        let SlotGroups { by_id, added, .. } = Arc::make_mut(self.slots.entry(slot).or_default());
-        added.records.get_or_insert_with(|| RecordOffsets::of(by_id)).set_names(names, by_id, self.clock_ms);
+        let SlotGroups { by_id, streams_and_records, .. } = Arc::make_mut(self.slots.entry(slot).or_default());
+        streams_and_records.records.get_or_insert_with(|| RecordOffsets::of(by_id)).set_names(
+            names,
+            by_id,
+            self.clock_ms,
+        );
     }
 
-    /// Whether [`AddedEntry::LimitTombstones`](crate::AddedEntry::LimitTombstones) would have an effect.
+    /// Whether [`ShardEntry::LimitTombstones`](crate::ShardEntry::LimitTombstones) would have an effect.
     pub fn has_unlimited_tombstones(&self) -> bool {
-        let mut all = self.slots.values().filter_map(|groups| groups.added.records.as_ref());
+        let mut all = self.slots.values().filter_map(|groups| groups.streams_and_records.records.as_ref());
         all.any(|records| records.has_unlimited_tombstones(self.clock_ms))
     }
 
     pub(crate) fn limit_tombstones(&mut self) {
         for groups in self.slots.values_mut() {
-            if groups.added.records.as_ref().is_some_and(|records| records.has_unlimited_tombstones(self.clock_ms)) {
-                Arc::make_mut(groups).added.records.iter_mut().for_each(|of| of.limit_tombstones(self.clock_ms));
+            if groups
+                .streams_and_records
+                .records
+                .as_ref()
+                .is_some_and(|records| records.has_unlimited_tombstones(self.clock_ms))
+            {
+                Arc::make_mut(groups)
+                    .streams_and_records
+                    .records
+                    .iter_mut()
+                    .for_each(|of| of.limit_tombstones(self.clock_ms));
             }
         }
     }
 
     pub(super) fn remove_records(&mut self, topic: TopicId) {
         for groups in self.slots.values_mut() {
-            if groups.added.records.as_ref().is_some_and(|records| records.has_topic(topic)) {
-                Arc::make_mut(groups).added.records.iter_mut().for_each(|of| of.remove_topic(topic, self.clock_ms));
+            if groups.streams_and_records.records.as_ref().is_some_and(|records| records.has_topic(topic)) {
+                Arc::make_mut(groups)
+                    .streams_and_records
+                    .records
+                    .iter_mut()
+                    .for_each(|of| of.remove_topic(topic, self.clock_ms));
             }
         }
     }
 
     /// Follows [`StoredGroups::remove_members`].
-    pub(crate) fn restore_added_state(&mut self, time: Timestamp) {
-        for SlotGroups { by_id, added, .. } in self.slots.values_mut().map(Arc::make_mut) {
-            for (id, group) in added.streams.iter_mut().filter(|(_, group)| !group.members.is_empty()) {
+    pub(crate) fn restore_streams_and_records(&mut self, time: Timestamp) {
+        for SlotGroups { by_id, streams_and_records, .. } in self.slots.values_mut().map(Arc::make_mut) {
+            for (id, group) in streams_and_records.streams.iter_mut().filter(|(_, group)| !group.members.is_empty()) {
                 Arc::make_mut(group).members.clear();
                 let offsets = by_id.get_mut(id).into_iter().flat_map(|of| Arc::make_mut(of).offsets.values_mut());
                 offsets.for_each(|committed| committed.committed_at_ms = self.clock_ms);
             }
-            added.records.iter_mut().for_each(|records| records.restore(by_id, time));
+            streams_and_records.records.iter_mut().for_each(|records| records.restore(by_id, time));
         }
     }
 }

@@ -29,7 +29,7 @@ impl StoredGroups {
             for (partition, committed) in commit.offsets {
                 if group.share().is_none() && group.offsets.get(&partition).is_none_or(CommittedOffset::is_copied) {
                     group.offsets.insert(partition, CommittedOffset { committed_at_ms: self.clock_ms, ..committed });
-                    groups.added.write_records(&commit.group_id, [Some(partition)]);
+                    groups.streams_and_records.write_records(&commit.group_id, [Some(partition)]);
                 }
             }
         }

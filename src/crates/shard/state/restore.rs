@@ -118,7 +118,7 @@ impl ShardState {
             self.groups.end_transaction(slot, &marker).expect("the marker has the epochs of the state");
         }
         self.groups.remove_members();
-        self.groups.restore_added_state(restore.time);
+        self.groups.restore_streams_and_records(restore.time);
         self.transactions.replace_producers(self.groups.clock_ms(), restore.commits, new_producer_id);
         self.rejects_new_producers = false;
 

@@ -1,4 +1,4 @@
-//! The traffic of each client connection, for cost accounting.
+//! What a broker knows about a client connection between its requests: traffic, activity, and the habits of its client.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,9 +32,9 @@ pub struct ClientTraffic {
     pub topics: BTreeMap<TopicId, RecordBytes>,
 }
 
-/// Counts the traffic of one connection. Its lock is not shared with other connections.
+/// Its locks are not shared with other connections.
 #[derive(Debug)]
-pub struct ClientMeter {
+pub struct ConnectionState {
     pub address: IpAddr,
     pub listener: Arc<str>,
     pub(super) socket: Arc<SocketMeter>,
@@ -52,10 +52,10 @@ pub struct ClientMeter {
     is_active: AtomicBool,
 }
 
-impl ClientMeter {
-    pub fn new(address: IpAddr, listener: Arc<str>) -> ClientMeter {
+impl ConnectionState {
+    pub fn new(address: IpAddr, listener: Arc<str>) -> ConnectionState {
         let socket = Arc::<SocketMeter>::default();
-        ClientMeter {
+        ConnectionState {
             address: address.to_canonical(),
             listener,
             end: Arc::new(ConnectionEnd::new(socket.clone())),
@@ -122,17 +122,17 @@ fn set_once(name: &OnceLock<Box<str>>, value: &str) {
 
 /// The connections with traffic that has not been taken yet. Idle connections are not in it, so they cost nothing.
 #[derive(Debug, Default)]
-pub struct ActiveClients(Mutex<Vec<Arc<ClientMeter>>>);
+pub struct ActiveClients(Mutex<Vec<Arc<ConnectionState>>>);
 
 impl ActiveClients {
     /// Takes the lock only once between two calls of [`ActiveClients::take`].
-    pub(super) fn add(&self, client: &Arc<ClientMeter>) {
+    pub(super) fn add(&self, client: &Arc<ConnectionState>) {
         if !client.is_active.swap(true, Ordering::AcqRel) {
             self.0.lock().expect("no holder panics").push(client.clone());
         }
     }
 
-    pub fn take(&self) -> Vec<Arc<ClientMeter>> {
+    pub fn take(&self) -> Vec<Arc<ConnectionState>> {
         let clients = std::mem::take(&mut *self.0.lock().expect("no holder panics"));
         clients.iter().for_each(|client| client.is_active.store(false, Ordering::Release));
         clients

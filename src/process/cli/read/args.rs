@@ -1,18 +1,16 @@
-//! Arguments of the commands `read` and `write`.
+//! Arguments of `milepost read`.
 
 use std::path::PathBuf;
 
-use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
 use serde::{Deserialize, Serialize};
 
-use super::command_values::{key_and_value, name};
-use super::connection_args::path;
-use super::{ChangeArgs, PointInTime, StoreUrl, TopicSelection};
+use crate::cli::args::{ChangeArgs, Isolation, TopicSelection};
+use crate::config::{PointInTime, StoreUrl, path};
 use crate::types::input;
 
 #[derive(Debug, Args)]
-pub(crate) struct ReadArgs {
+pub struct ReadArgs {
     /// A topic, several as in a,b or 'shop-.*', or partitions as in orders:0,3 or orders:0-2
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     pub topic: TopicSelection,
@@ -55,85 +53,18 @@ pub(crate) struct ReadArgs {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum LogPosition {
+pub enum LogPosition {
     Earliest,
     Latest,
     Time(PointInTime),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[value(rename_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Isolation {
-    #[value(alias = "read-uncommitted")]
-    ReadUncommitted,
-    #[value(alias = "read-committed")]
-    ReadCommitted,
-}
-
-impl From<Isolation> for milepost_reader::Isolation {
-    fn from(isolation: Isolation) -> Self {
-        match isolation {
-            Isolation::ReadUncommitted => Self::ReadUncommitted,
-            Isolation::ReadCommitted => Self::ReadCommitted,
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum OutputFormat {
+pub enum OutputFormat {
     Value,
     Json,
     Batches,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct WriteArgs {
-    #[arg(value_parser = name)]
-    pub topic: String,
-    /// A line is a value, or a record as `read --format json` prints it [default: value]
-    #[arg(long)]
-    pub format: Option<InputFormat>,
-    /// The key of all records that have none
-    #[arg(long, short)]
-    pub key: Option<String>,
-    /// Each line has a key, this text, and the value. \t is a tab
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "format"])]
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    pub key_separator: Option<String>,
-    /// A header for all records. May be repeated
-    #[arg(long, short = 'H', value_name = "KEY=VALUE", value_parser = key_and_value)]
-    pub header: Vec<(String, String)>,
-    /// The timestamp of all records that have none: a time, or a duration before now [default: now]
-    #[arg(long, value_name = "TIME")]
-    pub timestamp: Option<PointInTime>,
-    /// Write to this partition [default: by the key, as Kafka's Java producer does]
-    #[arg(long, short, value_parser = value_parser!(i32).range(0..))]
-    pub partition: Option<i32>,
-    /// Write each record to the partition that its JSON names
-    #[arg(long, conflicts_with = "partition", requires = "format")]
-    pub keep_partitions: bool,
-    /// Compression of the batches
-    #[arg(long, default_value = "none")]
-    pub compression: Compression,
-    #[command(flatten)]
-    pub args: ChangeArgs,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum InputFormat {
-    Value,
-    Json,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum Compression {
-    None,
-    Gzip,
-    Snappy,
-    Lz4,
-    Zstd,
 }
 
 fn log_position(text: &str) -> Result<LogPosition, String> {

@@ -3,8 +3,8 @@
 use clap::ArgMatches;
 use clap::error::ErrorKind;
 
-use super::command_values::{byte_rate, has_ambiguous_unit, timestamp};
-use super::{access_args, mistakes};
+use crate::config::command_values::{byte_rate, has_ambiguous_unit, timestamp, user};
+use crate::config::mistakes;
 use crate::runtime::now_ms;
 use crate::types::input;
 
@@ -51,7 +51,7 @@ fn check_length(command: &str, id: &str, value: &str) -> Result<(), String> {
         (
             "users" | "acls" | "quotas",
             "name" | "user" | "topic" | "group" | "transactional_id" | "client_id" | "ip",
-        ) => ("a name", access_args::user(value).map_or(0, |name| name.len()), ACCESS_NAME_BYTES_MAX),
+        ) => ("a name", user(value).map_or(0, |name| name.len()), ACCESS_NAME_BYTES_MAX),
         ("mirror", _) => return Ok(()),
         (_, "name" | "new_name" | "topic" | "topics") => {
             let names = value.split([',', ':', '|']).map(|name| input::trim(name).len());
@@ -66,7 +66,7 @@ fn check_length(command: &str, id: &str, value: &str) -> Result<(), String> {
 
 fn mistake(command: &str, id: &str, value: &str) -> Option<&'static str> {
     match (command, id) {
-        ("users", "name") | (_, "user") => mistakes::of_user(&access_args::user(value).ok()?),
+        ("users", "name") | (_, "user") => mistakes::of_user(&user(value).ok()?),
         ("acls", "topic") => mistakes::of_topic(input::trim(value)),
         ("acls" | "quotas", "group" | "transactional_id" | "client_id") => mistakes::of_name(input::trim(value)),
         (_, "group" | "ignored_groups") if value == "*" => Some("is one name, not a pattern"),
@@ -95,7 +95,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::config::Cli;
+    use crate::cli::Cli;
 
     /// `~` is a space within an argument.
     fn check(line: &str) -> Result<Vec<String>, String> {

@@ -13,7 +13,7 @@ use super::{SlotGroups, StoredGroups};
 const CLOCK_STARTS_MAX: usize = 1024;
 
 impl StoredGroups {
-    /// `None` before the first [`AddedEntry::SetWallTime`](crate::AddedEntry::SetWallTime).
+    /// `None` before the first [`ShardEntry::SetWallTime`](crate::ShardEntry::SetWallTime).
     pub fn wall_time(&self, clock_ms: u64) -> Option<Timestamp> {
         let (_, start) = self.clock_starts.range(..=clock_ms).next_back().or(self.clock_starts.first_key_value())?;
         Some(start.saturating_add_unsigned(clock_ms))
@@ -54,13 +54,13 @@ mod tests {
     use milepost_test_support::golden;
 
     use super::CLOCK_STARTS_MAX;
-    use crate::{AddedEntry, EntryOutcome, ShardEntry, ShardState};
+    use crate::{EntryOutcome, ShardEntry, ShardState};
 
     #[test]
     fn each_term_keeps_its_wall_times() {
         let mut state = ShardState::default();
         assert_eq!(state.groups().wall_time(0), None);
-        let set = |term, clock_ms, time| AddedEntry::SetWallTime { term, clock_ms, time }.encode();
+        let set = |term, clock_ms, time| ShardEntry::SetWallTime { term, clock_ms, time }.encode();
         golden::check("shard/set_wall_time", &set(1, 10, 1010));
         state.apply(1, &set(1, 10, 1010)).unwrap();
         state.apply(1, &ShardEntry::AdvanceClock { term: 1, clock_ms: 50 }.encode()).unwrap();
