@@ -21,7 +21,7 @@ features() { cargo tree --quiet --locked --prefix none --format '{p} {f}' "$@" |
 
 cargo fmt --all --check
 all_features=$(features --workspace)
-for selection in milepost-{client,raft,reader,security,shard,types} 'milepost --edges=normal,build'; do
+for selection in milepost-{admin,api,base,cli,client,cluster,connection,coordinator,raft,reader,records,security,shard,storage,types,wire} 'milepost --edges=normal,build'; do
     # shellcheck disable=SC2086 # several arguments
     ! features --package $selection | grep -vxF "$all_features" ||
         fail "for $selection these crates have fewer features than in 'cargo tree --workspace': add the others in src/crates/features"

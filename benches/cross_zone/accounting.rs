@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use milepost::cost::{CLUSTER, Prices, StoreUsage, TopicUsage};
+use milepost_cluster::cost::{CLUSTER, Prices, StoreUsage, TopicUsage};
 
 use crate::load::TopicClass;
 use crate::system::System;

@@ -55,7 +55,7 @@ mod zone_network;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ::milepost::cost::Prices;
+use ::milepost_cluster::cost::Prices;
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 

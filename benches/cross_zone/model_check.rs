@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use milepost::cost::Prices;
-use milepost::cost::model::{self, ClusterCosts, ClusterSpec};
-use milepost::types::StorageClass;
+use milepost_cluster::cost::Prices;
+use milepost_cluster::cost::model::{self, ClusterCosts, ClusterSpec};
+use milepost_types::StorageClass;
 use serde::Deserialize;
 
 const DIFFERENCE_MAX: f64 = 0.15;

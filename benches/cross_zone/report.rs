@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use milepost::cost::{Prices, StoreUsage, TopicUsage};
+use milepost_cluster::cost::{Prices, StoreUsage, TopicUsage};
 use serde::{Deserialize, Serialize};
 
 use crate::load::VALUE_BYTES;

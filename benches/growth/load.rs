@@ -1,8 +1,8 @@
 //! The log entries of three brokers that write to all partitions of a shard.
 
-use milepost::shard::entry::encode_append_entry;
-use milepost::shard::{BatchMetadata, CreatePartitions, ObjectAppend, PartitionBatches, ShardEntry, ShardState};
-use milepost::types::{BrokerEpoch, BrokerId, ObjectId, Slot, TopicId};
+use milepost_shard::entry::encode_append_entry;
+use milepost_shard::{BatchMetadata, CreatePartitions, ObjectAppend, PartitionBatches, ShardEntry, ShardState};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, Slot, TopicId};
 
 pub const BROKERS: u64 = 3;
 pub const PARTITIONS_PER_OBJECT: u32 = 100;

@@ -1,7 +1,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use milepost::shard::ShardState;
+use milepost_shard::ShardState;
 
 use crate::load::{NOW, PARTITIONS_PER_OBJECT, append, new_state};
 use crate::resident_bytes;

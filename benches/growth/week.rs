@@ -1,9 +1,9 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use milepost::lifecycle::{CompactionJob, PlannerInput, RetentionPolicy, by_entry, next_jobs};
-use milepost::shard::{BrokerFence, EntryOutcome, Extent, ReplacePointers, ShardEntry, ShardState, Slot};
-use milepost::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, TopicId};
+use milepost_records::lifecycle::{CompactionJob, PlannerInput, RetentionPolicy, by_entry, next_jobs};
+use milepost_shard::{BrokerFence, EntryOutcome, Extent, ReplacePointers, ShardEntry, ShardState, Slot};
+use milepost_types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, TopicId};
 
 use crate::load::{BROKERS, NOW, TERM, TOPIC_PARTITIONS, append, new_state, topic};
 use crate::resident_bytes;
@@ -162,7 +162,7 @@ impl Week {
     }
 
     fn expire(&mut self, now: i64) {
-        let new_log_start = |partition: &std::sync::Arc<milepost::shard::PartitionState>| {
+        let new_log_start = |partition: &std::sync::Arc<milepost_shard::PartitionState>| {
             let policy = self.policies.get(&partition.id.topic)?;
             Some((partition.slot, policy.new_log_start(&self.state, partition, now, partition.high_watermark)?))
         };

@@ -8,8 +8,8 @@ use anyhow::{Result, ensure};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::protocol::StrBytes;
-use milepost::batch::BatchHeader;
-use milepost::types::Offset;
+use milepost_types::Offset;
+use milepost_wire::batch::BatchHeader;
 
 use crate::frame::read_send_time;
 use crate::wire::BrokerAddress;

@@ -3,9 +3,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::{BufMut, BytesMut};
-use milepost::batch::build::{self, BatchOptions, NewRecord};
-use milepost::batch::{Codec, HEADER_BYTES};
-use milepost::types::{Producer, varint};
+use milepost_types::{Producer, varint};
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
+use milepost_wire::batch::{Codec, HEADER_BYTES};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::producer::ProducerPlan;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceResponse, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
-use milepost::types::Producer as ProducerId;
 use milepost_test_support::kafka::KafkaConnection;
+use milepost_types::Producer as ProducerId;
 use tokio::time::sleep_until;
 
 use crate::frame::{BatchShape, ProduceFrame, VERSION};

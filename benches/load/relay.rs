@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context as _, Result};
-use milepost::storage::crc32c;
+use milepost_storage::crc32c;
 
 use crate::cluster::CACHE_BYTES;
 use crate::statistics::cpu_per_gb;

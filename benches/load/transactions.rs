@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use kafka_protocol::messages::{EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest};
 use kafka_protocol::protocol::{Request, StrBytes};
-use milepost::protocol::ErrorCode;
-use milepost::types::Producer;
 use milepost_test_support::kafka::KafkaConnection;
+use milepost_types::Producer;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::sleep;
 
 use crate::wire::BrokerAddress;

@@ -3,11 +3,11 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use milepost::security::{
+use milepost_security::{
     AclBinding, AclStore, Authorizer, AuthorizerMode, Operation, PatternType, PermissionType, Principal, Resource,
     ResourceType, WILDCARD,
 };
-use milepost::server::ClientConnection;
+use milepost_wire::server::ClientConnection;
 
 use crate::timing::bench;
 

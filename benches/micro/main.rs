@@ -10,15 +10,15 @@ mod samples;
 mod timing;
 
 use bytes::Bytes;
-use milepost::batch::{BatchRules, BufList, Codec, NO_PRODUCER, patch, validate};
-use milepost::lifecycle::log_cleaner::{
+use milepost_records::lifecycle::log_cleaner::{
     CleaningPlan, KeyMapping, KeyOffsetMap, MAP_BYTES_DEFAULT, PassOptions, StoredRange,
 };
-use milepost::protocol::{fetch, produce};
-use milepost::shard::entry::encode_append_entry;
-use milepost::shard::{ObjectAppend, ShardState};
-use milepost::storage::layout::ObjectBuilder;
-use milepost::types::{LeaderEpoch, Offset, Producer};
+use milepost_shard::entry::encode_append_entry;
+use milepost_shard::{ObjectAppend, ShardState};
+use milepost_storage::layout::ObjectBuilder;
+use milepost_types::{LeaderEpoch, Offset, Producer};
+use milepost_wire::batch::{BatchRules, BufList, Codec, NO_PRODUCER, patch, validate};
+use milepost_wire::protocol::{fetch, produce};
 
 use crate::timing::bench;
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use milepost::api::{TopicDescriber, advertised_replicas};
-use milepost::metadata::{
+use milepost_api::{TopicDescriber, advertised_replicas};
+use milepost_cluster::metadata::{
     ANY_ZONE, NewTopic, RegistrationRequest, RootEntry, RootResponse, RootState, RootStateMachine, SLICES, to_ranges,
 };
-use milepost::protocol::metadata::{TopicMetadata, encode};
-use milepost::shard::{CreatePartitions, ShardEntry};
-use milepost::types::{BrokerId, LeaderEpoch, ShardId, TopicId};
 use milepost_raft::{LogPosition, NodeId, StateMachine};
+use milepost_shard::{CreatePartitions, ShardEntry};
+use milepost_types::{BrokerId, LeaderEpoch, ShardId, TopicId};
+use milepost_wire::protocol::metadata::{TopicMetadata, encode};
 
 use crate::samples;
 use crate::timing::bench;

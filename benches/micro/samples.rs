@@ -1,18 +1,18 @@
 //! Inputs of the benchmarks.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use milepost::batch::build::{self, BatchOptions, NewRecord};
-use milepost::batch::{BufList, Codec, NO_SEQUENCE, patch};
-use milepost::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
-use milepost::protocol::{ErrorCode, StrBytes, TopicRef};
-use milepost::shard::entry::encode_append_entry;
-use milepost::shard::{
+use milepost_shard::entry::encode_append_entry;
+use milepost_shard::{
     BatchMetadata, CreatePartitions, ObjectAppend, PartitionBatches, ProducerSequence, ShardEntry, ShardState,
 };
-use milepost::storage::layout::SectionContents;
-use milepost::types::{
+use milepost_storage::layout::SectionContents;
+use milepost_types::{
     BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Offset, Partition, Producer, ShardId, Slot, TopicId, varint,
 };
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
+use milepost_wire::batch::{BufList, Codec, NO_SEQUENCE, patch};
+use milepost_wire::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
+use milepost_wire::protocol::{ErrorCode, StrBytes, TopicRef};
 
 use crate::{NOW, PRODUCER};
 

@@ -268,13 +268,11 @@ impl<S: StateMachine> RaftGroup<S> {
 
     /// The payloads after index `after` and up to `upto`, which must be applied, until they have `bytes_max`; and the last
     /// index that was read. `None` if a snapshot has replaced some of them.
-    #[doc(hidden)]
     pub fn applied_entries(&self, after: u64, upto: u64, bytes_max: usize) -> Option<(Vec<(LogPosition, Bytes)>, u64)> {
         self.replica.log().payloads(after, upto, bytes_max)
     }
 
     /// While the result exists, the log grows to several times its usual length before it is purged.
-    #[doc(hidden)]
     pub fn hold_log(&self) -> Arc<()> {
         self.replica.log_holders.clone()
     }

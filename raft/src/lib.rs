@@ -91,7 +91,6 @@ pub use config::{COMMIT_TIME_MAX, NodeIdentity, RaftConfig, SYNC_TIME_MAX};
 pub use data_dir::DataDirUsage;
 pub use error::{CallError, NodeError, ProposeError, ReadError, StateMachineError, WaitError};
 pub use group::{Leadership, MemberProgress, Proposal, RaftGroup, ReplicationProgress, StateCopy};
-#[doc(hidden)]
 pub use log::disk::{LogDisk, LogFile, open_disk};
 pub use log_limit::LogLimit;
 pub use node::{ClosedGroup, LogSyncs, RaftNode};

@@ -1,14 +1,14 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use milepost_coordinator::coordinator_partition;
+use milepost_coordinator::transaction::state_machine::{AddPartitions, TransactionRequest, TransactionResponse};
+use milepost_security::{Operation, Resource};
+use milepost_types::{Partition, Producer, ShardId};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 use tokio::time::{Duration, Instant};
 
-use crate::api::common::transactions::{error_for_version, error_of};
-use crate::api::{ApiResult, RequestContext, TransactionService};
-use crate::coordinator::coordinator_partition;
-use crate::coordinator::transaction::state_machine::{AddPartitions, TransactionRequest, TransactionResponse};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::{Operation, Resource};
-use crate::types::{Partition, Producer, ShardId};
+use crate::common::transactions::{error_for_version, error_of};
+use crate::{ApiResult, RequestContext, TransactionService};
 
 /// Clients support PRODUCER_FENCED since this version.
 const PRODUCER_FENCED_SINCE: i16 = 2;

@@ -6,16 +6,16 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use milepost_cluster::metadata::{RootState, is_internal};
+use milepost_coordinator::transaction::state_machine::{AddPartitions, TransactionRequest, TransactionResponse};
+use milepost_records::fetch::locate_partition;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{Partition, Producer, ShardId};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 use tokio::time::{Instant, sleep};
 
-use crate::api::common::transactions::{error_for_version, error_of};
-use crate::api::{ApiResult, RequestContext, TransactionService};
-use crate::coordinator::transaction::state_machine::{AddPartitions, TransactionRequest, TransactionResponse};
-use crate::fetch::locate_partition;
-use crate::metadata::{RootState, is_internal};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::{Partition, Producer, ShardId};
+use crate::common::transactions::{error_for_version, error_of};
+use crate::{ApiResult, RequestContext, TransactionService};
 
 /// A request contains several transactions since this version, and may only verify them (KIP-890). In Kafka only
 /// brokers send such requests.
@@ -172,10 +172,10 @@ fn find_partitions(
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+    use milepost_wire::protocol::StrBytes;
 
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::StrBytes;
+    use crate::common::sample;
 
     /// The error of one partition of each topic, or NONE.
     fn errors(allowed: &[(Operation, Resource<'_>)], version: i16, topics: &[&'static str]) -> Vec<ErrorCode> {

@@ -1,12 +1,12 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use milepost_security::Operation;
+use milepost_types::BrokerId;
+use milepost_wire::protocol::{decode, encode, text};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::protocol::{decode, encode, text};
-use crate::security::Operation;
-use crate::types::BrokerId;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// AddRaftVoter (API 80, KIP-853). Always rejected: the controller selects the voters of the root shard from the live
 /// brokers and their zones, and would revert a manual change.

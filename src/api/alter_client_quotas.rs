@@ -7,20 +7,20 @@ use kafka_protocol::messages::alter_client_quotas_response::{
     EntityData as ResponseEntity, EntryData as ResponseEntry,
 };
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use milepost_cluster::dynamic_config::ConfigType;
+use milepost_cluster::metadata::{QuotaEntity, QuotaEntityName, QuotaLimit, RootEntry};
+use milepost_cluster::quota::{CONNECTION_CREATION_RATE, CONTROLLER_MUTATION_RATE};
+use milepost_security::Operation;
+use milepost_wire::protocol::{decode, encode};
 use tokio::net::lookup_host;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::quota_entity::{CLIENT_ID, IP, USER, canonical_ip};
-use crate::api::common::topics;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::dynamic_config::ConfigType;
-use crate::metadata::{QuotaEntity, QuotaEntityName, QuotaLimit, RootEntry};
-use crate::protocol::{decode, encode};
-use crate::quota::{CONNECTION_CREATION_RATE, CONTROLLER_MUTATION_RATE};
-use crate::security::Operation;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::quota_entity::{CLIENT_ID, IP, USER, canonical_ip};
+use crate::common::topics;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// Longest DNS lookup of a host name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -201,8 +201,9 @@ fn parse_limit(key: &str, config_type: ConfigType, value: f64) -> Result<QuotaLi
 mod tests {
     use std::net::IpAddr;
 
+    use milepost_wire::protocol::StrBytes;
+
     use super::*;
-    use crate::protocol::StrBytes;
 
     fn part(kind: &'static str, name: Option<&'static str>) -> EntityData {
         let part = EntityData::default().with_entity_type(StrBytes::from_static_str(kind));

@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
+use milepost_wire::protocol::{decode, encode};
 
-use crate::api::common::config_changes::{ResourceChanges, SET, alter_resources, parse_changes};
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{decode, encode};
+use crate::common::config_changes::{ResourceChanges, SET, alter_resources, parse_changes};
+use crate::{ApiResult, RequestContext};
 
 /// AlterConfigs (API 33, KIP-133). Sets the given configs of each resource and removes all others.
 ///

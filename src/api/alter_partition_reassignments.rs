@@ -19,19 +19,19 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use milepost_cluster::controller::resizing_moves;
+use milepost_cluster::metadata::{RootEntry, RootRejection, RootState, SAFE_REPLICAS, Shard, Topic, is_internal};
+use milepost_records::fetch::locate_partition;
+use milepost_security::Operation;
+use milepost_types::{BrokerId, FormatLevel, NodeId, Partition, ShardId, TopicId};
+use milepost_wire::protocol::{StrBytes, decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::replica_assignment::{brokers_of, node_of};
-use crate::api::common::topics::{self, map_concurrently};
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::controller::resizing_moves;
-use crate::fetch::locate_partition;
-use crate::metadata::{RootEntry, RootRejection, RootState, SAFE_REPLICAS, Shard, Topic, is_internal};
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::Operation;
-use crate::types::{BrokerId, FormatLevel, NodeId, Partition, ShardId, TopicId};
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::replica_assignment::{brokers_of, node_of};
+use crate::common::topics::{self, map_concurrently};
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// (partition index, new replicas) by topic name. `None` cancels a reassignment.
 type RequestedReplicas = BTreeMap<StrBytes, Vec<(i32, Option<Vec<BrokerId>>)>>;

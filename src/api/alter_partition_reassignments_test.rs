@@ -1,7 +1,8 @@
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, RootEntry, sample};
+use milepost_wire::protocol::ErrorCode;
+
 use super::*;
-use crate::api::common::sample::{cluster_with_a_spare_broker, nodes, topic};
-use crate::metadata::{CONSUMER_OFFSETS, RootEntry, sample};
-use crate::protocol::ErrorCode;
+use crate::common::sample::{cluster_with_a_spare_broker, nodes, topic};
 
 fn requested(all: &[(&str, i32, Option<&[BrokerId]>)]) -> RequestedReplicas {
     let mut requested = RequestedReplicas::new();

@@ -6,13 +6,13 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+use milepost_cluster::metadata::{RootState, Topic};
+use milepost_records::fetch::locate_partition;
+use milepost_security::{Operation, Resource};
+use milepost_types::NodeId;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::{ApiResult, RequestContext};
-use crate::fetch::locate_partition;
-use crate::metadata::{RootState, Topic};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Resource};
-use crate::types::NodeId;
+use crate::{ApiResult, RequestContext};
 
 /// AlterReplicaLogDirs (API 34, KIP-113). Each broker has one log directory, the object store (see DescribeLogDirs), so
 /// a replica can only be moved to where it already is.
@@ -65,7 +65,7 @@ fn move_to(view: &RootState, node: NodeId, store: &str, path: &str, topic: Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     #[test]
     fn a_replica_can_only_be_moved_to_the_object_store() {

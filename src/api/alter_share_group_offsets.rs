@@ -6,15 +6,13 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+use milepost_security::{Operation, Resource};
+use milepost_types::{Offset, Partition, ShardId, TopicId};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::error::error_message;
-use crate::api::common::share_groups::{
-    DENIED_TOPIC_MESSAGE, ShareGroupError, UNKNOWN_PARTITION_MESSAGE, authorize_group,
-};
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::{Operation, Resource};
-use crate::types::{Offset, Partition, ShardId, TopicId};
+use crate::common::error::error_message;
+use crate::common::share_groups::{DENIED_TOPIC_MESSAGE, ShareGroupError, UNKNOWN_PARTITION_MESSAGE, authorize_group};
+use crate::{ApiResult, RequestContext};
 
 /// AlterShareGroupOffsets (API 91, KIP-932). The group must have no members. Creates the group if it does not exist and
 /// the request contains existing partitions.

@@ -7,14 +7,14 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 };
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use milepost_cluster::metadata::RootEntry;
+use milepost_security::{ClusterSecret, Operation, ScramChange, ScramCredential, ScramMechanism, ScramStore};
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::topics::default_deadline;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::RootEntry;
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::{ClusterSecret, Operation, ScramChange, ScramCredential, ScramMechanism, ScramStore};
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::topics::default_deadline;
+use crate::{AdminError, ApiResult, RequestContext};
 
 const NAME_BYTES_MAX: usize = 1024;
 const SALT_BYTES_MAX: usize = 1024;

@@ -3,12 +3,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use milepost_cluster::metadata::{FeatureLevel, Features};
+use milepost_wire::protocol::{ApiKey, ErrorCode, StrBytes, decode, encode};
+use milepost_wire::server::UNSUPPORTED_VERSION;
 use tracing::debug;
 
-use crate::api::{APIS, Api, ApiResult, RequestContext};
-use crate::metadata::{FeatureLevel, Features};
-use crate::protocol::{ApiKey, ErrorCode, StrBytes, decode, encode};
-use crate::server::UNSUPPORTED_VERSION;
+use crate::{APIS, Api, ApiResult, RequestContext};
 
 /// Requests contain the name and version of the client library since this version (KIP-511).
 const SOFTWARE_SINCE: i16 = 3;
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn produce_is_advertised_from_version_zero_and_served_from_three() {
-        assert_eq!(crate::api::find_api(0).unwrap().versions, 3..=13);
+        assert_eq!(crate::find_api(0).unwrap().versions, 3..=13);
         let advertised = |telemetry| encoded(Some(4), &Features { telemetry, ..Features::default() });
         let response = advertised(true);
         assert_eq!((response.api_keys.len(), advertised(false).api_keys.len()), (APIS.len(), APIS.len() - 2));

@@ -3,17 +3,17 @@ use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment as ResponseAssignment, DescribedGroup, Member, TopicPartitions,
 };
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
+use milepost_cluster::metadata::RootState;
+use milepost_coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse, ConsumerMemberDescription};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::group::Assignment;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::GROUP_OPERATIONS;
-use crate::api::common::error::error_message;
-use crate::api::common::groups::{DENIED_ASSIGNMENT_MESSAGE, may_describe_all};
-use crate::api::common::topic_names::distinct;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse, ConsumerMemberDescription};
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::group::Assignment;
+use crate::common::authorized_operations::GROUP_OPERATIONS;
+use crate::common::error::error_message;
+use crate::common::groups::{DENIED_ASSIGNMENT_MESSAGE, may_describe_all};
+use crate::common::topic_names::distinct;
+use crate::{ApiResult, RequestContext};
 
 /// The response has the type of each member since this version (KIP-1099).
 const MEMBER_TYPE_SINCE: i16 = 1;
@@ -116,9 +116,10 @@ fn encode_assignment(assignment: Assignment, view: &RootState) -> ResponseAssign
 
 #[cfg(test)]
 mod tests {
+    use milepost_shard::group::{ClassicMemberMetadata, ConsumerMemberMetadata, CurrentAssignment};
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::shard::group::{ClassicMemberMetadata, ConsumerMemberMetadata, CurrentAssignment};
+    use crate::common::sample;
 
     #[test]
     fn the_member_type_is_the_protocol_of_the_member() {

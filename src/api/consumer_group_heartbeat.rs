@@ -3,18 +3,18 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment as ResponseAssignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use uuid::Uuid;
-
-use crate::api::common::error::error_message;
-use crate::api::common::groups::authorize_member;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::consumer::{
+use milepost_coordinator::group::consumer::{
     ConsumerAssignor, ConsumerGroupRequest, ConsumerGroupResponse, ConsumerHeartbeat, LEAVE_GROUP_MEMBER_EPOCH,
     LEAVE_GROUP_STATIC_MEMBER_EPOCH, TopicPattern,
 };
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::shard::group::Assignment;
-use crate::types::TopicId;
+use milepost_shard::group::Assignment;
+use milepost_types::TopicId;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
+use uuid::Uuid;
+
+use crate::common::error::error_message;
+use crate::common::groups::authorize_member;
+use crate::{ApiResult, RequestContext};
 
 /// Clients generate their member ids since this version (KIP-1082).
 const CLIENT_MEMBER_ID_SINCE: i16 = 1;

@@ -2,14 +2,14 @@ use bytes::Bytes;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
+use milepost_cluster::metadata::RootEntry;
+use milepost_security::{AclBinding, Operation};
+use milepost_wire::protocol::{decode, encode};
 
-use crate::api::common::acls::{self, ACLS_PER_REQUEST_MAX};
-use crate::api::common::error::code_and_message;
-use crate::api::common::topics::default_deadline;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::RootEntry;
-use crate::protocol::{decode, encode};
-use crate::security::{AclBinding, Operation};
+use crate::common::acls::{self, ACLS_PER_REQUEST_MAX};
+use crate::common::error::code_and_message;
+use crate::common::topics::default_deadline;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// Kafka's error message.
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";

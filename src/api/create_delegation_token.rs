@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
+use milepost_security::Principal;
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::common::delegation_tokens;
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::Principal;
+use crate::common::delegation_tokens;
+use crate::{ApiResult, RequestContext};
 
 /// The type of the principals of all clients.
 const USER: &str = "User";

@@ -4,19 +4,19 @@ use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use milepost_cluster::metadata::{RootEntry, RootRejection, RootState};
+use milepost_security::{Operation, Resource};
+use milepost_shard::Writer;
+use milepost_types::TopicId;
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::{decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::error::code_and_message;
-use crate::api::common::mutation_quota::MutationQuota;
-use crate::api::common::replica_assignment::{self, ReplicaAssignment};
-use crate::api::common::{internal_topics, topic_names, topics};
-use crate::api::{AdminError, ApiResult, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX, RequestContext};
-use crate::batch::BufList;
-use crate::metadata::{RootEntry, RootRejection, RootState};
-use crate::protocol::{decode, encode};
-use crate::security::{Operation, Resource};
-use crate::shard::Writer;
-use crate::types::TopicId;
+use crate::common::error::code_and_message;
+use crate::common::mutation_quota::MutationQuota;
+use crate::common::replica_assignment::{self, ReplicaAssignment};
+use crate::common::{internal_topics, topic_names, topics};
+use crate::{AdminError, ApiResult, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX, RequestContext};
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
 const QUOTA_EXCEEDED_SINCE: i16 = 3;
@@ -130,10 +130,10 @@ fn validate(view: &RootState, request: &CreatePartitionsTopic) -> Result<(TopicI
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::create_partitions_request::CreatePartitionsAssignment;
+    use milepost_wire::protocol::{ErrorCode, StrBytes};
 
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::{ErrorCode, StrBytes};
+    use crate::common::sample;
 
     #[test]
     fn the_number_of_partitions_only_increases() {

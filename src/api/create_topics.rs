@@ -4,19 +4,19 @@ use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use milepost_cluster::dynamic_config::{self, ConfigResolver, ConfigSource};
+use milepost_cluster::metadata::NewTopic;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::TopicId;
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::error::code_and_message;
-use crate::api::common::internal_topics::CLUSTER_METADATA;
-use crate::api::common::mutation_quota::MutationQuota;
-use crate::api::common::{topic_names, topics};
-use crate::api::{AdminError, ApiResult, PARTITIONS_PER_REQUEST_MAX, RequestContext};
-use crate::batch::BufList;
-use crate::dynamic_config::{self, ConfigResolver, ConfigSource};
-use crate::metadata::NewTopic;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::TopicId;
+use crate::common::error::code_and_message;
+use crate::common::internal_topics::CLUSTER_METADATA;
+use crate::common::mutation_quota::MutationQuota;
+use crate::common::{topic_names, topics};
+use crate::{AdminError, ApiResult, PARTITIONS_PER_REQUEST_MAX, RequestContext};
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
 const QUOTA_EXCEEDED_SINCE: i16 = 6;
@@ -136,12 +136,12 @@ fn encode_result(
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+    use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+    use milepost_cluster::metadata::Configs;
+    use milepost_types::BrokerId;
 
     use super::*;
-    use crate::api::common::sample;
-    use crate::dynamic_config::StaticBrokerConfigs;
-    use crate::metadata::Configs;
-    use crate::types::BrokerId;
+    use crate::common::sample;
 
     #[test]
     fn the_partitions_of_a_request_are_counted() {

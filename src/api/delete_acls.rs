@@ -1,15 +1,15 @@
 use bytes::Bytes;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
+use milepost_cluster::metadata::RootEntry;
+use milepost_security::{AclBinding, Operation};
+use milepost_wire::protocol::{StrBytes, decode, encode};
+use milepost_wire::server::yield_after_long_poll;
 
-use crate::api::common::acls::{self, ACLS_PER_REQUEST_MAX};
-use crate::api::common::error::code_and_message;
-use crate::api::common::topics::default_deadline;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::RootEntry;
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::{AclBinding, Operation};
-use crate::server::yield_after_long_poll;
+use crate::common::acls::{self, ACLS_PER_REQUEST_MAX};
+use crate::common::error::code_and_message;
+use crate::common::topics::default_deadline;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// Kafka's error message.
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";

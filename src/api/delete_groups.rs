@@ -1,17 +1,17 @@
 use bytes::Bytes;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use milepost_coordinator::group::classic::ClassicGroupRequest;
+use milepost_coordinator::share_partition::offsets::delete_share_group_state;
+use milepost_security::{Operation, Resource};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::groups::error_of;
-use crate::api::common::share_groups::{ShareGroupError, ShareGroupSummary};
-use crate::api::common::topic_names::distinct;
-use crate::api::common::topics::default_deadline;
-use crate::api::{ApiResult, GroupService, RequestContext};
-use crate::coordinator::group::classic::ClassicGroupRequest;
-use crate::coordinator::share_partition::offsets::delete_share_group_state;
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::{Operation, Resource};
+use crate::common::groups::error_of;
+use crate::common::share_groups::{ShareGroupError, ShareGroupSummary};
+use crate::common::topic_names::distinct;
+use crate::common::topics::default_deadline;
+use crate::{ApiResult, GroupService, RequestContext};
 
 /// DeleteGroups (API 42, KIP-229). The groups must have no members.
 ///

@@ -4,19 +4,19 @@ use bytes::Bytes;
 use futures::future::join_all;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use milepost_base::rpc::LeaderError;
+use milepost_cluster::dynamic_config::{CleanupPolicy, ConfigResolver};
+use milepost_cluster::metadata::{RootState, Topic, is_internal};
+use milepost_records::commit::{self, DeleteRecordsResult};
+use milepost_records::fetch::{PartitionLocation, locate_partition};
+use milepost_security::{Operation, Resource};
+use milepost_shard::Writer;
+use milepost_types::{Offset, Partition, ShardId};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::topics;
-use crate::api::{ApiResult, RequestContext};
-use crate::commit::{self, DeleteRecordsResult};
-use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
-use crate::fetch::{PartitionLocation, locate_partition};
-use crate::metadata::{RootState, Topic, is_internal};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::rpc::LeaderError;
-use crate::security::{Operation, Resource};
-use crate::shard::Writer;
-use crate::types::{Offset, Partition, ShardId};
+use crate::common::topics;
+use crate::{ApiResult, RequestContext};
 
 /// The low watermark of a failed partition (Kafka: `DeleteRecordsResponse.INVALID_LOW_WATERMARK`).
 const NO_LOW_WATERMARK: Offset = Offset(-1);
@@ -114,11 +114,12 @@ fn new_log_start(result: DeleteRecordsResult) -> Result<Offset, ErrorCode> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+    use milepost_cluster::metadata::{CONSUMER_OFFSETS, ConfigResourceId, Configs, NewTopic, RootEntry};
+    use milepost_types::BrokerId;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::dynamic_config::StaticBrokerConfigs;
-    use crate::metadata::{CONSUMER_OFFSETS, ConfigResourceId, Configs, NewTopic, RootEntry};
-    use crate::types::BrokerId;
+    use crate::common::sample;
 
     fn locate(
         view: &RootState,

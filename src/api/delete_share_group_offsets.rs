@@ -1,13 +1,13 @@
 use bytes::Bytes;
 use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
 use kafka_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
+use milepost_security::{Operation, Resource};
+use milepost_types::TopicId;
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::error::error_message;
-use crate::api::common::share_groups::{DENIED_TOPIC_MESSAGE, UNKNOWN_PARTITION_MESSAGE, authorize_group};
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::{Operation, Resource};
-use crate::types::TopicId;
+use crate::common::error::error_message;
+use crate::common::share_groups::{DENIED_TOPIC_MESSAGE, UNKNOWN_PARTITION_MESSAGE, authorize_group};
+use crate::{ApiResult, RequestContext};
 
 /// DeleteShareGroupOffsets (API 92, KIP-932). The group must have no members.
 ///

@@ -6,21 +6,21 @@ use bytes::Bytes;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::dynamic_config::limits;
+use milepost_cluster::metadata::{Deletion, MetadataError, RootEntry, RootRejection, RootState, Topic};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::FormatLevel;
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::error::{code_and_message, unknown_topic};
-use crate::api::common::leader_epochs::LeaderEpochs;
-use crate::api::common::mutation_quota::MutationQuota;
-use crate::api::common::{internal_topics, topic_names, topics};
-use crate::api::deleted_topics::{self, DELETED_TOPIC_TAG};
-use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
-use crate::batch::BufList;
-use crate::dynamic_config::limits;
-use crate::metadata::{Deletion, MetadataError, RootEntry, RootRejection, RootState, Topic};
-use crate::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode};
-use crate::runtime::now_ms;
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::FormatLevel;
+use crate::common::error::{code_and_message, unknown_topic};
+use crate::common::leader_epochs::LeaderEpochs;
+use crate::common::mutation_quota::MutationQuota;
+use crate::common::{internal_topics, topic_names, topics};
+use crate::deleted_topics::{self, DELETED_TOPIC_TAG};
+use crate::{AdminError, AdminService, ApiResult, RequestContext};
 
 /// Clients support THROTTLING_QUOTA_EXCEEDED since this version (KIP-599).
 const QUOTA_EXCEEDED_SINCE: i16 = 5;
@@ -189,11 +189,12 @@ pub(super) async fn delete_without_quota(
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::CONSUMER_OFFSETS;
+    use milepost_types::TopicId;
+    use milepost_wire::protocol::ErrorCode;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::metadata::CONSUMER_OFFSETS;
-    use crate::protocol::ErrorCode;
-    use crate::types::TopicId;
+    use crate::common::sample;
 
     fn requested(name: &'static str, id: Option<TopicId>) -> DeleteTopicState {
         let topic = DeleteTopicState::default().with_topic_id(id.map(Into::into).unwrap_or_default());

@@ -5,27 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use milepost_cluster::metadata::{RootEntry, RootState, Topic};
+use milepost_security::{Operation, Resource};
+use milepost_types::FormatLevel;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::mutation_quota::MutationQuota;
-use crate::api::common::{internal_topics, topic_names};
-use crate::api::delete_topics::delete;
-use crate::api::{AdminError, RequestContext};
-use crate::metadata::{RootEntry, RootState, Topic};
-use crate::security::{Operation, Resource};
-use crate::types::FormatLevel;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::mutation_quota::MutationQuota;
+use crate::common::{internal_topics, topic_names};
+use crate::delete_topics::delete;
+use crate::{AdminError, RequestContext};
 
 /// Far above the tags that Kafka assigns. The field has a [`DeletedTopicRequest`] as JSON. The response has one result.
-pub(crate) const DELETED_TOPIC_TAG: i32 = 19_793;
+pub const DELETED_TOPIC_TAG: i32 = 19_793;
 
 /// Ids in an error message.
 const LISTED_IDS_MAX: usize = 5;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct DeletedTopicRequest {
+pub struct DeletedTopicRequest {
     pub name: String,
     /// Selects one of several topics with this name.
     pub id: Option<String>,
@@ -33,7 +33,7 @@ pub(crate) struct DeletedTopicRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum DeletedTopicAction {
+pub enum DeletedTopicAction {
     Undelete { new_name: String },
     Purge,
 }

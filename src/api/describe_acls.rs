@@ -3,12 +3,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use milepost_security::{AclBinding, Operation};
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::common::acls::{self, FilterFields};
-use crate::api::common::error::code_and_message;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::{AclBinding, Operation};
+use crate::common::acls::{self, FilterFields};
+use crate::common::error::code_and_message;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// Kafka's error message.
 const NO_AUTHORIZER: &str = "No Authorizer is configured on the broker";

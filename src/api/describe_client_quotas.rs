@@ -4,14 +4,14 @@ use bytes::Bytes;
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+use milepost_cluster::metadata::{QuotaEntity, QuotaEntityName};
+use milepost_security::Operation;
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::quota_entity::{CLIENT_ID, IP, USER, canonical_ip};
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::{QuotaEntity, QuotaEntityName};
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::Operation;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::quota_entity::{CLIENT_ID, IP, USER, canonical_ip};
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// The filter for one entity type. The match types are Kafka's (`DescribeClientQuotasRequest`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,8 +130,9 @@ impl QuotaFilter {
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::protocol::ErrorCode;
+
     use super::*;
-    use crate::protocol::ErrorCode;
 
     fn component(kind: &'static str, match_type: i8, name: Option<&'static str>) -> ComponentData {
         let component = ComponentData::default().with_entity_type(StrBytes::from_static_str(kind));

@@ -1,14 +1,14 @@
 use bytes::Bytes;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use milepost_cluster::metadata::RootState;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::common::advertised_brokers::rack;
-use crate::api::common::authorized_operations::CLUSTER_OPERATIONS;
-use crate::api::common::error::code_and_message;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::RootState;
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
+use crate::common::advertised_brokers::rack;
+use crate::common::authorized_operations::CLUSTER_OPERATIONS;
+use crate::common::error::code_and_message;
+use crate::{AdminError, ApiResult, RequestContext};
 
 // The endpoint types of KIP-919.
 const BROKERS: i8 = 1;
@@ -74,9 +74,10 @@ fn brokers(view: &RootState, listener: &str, include_fenced: bool) -> Vec<Descri
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::protocol::ErrorCode;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::ErrorCode;
+    use crate::common::sample;
 
     #[test]
     fn fenced_brokers_are_listed_only_on_request() {

@@ -6,18 +6,18 @@ use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use milepost_cluster::dynamic_config::client_metrics::CLIENT_METRICS_CONFIGS;
+use milepost_cluster::dynamic_config::{ConfigDef, ConfigSource, ConfigType, broker, topic};
+use milepost_cluster::dynamic_config::{group, loggers};
+use milepost_cluster::metadata::{ConfigResourceId, Configs, RootState};
+use milepost_security::Operation;
+use milepost_types::BrokerId;
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::common::config_resource;
-use crate::api::common::error::code_and_message;
-use crate::api::common::topic_names::distinct;
-use crate::api::{AdminConfig, AdminError, ApiResult, RequestContext};
-use crate::dynamic_config::client_metrics::CLIENT_METRICS_CONFIGS;
-use crate::dynamic_config::{ConfigDef, ConfigSource, ConfigType, broker, topic};
-use crate::dynamic_config::{group, loggers};
-use crate::metadata::{ConfigResourceId, Configs, RootState};
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::Operation;
-use crate::types::BrokerId;
+use crate::common::config_resource;
+use crate::common::error::code_and_message;
+use crate::common::topic_names::distinct;
+use crate::{AdminConfig, AdminError, ApiResult, RequestContext};
 
 /// Resources that one request can describe, not counting topics. Groups and client metrics have configs under every
 /// name, so the response to a small request could otherwise have gigabytes. Tools request them one by one.
@@ -192,11 +192,12 @@ impl DescribedConfig {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+    use milepost_cluster::metadata::RootEntry;
+    use milepost_wire::protocol::ErrorCode;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::dynamic_config::StaticBrokerConfigs;
-    use crate::metadata::RootEntry;
-    use crate::protocol::ErrorCode;
+    use crate::common::sample;
 
     const TOPIC: i8 = config_resource::TOPIC;
     const BROKER: i8 = config_resource::BROKER;

@@ -1,9 +1,9 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
+use milepost_wire::protocol::{decode, encode};
 
-use crate::api::common::delegation_tokens;
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{decode, encode};
+use crate::common::delegation_tokens;
+use crate::{ApiResult, RequestContext};
 
 /// DescribeDelegationToken (API 41, KIP-48). Always rejected, as on a Kafka broker without delegation tokens.
 ///

@@ -1,14 +1,14 @@
 use bytes::Bytes;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
+use milepost_coordinator::group::classic::{ClassicGroupDescription, ClassicGroupRequest, ClassicGroupResponse};
+use milepost_security::{Operation, Resource};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::GROUP_OPERATIONS;
-use crate::api::common::groups::error_of;
-use crate::api::common::topic_names::distinct;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupDescription, ClassicGroupRequest, ClassicGroupResponse};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Resource};
+use crate::common::authorized_operations::GROUP_OPERATIONS;
+use crate::common::groups::error_of;
+use crate::common::topic_names::distinct;
+use crate::{ApiResult, RequestContext};
 
 /// A missing group is an error since this version (KIP-1043). Earlier responses describe it as a dead group.
 const NOT_FOUND_SINCE: i16 = 6;

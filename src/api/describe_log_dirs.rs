@@ -5,14 +5,14 @@ use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use milepost_cluster::metadata::{RootState, Topic};
+use milepost_cluster::replica::LocalShards;
+use milepost_security::{Operation, Resource};
+use milepost_types::{NodeId, Partition, ShardId};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::topics::partitions_by_topic;
-use crate::api::{ApiResult, RequestContext};
-use crate::metadata::{RootState, Topic};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::replica::LocalShards;
-use crate::security::{Operation, Resource};
-use crate::types::{NodeId, Partition, ShardId};
+use crate::common::topics::partitions_by_topic;
+use crate::{ApiResult, RequestContext};
 
 /// The object store has no total size (Kafka: `UNKNOWN_VOLUME_BYTES`).
 const UNKNOWN_BYTES: i64 = -1;
@@ -84,7 +84,7 @@ fn size_of(shards: &LocalShards, shard: ShardId, partition: &Partition) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     #[test]
     fn a_broker_lists_the_partitions_that_it_replicates() {

@@ -1,15 +1,15 @@
 use bytes::Bytes;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use milepost_cluster::replica::{ActiveProducer, QueryKind, QueryResponse};
+use milepost_records::fetch::{self, PartitionLookup, look_up_partitions};
+use milepost_security::Operation;
+use milepost_types::LeaderEpoch;
+use milepost_wire::protocol::{self, ErrorCode, TopicRef};
 
-use crate::api::common::error::error_message;
-use crate::api::common::topic_names::{self, PartitionsByName};
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::fetch::{self, PartitionLookup, look_up_partitions};
-use crate::protocol::{self, ErrorCode, TopicRef};
-use crate::replica::{ActiveProducer, QueryKind, QueryResponse};
-use crate::security::Operation;
-use crate::types::LeaderEpoch;
+use crate::common::error::error_message;
+use crate::common::topic_names::{self, PartitionsByName};
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// DescribeProducers (API 61, KIP-664): the active producers of a partition and their open transactions.
 ///

@@ -4,18 +4,18 @@ use bytes::Bytes;
 use kafka_protocol::messages::describe_quorum_request::TopicData as RequestedTopic;
 use kafka_protocol::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
+use milepost_base::config::HostPort;
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{Quorum, QuorumMember, RootState};
+use milepost_security::Operation;
+use milepost_types::{BrokerId, Timestamp};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::internal_topics::CLUSTER_METADATA;
-use crate::api::common::root_voters::directory_id;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::config::HostPort;
-use crate::metadata::{Quorum, QuorumMember, RootState};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::runtime::now_ms;
-use crate::security::Operation;
-use crate::types::{BrokerId, Timestamp};
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::internal_topics::CLUSTER_METADATA;
+use crate::common::root_voters::directory_id;
+use crate::{AdminError, ApiResult, RequestContext};
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -125,9 +125,10 @@ fn nodes(view: &RootState) -> Vec<Node> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::NodeId;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::types::NodeId;
+    use crate::common::sample;
 
     #[test]
     fn each_partition_without_a_quorum_gets_an_error() {

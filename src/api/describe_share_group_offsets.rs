@@ -9,19 +9,19 @@ use kafka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseTopic,
 };
 use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use milepost_cluster::metadata::RootState;
+use milepost_coordinator::share_partition::SharePartitionManager;
+use milepost_coordinator::share_partition::offsets::no_offset;
+use milepost_coordinator::share_partition::wire::SharePartitionOffset;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{Partition, TopicId};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::error::error_message;
-use crate::api::common::share_groups::{DENIED_TOPIC_MESSAGE, ShareGroupError, ShareGroupSummary};
-use crate::api::common::topic_names::distinct;
-use crate::api::common::topics::map_concurrently;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::share_partition::SharePartitionManager;
-use crate::coordinator::share_partition::offsets::no_offset;
-use crate::coordinator::share_partition::wire::SharePartitionOffset;
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::{Partition, TopicId};
+use crate::common::error::error_message;
+use crate::common::share_groups::{DENIED_TOPIC_MESSAGE, ShareGroupError, ShareGroupSummary};
+use crate::common::topic_names::distinct;
+use crate::common::topics::map_concurrently;
+use crate::{ApiResult, RequestContext};
 
 /// KIP-1226.
 const LAG_SINCE: i16 = 1;
@@ -176,7 +176,7 @@ fn describe_partition(offset: SharePartitionOffset) -> DescribeShareGroupOffsets
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     #[test]
     fn offsets_of_a_deleted_topic_are_not_added_to_a_new_one_with_its_name() {

@@ -8,16 +8,16 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 };
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+use milepost_cluster::metadata::{RootState, Topic};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::TOPIC_OPERATIONS;
-use crate::api::common::leader_epochs::LeaderEpochs;
-use crate::api::common::topic_description::TopicDescriber;
-use crate::api::common::topic_description::begins_with_leader;
-use crate::api::common::{partition_leaders, topic_names};
-use crate::api::{ApiResult, RequestContext};
-use crate::metadata::{RootState, Topic};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
+use crate::common::authorized_operations::TOPIC_OPERATIONS;
+use crate::common::leader_epochs::LeaderEpochs;
+use crate::common::topic_description::TopicDescriber;
+use crate::common::topic_description::begins_with_leader;
+use crate::common::{partition_leaders, topic_names};
+use crate::{ApiResult, RequestContext};
 
 /// Partitions per response (Kafka: `max.request.partition.size.limit`).
 const PARTITIONS_PER_RESPONSE_MAX: usize = 2000;
@@ -60,7 +60,7 @@ pub async fn describe_topic_partitions(context: &RequestContext, version: i16, b
                 let partitions = range.map(|index| {
                     let mut partition = describer.partition(&topic, index as i32);
                     if begins_with_leader(describer.view, &topic, index as i32) {
-                        crate::protocol::metadata::list_leader_first(&mut partition);
+                        milepost_wire::protocol::metadata::list_leader_first(&mut partition);
                     }
                     to_response(partition)
                 });
@@ -153,7 +153,7 @@ fn to_response(partition: MetadataResponsePartition) -> DescribeTopicPartitionsR
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     type TopicRange = (String, Result<Range<usize>, ErrorCode>);
 

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use kafka_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionalId};
+use milepost_cluster::metadata::RootState;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::transaction::TransactionMetadata;
+use milepost_types::TopicId;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::topic_names::distinct;
-use crate::api::{ApiResult, RequestContext, TransactionService};
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::transaction::TransactionMetadata;
-use crate::types::TopicId;
+use crate::common::topic_names::distinct;
+use crate::{ApiResult, RequestContext, TransactionService};
 
 /// DescribeTransactions (API 65, KIP-664).
 ///

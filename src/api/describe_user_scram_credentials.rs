@@ -3,13 +3,13 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use milepost_security::{Operation, ScramMechanism, ScramStore};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::{code_and_message, error_message};
-use crate::api::common::topic_names;
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, ScramMechanism, ScramStore};
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::{code_and_message, error_message};
+use crate::common::topic_names;
+use crate::{ApiResult, RequestContext};
 
 /// DescribeUserScramCredentials (API 50, KIP-554).
 ///
@@ -76,9 +76,9 @@ fn failed(code: ErrorCode, message: &str, user: StrBytes) -> DescribeUserScramCr
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
+    use milepost_security::{ScramChange, ScramCredential};
 
     use super::*;
-    use crate::security::{ScramChange, ScramCredential};
 
     /// The user, the error code and the mechanisms of each result.
     fn describe_users(users: Option<Vec<&'static str>>, credentials: &ScramStore) -> Vec<(String, i16, Vec<i8>)> {

@@ -6,18 +6,18 @@ use futures::future::join_all;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use milepost_cluster::controller::{self, ElectionResult};
+use milepost_cluster::metadata::RootState;
+use milepost_records::fetch::locate_partition;
+use milepost_security::Operation;
+use milepost_types::ShardId;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::error_message;
-use crate::api::common::topics;
-use crate::api::{AdminError, AdminService, ApiResult, RequestContext};
-use crate::controller::{self, ElectionResult};
-use crate::fetch::locate_partition;
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::Operation;
-use crate::types::ShardId;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::error_message;
+use crate::common::topics;
+use crate::{AdminError, AdminService, ApiResult, RequestContext};
 
 // Kafka's `ElectionType`.
 const PREFERRED: i8 = 0;
@@ -140,7 +140,7 @@ async fn elect(admin: &AdminService, shard: ShardId, election: i8, timeout: Dura
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     fn requested(name: &str, partitions: Vec<i32>) -> TopicPartitions {
         TopicPartitions::default().with_topic(StrBytes::from_string(name.to_owned()).into()).with_partitions(partitions)

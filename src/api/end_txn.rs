@@ -1,12 +1,12 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse};
+use milepost_coordinator::transaction::state_machine::{EndTransaction, TransactionRequest, TransactionResponse};
+use milepost_security::{Operation, Resource};
+use milepost_types::Producer;
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::transactions::{error_for_version, error_of};
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::transaction::state_machine::{EndTransaction, TransactionRequest, TransactionResponse};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::{Operation, Resource};
-use crate::types::Producer;
+use crate::common::transactions::{error_for_version, error_of};
+use crate::{ApiResult, RequestContext};
 
 /// Clients support PRODUCER_FENCED since this version.
 const PRODUCER_FENCED_SINCE: i16 = 2;

@@ -1,9 +1,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use milepost_cluster::quota::QuotaType;
 
-use crate::api::{ApiResult, RequestContext};
-use crate::quota::QuotaType;
+use crate::{ApiResult, RequestContext};
 
 /// Fetch (API 1).
 ///

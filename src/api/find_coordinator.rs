@@ -1,13 +1,13 @@
 use bytes::Bytes;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+use milepost_coordinator::coordinator_partition;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 use tokio::time::{Duration, Instant};
 
-use crate::api::common::topic_names::distinct;
-use crate::api::{ApiResult, GroupService, RequestContext};
-use crate::coordinator::coordinator_partition;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
+use crate::common::topic_names::distinct;
+use crate::{ApiResult, GroupService, RequestContext};
 
 // Kafka's `CoordinatorType`.
 const GROUP: i8 = 0;
@@ -102,7 +102,7 @@ impl GroupService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     #[test]
     fn each_type_of_coordinator_needs_its_own_permission() {

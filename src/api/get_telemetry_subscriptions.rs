@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
+use milepost_wire::protocol::{StrBytes, decode, encode};
 use uuid::Uuid;
 
-use crate::api::common::telemetry::{COMPRESSIONS, PUSH_BYTES_MAX, subscription};
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{StrBytes, decode, encode};
+use crate::common::telemetry::{COMPRESSIONS, PUSH_BYTES_MAX, subscription};
+use crate::{ApiResult, RequestContext};
 
 /// GetTelemetrySubscriptions (API 71, KIP-714): the metrics that the client should push.
 ///

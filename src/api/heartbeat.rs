@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use milepost_coordinator::group::classic::{ClassicGroupRequest, MemberIdentity};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::groups::error_of;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity};
-use crate::protocol::{ErrorCode, decode, encode};
+use crate::common::groups::error_of;
+use crate::{ApiResult, RequestContext};
 
 /// Heartbeat (API 12): keeps a member of a classic group in the group.
 ///

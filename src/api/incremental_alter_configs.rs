@@ -1,11 +1,11 @@
 use bytes::Bytes;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use milepost_wire::protocol::{decode, encode};
 
-use crate::api::common::config_changes::{ResourceChanges, alter_resources, parse_changes};
-use crate::api::mirror::{self, MIRROR_TAG};
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{decode, encode};
+use crate::common::config_changes::{ResourceChanges, alter_resources, parse_changes};
+use crate::mirror::{self, MIRROR_TAG};
+use crate::{ApiResult, RequestContext};
 
 /// IncrementalAlterConfigs (API 44, KIP-339). Changes only the given configs.
 ///

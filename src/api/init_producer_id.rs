@@ -1,12 +1,12 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use milepost_coordinator::transaction::state_machine::{InitProducer, TransactionRequest, TransactionResponse};
+use milepost_security::{Operation, Permissions, Resource, ResourceType};
+use milepost_types::Producer;
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::transactions::{error_for_version, error_of};
-use crate::api::{ApiResult, RequestContext, TransactionService};
-use crate::coordinator::transaction::state_machine::{InitProducer, TransactionRequest, TransactionResponse};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::{Operation, Permissions, Resource, ResourceType};
-use crate::types::Producer;
+use crate::common::transactions::{error_for_version, error_of};
+use crate::{ApiResult, RequestContext, TransactionService};
 
 /// Clients support PRODUCER_FENCED since this version.
 const PRODUCER_FENCED_SINCE: i16 = 4;
@@ -86,9 +86,10 @@ impl TransactionService {
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::protocol::StrBytes;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::StrBytes;
+    use crate::common::sample;
 
     #[test]
     fn an_idempotent_producer_needs_a_permission_for_any_topic_or_for_the_cluster() {

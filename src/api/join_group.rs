@@ -3,13 +3,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use milepost_coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, JoinGroup, JoinGroupResult};
+use milepost_security::{Operation, Resource};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 use uuid::Uuid;
 
-use crate::api::common::groups::error_of;
-use crate::api::{ApiResult, ClientInfo, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, JoinGroup, JoinGroupResult};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Resource};
+use crate::common::groups::error_of;
+use crate::{ApiResult, ClientInfo, RequestContext};
 
 const REBALANCE_TIMEOUT_SINCE: i16 = 1;
 /// New members receive their id first and join again with it (KIP-394).

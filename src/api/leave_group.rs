@@ -2,11 +2,11 @@ use bytes::Bytes;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+use milepost_coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, LeavingMember};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::groups::error_of;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, LeavingMember};
-use crate::protocol::{ErrorCode, decode, encode};
+use crate::common::groups::error_of;
+use crate::{ApiResult, RequestContext};
 
 /// A request contains several members since this version.
 const BATCHED_SINCE: i16 = 3;

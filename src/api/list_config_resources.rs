@@ -1,12 +1,12 @@
 use bytes::Bytes;
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use milepost_cluster::metadata::{ConfigResourceId, RootState};
+use milepost_security::{Operation, Resource};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use crate::api::{ApiResult, RequestContext};
-use crate::metadata::{ConfigResourceId, RootState};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Resource};
+use crate::common::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use crate::{ApiResult, RequestContext};
 
 /// The resource types with configs.
 const RESOURCE_TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];

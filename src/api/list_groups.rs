@@ -3,10 +3,10 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use milepost_security::{Operation, Resource};
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::{Operation, Resource};
+use crate::{ApiResult, RequestContext};
 
 /// ListGroups (API 16): the groups that this broker coordinates. Clients send the request to every broker.
 ///

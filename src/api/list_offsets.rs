@@ -3,20 +3,20 @@ use futures::future::join_all;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsTopic;
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-
-use crate::api::common::topic_names::PartitionsByName;
-use crate::api::{ApiResult, RequestContext};
-use crate::fetch::timestamp_search::{
+use milepost_cluster::metadata::Topic;
+use milepost_cluster::replica::QueryResponse;
+use milepost_records::fetch::timestamp_search::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, ListedOffset, MAX_TIMESTAMP, NO_OFFSET,
     query_kind,
 };
-use crate::fetch::{self, FetchService, PartitionLookup, look_up_partitions};
-use crate::metadata::Topic;
-use crate::protocol::{self, ErrorCode, TopicRef};
-use crate::replica::QueryResponse;
-use crate::security::Operation;
-use crate::shard::Writer;
-use crate::types::{LeaderEpoch, Timestamp};
+use milepost_records::fetch::{self, FetchService, PartitionLookup, look_up_partitions};
+use milepost_security::Operation;
+use milepost_shard::Writer;
+use milepost_types::{LeaderEpoch, Timestamp};
+use milepost_wire::protocol::{self, ErrorCode, TopicRef};
+
+use crate::common::topic_names::PartitionsByName;
+use crate::{ApiResult, RequestContext};
 
 /// Kafka's isolation level `read_committed`.
 const READ_COMMITTED: i8 = 1;
@@ -164,9 +164,9 @@ mod tests {
     use std::collections::HashSet;
 
     use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
+    use milepost_wire::protocol::StrBytes;
 
     use super::*;
-    use crate::protocol::StrBytes;
 
     #[test]
     fn special_timestamps_are_supported_from_the_version_that_added_them() {

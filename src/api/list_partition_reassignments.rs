@@ -5,16 +5,16 @@ use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use milepost_cluster::metadata::{RootState, Shard, Topic};
+use milepost_security::Operation;
+use milepost_types::{NodeId, ShardId};
+use milepost_wire::protocol::{StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::replica_assignment::brokers_of;
-use crate::api::common::topics::partitions_by_topic;
-use crate::api::{ApiResult, RequestContext};
-use crate::metadata::{RootState, Shard, Topic};
-use crate::protocol::{StrBytes, decode, encode};
-use crate::security::Operation;
-use crate::types::{NodeId, ShardId};
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::replica_assignment::brokers_of;
+use crate::common::topics::partitions_by_topic;
+use crate::{ApiResult, RequestContext};
 
 /// ListPartitionReassignments (API 46, KIP-455): the partitions of all shards that are being moved.
 ///
@@ -91,9 +91,10 @@ fn ongoing_partition(view: &RootState, index: i32, shard: &Shard) -> OngoingPart
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::RootEntry;
+
     use super::*;
-    use crate::api::common::sample::{cluster_with_a_spare_broker, nodes};
-    use crate::metadata::RootEntry;
+    use crate::common::sample::{cluster_with_a_spare_broker, nodes};
 
     #[test]
     fn a_move_is_listed_for_each_partition() {

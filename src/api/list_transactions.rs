@@ -3,15 +3,15 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use milepost_base::runtime::now_ms;
+use milepost_coordinator::group::consumer::TopicPattern;
+use milepost_coordinator::wait_for_coordinator_read;
+use milepost_security::{Operation, Resource};
+use milepost_shard::transaction::TransactionMetadata;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 use tokio::task::yield_now;
 
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::consumer::TopicPattern;
-use crate::coordinator::wait_for_coordinator_read;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::runtime::now_ms;
-use crate::security::{Operation, Resource};
-use crate::shard::transaction::TransactionMetadata;
+use crate::{ApiResult, RequestContext};
 
 /// Kafka's states, for the validation of filters. Some of them never occur here.
 const STATES: [&str; 8] = [

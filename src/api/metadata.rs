@@ -7,20 +7,20 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
+use milepost_cluster::metadata::{BrokerRegistration, MetadataError, RootRejection, RootState, Topic};
+use milepost_cluster::zone::known_zones;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_wire::protocol::metadata::TopicMetadata;
+use milepost_wire::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode, metadata};
 use tokio::time::Instant;
 
-use crate::api::common::advertised_brokers::rack;
-use crate::api::common::authorized_operations::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
-use crate::api::common::leader_epochs::{LeaderEpochs, all_live};
-use crate::api::common::topic_description::{TopicDescriber, begins_with_leader, failed_topic};
-use crate::api::common::topic_names::distinct;
-use crate::api::common::{internal_topics, partition_leaders, topics};
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::{BrokerRegistration, MetadataError, RootRejection, RootState, Topic};
-use crate::protocol::metadata::TopicMetadata;
-use crate::protocol::{ErrorCode, StrBytes, TopicRef, decode, encode, metadata};
-use crate::security::{Operation, Permissions, Resource};
-use crate::zone::known_zones;
+use crate::common::advertised_brokers::rack;
+use crate::common::authorized_operations::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
+use crate::common::leader_epochs::{LeaderEpochs, all_live};
+use crate::common::topic_description::{TopicDescriber, begins_with_leader, failed_topic};
+use crate::common::topic_names::distinct;
+use crate::common::{internal_topics, partition_leaders, topics};
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// How long to wait for a topic that is being created. Clients retry immediately, so waiting here is faster.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
@@ -234,7 +234,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     fn named(name: &'static str) -> MetadataRequestTopic {
         MetadataRequestTopic::default().with_name(Some(StrBytes::from_static_str(name).into()))

@@ -5,22 +5,22 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_cluster::controller::create_missing_shards;
+use milepost_cluster::metadata::{Configs, NewTopic, Topic};
+use milepost_security::AclBinding;
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::api::common::{internal_topics, topic_names, topics};
-use crate::api::delete_topics::delete_without_quota;
-use crate::api::{AdminError, AdminService, RequestContext};
-use crate::controller::create_missing_shards;
-use crate::metadata::{Configs, NewTopic, Topic};
-use crate::security::AclBinding;
+use crate::common::{internal_topics, topic_names, topics};
+use crate::delete_topics::delete_without_quota;
+use crate::{AdminError, AdminService, RequestContext};
 
 /// Far above the tags that Kafka assigns. The field has JSON. That of the response is a `Result` with a message as the error.
-pub(crate) const MIRROR_TAG: i32 = 19_800;
+pub const MIRROR_TAG: i32 = 19_800;
 
 /// Mirrors need modules that stand after this one.
 #[async_trait]
-pub(crate) trait MirrorAdmin: Send + Sync {
+pub trait MirrorAdmin: Send + Sync {
     async fn handle(&self, context: &RequestContext, request: &[u8], may_change: bool) -> Result<Value, String>;
 
     /// Whether a mirror is about to create a topic with this name.
@@ -40,12 +40,7 @@ pub(super) async fn handle(context: &RequestContext, field: &[u8], may_change: b
 
 impl AdminService {
     /// Validates a topic of a mirror's source, and creates the shards for it.
-    pub(crate) async fn prepare_copy(
-        &self,
-        name: &str,
-        partitions: i32,
-        configs: Configs,
-    ) -> Result<NewTopic, AdminError> {
+    pub async fn prepare_copy(&self, name: &str, partitions: i32, configs: Configs) -> Result<NewTopic, AdminError> {
         topic_names::validate(name)?;
         internal_topics::reject_reserved(name)?;
         let replication_factor = topics::replication_factor(&self.cluster.view(), &self.config, -1)?;
@@ -55,7 +50,7 @@ impl AdminService {
     }
 
     /// It can be undeleted like any other topic.
-    pub(crate) async fn delete_copy(&self, topic: Arc<Topic>) -> Result<(), AdminError> {
+    pub async fn delete_copy(&self, topic: Arc<Topic>) -> Result<(), AdminError> {
         delete_without_quota(self, topic, self.deleted_topic_retention, topics::default_deadline()).await
     }
 }

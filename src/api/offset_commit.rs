@@ -1,17 +1,17 @@
 use bytes::Bytes;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use milepost_cluster::metadata::RootState;
+use milepost_coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit};
+use milepost_security::{Operation, Resource};
+use milepost_shard::group::CommittedOffset;
+use milepost_types::{LeaderEpoch, Offset, Partition};
+use milepost_wire::protocol::{ErrorCode, TopicRef, decode, encode};
 
-use crate::api::common::groups::error_of;
-use crate::api::common::leader_epochs::local_term;
-use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
-use crate::api::{AdminService, ApiResult, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit};
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, TopicRef, decode, encode};
-use crate::security::{Operation, Resource};
-use crate::shard::group::CommittedOffset;
-use crate::types::{LeaderEpoch, Offset, Partition};
+use crate::common::groups::error_of;
+use crate::common::leader_epochs::local_term;
+use crate::common::offset_validation::{RequestedOffset, ValidatedOffsets};
+use crate::{AdminService, ApiResult, RequestContext};
 
 /// Clients support GROUP_ID_NOT_FOUND since this version.
 const GROUP_ID_NOT_FOUND_SINCE: i16 = 9;

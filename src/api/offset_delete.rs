@@ -3,14 +3,14 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use milepost_coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
+use milepost_records::fetch::locate_partition;
+use milepost_security::{Operation, Resource};
+use milepost_types::Partition;
+use milepost_wire::protocol::{ErrorCode, TopicRef, decode, encode};
 
-use crate::api::common::groups::error_of;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
-use crate::fetch::locate_partition;
-use crate::protocol::{ErrorCode, TopicRef, decode, encode};
-use crate::security::{Operation, Resource};
-use crate::types::Partition;
+use crate::common::groups::error_of;
+use crate::{ApiResult, RequestContext};
 
 /// OffsetDelete (API 47, KIP-496).
 ///

@@ -6,14 +6,14 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use milepost_coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::group::CommittedOffset;
+use milepost_types::{LeaderEpoch, Offset, Partition, TopicId};
+use milepost_wire::protocol::{ErrorCode, ProtocolError, StrBytes, TopicRef, decode, encode, text};
 
-use crate::api::common::topic_names::distinct;
-use crate::api::{ApiResult, GroupService, RequestContext};
-use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
-use crate::protocol::{ErrorCode, ProtocolError, StrBytes, TopicRef, decode, encode, text};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::group::CommittedOffset;
-use crate::types::{LeaderEpoch, Offset, Partition, TopicId};
+use crate::common::topic_names::distinct;
+use crate::{ApiResult, GroupService, RequestContext};
 
 /// The response has an error code for the whole group since this version.
 const GROUP_ERROR_SINCE: i16 = 2;

@@ -1,16 +1,16 @@
 use bytes::Bytes;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use milepost_cluster::metadata::EPOCH_MARGIN;
+use milepost_cluster::replica::{QueryKind, QueryResponse};
+use milepost_records::fetch::{self, PartitionLookup, look_up_partitions};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::{COPIED_OFFSET_MAX, Writer};
+use milepost_types::{LeaderEpoch, Offset};
+use milepost_wire::protocol::fetch::EpochEnd;
+use milepost_wire::protocol::{self, ErrorCode, TopicRef};
 
-use crate::api::{ApiResult, RequestContext};
-use crate::fetch::{self, PartitionLookup, look_up_partitions};
-use crate::metadata::EPOCH_MARGIN;
-use crate::protocol::fetch::EpochEnd;
-use crate::protocol::{self, ErrorCode, TopicRef};
-use crate::replica::{QueryKind, QueryResponse};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::{COPIED_OFFSET_MAX, Writer};
-use crate::types::{LeaderEpoch, Offset};
+use crate::{ApiResult, RequestContext};
 
 /// Kafka's values for an unknown epoch (`UNDEFINED_EPOCH`, `UNDEFINED_EPOCH_OFFSET`).
 const UNDEFINED: EpochEnd = EpochEnd { epoch: LeaderEpoch(-1), end_offset: Offset(-1) };

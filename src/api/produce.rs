@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use futures::FutureExt;
+use milepost_cluster::metadata::RootState;
+use milepost_records::produce::{ProduceFrame, ProduceOutcome, ProducingClient};
+use milepost_wire::server::{RequestOutcome, ResponseFuture};
 
-use crate::api::{ApiResult, RequestContext};
-use crate::metadata::RootState;
-use crate::produce::{ProduceFrame, ProduceOutcome, ProducingClient};
-use crate::server::{RequestOutcome, ResponseFuture};
+use crate::{ApiResult, RequestContext};
 
 /// Produce (API 0). Returns when the batches are accepted. The returned future waits for their commit results.
 ///

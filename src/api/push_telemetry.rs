@@ -2,10 +2,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::telemetry::{COMPRESSIONS, PUSH_BYTES_MAX, subscription};
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{ErrorCode, decode, encode};
+use crate::common::telemetry::{COMPRESSIONS, PUSH_BYTES_MAX, subscription};
+use crate::{ApiResult, RequestContext};
 
 /// PushTelemetry (API 72, KIP-714). The metrics are counted and dropped.
 ///

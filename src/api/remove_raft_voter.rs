@@ -1,12 +1,12 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use milepost_security::Operation;
+use milepost_types::BrokerId;
+use milepost_wire::protocol::{decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::protocol::{decode, encode};
-use crate::security::Operation;
-use crate::types::BrokerId;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// RemoveRaftVoter (API 81, KIP-853). Always rejected: the controller selects the voters of the root shard from the
 /// live brokers and their zones, and would revert a manual change.

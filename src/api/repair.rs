@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use milepost_base::runtime;
+use milepost_cluster::metadata::RootState;
+use milepost_cluster::replica::LocalShards;
+use milepost_records::fetch::locate_partition;
+use milepost_records::lifecycle::{Damage, RepairMode, Repairer};
+use milepost_security::{Operation, Resource};
+use milepost_shard::ShardState;
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, Offset, ShardId, with_causes};
+use milepost_wire::protocol::{decode, encode};
 use serde::{Deserialize, Serialize};
 
-use crate::api::delete_records::delete_records;
-use crate::api::{ApiResult, RequestContext};
-use crate::fetch::locate_partition;
-use crate::lifecycle::{Damage, RepairMode, Repairer};
-use crate::metadata::RootState;
-use crate::protocol::{decode, encode};
-use crate::replica::LocalShards;
-use crate::runtime;
-use crate::security::{Operation, Resource};
-use crate::shard::ShardState;
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, Offset, ShardId, with_causes};
+use crate::delete_records::delete_records;
+use crate::{ApiResult, RequestContext};
 
 /// Far above the tags that Kafka assigns. The field has JSON: a [`RepairRequest`], or a `Result` of a [`RepairResponse`].
-pub(crate) const REPAIR_TAG: i32 = 19_792;
+pub const REPAIR_TAG: i32 = 19_792;
 
 /// Limit of the pointers in one response.
 const PAGE_POINTERS_MAX: usize = 10_000;
@@ -30,11 +30,11 @@ const PAGE_POINTERS_MAX: usize = 10_000;
 const DELETED: &str = " (deleted)";
 
 /// See [`ObjectId::to_packed`].
-pub(crate) type PackedObjects = BTreeSet<(BrokerId, BrokerEpoch, u64, u16)>;
+pub type PackedObjects = BTreeSet<(BrokerId, BrokerEpoch, u64, u16)>;
 
 /// The pointer that contains an offset.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct PointerName {
+pub struct PointerName {
     pub topic: String,
     pub partition: i32,
     pub offset: Offset,
@@ -42,7 +42,7 @@ pub(crate) struct PointerName {
 
 /// Selects the pointers into `objects`, and all pointers of `topics`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PointerSearch {
+pub struct PointerSearch {
     pub objects: PackedObjects,
     pub topics: Vec<String>,
     /// The end of the previous page.
@@ -50,7 +50,7 @@ pub(crate) struct PointerSearch {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum RepairRequest {
+pub enum RepairRequest {
     /// The objects in which this broker has found damage.
     Reported,
     /// A page of pointers in the shards that this broker leads.
@@ -67,7 +67,7 @@ pub(crate) enum RepairRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum RepairResponse {
+pub enum RepairResponse {
     Reported(PackedObjects),
     Found { pointers: BTreeSet<PointerName>, unsearched: BTreeSet<ShardId> },
     Checked(Option<Damage>),
@@ -78,7 +78,7 @@ pub(crate) enum RepairResponse {
 ///
 /// # Errors
 /// The body does not follow the protocol.
-pub(in crate::api) async fn repair(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
+pub async fn repair(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let field = decode::<DeleteRecordsRequest>(version, body.clone())?.unknown_tagged_fields.remove(&REPAIR_TAG);
     let Some(field) = field else { return delete_records(context, version, body).await };
     let response = serde_json::to_vec(&handle(context, &field).await).expect("the response has no maps");

@@ -4,26 +4,26 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use milepost_security::Permissions;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::describe_cluster::describe_cluster;
-use crate::api::mirror::{self, MIRROR_TAG};
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::Permissions;
+use crate::describe_cluster::describe_cluster;
+use crate::mirror::{self, MIRROR_TAG};
+use crate::{ApiResult, RequestContext};
 
 /// Far above the tags that Kafka assigns. The field has JSON, in the request and in the response. Commands up to
 /// release 0.2.2 also send the tag 19,799, which is ignored.
-pub(crate) const REPORT_TAG: i32 = 19_794;
+pub const REPORT_TAG: i32 = 19_794;
 
 /// Reports need modules that stand after this one.
 #[async_trait]
-pub(crate) trait ReportSource: Send + Sync {
+pub trait ReportSource: Send + Sync {
     async fn report(&self, permissions: &Permissions, request: &[u8]) -> Result<Bytes, ReportError>;
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct ReportError {
+pub struct ReportError {
     pub code: ErrorCode,
     pub message: String,
 }
@@ -38,7 +38,7 @@ impl ReportError {
 ///
 /// # Errors
 /// The body does not follow the protocol.
-pub(in crate::api) async fn report(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
+pub async fn report(context: &RequestContext, version: i16, body: Bytes) -> ApiResult {
     let fields = decode::<DescribeClusterRequest>(version, body.clone())?.unknown_tagged_fields;
     if let Some(field) = fields.get(&MIRROR_TAG) {
         let result = mirror::handle(context, field, false).await;

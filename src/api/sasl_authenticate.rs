@@ -1,15 +1,15 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use milepost_base::runtime::{in_own_task, now, spawn_blocking};
+use milepost_security::{Credentials, SaslError, SaslResponse, SaslSession};
+use milepost_wire::protocol::{decode, encode};
+use milepost_wire::server::Jwks;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-use crate::api::common::error::error_message;
-use crate::api::common::sasl;
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{decode, encode};
-use crate::runtime::{in_own_task, now, spawn_blocking};
-use crate::security::{Credentials, SaslError, SaslResponse, SaslSession};
-use crate::server::Jwks;
+use crate::common::error::error_message;
+use crate::common::sasl;
+use crate::{ApiResult, RequestContext};
 
 /// SaslAuthenticate (API 36, KIP-152). Carries one message of the mechanism that the client has selected with
 /// SaslHandshake.

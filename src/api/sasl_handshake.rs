@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 use tokio::time::Instant;
 
-use crate::api::common::sasl;
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
+use crate::common::sasl;
+use crate::{ApiResult, RequestContext};
 
 /// SaslHandshake (API 17, KIP-43). The client selects a mechanism. After version 0, the messages of the mechanism
 /// follow without request headers.

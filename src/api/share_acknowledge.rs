@@ -3,12 +3,12 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use kafka_protocol::messages::share_acknowledge_response::{PartitionData, ShareAcknowledgeTopicResponse};
 use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+use milepost_coordinator::share_partition::request::{ParsedAcks, parse_acks};
+use milepost_coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH};
+use milepost_types::{Offset, Partition, TopicId};
+use milepost_wire::protocol::{self, ErrorCode};
 
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::share_partition::request::{ParsedAcks, parse_acks};
-use crate::coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH};
-use crate::protocol::{self, ErrorCode};
-use crate::types::{Offset, Partition, TopicId};
+use crate::{ApiResult, RequestContext};
 
 /// ShareAcknowledge (API 79, KIP-932): accepts, releases, rejects or renews acquired records.
 ///

@@ -4,22 +4,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
 use kafka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
+use milepost_cluster::cost::ObjectAccess;
+use milepost_cluster::dynamic_config::limits;
+use milepost_coordinator::share_partition::SharePartitionManager;
+use milepost_coordinator::share_partition::leader_client::{AcquireLimits, error_from_code};
+use milepost_coordinator::share_partition::read::{AcquiredData, read_acquired};
+use milepost_coordinator::share_partition::request::{ParsedAcks, parse_acks};
+use milepost_coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH, MemberKey};
+use milepost_coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
+use milepost_records::fetch::{FailedReads, LoadError, RESPONSE_BYTES_MAX, ReadStart};
+use milepost_security::Permissions;
+use milepost_types::{FormatLevel, Offset, Partition, ResponseMemory, ShardId, TopicId};
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::{self, ErrorCode, encode};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::api::{ApiResult, RequestContext};
-use crate::batch::BufList;
-use crate::coordinator::share_partition::SharePartitionManager;
-use crate::coordinator::share_partition::leader_client::{AcquireLimits, error_from_code};
-use crate::coordinator::share_partition::read::{AcquiredData, read_acquired};
-use crate::coordinator::share_partition::request::{ParsedAcks, parse_acks};
-use crate::coordinator::share_partition::sessions::{FINAL_EPOCH, INITIAL_EPOCH, MemberKey};
-use crate::coordinator::share_partition::wire::{AckBatch, AcquiredPartition, AcquiredRange};
-use crate::cost::ObjectAccess;
-use crate::dynamic_config::limits;
-use crate::fetch::{FailedReads, LoadError, RESPONSE_BYTES_MAX, ReadStart};
-use crate::protocol::{self, ErrorCode, encode};
-use crate::security::Permissions;
-use crate::types::{FormatLevel, Offset, Partition, ResponseMemory, ShardId, TopicId};
+use crate::{ApiResult, RequestContext};
 
 /// The acquire mode in which a member gets at most the requested records, instead of whole batches (KIP-1206).
 const RECORD_LIMIT: i8 = 1;

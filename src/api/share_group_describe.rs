@@ -3,17 +3,19 @@ use kafka_protocol::messages::share_group_describe_response::{
     Assignment as ResponseAssignment, DescribedGroup, Member, TopicPartitions,
 };
 use kafka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use milepost_cluster::metadata::RootState;
+use milepost_coordinator::group::share::{
+    ASSIGNOR_NAME, ShareGroupRequest, ShareGroupResponse, ShareMemberDescription,
+};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::group::Assignment;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::authorized_operations::GROUP_OPERATIONS;
-use crate::api::common::error::error_message;
-use crate::api::common::groups::{DENIED_ASSIGNMENT_MESSAGE, may_describe_all};
-use crate::api::common::topic_names::distinct;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::share::{ASSIGNOR_NAME, ShareGroupRequest, ShareGroupResponse, ShareMemberDescription};
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::group::Assignment;
+use crate::common::authorized_operations::GROUP_OPERATIONS;
+use crate::common::error::error_message;
+use crate::common::groups::{DENIED_ASSIGNMENT_MESSAGE, may_describe_all};
+use crate::common::topic_names::distinct;
+use crate::{ApiResult, RequestContext};
 
 /// ShareGroupDescribe (API 77, KIP-932).
 ///
@@ -99,7 +101,7 @@ fn encode_assignment(assignment: Assignment, view: &RootState) -> ResponseAssign
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::common::sample;
+    use crate::common::sample;
 
     #[test]
     fn a_topic_that_is_being_deleted_is_in_no_assignment() {

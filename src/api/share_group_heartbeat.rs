@@ -1,15 +1,15 @@
 use bytes::Bytes;
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment as ResponseAssignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-
-use crate::api::common::error::error_message;
-use crate::api::common::groups::authorize_member;
-use crate::api::{ApiResult, ClientInfo, RequestContext};
-use crate::coordinator::group::share::{
+use milepost_coordinator::group::share::{
     LEAVE_GROUP_MEMBER_EPOCH, ShareGroupRequest, ShareGroupResponse, ShareHeartbeat,
 };
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::shard::group::Assignment;
+use milepost_shard::group::Assignment;
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
+
+use crate::common::error::error_message;
+use crate::common::groups::authorize_member;
+use crate::{ApiResult, ClientInfo, RequestContext};
 
 /// As in Kafka, a member id is at most as long as a UUID.
 const MEMBER_ID_CHARS_MAX: usize = 36;

@@ -3,18 +3,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kafka_protocol::messages::streams_group_describe_response as response;
 use kafka_protocol::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use milepost_cluster::metadata::RootState;
+use milepost_coordinator::group::GroupError;
+use milepost_coordinator::group::streams::{Description, StreamsRequest, TaskOffsets};
+use milepost_security::{Operation, Resource};
+use milepost_shard::group::streams::{InternalTopic, Role, StreamsMember, Task, Tasks, Topology};
+use milepost_wire::protocol::{ErrorCode, decode, encode, text};
 
-use crate::api::common::authorized_operations::GROUP_OPERATIONS;
-use crate::api::common::error::error_message;
-use crate::api::common::streams_groups::{admit, authorize_topics, by_subtopology};
-use crate::api::common::topic_names::distinct;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::GroupError;
-use crate::coordinator::group::streams::{Description, StreamsRequest, TaskOffsets};
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, decode, encode, text};
-use crate::security::{Operation, Resource};
-use crate::shard::group::streams::{InternalTopic, Role, StreamsMember, Task, Tasks, Topology};
+use crate::common::authorized_operations::GROUP_OPERATIONS;
+use crate::common::error::error_message;
+use crate::common::streams_groups::{admit, authorize_topics, by_subtopology};
+use crate::common::topic_names::distinct;
+use crate::{ApiResult, RequestContext};
 
 /// The status of a requested description of the topology (KIP-1331).
 const NOT_STORED: i8 = 1;

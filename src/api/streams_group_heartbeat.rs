@@ -5,21 +5,21 @@ use bytes::Bytes;
 use kafka_protocol::messages::streams_group_heartbeat_request::TaskOffset;
 use kafka_protocol::messages::streams_group_heartbeat_response as response;
 use kafka_protocol::messages::{StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response};
+use milepost_cluster::dynamic_config::StreamsConfig;
+use milepost_cluster::metadata::RootState;
+use milepost_coordinator::group::GroupError;
+use milepost_coordinator::group::consumer::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+use milepost_coordinator::group::streams::{Heartbeat, HeartbeatReply, Layout, Status, StreamsRequest};
+use milepost_security::Operation;
+use milepost_shard::group::streams::{Role, Tasks, Topology};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode, text};
 use tokio::time::Instant;
 
-use crate::api::common::error::error_message;
-use crate::api::common::mutation_quota::MutationQuota;
-use crate::api::common::streams_groups::{admit, authorize_topics, by_subtopology, parse_pairs, parse_topology};
-use crate::api::common::topics::{creatable, map_concurrently};
-use crate::api::{ApiResult, PARTITIONS_PER_REQUEST_MAX, RequestContext, create_topics};
-use crate::coordinator::group::GroupError;
-use crate::coordinator::group::consumer::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
-use crate::coordinator::group::streams::{Heartbeat, HeartbeatReply, Layout, Status, StreamsRequest};
-use crate::dynamic_config::StreamsConfig;
-use crate::metadata::RootState;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode, text};
-use crate::security::Operation;
-use crate::shard::group::streams::{Role, Tasks, Topology};
+use crate::common::error::error_message;
+use crate::common::mutation_quota::MutationQuota;
+use crate::common::streams_groups::{admit, authorize_topics, by_subtopology, parse_pairs, parse_topology};
+use crate::common::topics::{creatable, map_concurrently};
+use crate::{ApiResult, PARTITIONS_PER_REQUEST_MAX, RequestContext, create_topics};
 
 /// The ids, endpoint and tags of a member, which each of its changes repeats in the log.
 const METADATA_BYTES_MAX: usize = 4096;

@@ -2,12 +2,12 @@ use bytes::Bytes;
 use kafka_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request, StreamsGroupTopologyDescriptionUpdateResponse as Response,
 };
+use milepost_security::Operation;
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::common::error::error_message;
-use crate::api::common::streams_groups::admit;
-use crate::api::{ApiResult, RequestContext};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::security::Operation;
+use crate::common::error::error_message;
+use crate::common::streams_groups::admit;
+use crate::{ApiResult, RequestContext};
 
 /// StreamsGroupTopologyDescriptionUpdate (API 93, KIP-1331). Refused, as by Kafka without a plugin.
 ///

@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
+use milepost_coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, MemberIdentity, SyncGroup};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 
-use crate::api::common::groups::error_of;
-use crate::api::{ApiResult, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, MemberIdentity, SyncGroup};
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
+use crate::common::groups::error_of;
+use crate::{ApiResult, RequestContext};
 
 /// The request must contain the protocol type and name since this version.
 const PROTOCOL_SINCE: i16 = 5;

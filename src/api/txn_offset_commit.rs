@@ -5,16 +5,16 @@ use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use milepost_coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit, ProducerTransaction};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::group::CommittedOffset;
+use milepost_shard::transaction::input_partition;
+use milepost_types::{FormatLevel, LeaderEpoch, Offset, Partition, Producer};
+use milepost_wire::protocol::{ErrorCode, TopicRef, decode, encode};
 
-use crate::api::common::groups::error_of;
-use crate::api::common::offset_validation::{RequestedOffset, ValidatedOffsets};
-use crate::api::{ApiResult, GroupService, RequestContext};
-use crate::coordinator::group::classic::{ClassicGroupRequest, MemberIdentity, OffsetCommit, ProducerTransaction};
-use crate::protocol::{ErrorCode, TopicRef, decode, encode};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::group::CommittedOffset;
-use crate::shard::transaction::input_partition;
-use crate::types::{FormatLevel, LeaderEpoch, Offset, Partition, Producer};
+use crate::common::groups::error_of;
+use crate::common::offset_validation::{RequestedOffset, ValidatedOffsets};
+use crate::{ApiResult, GroupService, RequestContext};
 
 /// The commit itself adds the group to the transaction since this version (KIP-890, transaction version 2).
 const ADDS_GROUP_SINCE: i16 = 5;

@@ -1,14 +1,14 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use milepost_cluster::metadata::{RootEntry, RootRejection, RootResponse};
+use milepost_security::Operation;
+use milepost_types::BrokerId;
+use milepost_wire::protocol::{decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::topics::default_deadline;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::{RootEntry, RootRejection, RootResponse};
-use crate::protocol::{decode, encode};
-use crate::security::Operation;
-use crate::types::BrokerId;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::topics::default_deadline;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// UnregisterBroker (API 64, KIP-631). Only for brokers that are down. In Kafka a live broker would register again
 /// immediately; in Milepost its data directory would no longer belong to a registered broker.

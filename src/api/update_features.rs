@@ -4,15 +4,15 @@ use bytes::Bytes;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use milepost_cluster::metadata::{FORMAT_FEATURE, Feature, RootEntry, RootState};
+use milepost_security::Operation;
+use milepost_types::FormatLevel;
+use milepost_wire::protocol::{decode, encode};
 
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::error::code_and_message;
-use crate::api::common::topics;
-use crate::api::{AdminError, ApiResult, RequestContext};
-use crate::metadata::{FORMAT_FEATURE, Feature, RootEntry, RootState};
-use crate::protocol::{decode, encode};
-use crate::security::Operation;
-use crate::types::FormatLevel;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::error::code_and_message;
+use crate::common::topics;
+use crate::{AdminError, ApiResult, RequestContext};
 
 /// Kafka's `FeatureUpdate.UpgradeType`.
 const UPGRADE: i8 = 1;
@@ -119,9 +119,10 @@ fn validate(view: &RootState, version: i16, updates: &[FeatureUpdateKey]) -> Res
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::METADATA_VERSION;
+    use milepost_wire::protocol::{ErrorCode, StrBytes};
+
     use super::*;
-    use crate::metadata::METADATA_VERSION;
-    use crate::protocol::{ErrorCode, StrBytes};
 
     fn update(name: &'static str, level: i16, kind: i8) -> FeatureUpdateKey {
         let update = FeatureUpdateKey::default().with_feature(StrBytes::from_static_str(name));

@@ -8,17 +8,17 @@ use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use milepost_base::rpc::LeaderError;
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_records::commit::TxnMarker;
+use milepost_records::fetch::locate_partition;
+use milepost_records::produce::{ProduceService, error_codes};
+use milepost_security::{Operation, Resource};
+use milepost_shard::ANY_TRANSACTION;
+use milepost_types::{LeaderEpoch, Partition, Producer, ShardId};
+use milepost_wire::protocol::{ErrorCode, decode, encode};
 
-use crate::api::{ApiResult, RequestContext};
-use crate::commit::TxnMarker;
-use crate::fetch::locate_partition;
-use crate::produce::{ProduceService, error_codes};
-use crate::protocol::{ErrorCode, decode, encode};
-use crate::rpc::LeaderError;
-use crate::security::{Operation, Resource};
-use crate::shard::ANY_TRANSACTION;
-use crate::types::{LeaderEpoch, Partition, Producer, ShardId};
+use crate::{ApiResult, RequestContext};
 
 /// How long to search for the shard's leader and to wait until it has written the markers.
 const TIMEOUT: Duration = COMMIT_TIME_MAX;

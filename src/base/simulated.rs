@@ -5,13 +5,13 @@ use std::ops::RangeInclusive;
 
 /// Returns `value`. In three of four simulated seeds it returns one of `tiny` instead, the same for the whole run.
 #[cfg(not(feature = "simulation"))]
-pub(crate) fn limit(_name: &'static str, value: usize, _tiny: RangeInclusive<usize>) -> usize {
+pub fn limit(_name: &'static str, value: usize, _tiny: RangeInclusive<usize>) -> usize {
     value
 }
 
 /// Whether the simulation runs with the deliberate bug of this name.
 #[cfg(not(feature = "simulation"))]
-pub(crate) fn has_mutant(_name: &str) -> bool {
+pub fn has_mutant(_name: &str) -> bool {
     false
 }
 
@@ -46,7 +46,7 @@ mod enabled {
         MUTANT.get_or_init(|| name.to_owned());
     }
 
-    pub(crate) fn limit(name: &'static str, value: usize, tiny: RangeInclusive<usize>) -> usize {
+    pub fn limit(name: &'static str, value: usize, tiny: RangeInclusive<usize>) -> usize {
         let Some(seed) = SEED.get() else { return value };
         *CHOSEN.lock().expect("no holder panics").entry(name).or_insert_with(|| {
             let mut hasher = SipHasher13::new();
@@ -56,7 +56,7 @@ mod enabled {
         })
     }
 
-    pub(crate) fn has_mutant(name: &str) -> bool {
+    pub fn has_mutant(name: &str) -> bool {
         MUTANT.get().is_some_and(|mutant| mutant == name)
     }
 }

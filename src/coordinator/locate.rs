@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
+use milepost_cluster::metadata::Topic;
+use milepost_cluster::replica::LocalShard;
 use milepost_raft::{Leadership, NodeId};
-
-use crate::metadata::Topic;
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShard;
-use crate::types::{Partition, ShardId};
+use milepost_types::{Partition, ShardId};
+use milepost_wire::protocol::ErrorCode;
 
 /// How long a read waits until committed entries are applied.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,8 +1,7 @@
 use std::collections::HashMap;
 
+use milepost_types::shrink_if_sparse;
 use tokio::sync::oneshot;
-
-use crate::types::shrink_if_sparse;
 
 /// Requests that wait for their response, by id. `P` is the part of a response that is already known. When the
 /// coordinator is dropped, the callers get no response.
@@ -30,7 +29,7 @@ impl<R, P> PendingResponses<R, P> {
     }
 
     /// Leaves the response to the caller.
-    pub(crate) fn take(&mut self, request_id: u64) -> Option<(oneshot::Sender<R>, P)> {
+    pub fn take(&mut self, request_id: u64) -> Option<(oneshot::Sender<R>, P)> {
         let pending = self.pending.remove(&request_id);
         shrink_if_sparse(&mut self.pending);
         pending

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-
-use crate::commit::{Sequencers, decode_outcome};
-use crate::protocol::ErrorCode;
-use crate::rpc::RpcResponse;
-use crate::shard::{EntryOutcome, ShardEntry};
-use crate::types::ShardId;
+use milepost_base::rpc::RpcResponse;
+use milepost_records::commit::{Sequencers, decode_outcome};
+use milepost_shard::{EntryOutcome, ShardEntry};
+use milepost_types::ShardId;
+use milepost_wire::protocol::ErrorCode;
 
 /// The outcome of an applied entry, if entries of its kind have one; or an error code for clients.
 pub type ProposalResult = Result<Option<EntryOutcome>, ErrorCode>;
@@ -32,7 +31,7 @@ impl<C: Send + 'static> Proposals<C> {
     }
 
     /// Proposes an entry. The runtime passes its result and the context to
-    /// [`Coordinator::complete_proposal`](crate::coordinator::Coordinator::complete_proposal).
+    /// [`Coordinator::complete_proposal`](crate::Coordinator::complete_proposal).
     pub fn propose(&mut self, entry: &ShardEntry, context: C) {
         let response = self.sequencers.propose(self.shard, entry.encode());
         let response = async move { (context, response.await.unwrap_or(RpcResponse::OutcomeUnknown)) };
@@ -98,8 +97,9 @@ fn proposal_result(response: RpcResponse, not_leader: ErrorCode) -> ProposalResu
 
 #[cfg(test)]
 mod tests {
+    use milepost_records::commit::encode_outcome;
+
     use super::*;
-    use crate::commit::encode_outcome;
 
     #[test]
     fn batches_are_limited_by_count_and_size() {

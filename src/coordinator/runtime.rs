@@ -16,18 +16,18 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use futures::FutureExt;
+use milepost_base::rpc::RpcResponse;
+use milepost_cluster::replica::LocalShard;
 use milepost_raft::{Leadership, NodeId};
+use milepost_records::commit::Sequencers;
+use milepost_shard::ShardEntry;
+use milepost_types::ShardId;
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::commit::Sequencers;
-use crate::coordinator::not_coordinator_error;
-use crate::coordinator::proposals::{ProposalResult, Proposals};
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShard;
-use crate::rpc::RpcResponse;
-use crate::shard::ShardEntry;
-use crate::types::ShardId;
+use crate::not_coordinator_error;
+use crate::proposals::{ProposalResult, Proposals};
 
 const QUEUE_MAX: usize = 1024;
 /// Requests that are handled together if they are queued, so that they can share log entries.
@@ -115,7 +115,7 @@ impl<S: CoordinatorService> CoordinatorRuntime<S> {
     }
 
     /// Proposes an entry that no coordinator has to see. Returns whether it is applied.
-    pub(crate) async fn propose(&self, shard: ShardId, entry: &ShardEntry) -> bool {
+    pub async fn propose(&self, shard: ShardId, entry: &ShardEntry) -> bool {
         matches!(self.sequencers.propose_when_possible(shard, entry.encode()).await, RpcResponse::Done(_))
     }
 
@@ -312,10 +312,11 @@ impl<C: Coordinator> RunningCoordinator<C> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use milepost_cluster::metadata::sample;
+    use milepost_cluster::replica::ShardReplica;
+    use milepost_shard::ShardEntry;
+
     use super::*;
-    use crate::metadata::sample;
-    use crate::replica::ShardReplica;
-    use crate::shard::ShardEntry;
 
     /// Records its calls. Its deadline has always passed, and its first sweep never ends.
     struct RecordingCoordinator {

@@ -1,6 +1,5 @@
+use milepost_cluster::replica::LocalShard;
 use tokio::time::Instant;
-
-use crate::replica::LocalShard;
 
 /// The shard's clock, in milliseconds. Ages in the log are measured with it, so that brokers need no synchronized
 /// clocks. It stops while the shard has no coordinator.

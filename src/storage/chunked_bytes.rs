@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::storage::crc::crc32c_of_slices;
+use crate::crc::crc32c_of_slices;
 
 /// Immutable bytes in several buffers, so that an object can share the buffers in which its batches were received. Cheap to
 /// clone.
@@ -112,7 +112,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::storage::crc32c;
+    use crate::crc32c;
 
     proptest! {
         #[test]

@@ -4,17 +4,17 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_types::{ByteRange, StorageClass};
 
-use crate::storage::{
+use crate::{
     ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
     ZonalStore, deletion, paths,
 };
-use crate::types::{ByteRange, StorageClass};
 
 /// Routes each key to a store by its storage class: to the buckets of the zones, or to the regional store. Keys without
 /// a class (snapshots and compacted objects) are in the regional store, or in the zones' buckets if there is none.
 ///
-/// The cluster marker is in every bucket and is accessed per bucket: see [`crate::storage::marker`].
+/// The cluster marker is in every bucket and is accessed per bucket: see [`crate::marker`].
 #[derive(Debug, Clone)]
 pub struct ClassRouter {
     regional: Option<Arc<dyn ObjectStore>>,
@@ -143,7 +143,7 @@ pub fn buckets(store: &dyn ObjectStore) -> Vec<BucketRef<'_>> {
 }
 
 /// The buckets that have a copy of the object with this key.
-pub(crate) fn buckets_of_key<'a>(store: &'a dyn ObjectStore, key: &ObjectKey) -> Vec<BucketRef<'a>> {
+pub fn buckets_of_key<'a>(store: &'a dyn ObjectStore, key: &ObjectKey) -> Vec<BucketRef<'a>> {
     let mut all = buckets(store);
     let is_zonal = |router: &ClassRouter| router.is_zonal(key);
     all.retain(|bucket| bucket.zone.is_some() == store.class_router().is_some_and(is_zonal));

@@ -8,17 +8,17 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use milepost_test_support::s3::{S3Server, S3ServerOptions};
+use milepost_types::{BrokerEpoch, BrokerId, ByteRange, ObjectId};
 use uuid::Uuid;
 
-use crate::storage::cloud::{CloudConfig, CloudStore, Provider};
-use crate::storage::fault::FaultyStore;
-use crate::storage::s3::{Credentials, S3Config};
-use crate::storage::zonal::{ZonalStore, ZoneBucket};
-use crate::storage::{
+use crate::cloud::{CloudConfig, CloudStore, Provider};
+use crate::fault::FaultyStore;
+use crate::s3::{Credentials, S3Config};
+use crate::zonal::{ZonalStore, ZoneBucket};
+use crate::{
     ChunkedBytes, ClassRouter, DirectoryStore, InMemoryStore, KeyPrefix, ListStart, ListedObject, ObjectKey,
     ObjectPaths, ObjectStore, PAGE_KEYS_MAX, S3Store, StorageError, crc32c, list_pages, open_store, probe,
 };
-use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId};
 
 type SharedStore = Arc<dyn ObjectStore>;
 
@@ -320,7 +320,7 @@ macro_rules! conformance {
 macro_rules! zonal_conformance {
     ($($test:ident)*) => {
         mod zonal { $(#[tokio::test] async fn $test() {
-            let zones = crate::storage::zonal::testing::test_zones();
+            let zones = crate::zonal::testing::test_zones();
             super::$test(std::sync::Arc::new(zones.router())).await
         })* }
     };

@@ -8,8 +8,8 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-use crate::storage::retry::with_retries;
-use crate::storage::{ObjectKey, ObjectStore, StorageError, buckets_of_key};
+use crate::retry::with_retries;
+use crate::{ObjectKey, ObjectStore, StorageError, buckets_of_key};
 
 const ATTEMPTS_MAX: u32 = 10;
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,12 +39,12 @@ async fn find<'a, T, F: Future<Output = Result<T, StorageError>>>(
 }
 
 /// False only if no write of the key was acknowledged before the call.
-pub(crate) async fn exists(store: &dyn ObjectStore, key: &ObjectKey) -> Result<bool, StorageError> {
+pub async fn exists(store: &dyn ObjectStore, key: &ObjectKey) -> Result<bool, StorageError> {
     Ok(find(store, key, |bucket| bucket.head(key)).await?.is_some())
 }
 
 /// The bytes that have won [`decide`]. With several buckets, it completes an interrupted decision.
-pub(crate) async fn decided(store: &dyn ObjectStore, key: &ObjectKey) -> Result<Option<Bytes>, StorageError> {
+pub async fn decided(store: &dyn ObjectStore, key: &ObjectKey) -> Result<Option<Bytes>, StorageError> {
     match find(store, key, |bucket| bucket.get(key)).await? {
         Some(found) if buckets_of_key(store, key).len() > 1 => decide(store, key, found).await.map(Some),
         found => Ok(found),
@@ -53,7 +53,7 @@ pub(crate) async fn decided(store: &dyn ObjectStore, key: &ObjectKey) -> Result<
 
 /// Proposes bytes for a key, and returns those that a majority of the buckets has. All callers visit the buckets in the
 /// same order and continue with the bytes that they find, so the first available bucket decides.
-pub(crate) async fn decide(store: &dyn ObjectStore, key: &ObjectKey, proposal: Bytes) -> Result<Bytes, StorageError> {
+pub async fn decide(store: &dyn ObjectStore, key: &ObjectKey, proposal: Bytes) -> Result<Bytes, StorageError> {
     let buckets = buckets_of_key(store, key);
     // The first bucket may have been down when the key was decided.
     let earlier = if buckets.len() > 1 { find(store, key, |bucket| bucket.get(key)).await? } else { None };

@@ -1,6 +1,6 @@
 use super::*;
-use crate::storage::fault::StoreFault;
-use crate::storage::zonal::testing::{key, test_zones};
+use crate::fault::StoreFault;
+use crate::zonal::testing::{key, test_zones};
 
 #[tokio::test(start_paused = true)]
 async fn the_first_decision_stays_whichever_bucket_is_down() {

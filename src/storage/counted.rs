@@ -6,14 +6,14 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_types::{ByteRange, ObjectId, TopicId};
 
-use crate::storage::http::Observed;
-use crate::storage::layout::{Footer, segment};
-use crate::storage::{
+use crate::http::Observed;
+use crate::layout::{Footer, segment};
+use crate::{
     ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore,
     PAGE_KEYS_MAX, StorageError, deletion, paths,
 };
-use crate::types::{ByteRange, ObjectId, TopicId};
 
 /// Beyond this number of entries that have not been taken, requests are counted without their object.
 const UNTAKEN_MAX: usize = 100_000;
@@ -86,7 +86,7 @@ impl RequestCounters {
     }
 
     /// The settings and warnings of the bucket.
-    pub(crate) fn observed(&self) -> Arc<Observed> {
+    pub fn observed(&self) -> Arc<Observed> {
         self.counts().observed.clone()
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use crate::storage::store_requests::retried;
-use crate::storage::{ObjectKey, ObjectStore, StorageError};
+use crate::store_requests::retried;
+use crate::{ObjectKey, ObjectStore, StorageError};
 
 pub(super) type FailedKeys = Vec<(ObjectKey, StorageError)>;
 
@@ -13,14 +13,14 @@ pub(super) fn expect_none(failed: &[(ObjectKey, StorageError)]) -> Result<(), St
     failed.iter().map(|(_, error)| error).max_by_key(|error| error.is_transient()).cloned().map_or(Ok(()), Err)
 }
 
-pub(crate) struct Deletion {
+pub struct Deletion {
     /// The keys that may still exist.
     pub remaining: BTreeSet<ObjectKey>,
     pub result: Result<(), StorageError>,
 }
 
 /// Repeats only the keys that have failed.
-pub(crate) async fn delete_with_retries(store: &dyn ObjectStore, keys: &[ObjectKey]) -> Deletion {
+pub async fn delete_with_retries(store: &dyn ObjectStore, keys: &[ObjectKey]) -> Deletion {
     let remaining = Mutex::new(keys.iter().cloned().collect());
     let result = retried("delete", || attempt(store, &remaining)).await;
     Deletion { remaining: remaining.into_inner().expect("no holder panics"), result }

@@ -11,15 +11,15 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_base::runtime::agreed_clock;
+use milepost_types::ByteRange;
 use tracing::error;
 use uuid::Uuid;
 
-use crate::runtime::agreed_clock;
-use crate::storage::{
+use crate::{
     ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, OBJECT_BYTES_MAX, ObjectKey,
     ObjectMetadata, ObjectStore, PAGE_KEYS_MAX, StorageError,
 };
-use crate::types::ByteRange;
 
 /// Directory of the temporary files. No key starts with a dot.
 const INCOMING: &str = ".incoming";

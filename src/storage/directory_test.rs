@@ -1,7 +1,7 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::storage::put_idempotent;
+use crate::put_idempotent;
 
 async fn open() -> (tempfile::TempDir, DirectoryStore) {
     let root = tempfile::tempdir().unwrap();

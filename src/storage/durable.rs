@@ -1,8 +1,8 @@
+use milepost_types::ObjectId;
 use tokio::time::Instant;
 
-use crate::storage::put_idempotent::put_in_turn;
-use crate::storage::{ChunkedBytes, FencedStore, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, Turn};
-use crate::types::ObjectId;
+use crate::put_idempotent::put_in_turn;
+use crate::{ChunkedBytes, FencedStore, Hedger, ObjectName, ObjectPaths, ObjectStore, StorageError, Turn};
 
 /// Proof that the store has acknowledged the object. Only [`Durable::put`] and the journal make one, so no pointer can
 /// refer to an object that was never stored.
@@ -14,7 +14,7 @@ pub struct Durable<T> {
 
 impl<T: Copy + Into<ObjectName>> Durable<T> {
     /// # Errors
-    /// Those of [`put_idempotent`](crate::storage::put_idempotent); after any of them the name must not be used for other bytes.
+    /// Those of [`put_idempotent`](crate::put_idempotent); after any of them the name must not be used for other bytes.
     pub async fn put(
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
@@ -25,7 +25,7 @@ impl<T: Copy + Into<ObjectName>> Durable<T> {
         Durable::put_in_turn(store, paths, id, bytes.into(), deadline, None).await
     }
 
-    pub(crate) async fn put_in_turn(
+    pub async fn put_in_turn(
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
         id: T,
@@ -53,13 +53,13 @@ impl<T: Copy + Into<ObjectName>> Durable<T> {
 
 /// Two journals have synced the chunk, or its stored segment covers it. A trait, because this module may not import its one
 /// implementation, in `journal/write/proof.rs`.
-pub(crate) trait ChunkProof {
+pub trait ChunkProof {
     fn into_id_and_len(self) -> (ObjectId, u64);
 }
 
 impl Durable<ObjectId> {
     /// Fails like a PUT after a fence.
-    pub(crate) async fn of_chunk(store: &FencedStore, proof: impl ChunkProof) -> Result<Self, StorageError> {
+    pub async fn of_chunk(store: &FencedStore, proof: impl ChunkProof) -> Result<Self, StorageError> {
         let (id, len) = proof.into_id_and_len();
         store.expect_no_fence()?;
         store.confirm().await.map(|()| Durable { id, len })
@@ -71,7 +71,7 @@ impl Durable<ObjectId> {
     ///
     /// # Errors
     /// Those of [`Durable::put`]; neither name must be used for other bytes.
-    pub(crate) async fn put_hedged(
+    pub async fn put_hedged(
         store: &dyn ObjectStore,
         paths: &ObjectPaths,
         id: ObjectId,

@@ -1,4 +1,4 @@
-use crate::storage::ObjectKey;
+use crate::ObjectKey;
 
 /// Errors of the object store. Each variant implies how the caller should react.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -8,7 +8,7 @@ pub enum StorageError {
     NotFound { key: ObjectKey },
 
     /// The key is taken, possibly by an earlier attempt of the caller.
-    /// [`put_idempotent`](crate::storage::put_idempotent) compares the content to find out.
+    /// [`put_idempotent`](crate::put_idempotent) compares the content to find out.
     #[error("{key}: exists already")]
     AlreadyExists { key: ObjectKey },
 
@@ -59,7 +59,7 @@ impl StorageError {
     }
 
     /// Whether the request fails until the operator changes something.
-    pub(crate) fn is_refusal(&self) -> bool {
+    pub fn is_refusal(&self) -> bool {
         matches!(self, StorageError::Refused { .. } | StorageError::Denied { is_transient: false, .. })
     }
 
@@ -68,21 +68,21 @@ impl StorageError {
     }
 
     /// Whether the store could not be used, whatever the object.
-    pub(crate) fn is_failure_of_access(&self) -> bool {
+    pub fn is_failure_of_access(&self) -> bool {
         self.is_transient() || self.is_refusal()
     }
 
     /// Whether the store does not respond or is failing, so that waiting may help.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         matches!(self, StorageError::Retryable { .. } | StorageError::OutcomeUnknown { .. })
     }
 
     /// Whether the object is missing or has wrong bytes.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         matches!(self, StorageError::NotFound { .. } | StorageError::Corrupt { .. } | StorageError::OutOfRange { .. })
     }
 
-    pub(crate) fn retryable(operation: &'static str, reason: impl ToString) -> Self {
+    pub fn retryable(operation: &'static str, reason: impl ToString) -> Self {
         StorageError::Retryable { operation, reason: reason.to_string() }
     }
 
@@ -90,11 +90,11 @@ impl StorageError {
         StorageError::OutcomeUnknown { operation, reason: reason.to_string() }
     }
 
-    pub(crate) fn full(operation: &'static str, reason: impl ToString) -> Self {
+    pub fn full(operation: &'static str, reason: impl ToString) -> Self {
         StorageError::Full { operation, reason: reason.to_string() }
     }
 
-    pub(crate) fn refused(operation: &'static str, reason: impl ToString) -> Self {
+    pub fn refused(operation: &'static str, reason: impl ToString) -> Self {
         StorageError::Refused { operation, reason: reason.to_string() }
     }
 
@@ -102,7 +102,7 @@ impl StorageError {
         StorageError::Denied { operation, reason: reason.to_string(), is_transient: false }
     }
 
-    pub(crate) fn corrupt(key: &ObjectKey, reason: impl ToString) -> Self {
+    pub fn corrupt(key: &ObjectKey, reason: impl ToString) -> Self {
         StorageError::Corrupt { key: key.clone(), reason: reason.to_string() }
     }
 }

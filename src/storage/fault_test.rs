@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::InMemoryStore;
+use crate::InMemoryStore;
 
 fn key(number: u32) -> ObjectKey {
     ObjectKey::parse(&format!("k/{number}")).unwrap()

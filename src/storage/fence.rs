@@ -11,19 +11,19 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_base::runtime;
+use milepost_base::simulated::has_mutant;
+use milepost_types::ByteRange;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use crate::runtime;
-use crate::simulated::has_mutant;
-use crate::storage::{
+use crate::{
     ChunkedBytes, ClassRouter, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore,
     PutWindows, RequestCounters, StorageError, contested,
 };
-use crate::types::ByteRange;
 
-pub(crate) const FENCE_WAIT: Duration = Duration::from_secs(15);
+pub const FENCE_WAIT: Duration = Duration::from_secs(15);
 const LEASE: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ const _: () = assert!(2 * CHECK_INTERVAL.as_secs() < LEASE.as_secs() && LEASE.as
 
 /// The store of one incarnation of a cluster.
 #[derive(Debug)]
-pub(crate) struct FencedStore {
+pub struct FencedStore {
     store: Arc<dyn ObjectStore>,
     fence: ObjectKey,
     /// The start of the latest HEAD that found no fence. The monotonic clock stops while a machine is suspended, and the

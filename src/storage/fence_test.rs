@@ -1,7 +1,7 @@
 use super::*;
-use crate::storage::InMemoryStore;
-use crate::storage::fault::{FaultyStore, Latency, StoreFault, StoreOperation};
-use crate::storage::zonal::testing::key;
+use crate::InMemoryStore;
+use crate::fault::{FaultyStore, Latency, StoreFault, StoreOperation};
+use crate::zonal::testing::key;
 
 fn stores() -> (Arc<InMemoryStore>, FaultyStore, FencedStore) {
     let objects = Arc::new(InMemoryStore::new());

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milepost_test_support::golden;
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, Partition, ShardId, StorageClass, TopicId};
 use tokio::time::Instant;
 
-use crate::storage::inspect::{InspectedIndex, InspectedSection, Inspection};
-use crate::storage::layout::{Footer, ObjectBuilder, Seal, SectionContents};
-use crate::storage::marker::{self, ClaimResult};
-use crate::storage::{CopyState, InMemoryStore, ObjectKey, ObjectName, ObjectPaths, ObjectStore, paths};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, Partition, ShardId, StorageClass, TopicId};
+use crate::inspect::{InspectedIndex, InspectedSection, Inspection};
+use crate::layout::{Footer, ObjectBuilder, Seal, SectionContents};
+use crate::marker::{self, ClaimResult};
+use crate::{CopyState, InMemoryStore, ObjectKey, ObjectName, ObjectPaths, ObjectStore, paths};
 
 #[tokio::test]
 async fn the_marker_keeps_its_bytes() {

@@ -48,7 +48,6 @@ impl HedgeConfig {
     }
 
     /// Repeats requests after a fixed delay, `burst` times in total.
-    #[cfg(test)]
     pub fn with_fixed_delay(delay: Duration, burst: f64) -> HedgeConfig {
         HedgeConfig { fraction: 0.0, burst, delay_min: delay, delay_initial: delay, delay_max: delay }
     }

@@ -5,8 +5,8 @@ use futures::future::{Either, select};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, timeout};
 
-use crate::storage::hedge_policy::HedgePolicy;
-use crate::storage::{HedgeConfig, StorageError};
+use crate::hedge_policy::HedgePolicy;
+use crate::{HedgeConfig, StorageError};
 
 /// Sends requests of one kind, and a second copy of each request that takes too long. Clones share budget and metrics.
 #[derive(Debug, Clone)]

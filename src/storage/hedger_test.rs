@@ -2,12 +2,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, StorageClass};
 use tokio::sync::Notify;
 
 use super::*;
-use crate::storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
-use crate::storage::{Durable, InMemoryStore, ObjectPaths, ObjectStore};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, StorageClass};
+use crate::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
+use crate::{Durable, InMemoryStore, ObjectPaths, ObjectStore};
 
 const FIRST: ObjectId = ObjectId {
     broker: BrokerId(1),

@@ -1,11 +1,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use milepost_types::{ByteRange, ObjectId, ObjectKind};
 use serde::Serialize;
 
-use crate::storage::layout::{self, Footer};
-use crate::storage::{CopyState, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, StorageError, copy_states, paths};
-use crate::types::{ByteRange, ObjectId, ObjectKind};
+use crate::layout::{self, Footer};
+use crate::{CopyState, ObjectKey, ObjectMetadata, ObjectName, ObjectStore, StorageError, copy_states, paths};
 
 /// Number of bytes read from the end first: enough for the index of some thousand partitions.
 const TAIL_BYTES: u64 = 64 << 10;

@@ -1,7 +1,8 @@
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, Partition, ShardId, TopicId};
+
 use super::*;
-use crate::storage::layout::{ObjectBuilder, SectionContents};
-use crate::storage::{InMemoryStore, ObjectPaths};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, Partition, ShardId, TopicId};
+use crate::layout::{ObjectBuilder, SectionContents};
+use crate::{InMemoryStore, ObjectPaths};
 
 fn key() -> ObjectKey {
     ObjectPaths::new("cluster", 1).unwrap().key(ObjectId {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::storage::http::{SATURATED_BYTES_PER_SECOND_MIN, transfer_timeout};
+use crate::http::{SATURATED_BYTES_PER_SECOND_MIN, transfer_timeout};
 
 /// In bytes per second. Infinite until a PUT has exceeded its time limit.
 #[derive(Debug)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use milepost_base::config::mistakes;
+use milepost_types::input;
 use url::Url;
 
-use crate::config::mistakes;
-use crate::storage::ObjectKey;
-use crate::storage::cloud::{CloudConfig, Provider};
-use crate::storage::s3::S3Config;
-use crate::types::input;
+use crate::ObjectKey;
+use crate::cloud::{CloudConfig, Provider};
+use crate::s3::S3Config;
 
 const NO_CREDENTIALS: &str = "credentials belong in the environment, not in the URL";
 const PARAMETERS: &str = "parameters begin with ? and are separated by &, as s3://bucket?region=NAME&endpoint=URL";

@@ -10,8 +10,8 @@ use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::storage::retry::{Backoff, with_deadline, with_retries};
-use crate::storage::{BucketRef, ObjectPaths, ObjectStore, StorageError, buckets, paths};
+use crate::retry::{Backoff, with_deadline, with_retries};
+use crate::{BucketRef, ObjectPaths, ObjectStore, StorageError, buckets, paths};
 
 /// Version of the format of all objects in the store.
 pub const FORMAT: u32 = 2;
@@ -224,10 +224,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::storage::fault::{FaultyStore, StoreFault};
-    use crate::storage::zonal::testing::test_zones;
-    use crate::storage::zonal::{ZonalStore, ZoneBucket};
-    use crate::storage::{ClassRouter, InMemoryStore};
+    use crate::fault::{FaultyStore, StoreFault};
+    use crate::zonal::testing::test_zones;
+    use crate::zonal::{ZonalStore, ZoneBucket};
+    use crate::{ClassRouter, InMemoryStore};
 
     fn deadline() -> Instant {
         Instant::now() + Duration::from_secs(30)

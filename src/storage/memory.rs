@@ -5,13 +5,13 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_base::runtime;
+use milepost_types::ByteRange;
 
-use crate::runtime;
-use crate::storage::{
+use crate::{
     ChunkedBytes, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata, ObjectStore,
     PAGE_KEYS_MAX, StorageError, crc32c,
 };
-use crate::types::ByteRange;
 
 /// A store in the memory of this process, for tests and for trying out the broker. Tests can advance its clock.
 #[derive(Debug, Default)]
@@ -105,7 +105,9 @@ impl ObjectStore for InMemoryStore {
             let below = state.objects.range::<str, _>((from, Bound::Unbounded));
             let mut below = below.take_while(|(key, _)| key.starts_with(prefix.as_str())).peekable();
             let mut objects = Vec::new();
-            for (key, object) in below.by_ref().take(crate::simulated::limit("keys of a page", PAGE_KEYS_MAX, 3..=30)) {
+            for (key, object) in
+                below.by_ref().take(milepost_base::simulated::limit("keys of a page", PAGE_KEYS_MAX, 3..=30))
+            {
                 let key = ObjectKey::parse(key)?;
                 let len = object.bytes.len() as u64;
                 objects.push(ListedObject { key, len, last_modified: object.last_modified });

@@ -1,14 +1,14 @@
 use std::sync::Arc;
 
+use milepost_base::config::StoreUrls;
 use url::Url;
 
-use crate::config::StoreUrls;
-use crate::storage::cloud::{self, CloudStore};
-use crate::storage::http::Observed;
-use crate::storage::location::{Location, locate};
-use crate::storage::own_threads::on_store_threads;
-use crate::storage::zonal::{ZonalStore, ZoneBucket};
-use crate::storage::{ClassRouter, CountedStore, DirectoryStore, InMemoryStore, ObjectStore, StorageError, s3};
+use crate::cloud::{self, CloudStore};
+use crate::http::Observed;
+use crate::location::{Location, locate};
+use crate::own_threads::on_store_threads;
+use crate::zonal::{ZonalStore, ZoneBucket};
+use crate::{ClassRouter, CountedStore, DirectoryStore, InMemoryStore, ObjectStore, StorageError, s3};
 
 /// Opens all stores of a cluster as one store, and counts the requests to each. Reads prefer the bucket of `zone`.
 ///
@@ -51,7 +51,7 @@ pub async fn open_store(url: &str) -> Result<Arc<dyn ObjectStore>, StorageError>
 }
 
 /// As [`open_store`], but leaves a directory as it is.
-pub(crate) async fn open_for_reading(url: &Url) -> Result<Arc<dyn ObjectStore>, StorageError> {
+pub async fn open_for_reading(url: &Url) -> Result<Arc<dyn ObjectStore>, StorageError> {
     let Ok(Location::Directory(path)) = locate(url) else { return Ok(open_observed(url).await?.0) };
     Ok(Arc::new(DirectoryStore::for_reading(path).map_err(|e| StorageError::refused("open", e))?))
 }

@@ -7,19 +7,19 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_types::ByteRange;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
-use crate::storage::{
+use crate::{
     ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, S3Store,
     StorageError,
 };
-use crate::types::ByteRange;
 
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 
 /// For the buckets that this process opens from now on.
-pub(crate) fn start_store_threads() -> io::Result<()> {
+pub fn start_store_threads() -> io::Result<()> {
     let runtime = Builder::new_multi_thread().thread_name("store").enable_all().build()?;
     RUNTIME.set(runtime).unwrap_or_else(Runtime::shutdown_background);
     Ok(())
@@ -105,7 +105,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::storage::InMemoryStore;
+    use crate::InMemoryStore;
 
     #[tokio::test]
     async fn a_request_runs_on_another_thread_and_ends_with_its_caller() {

@@ -21,8 +21,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::storage::{KEY_BYTES_MAX, StorageError, crc32c};
-use crate::types::{ATTEMPT_MAX, BrokerId, ObjectId, ObjectKind, ShardId, StorageClass};
+use milepost_types::{ATTEMPT_MAX, BrokerId, ObjectId, ObjectKind, ShardId, StorageClass};
+
+use crate::{KEY_BYTES_MAX, StorageError, crc32c};
 
 const REGIONAL: &str = "wal";
 const ZONAL: &str = "zonal";
@@ -191,45 +192,45 @@ impl ObjectPaths {
         [REGIONAL, ZONAL, SNAPSHOT].map(|kind| self.below(kind))
     }
 
-    pub(crate) fn owner_prefix(&self) -> KeyPrefix {
+    pub fn owner_prefix(&self) -> KeyPrefix {
         self.below(OWNER)
     }
 
-    pub(crate) fn owner_key(&self, name: &str) -> ObjectKey {
+    pub fn owner_key(&self, name: &str) -> ObjectKey {
         ObjectKey(format!("{}{name}", self.owner_prefix().0).into())
     }
 
     /// The keys of the same cluster in another incarnation.
-    pub(crate) fn of_incarnation(&self, incarnation: u32) -> ObjectPaths {
+    pub fn of_incarnation(&self, incarnation: u32) -> ObjectPaths {
         let (cluster_id, _) = self.cluster_prefix.rsplit_once('-').expect("the prefix ends with an incarnation");
         ObjectPaths { cluster_prefix: format!("{cluster_id}-{incarnation}").into() }
     }
 
-    pub(crate) fn archive_prefix(&self) -> KeyPrefix {
+    pub fn archive_prefix(&self) -> KeyPrefix {
         self.below(ARCHIVE)
     }
 
-    pub(crate) fn archive_key(&self, name: impl fmt::Display) -> ObjectKey {
+    pub fn archive_key(&self, name: impl fmt::Display) -> ObjectKey {
         self.named(&format!("{ARCHIVE}/{name}"))
     }
 
     /// The objects below this key end an archive that cannot be written.
-    pub(crate) fn ended_key(&self) -> ObjectKey {
+    pub fn ended_key(&self) -> ObjectKey {
         self.named("ended")
     }
 
     /// Exists when a restore has ended this incarnation.
-    pub(crate) fn fence_key(&self) -> ObjectKey {
+    pub fn fence_key(&self) -> ObjectKey {
         self.named(FENCE)
     }
 
     /// Exists when a restore has published this incarnation.
-    pub(crate) fn restored_key(&self) -> ObjectKey {
+    pub fn restored_key(&self) -> ObjectKey {
         self.named("restored")
     }
 
     /// The cluster marker of a restored incarnation.
-    pub(crate) fn founder_key(&self) -> ObjectKey {
+    pub fn founder_key(&self) -> ObjectKey {
         self.named("founder")
     }
 
@@ -325,11 +326,11 @@ pub(super) fn probe_directory(unique: u64) -> ObjectKey {
 }
 
 /// The directory of the probes of a running broker.
-pub(crate) fn broker_probe_directory(broker: BrokerId) -> ObjectKey {
+pub fn broker_probe_directory(broker: BrokerId) -> ObjectKey {
     ObjectKey(format!("probe/broker-{broker}").into())
 }
 
-pub(crate) fn probe_key(directory: &ObjectKey, number: u32) -> ObjectKey {
+pub fn probe_key(directory: &ObjectKey, number: u32) -> ObjectKey {
     ObjectKey(format!("{directory}/{number}").into())
 }
 

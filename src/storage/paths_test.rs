@@ -1,7 +1,7 @@
+use milepost_types::{BrokerEpoch, BrokerId};
 use proptest::prelude::*;
 
 use super::*;
-use crate::types::{BrokerEpoch, BrokerId};
 
 const ID: ObjectId = ObjectId {
     broker: BrokerId(2),

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
+use milepost_types::ByteRange;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
-use crate::storage::marker::STRAGGLER_TIMEOUT;
-use crate::storage::retry::{with_deadline, with_retries};
-use crate::storage::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, list_pages, paths};
-use crate::types::ByteRange;
+use crate::marker::STRAGGLER_TIMEOUT;
+use crate::retry::{with_deadline, with_retries};
+use crate::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, list_pages, paths};
 
 /// Number of concurrent writers of one key. A store that checks first and writes later lets several of them succeed.
 const WRITERS: u32 = 8;
@@ -35,12 +35,12 @@ pub async fn probe(store: &dyn ObjectStore, deadline: Instant) -> Result<(), Sto
 
 /// Like [`probe`], but a minority of the zones' buckets may also refuse requests: brokers must start while a bucket is
 /// lost. A new cluster still needs all of them, for its marker.
-pub(crate) async fn probe_at_start(store: &dyn ObjectStore, deadline: Instant) -> Result<(), StorageError> {
+pub async fn probe_at_start(store: &dyn ObjectStore, deadline: Instant) -> Result<(), StorageError> {
     probe_buckets(store, true, deadline).await
 }
 
 /// Like [`probe`], but returns all problems of all buckets. Adds those that are not fatal to `warnings`.
-pub(crate) async fn diagnose(store: &dyn ObjectStore, deadline: Instant, warnings: &mut Vec<String>) -> Vec<String> {
+pub async fn diagnose(store: &dyn ObjectStore, deadline: Instant, warnings: &mut Vec<String>) -> Vec<String> {
     let buckets = buckets(store);
     let results = join_all(buckets.iter().map(|bucket| probe_bucket(bucket.store, deadline))).await;
     let zonal = || buckets.iter().zip(&results).filter(|(bucket, _)| bucket.zone.is_some());
@@ -60,7 +60,7 @@ pub(crate) async fn diagnose(store: &dyn ObjectStore, deadline: Instant, warning
 }
 
 /// For a new cluster, after a probe. An existing one starts in spite of a rule, so that its records can be read.
-pub(crate) fn expect_no_expiration(store: &dyn ObjectStore) -> Result<(), StorageError> {
+pub fn expect_no_expiration(store: &dyn ObjectStore) -> Result<(), StorageError> {
     let found = buckets(store).iter().find_map(|bucket| Some(bucket.annotate_error(expiration_rule(bucket.store)?)));
     found.map_or(Ok(()), Err)
 }

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 
 use super::*;
-use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
-use crate::storage::zonal::testing::test_zones;
-use crate::storage::{ChunkedBytes, ClassRouter, InMemoryStore, ListPage, ObjectMetadata, ZonalStore};
+use crate::fault::{FaultyStore, StoreFault, StoreOperation};
+use crate::zonal::testing::test_zones;
+use crate::{ChunkedBytes, ClassRouter, InMemoryStore, ListPage, ObjectMetadata, ZonalStore};
 
 /// Ways in which a store can violate the contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,8 +137,8 @@ async fn the_start_up_can_run_in_a_task() {
     let store: Arc<dyn ObjectStore> = Arc::new(InMemoryStore::new());
     let started = tokio::spawn(async move {
         probe(&*store, deadline()).await?;
-        crate::storage::marker::claim(&*store, "cluster", "directory", "h:1", deadline()).await?;
-        crate::storage::inspect(&*store, &paths::marker_key()).await
+        crate::marker::claim(&*store, "cluster", "directory", "h:1", deadline()).await?;
+        crate::inspect(&*store, &paths::marker_key()).await
     });
     assert_eq!(started.await.unwrap().unwrap().key, "milepost.json");
 }
@@ -159,7 +159,7 @@ async fn a_minority_of_buckets_may_be_unavailable_but_none_may_violate_the_contr
 
 #[tokio::test]
 async fn a_broker_starts_while_a_minority_of_buckets_refuses_but_creates_no_cluster() {
-    use crate::storage::marker;
+    use crate::marker;
     let zones = test_zones();
     let router = zones.router();
     zones.inject_fault(0, &StoreFault::Refused);

@@ -3,10 +3,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::storage::http::{patience, transfer_timeout};
-use crate::storage::put_window::no_response;
-use crate::storage::retry::{Backoff, with_deadline};
-use crate::storage::{ChunkedBytes, ObjectKey, ObjectStore, StorageError, Turn};
+use crate::http::{patience, transfer_timeout};
+use crate::put_window::no_response;
+use crate::retry::{Backoff, with_deadline};
+use crate::{ChunkedBytes, ObjectKey, ObjectStore, StorageError, Turn};
 
 /// Creates an object under a key that no other caller writes; retries until the outcome is certain or the deadline has
 /// passed. If the key is taken, equal length and checksum count as success: an earlier attempt took effect, but its
@@ -27,7 +27,7 @@ pub async fn put_idempotent(
 }
 
 /// As [`put_idempotent`], for an object that may be large. It gets more time than `timeout`, according to its length.
-pub(crate) async fn put_patiently(
+pub async fn put_patiently(
     store: &dyn ObjectStore,
     key: &ObjectKey,
     bytes: impl Into<ChunkedBytes>,
@@ -39,7 +39,7 @@ pub(crate) async fn put_patiently(
 }
 
 /// As [`put_idempotent`]. With a turn, each attempt waits for room in its window.
-pub(crate) async fn put_in_turn(
+pub async fn put_in_turn(
     store: &dyn ObjectStore,
     key: &ObjectKey,
     bytes: ChunkedBytes,

@@ -4,8 +4,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::*;
-use crate::storage::InMemoryStore;
-use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
+use crate::InMemoryStore;
+use crate::fault::{FaultyStore, StoreFault, StoreOperation};
 
 fn key() -> ObjectKey {
     ObjectKey::parse("wal/1").unwrap()

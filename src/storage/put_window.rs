@@ -22,15 +22,15 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use milepost_base::simulated::{has_mutant, limit};
+use milepost_types::StorageClass;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::simulated::{has_mutant, limit};
-use crate::storage::http::{patience, transfer_timeout};
-use crate::storage::link_rate::LinkRate;
-use crate::storage::saturation::{RecentBytes, Saturation, USUAL};
-use crate::storage::{StorageError, UploadKind};
-use crate::types::StorageClass;
+use crate::http::{patience, transfer_timeout};
+use crate::link_rate::LinkRate;
+use crate::saturation::{RecentBytes, Saturation, USUAL};
+use crate::{StorageError, UploadKind};
 
 /// 320 MiB/s with PUTs of 200 ms.
 const INITIAL_BYTES: usize = 64 << 20;
@@ -58,10 +58,10 @@ const FAILURES_MAX: u32 = 2;
 /// The window stays closed for this time after a backlog.
 const BACKLOG_REMEMBERED: Duration = Duration::from_secs(10);
 /// An upload in a backlog that moves has this much longer. Its failure would make the later objects of its producers useless.
-pub(crate) const BACKLOG_GRACE: Duration = Duration::from_secs(15);
+pub const BACKLOG_GRACE: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
-pub(crate) struct PutWindow {
+pub struct PutWindow {
     state: Mutex<State>,
     changed: Notify,
     /// Keeps the order of the requests that wait.
@@ -105,13 +105,13 @@ struct Upload {
 }
 
 /// Counts the bytes of a request until it is dropped.
-pub(crate) struct Admitted {
+pub struct Admitted {
     window: Arc<PutWindow>,
     len: u64,
 }
 
 /// The place of an upload in the window, until it is dropped.
-pub(crate) struct Turn {
+pub struct Turn {
     window: Arc<PutWindow>,
     ticket: u64,
     len: u64,

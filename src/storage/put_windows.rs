@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::storage::saturation::Saturation;
-use crate::storage::{ObjectStore, PutWindow};
-use crate::types::StorageClass;
+use milepost_types::StorageClass;
+
+use crate::saturation::Saturation;
+use crate::{ObjectStore, PutWindow};
 
 /// One for each kind of upload, so that a large compacted object or an unavailable bucket delays no other kind. They share the
 /// link as TCP connections do. The log archive and probes use none, and never wait.
@@ -12,7 +13,7 @@ use crate::types::StorageClass;
 /// The type is public only because [`ObjectStore`] returns it.
 #[derive(Debug)]
 pub struct PutWindows {
-    pub(crate) saturation: Arc<Saturation>,
+    pub saturation: Arc<Saturation>,
     regional: Arc<PutWindow>,
     zonal: Arc<PutWindow>,
     segments: Arc<PutWindow>,
@@ -22,7 +23,7 @@ pub struct PutWindows {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum UploadKind {
+pub enum UploadKind {
     Produced(StorageClass),
     Segment,
     Mirrored,
@@ -47,7 +48,7 @@ impl Default for PutWindows {
 }
 
 impl PutWindows {
-    pub(crate) fn get(&self, kind: UploadKind) -> &Arc<PutWindow> {
+    pub fn get(&self, kind: UploadKind) -> &Arc<PutWindow> {
         match kind {
             UploadKind::Produced(StorageClass::Regional) => &self.regional,
             UploadKind::Produced(StorageClass::Zonal) => &self.zonal,

@@ -7,21 +7,21 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
+use milepost_types::ByteRange;
 use proptest::prelude::*;
 use tokio::time::Instant;
 
-use crate::storage::cloud::CloudStore;
-use crate::storage::http::testing::ScriptedServer;
-use crate::storage::http::{Attempt, ErrorResponse, format_crc32c};
-use crate::storage::location::{Location, locate};
-use crate::storage::s3::{self, Credentials, S3Config};
-use crate::storage::zonal::ZoneBucket;
-use crate::storage::zonal::testing::key;
-use crate::storage::{
+use crate::cloud::CloudStore;
+use crate::http::testing::ScriptedServer;
+use crate::http::{Attempt, ErrorResponse, format_crc32c};
+use crate::location::{Location, locate};
+use crate::s3::{self, Credentials, S3Config};
+use crate::zonal::ZoneBucket;
+use crate::zonal::testing::key;
+use crate::{
     ClassRouter, CountedStore, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectStore, StorageError, ZonalStore,
     crc32c, delete_with_retries, diagnose, probe,
 };
-use crate::types::ByteRange;
 
 const S3: &str = "s3://bucket/p?region=r";
 const GCS: &str = "gs://bucket/p?";

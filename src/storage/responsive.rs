@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use milepost_types::ByteRange;
 use tokio::time::timeout;
 
-use crate::storage::zonal::ZoneBucket;
-use crate::storage::{
+use crate::zonal::ZoneBucket;
+use crate::{
     ChunkedBytes, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError, ZonalStore,
 };
-use crate::types::ByteRange;
 
 /// Below the timeouts of the callers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -22,7 +22,7 @@ const FAILURES_IN_A_ROW_MAX: u32 = 10;
 
 /// A store that gives up on a minority of the zones' buckets.
 #[derive(Clone)]
-pub(crate) struct ResponsiveBuckets {
+pub struct ResponsiveBuckets {
     pub store: Arc<dyn ObjectStore>,
     skipped: Arc<Mutex<BTreeSet<String>>>,
 }

@@ -3,7 +3,7 @@ use std::time::Duration;
 use rand::RngExt;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::storage::StorageError;
+use crate::StorageError;
 
 const DELAY_INITIAL: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ const REMEMBERED: Duration = Duration::from_secs(8);
 const REMEMBERED_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(crate) struct Saturation(Mutex<Stored>);
+pub struct Saturation(Mutex<Stored>);
 
 #[derive(Debug)]
 struct Stored {

@@ -7,10 +7,8 @@ use futures::stream::{self, BoxStream, FuturesUnordered, try_unfold};
 use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use crate::storage::retry::{with_deadline, with_retries};
-use crate::storage::{
-    KeyPrefix, ListPage, ListStart, ListedObject, ObjectKey, ObjectStore, StorageError, buckets_of_key,
-};
+use crate::retry::{with_deadline, with_retries};
+use crate::{KeyPrefix, ListPage, ListStart, ListedObject, ObjectKey, ObjectStore, StorageError, buckets_of_key};
 
 /// The pauses between them are about three seconds in total.
 const ATTEMPTS_MAX: u32 = 10;
@@ -20,7 +18,7 @@ const CONCURRENT_LISTS: usize = 32;
 /// So many keys are not in order by chance.
 const ORDERED_KEYS_MIN: usize = 100;
 
-pub(crate) async fn retried<T, F: Future<Output = Result<T, StorageError>>>(
+pub async fn retried<T, F: Future<Output = Result<T, StorageError>>>(
     operation: &'static str,
     mut request: impl FnMut() -> F,
 ) -> Result<T, StorageError> {
@@ -29,7 +27,7 @@ pub(crate) async fn retried<T, F: Future<Output = Result<T, StorageError>>>(
 }
 
 /// The pages of a listing. Ends with the first page that fails in all attempts.
-pub(crate) fn list_with_retries<'a>(
+pub fn list_with_retries<'a>(
     store: &'a dyn ObjectStore,
     prefix: &'a KeyPrefix,
 ) -> impl Stream<Item = Result<Vec<ListedObject>, StorageError>> + Send + 'a {
@@ -49,7 +47,7 @@ fn list_from(
 
 /// The keys of a listing that its caller needs. Each has its own way to keep the time short when the keys are many.
 #[derive(Clone, Copy)]
-pub(crate) enum Scan<'a> {
+pub enum Scan<'a> {
     All,
     /// All keys of a prefix whose next segment is a hash. If they fill a page, the 256 hashes are listed concurrently.
     ByHash,
@@ -66,7 +64,7 @@ type Pages<'a> = BoxStream<'a, Result<Vec<ListedObject>, StorageError>>;
 
 /// Passes every acknowledged object below the prefix to `visit`, once for each copy. A minority of the zones' buckets may
 /// fail. Each bucket is listed by itself, because some stores list in no order that could be merged.
-pub(crate) async fn visit_listed(
+pub async fn visit_listed(
     store: &dyn ObjectStore,
     prefix: &KeyPrefix,
     scan: Scan<'_>,

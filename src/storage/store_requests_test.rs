@@ -3,10 +3,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use milepost_types::ByteRange;
 
 use super::*;
-use crate::storage::{ChunkedBytes, InMemoryStore, ObjectMetadata, PAGE_KEYS_MAX};
-use crate::types::ByteRange;
+use crate::{ChunkedBytes, InMemoryStore, ObjectMetadata, PAGE_KEYS_MAX};
 
 async fn store_with(keys: impl Iterator<Item = String>) -> InMemoryStore {
     let store = InMemoryStore::new();

@@ -7,14 +7,14 @@ use anyhow::{Context, Result, bail, ensure};
 use bytesize::ByteSize;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, Parser, ValueEnum};
+use milepost_connection::{ClientSecurityArgs, HostPort, broker_address, path};
+use milepost_connection::Connection;
+use milepost_types::input;
 
-use crate::config::{ClientSecurityArgs, HostPort, broker_address, path};
-use crate::kafka_client::Connection;
 use crate::properties::{self, Properties};
 use crate::registry::{Part, RegistryClient, SchemaId};
 use crate::rows::{DeclaredColumn, Decoder, ExcludedField, PartitionBy};
 use crate::table::{Catalog, Rest, Warehouse};
-use crate::types::input;
 
 const REGISTRY_VARIABLE: &str = "MILEPOST_TABLES_REGISTRY";
 /// For the program, its threads and its connections.
@@ -241,7 +241,7 @@ impl TableArgs {
     }
 
     pub fn connection(&self) -> Result<Connection> {
-        Connection::load(&self.bootstrap, &self.security)
+        Connection::load(&self.bootstrap, &self.security, "milepost-tables")
     }
 
     fn catalog_properties(&self) -> Result<Properties> {

@@ -6,11 +6,11 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
+use milepost_types::input;
 
 use crate::args::{check_registry, registry_client};
 use crate::registry::{Part, Registry};
 use crate::rows::{Header, Row, Value, parse_json};
-use crate::types::input;
 
 /// A record or a header, as `milepost read --json` prints it.
 #[derive(Deserialize)]

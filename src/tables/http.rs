@@ -6,8 +6,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use reqwest::{Client, Request, StatusCode};
 use serde::de::DeserializeOwned;
 use url::Url;
-
-use crate::types::input;
+use milepost_types::input;
 
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const MESSAGE_CHARS_MAX: usize = 300;

@@ -18,7 +18,6 @@ mod metrics;
 mod properties;
 mod registry;
 mod rows;
-mod shared;
 mod source;
 mod start;
 mod status;
@@ -40,7 +39,6 @@ use tracing_subscriber::prelude::*;
 
 use crate::args::{Command, RunArgs};
 use crate::metrics::Metrics;
-use crate::shared::{config, kafka_client, security, tls, types};
 
 /// Kubernetes kills a process after 30 seconds.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(25);
@@ -62,7 +60,7 @@ fn main() -> ExitCode {
     let command = Command::parse().checked().unwrap_or_else(|e| e.exit());
     let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).with_target(false);
     tracing_subscriber::registry().with(log).with(Targets::new().with_target("milepost", Level::INFO)).init();
-    crate::tls::crypto_provider().install_default().expect("it is the first");
+    milepost_connection::tls::crypto_provider().install_default().expect("it is the first");
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).thread_stack_size(STACK_BYTES).enable_all().build().expect("a runtime");
     let result = match command {

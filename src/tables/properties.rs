@@ -5,7 +5,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::kafka_client;
 
 /// A key with more is not taken for a mistyped one.
 const TYPOS_MAX: usize = 3;
@@ -15,7 +14,7 @@ pub type Properties = BTreeMap<String, String>;
 /// Empty without a path.
 pub fn read(flag: &str, path: Option<&Path>) -> Result<Properties> {
     let Some(path) = path else { return Ok(Properties::new()) };
-    let read = || kafka_client::Properties::decode(&std::fs::read(path)?);
+    let read = || milepost_connection::Properties::decode(&std::fs::read(path)?);
     let file = read().with_context(|| format!("{flag} {}", path.display()))?;
     Ok(file.keys().filter_map(|key| Some((key.to_owned(), file.get(key)?.to_owned()))).collect())
 }

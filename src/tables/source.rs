@@ -18,9 +18,9 @@ use kafka_protocol::messages::{
 use milepost_client::{BrokerError, Call, Client, ClientConfig};
 use milepost_reader::{Batch, Chunk, Position, Reader, ReaderConfig, Tcp};
 use uuid::Uuid;
+use milepost_connection::HostPort;
+use milepost_connection::Connection;
 
-use crate::config::HostPort;
-use crate::kafka_client::Connection;
 use crate::rows::{ErrorKind, Row};
 use crate::{Fatal, one_line};
 

@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 use milepost_client::{BrokerError, ClientError};
 use milepost_reader::ReadError;
 use tokio::sync::watch;
+use milepost_connection::Connection;
 
 use crate::args::RunArgs;
 use crate::http::StatusError;
-use crate::kafka_client::Connection;
 use crate::metrics::TableMetrics;
 use crate::source::{NoTopic, Source};
 use crate::writer::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, STALL_TIME_MAX, Writer};

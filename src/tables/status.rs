@@ -6,9 +6,9 @@ use std::io::Write;
 use anyhow::{Context, Result, ensure};
 use milepost_reader::{Isolation, Position};
 use serde::Serialize;
+use milepost_connection::Connection;
 
 use crate::args::TableArgs;
-use crate::kafka_client::Connection;
 use crate::one_line;
 use crate::rows::ErrorKind;
 use crate::source::Source;

@@ -11,7 +11,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredent
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::security::{Operation, PatternType, PermissionType, ResourceType, ScramMechanism};
+use milepost_security::{Operation, PatternType, PermissionType, ResourceType, ScramMechanism};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::process::Command;

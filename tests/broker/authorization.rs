@@ -4,8 +4,8 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::*;
-use milepost::protocol::ErrorCode;
-use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
+use milepost_security::{Operation, PatternType, PermissionType, ResourceType};
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{TOPIC, TestClient, TestTopic, start_broker_in, str_bytes};
 

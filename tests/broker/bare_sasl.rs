@@ -4,8 +4,8 @@ use std::{fs, io};
 
 use kafka_protocol::messages::{ApiKey, SaslHandshakeRequest, SaslHandshakeResponse};
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
-use milepost::security::{ScramClient, ScramMechanism};
+use milepost_security::{ScramClient, ScramMechanism};
+use milepost_wire::protocol::ErrorCode;
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::support::{TestClient, config, str_bytes};

@@ -13,11 +13,11 @@ use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
-use milepost::rpc;
-use milepost::shard::COPIED_OFFSET_MAX;
-use milepost::types::BrokerId;
+use milepost_base::rpc;
 use milepost_raft::PeerTraffic;
+use milepost_shard::COPIED_OFFSET_MAX;
+use milepost_types::BrokerId;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{sleep, timeout};
 
 use crate::leader_epochs::end_of_epoch;

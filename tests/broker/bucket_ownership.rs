@@ -4,8 +4,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use milepost::broker::{BrokerServer, StartError};
-use milepost::storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
-use milepost::storage::{InMemoryStore, ObjectStore, paths};
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
+use milepost_storage::{InMemoryStore, ObjectStore, paths};
 use tempfile::TempDir;
 
 use crate::garbage_collection::{Metrics, keys};

@@ -12,7 +12,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::protocol::{ErrorCode, StrBytes};
+use milepost_wire::protocol::{ErrorCode, StrBytes};
 use tokio::time::timeout;
 
 use crate::support::{

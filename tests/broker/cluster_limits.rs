@@ -1,7 +1,7 @@
 //! Limits that an operator sets for the whole cluster, and the identity that clients can ask for.
 
 use kafka_protocol::messages::{ApiVersionsRequest, DeleteTopicsRequest, TopicName};
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::configs::{BROKER_RESOURCE, GROUP_RESOURCE, SET, alter};
 use crate::support::{TOPIC, start_broker};

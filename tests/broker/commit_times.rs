@@ -5,8 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::*;
-use milepost::coordinator::coordinator_partition;
-use milepost::metadata::CONSUMER_OFFSETS;
+use milepost_cluster::metadata::CONSUMER_OFFSETS;
+use milepost_coordinator::coordinator_partition;
 
 use crate::restore::harness::{Broker, Bucket};
 use crate::support::{TOPIC, str_bytes, wait_until};

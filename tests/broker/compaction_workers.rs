@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milepost::broker::BrokerServer;
-use milepost::config::Config;
-use milepost::shard::ErasurePosition;
-use milepost::storage::ObjectStore;
-use milepost::storage::fault::StoreOperation::{Delete, Put};
+use milepost_base::config::Config;
+use milepost_shard::ErasurePosition;
+use milepost_storage::ObjectStore;
+use milepost_storage::fault::StoreOperation::{Delete, Put};
 use tokio::time::{sleep, timeout};
 
 use crate::lifecycle::levels;

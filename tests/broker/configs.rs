@@ -10,11 +10,11 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource as IncrementalResource, AlterableConfig,
 };
 use kafka_protocol::messages::*;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::batch::{BatchHeader, Codec, records};
-use milepost::dynamic_config::topic::TOPIC_CONFIGS;
-use milepost::metadata::{ConfigResourceId, Configs, RootEntry};
-use milepost::protocol::ErrorCode;
+use milepost_cluster::dynamic_config::topic::TOPIC_CONFIGS;
+use milepost_cluster::metadata::{ConfigResourceId, Configs, RootEntry};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::batch::{BatchHeader, Codec, records};
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{T0, TOPIC, TestClient, TestTopic, record_batch, start_broker, str_bytes};
 

@@ -6,7 +6,7 @@ use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use kafka_protocol::messages::*;
-use milepost::protocol::{ErrorCode, StrBytes};
+use milepost_wire::protocol::{ErrorCode, StrBytes};
 use uuid::Uuid;
 
 use crate::support::{

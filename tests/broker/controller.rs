@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milepost::broker::BrokerServer;
-use milepost::metadata::{
+use milepost_cluster::metadata::{
     ANY_ZONE, Cluster, ConfigResourceId, Configs, RootEntry, RootState, SERVING_BROKERS_CONFIG, SLICES,
 };
 

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiKey};
 use milepost::broker::{BrokerServer, StartError};
-use milepost::config::RaftLogConfig;
-use milepost::metadata::JoinError;
-use milepost::rpc::{self, RpcResponse};
-use milepost::security::{ScramCredential, ScramMechanism};
-use milepost::types::ROOT_SHARD;
+use milepost_base::config::RaftLogConfig;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::JoinError;
+use milepost_security::{ScramCredential, ScramMechanism};
+use milepost_types::ROOT_SHARD;
 
 use crate::support::{TestClient, TestCluster, call_shard, config, shut_down_all, str_bytes};
 

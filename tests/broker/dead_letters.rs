@@ -1,7 +1,7 @@
 //! Dead letters of share groups (KIP-1191). tests/gray/dead_letters.py has kills and an outage.
 
-use milepost::batch::{BatchHeader, records};
 use milepost::broker::BrokerServer;
+use milepost_wire::batch::{BatchHeader, records};
 
 use crate::configs::{BROKER_RESOURCE, GROUP_RESOURCE, SET, TOPIC_RESOURCE, alter};
 use crate::support::share_member::*;
@@ -16,7 +16,7 @@ async fn letters(broker: &BrokerServer, client: &mut TestClient, count: usize) -
         let Some(id) = broker.cluster().view().topic_by_name("dlq.t").map(|topic| topic.id) else { return false };
         let request = TestTopic::with_id(id.into()).fetch_request(13, found.len() as i64, 1 << 20, 100);
         let response: kafka_protocol::messages::FetchResponse =
-            client.request(milepost::protocol::ApiKey::Fetch, 13, &request).await;
+            client.request(milepost_wire::protocol::ApiKey::Fetch, 13, &request).await;
         let mut rest = response.responses[0].partitions[0].records.clone().unwrap_or_default();
         while let Ok(header) = BatchHeader::peek(&rest) {
             for record in records::iter(&rest.split_to(header.total_len), 1 << 20).unwrap().map(Result::unwrap) {

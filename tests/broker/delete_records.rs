@@ -3,8 +3,8 @@
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::delete_records_response::DeleteRecordsPartitionResult;
 use kafka_protocol::messages::*;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::protocol::ErrorCode;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{T0, TOPIC, TestClient, TestTopic, batches, start_broker_in, str_bytes};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, FetchResponse};
-use milepost::batch::StoredBatch;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
 use milepost::broker::BrokerServer;
-use milepost::storage::{InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectStore};
+use milepost_storage::{InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectStore};
+use milepost_wire::batch::StoredBatch;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use tempfile::TempDir;
 
 use crate::configs::{BROKER_RESOURCE, SET, TOPIC_RESOURCE, alter};

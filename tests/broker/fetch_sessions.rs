@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::fetch_request::ForgottenTopic;
 use kafka_protocol::messages::*;
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{TOPIC, TestClient, TestTopic, start_broker, str_bytes};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::*;
-use milepost::batch::build::BatchOptions;
+use milepost_wire::batch::build::BatchOptions;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

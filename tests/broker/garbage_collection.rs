@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use milepost::broker::BrokerServer;
-use milepost::metadata::{ConfigResourceId, RootEntry};
-use milepost::storage::fault::StoreOperation::{Delete, Get, Head, List, Now, Put};
-use milepost::storage::fault::{FaultyStore, StoreFault};
-use milepost::storage::{InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectPaths, ObjectStore, list_pages};
-use milepost::types::{BrokerEpoch, BrokerId, ObjectId};
+use milepost_cluster::metadata::{ConfigResourceId, RootEntry};
+use milepost_storage::fault::StoreOperation::{Delete, Get, Head, List, Now, Put};
+use milepost_storage::fault::{FaultyStore, StoreFault};
+use milepost_storage::{InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectPaths, ObjectStore, list_pages};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
 
 use crate::lifecycle::levels;
 use crate::metrics::read_gauge;

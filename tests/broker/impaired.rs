@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, ProduceResponse};
 use milepost::broker::BrokerServer;
-use milepost::metadata::{Configs, IMPAIRED, RootEntry};
-use milepost::protocol::ErrorCode;
-use milepost::runtime::now_ms;
-use milepost::shard::ShardState;
-use milepost::storage::InMemoryStore;
-use milepost::storage::fault::{FaultyStore, StoreFault, StoreOperation};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{Configs, IMPAIRED, RootEntry};
+use milepost_shard::ShardState;
+use milepost_storage::InMemoryStore;
+use milepost_storage::fault::{FaultyStore, StoreFault, StoreOperation};
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{
     TEST_TIMEOUT, TestClient, TestCluster, TestTopic, config, record_batch, shut_down_all, wait_for_replicas,

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use milepost::broker::{BrokerServer, StartError};
-use milepost::cli::certificate::{self, CertificateCommand};
-use milepost::config::InternalTls;
-use milepost::metadata::{RegistrationRequest, RootEntry};
-use milepost::rpc::{self, RpcResponse};
-use milepost::tls::internal_tls;
-use milepost::types::BrokerId;
+use milepost_base::config::InternalTls;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::tls::internal_tls;
+use milepost_cli::certificate::{self, CertificateCommand};
+use milepost_cluster::metadata::{RegistrationRequest, RootEntry};
 use milepost_raft::{
     CallError, Caller, GroupId, LogPosition, NodeIdentity, PeerClient, RaftConfig, RaftNode, Service, SnapshotStore,
     TransportTls,
 };
+use milepost_types::BrokerId;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::timeout;

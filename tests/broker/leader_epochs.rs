@@ -6,9 +6,9 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::metadata::{RootEntry, SLICES, to_ranges};
-use milepost::protocol::ErrorCode;
-use milepost::types::BrokerId;
+use milepost_cluster::metadata::{RootEntry, SLICES, to_ranges};
+use milepost_types::BrokerId;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{
     TEST_TIMEOUT, TOPIC, TestClient, TestCluster, TestTopic, batches, shut_down_all, start_broker, str_bytes,

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::batch::{Codec, StoredBatch};
 use milepost::broker::BrokerServer;
-use milepost::replica::LocalShard;
-use milepost::storage::InMemoryStore;
-use milepost::storage::fault::{FaultGate, FaultyStore, StoreFault};
-use milepost::types::Offset;
+use milepost_cluster::replica::LocalShard;
+use milepost_storage::InMemoryStore;
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault};
+use milepost_types::Offset;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::batch::{Codec, StoredBatch};
 use tokio::time::{sleep, timeout};
 
 use crate::configs::{BROKER_RESOURCE, SET, TOPIC_RESOURCE, alter};

@@ -7,16 +7,16 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
 use milepost::broker::BrokerServer;
-use milepost::config::Config;
-use milepost::protocol::ErrorCode;
-use milepost::replica::LocalShard;
-use milepost::storage::{
+use milepost_base::config::Config;
+use milepost_cluster::replica::LocalShard;
+use milepost_storage::{
     ChunkedBytes, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
     list_pages,
 };
-use milepost::types::ByteRange;
+use milepost_types::ByteRange;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::configs::{SET, TOPIC_RESOURCE, alter};

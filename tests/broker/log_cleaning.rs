@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, FetchResponse};
-use milepost::batch::build::{BatchOptions, NewRecord, batch, write_crc};
-use milepost::batch::{Codec, HEADER_BYTES, StoredBatch};
 use milepost::broker::BrokerServer;
-use milepost::replica::LocalShard;
-use milepost::rpc;
-use milepost::shard::{
+use milepost_base::rpc;
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::{
     BatchPointer, BrokerFence, CleaningProgress, CompleteCleaning, Extent, PartitionState, ReplacePointers, ShardEntry,
 };
-use milepost::storage::{self, InMemoryStore, ObjectStore};
-use milepost::types::{ByteRange, ObjectId, ObjectKind, Offset, varint};
+use milepost_storage::{self as storage, InMemoryStore, ObjectStore};
+use milepost_types::{ByteRange, ObjectId, ObjectKind, Offset, varint};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch, write_crc};
+use milepost_wire::batch::{Codec, HEADER_BYTES, StoredBatch};
 use tempfile::TempDir;
 use tokio::time::Instant;
 

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::*;
-use milepost::batch::build::BatchOptions;
-use milepost::batch::{BatchHeader, Codec, TimestampType, records};
-use milepost::protocol::ErrorCode;
-use milepost::rpc;
-use milepost::shard::{BrokerFence, ObjectAppend, ShardEntry};
-use milepost::types::{BrokerEpoch, BrokerId, ObjectId};
+use milepost_base::rpc;
+use milepost_shard::{BrokerFence, ObjectAppend, ShardEntry};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
+use milepost_wire::batch::build::BatchOptions;
+use milepost_wire::batch::{BatchHeader, Codec, TimestampType, records};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::timeout;
 
 use crate::support::{
@@ -166,7 +166,7 @@ async fn log_append_time_is_written_with_a_correct_checksum() {
     let header = BatchHeader::peek(&fetched).unwrap();
     assert_eq!(header.attributes.timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(header.max_timestamp, response.log_append_time_ms);
-    assert_eq!(milepost::storage::crc32c(&fetched[21..]), header.crc);
+    assert_eq!(milepost_storage::crc32c(&fetched[21..]), header.crc);
     let times: BTreeSet<i64> =
         records::iter(&fetched, 1 << 20).unwrap().map(|record| record.unwrap().timestamp).collect();
     assert_eq!(times, BTreeSet::from([response.log_append_time_ms]));

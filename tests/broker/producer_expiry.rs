@@ -2,8 +2,8 @@
 
 use std::time::UNIX_EPOCH;
 
-use milepost::commit::{ProducerLimits, Sequencers, expire_producers};
-use milepost::types::Partition;
+use milepost_records::commit::{ProducerLimits, Sequencers, expire_producers};
+use milepost_types::Partition;
 
 use crate::configs::{BROKER_RESOURCE, SET, alter};
 use crate::support::{TOPIC, TestTopic, idempotent_options, record_batch, start_broker};

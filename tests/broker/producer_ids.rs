@@ -1,8 +1,8 @@
 //! Producer ids do not collide with those that running producers got elsewhere.
 
 use kafka_protocol::messages::{ApiKey, InitProducerIdRequest, InitProducerIdResponse};
-use milepost::shard::{BatchMetadata, ObjectAppend, PartitionBatches, ProducerSequence, Slot};
-use milepost::types::{ObjectId, Producer};
+use milepost_shard::{BatchMetadata, ObjectAppend, PartitionBatches, ProducerSequence, Slot};
+use milepost_types::{ObjectId, Producer};
 
 use crate::support::{TestTopic, idempotent_options, record_batch, start_broker};
 

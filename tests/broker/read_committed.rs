@@ -8,19 +8,19 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::*;
-use milepost::batch::build::BatchOptions;
-use milepost::batch::{BatchHeader, records};
 use milepost::broker::BrokerServer;
-use milepost::commit::{TxnMarker, TxnMarkerClient, decode_outcome};
-use milepost::protocol::ErrorCode;
-use milepost::replica::LocalShards;
-use milepost::rpc::{self, RpcResponse};
-use milepost::shard::{
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::replica::LocalShards;
+use milepost_records::commit::{TxnMarker, TxnMarkerClient, decode_outcome};
+use milepost_shard::{
     BatchMetadata, BatchTransaction, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, ProducerSequence,
     Rejection,
 };
-use milepost::storage::{self, Durable, ObjectPaths, ObjectStore, layout};
-use milepost::types::{BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Partition, Producer, ShardId, Slot, StorageClass};
+use milepost_storage::{self as storage, Durable, ObjectPaths, ObjectStore, layout};
+use milepost_types::{BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Partition, Producer, ShardId, Slot, StorageClass};
+use milepost_wire::batch::build::BatchOptions;
+use milepost_wire::batch::{BatchHeader, records};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::{

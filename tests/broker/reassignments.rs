@@ -8,11 +8,11 @@ use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::*;
 use milepost::broker::{BrokerServer, StartError};
-use milepost::cli::args::ClusterArgs;
-use milepost::metadata::{RegistrationError, RootState};
-use milepost::protocol::ErrorCode;
-use milepost::types::BrokerId;
+use milepost_cli::args::ClusterArgs;
+use milepost_cluster::metadata::{RegistrationError, RootState};
 use milepost_raft::ClosedGroup;
+use milepost_types::BrokerId;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{sleep, timeout};
 
 use crate::support::{
@@ -47,7 +47,7 @@ async fn a_drained_broker_can_be_stopped() {
     let drained = voters(&brokers[0].cluster().view())[0] as usize;
     let bootstrap = vec![brokers[0].address().to_string().parse().unwrap()];
     let access = ClusterArgs { bootstrap, ..ClusterArgs::default() };
-    let drain = milepost::cli::drain::drain(BrokerId(drained as i32), access, false, false);
+    let drain = milepost_cli::drain::drain(BrokerId(drained as i32), access, false, false);
     timeout(TEST_TIMEOUT, drain).await.expect("the broker cannot be stopped").unwrap();
     let view = brokers[0].cluster().view();
     let node = view.broker(BrokerId(drained as i32)).unwrap().node;

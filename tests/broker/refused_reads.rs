@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{ApiKey, FetchResponse};
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
-use milepost::storage::fault::StoreOperation::Get;
+use milepost_storage::fault::StoreOperation::Get;
+use milepost_wire::protocol::ErrorCode;
 use tempfile::TempDir;
 
 use crate::support::gated_store::GatedStore;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, FetchResponse, ProduceResponse};
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
 use milepost::broker::BrokerServer;
-use milepost::metadata::{SLICES, slice_of};
-use milepost::shard::PartitionState;
+use milepost_cluster::metadata::{SLICES, slice_of};
+use milepost_shard::PartitionState;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use tempfile::TempDir;
 
 use crate::lifecycle::levels;

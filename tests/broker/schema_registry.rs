@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::batch::{StoredBatch, records};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::batch::{StoredBatch, records};
 use tokio::time::{sleep, timeout};
 
 use crate::support::{T0, TEST_TIMEOUT, TestClient, TestTopic, start_broker_in};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::protocol::ErrorCode;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{sleep, timeout};
 
 use crate::support::share_member::{
@@ -83,7 +83,7 @@ async fn records_are_archived_after_the_last_delivery() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_starts_by_duration_gets_no_older_record_of_the_same_pointer() {
     let (broker, mut client, topic, id, _dir) = start_broker_with_records(0).await;
-    let now = milepost::runtime::now_ms();
+    let now = milepost_base::runtime::now_ms();
     let records = Vec::from_iter((0..100).rev().map(|hours| NewRecord::value(b"job", now - hours * 3_600_000)));
     let written = topic.produce_batches(&mut client, 9, &[batch(&records, &BatchOptions::default())]).await;
     assert_eq!(written.error_code, 0);

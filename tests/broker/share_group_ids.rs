@@ -3,12 +3,12 @@
 use kafka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::coordinator::coordinator_partition;
-use milepost::metadata::CONSUMER_OFFSETS;
-use milepost::protocol::{ErrorCode, StrBytes};
-use milepost::rpc;
-use milepost::shard::ShardEntry;
-use milepost::shard::group::{GroupChange, GroupEntry, ShareGroupChange};
+use milepost_base::rpc;
+use milepost_cluster::metadata::CONSUMER_OFFSETS;
+use milepost_coordinator::coordinator_partition;
+use milepost_shard::ShardEntry;
+use milepost_shard::group::{GroupChange, GroupEntry, ShareGroupChange};
+use milepost_wire::protocol::{ErrorCode, StrBytes};
 
 use crate::support::share_member::ShareTestMember;
 use crate::support::transactional_client::start_coordinator;

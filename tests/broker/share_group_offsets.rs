@@ -11,7 +11,7 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
 use kafka_protocol::messages::*;
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::restore::harness::{Broker, Bucket};
 use crate::support::share_member::{ACCEPT, ShareTestMember, start_broker_with_records};

@@ -10,7 +10,7 @@ use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, Of
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{
     FEW_PARTITIONS, GROUP_KEY, TestClient, TestCluster, call_group_coordinator, coordinator_of, shut_down_all,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kafka_protocol::messages::*;
-use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
-use milepost::storage::fault::{FaultyStore, Latency, StoreOperation::Get};
-use milepost::storage::zonal::ZoneBucket;
-use milepost::storage::{ClassRouter, InMemoryStore, ObjectStore, ZonalStore};
+use milepost_storage::fault::{FaultyStore, Latency, StoreOperation::Get};
+use milepost_storage::zonal::ZoneBucket;
+use milepost_storage::{ClassRouter, InMemoryStore, ObjectStore, ZonalStore};
+use milepost_wire::batch::build::BatchOptions;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 

@@ -9,9 +9,9 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use milepost::broker::BrokerServer;
-use milepost::metadata::{StateFull, StateKind};
-use milepost::protocol::ErrorCode;
-use milepost::shard::memory::PARTITION_BYTES;
+use milepost_cluster::metadata::{StateFull, StateKind};
+use milepost_shard::memory::PARTITION_BYTES;
+use milepost_wire::protocol::ErrorCode;
 use tempfile::TempDir;
 
 use crate::support::share_member::{ShareTestMember, topic_id};
@@ -221,7 +221,7 @@ async fn the_oldest_deleted_topic_makes_room_for_new_ones() {
     let (broker, mut client, _topic, _dir) = start().await;
     let mut deleted = Vec::new();
     for (name, partitions) in [("older", partitions(55)), ("newer", partitions(2))] {
-        deleted.push(milepost::types::TopicId::from_bytes(*client.create_topic(name, partitions).await.as_bytes()));
+        deleted.push(milepost_types::TopicId::from_bytes(*client.create_topic(name, partitions).await.as_bytes()));
         // Until the next count, a change during a count can be in the usage twice.
         wait_until("a count", async || !broker.cluster().state_budget().usage().is_nearly_full()).await;
         client.delete_topic(name).await;

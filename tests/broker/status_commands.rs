@@ -1,8 +1,8 @@
 //! `milepost cluster`, `milepost topics describe` and `milepost audit` against running brokers.
 
-use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
-use milepost::types::BrokerId;
+use milepost_types::BrokerId;
+use milepost_wire::batch::build::BatchOptions;
 use serde_json::{Value, json};
 use tokio::process::Command;
 

@@ -8,15 +8,15 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::*;
-use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
-use milepost::storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
-use milepost::storage::zonal::ZoneBucket;
-use milepost::storage::{
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
+use milepost_storage::zonal::ZoneBucket;
+use milepost_storage::{
     ClassRouter, InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectStore, ZonalStore, list_pages,
 };
-use milepost::types::StorageClass;
+use milepost_types::StorageClass;
+use milepost_wire::batch::build::BatchOptions;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::gated_store::GatedStore;
 use crate::support::{

@@ -3,7 +3,7 @@
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::streams_group_heartbeat_request::{CopartitionGroup, Subtopology, TopicInfo, Topology};
 use kafka_protocol::messages::*;
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 use uuid::Uuid;
 
 use crate::support::share_member::set_group_config;

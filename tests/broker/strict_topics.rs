@@ -23,15 +23,15 @@ use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
-use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
-use milepost::protocol::{ErrorCode, StrBytes};
-use milepost::restore::{self, RestoreOptions};
-use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
-use milepost::storage::{
+use milepost_admin::restore::{self, RestoreOptions};
+use milepost_security::{Operation, PatternType, PermissionType, ResourceType};
+use milepost_storage::{
     ChunkedBytes, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
 };
-use milepost::types::ByteRange;
+use milepost_types::ByteRange;
+use milepost_wire::batch::build::BatchOptions;
+use milepost_wire::protocol::{ErrorCode, StrBytes};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::timeout;

@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, ProduceResponse};
-use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
+use milepost_wire::batch::build::BatchOptions;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};

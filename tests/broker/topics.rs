@@ -8,7 +8,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{TestClient, start_broker_in, str_bytes};
 

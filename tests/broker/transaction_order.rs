@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::*;
-use milepost::types::Producer;
+use milepost_types::Producer;
 
 use crate::support::transactional_client::{TransactionalClient, start_coordinator, transactional_id};
 use crate::support::{TEST_TIMEOUT, TOPIC, TestClient, str_bytes};

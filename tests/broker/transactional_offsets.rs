@@ -7,15 +7,15 @@ use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
 use kafka_protocol::messages::*;
-use milepost::commit::{TxnMarker, TxnMarkerClient};
-use milepost::coordinator::coordinator_partition;
-use milepost::metadata::CONSUMER_OFFSETS;
-use milepost::protocol::ErrorCode;
-use milepost::replica::LocalShards;
-use milepost::rpc::{self, RpcResponse};
-use milepost::shard::ShardEntry;
-use milepost::shard::group::{CommittedOffset, GroupChange, GroupEntry};
-use milepost::types::{LeaderEpoch, Offset, Partition, Producer};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::CONSUMER_OFFSETS;
+use milepost_cluster::replica::LocalShards;
+use milepost_coordinator::coordinator_partition;
+use milepost_records::commit::{TxnMarker, TxnMarkerClient};
+use milepost_shard::ShardEntry;
+use milepost_shard::group::{CommittedOffset, GroupChange, GroupEntry};
+use milepost_types::{LeaderEpoch, Offset, Partition, Producer};
+use milepost_wire::protocol::ErrorCode;
 
 use crate::support::{GROUP_KEY, TEST_TIMEOUT, TestClient, call_shard, start_broker_in, str_bytes};
 

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::commit::{TxnMarker, TxnMarkerClient};
-use milepost::coordinator::coordinator_partition;
-use milepost::metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
-use milepost::protocol::{ErrorCode, StrBytes};
-use milepost::rpc::{self, LeaderError, RpcResponse};
-use milepost::shard::transaction::{TransactionChange, TransactionEntry};
-use milepost::shard::{CreatePartitions, Rejection, ShardEntry};
-use milepost::types::{LeaderEpoch, Partition, Producer, TopicId};
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use milepost_coordinator::coordinator_partition;
+use milepost_records::commit::{TxnMarker, TxnMarkerClient};
+use milepost_shard::transaction::{TransactionChange, TransactionEntry};
+use milepost_shard::{CreatePartitions, Rejection, ShardEntry};
+use milepost_types::{LeaderEpoch, Partition, Producer, TopicId};
+use milepost_wire::protocol::{ErrorCode, StrBytes};
 
 use crate::support::transactional_client::{
     BROKER_ARGS, TransactionalClient, new_producer, start_coordinator, transactional_id,

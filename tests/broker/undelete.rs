@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use kafka_protocol::messages::*;
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
-use milepost::restore::{self, RestoreOptions};
-use milepost::security::ResourceType;
+use milepost_admin::restore::{self, RestoreOptions};
+use milepost_security::ResourceType;
+use milepost_wire::protocol::ErrorCode;
 use serde_json::{Value, json};
 use tokio::process::Command;
 

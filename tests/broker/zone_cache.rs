@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use kafka_protocol::messages::{ApiKey, FetchResponse};
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
-use milepost::storage::fault::{FaultyStore, StoreOperation};
-use milepost::storage::{InMemoryStore, ObjectStore};
+use milepost_storage::fault::{FaultyStore, StoreOperation};
+use milepost_storage::{InMemoryStore, ObjectStore};
+use milepost_wire::protocol::ErrorCode;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 

@@ -16,5 +16,5 @@ export CASES=${1:-200} SEED=${2:-1}
 export LOG_CLEANER_COMPARISON="exec java -Xmx512m -XX:+UseSerialGC -Dlog4j2.level=ERROR \
     -cp '$(cat "$STOCK_BUILD/kafka-tools.classpath")' '$HERE/log-cleaner/LogCleanerComparison.java' '$WORK'"
 cd "$HERE/../.." &&
-    cargo test --quiet --lib -- --ignored --nocapture --exact \
+    cargo test --quiet -p milepost-records --lib -- --ignored --nocapture --exact \
         lifecycle::log_cleaner::kafka_test::the_same_records_remain_as_with_apache_kafka

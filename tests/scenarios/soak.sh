@@ -22,7 +22,7 @@ PYTHON=$STOCK_BUILD/python/bin/python SCENARIOS=$CLUSTER_ROOT/tests/scenarios
 
 export MILEPOST_PUTS_PER_SECOND=4 MILEPOST_PUTS_BURST=1 MILEPOST_GC_INTERVAL=30s MILEPOST_RESTORE_WINDOW=0s MILEPOST_COMPACTION_DELAY_MAX=30s
 export MILEPOST_COMPACTED_OBJECT_BYTES=8MiB MILEPOST_OFFSETS_RETENTION=5min MILEPOST_GROUP_INITIAL_REBALANCE_DELAY=0s
-export MILEPOST_LOG_FILTER=info,milepost::lifecycle=debug
+export MILEPOST_LOG_FILTER=info,milepost_records::lifecycle=debug
 
 install_python || fail "installing the Python clients"
 build_rdkafka_cases || fail "building the client"

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use milepost::dynamic_config::STORAGE_CLASS;
-use milepost::metadata::RootState;
+use milepost_cluster::dynamic_config::STORAGE_CLASS;
+use milepost_cluster::metadata::RootState;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
-use milepost::runtime::net::TcpStream;
+use milepost_base::runtime::net::TcpStream;
 use milepost_test_support::kafka::{KafkaConnection, RequestId, encode_body};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, mpsc, oneshot};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milepost::shard::ShardState;
-use milepost::types::{ObjectId, ShardId};
+use milepost_shard::ShardState;
+use milepost_types::{ObjectId, ShardId};
 
 use crate::cluster::SimulatedCluster;
 use crate::store::object_id;
@@ -35,7 +35,7 @@ impl DeletionChecker {
         let deleted: Vec<ObjectId> = cluster.store.take_deleted().iter().filter_map(object_id).collect();
         if !deleted.is_empty() {
             for object in &deleted {
-                let is_compacted = object.kind == milepost::types::ObjectKind::Compacted;
+                let is_compacted = object.kind == milepost_types::ObjectKind::Compacted;
                 let count = if is_compacted { &mut self.counts.1 } else { &mut self.counts.0 };
                 *count += 1;
             }

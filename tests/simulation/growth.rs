@@ -11,10 +11,10 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milepost::cli::args::ClusterArgs;
-use milepost::cli::drain::drain;
-use milepost::config::HostPort;
-use milepost::types::BrokerId;
+use milepost_base::config::HostPort;
+use milepost_cli::args::ClusterArgs;
+use milepost_cli::drain::drain;
+use milepost_types::BrokerId;
 use tokio::time::sleep;
 use turmoil::Sim;
 

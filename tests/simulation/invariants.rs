@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use milepost::metadata::RootStateMachine;
-use milepost::replica::LocalShard;
-use milepost::shard::{ShardState, invariants};
-use milepost::storage::crc32c;
-use milepost::types::{BrokerEpoch, NodeId, ROOT_SHARD, ShardId};
+use milepost_cluster::metadata::RootStateMachine;
+use milepost_cluster::replica::LocalShard;
 use milepost_raft::{Leadership, StateMachine};
+use milepost_shard::{ShardState, invariants};
+use milepost_storage::crc32c;
+use milepost_types::{BrokerEpoch, NodeId, ROOT_SHARD, ShardId};
 
 use crate::cluster::SimulatedCluster;
 

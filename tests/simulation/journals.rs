@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milepost::shard::ShardState;
-use milepost::storage::ObjectKey;
-use milepost::types::{ObjectId, Partition, TopicId};
+use milepost_shard::ShardState;
+use milepost_storage::ObjectKey;
+use milepost_types::{ObjectId, Partition, TopicId};
 
 use crate::cluster::SimulatedCluster;
 use crate::store::object_id;

@@ -9,7 +9,7 @@
 //! bug that the simulation must detect ([`Mutant`]), and leaves out the faults that are not needed for that.
 //!
 //! The seed also chooses the zones and the start order ([`layout`]), and tiny values for internal limits
-//! ([`milepost::simulated`]). The first and the last line of the trace have them.
+//! ([`milepost_base::simulated`]). The first and the last line of the trace have them.
 //!
 //! Retention, object compaction, log cleaning ([`compacted`]) and garbage collection run at intervals of seconds. Every
 //! deletion is compared with the states of all replicas ([`garbage`]). After the faults, all of this work has to end
@@ -227,9 +227,9 @@ impl Simulation {
     fn new(seed: u64, mutant: Option<Mutant>, class: Option<Class>) -> Simulation {
         let mut sim = new_sim(seed, Duration::from_millis(1));
         if mutant == Some(Mutant::Gc) {
-            milepost::lifecycle::simulation::ignore_a_shard();
+            milepost_records::lifecycle::simulation::ignore_a_shard();
         }
-        milepost::simulated::shrink_limits(seed);
+        milepost_base::simulated::shrink_limits(seed);
         let places = if mutant == Some(Mutant::Zones) { layout::zone_by_zone() } else { layout::random() };
         tracing::info!(?places, "layout chosen");
         let cluster = SimulatedCluster::new(Setup::for_faults(places.len() as i32, class), places, seed, mutant);
@@ -284,7 +284,7 @@ impl Simulation {
         self.faults.restart_all(&mut self.sim);
         self.cluster.is_scanning.set(true);
         self.advance_until(|cluster| cluster.scanning_zones.get() == 0, "all records are read from every broker");
-        tracing::info!(limits = ?milepost::simulated::chosen_limits(), "limits chosen");
+        tracing::info!(limits = ?milepost_base::simulated::chosen_limits(), "limits chosen");
         self.print_report(started, seed)
     }
 

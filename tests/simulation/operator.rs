@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, UnregisterBrokerRequest};
 use kafka_protocol::protocol::StrBytes;
-use milepost::metadata::DRAIN_CONFIG;
+use milepost_cluster::metadata::DRAIN_CONFIG;
 use tokio::time::sleep;
 
 use crate::cluster::SimulatedCluster;

@@ -15,10 +15,10 @@ use kafka_protocol::messages::{
     ApiKey, InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::protocol::ErrorCode;
-use milepost::runtime::now_ms;
-use milepost::types::Producer;
+use milepost_base::runtime::now_ms;
+use milepost_types::Producer;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::protocol::ErrorCode;
 use rand::RngExt;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 

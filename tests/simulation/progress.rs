@@ -13,9 +13,9 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use milepost::metadata::Cluster;
-use milepost::shard::{BatchPointer, PartitionState, ShardState};
-use milepost::types::ROOT_SHARD;
+use milepost_cluster::metadata::Cluster;
+use milepost_shard::{BatchPointer, PartitionState, ShardState};
+use milepost_types::ROOT_SHARD;
 
 use crate::cluster::{EXPIRING_TOPIC, SimulatedCluster};
 use crate::{compacted, journals};

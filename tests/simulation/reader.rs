@@ -14,10 +14,10 @@ use kafka_protocol::messages::{
     ApiKey, BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use milepost::batch::{BatchError, BatchHeader, BatchRules, ValidBatch, records, validate};
-use milepost::protocol::ErrorCode;
-use milepost::runtime::now_ms;
-use milepost::types::Offset;
+use milepost_base::runtime::now_ms;
+use milepost_types::Offset;
+use milepost_wire::batch::{BatchError, BatchHeader, BatchRules, ValidBatch, records, validate};
+use milepost_wire::protocol::ErrorCode;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};

@@ -9,9 +9,9 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiKey, BrokerId,
 };
 use kafka_protocol::protocol::StrBytes;
-use milepost::metadata::Shard;
-use milepost::types::{BrokerEpoch, ShardId};
+use milepost_cluster::metadata::Shard;
 use milepost_raft::NodeId;
+use milepost_types::{BrokerEpoch, ShardId};
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::sleep;

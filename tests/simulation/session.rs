@@ -7,10 +7,10 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, TransactionalId,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::batch::{Codec, NO_PRODUCER};
-use milepost::protocol::ErrorCode;
-use milepost::types::Producer;
+use milepost_types::Producer;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::batch::{Codec, NO_PRODUCER};
+use milepost_wire::protocol::ErrorCode;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 

@@ -11,12 +11,12 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use milepost::storage::paths::parse_key;
-use milepost::storage::{
+use milepost_storage::paths::parse_key;
+use milepost_storage::{
     ChunkedBytes, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectName, ObjectStore,
     StorageError,
 };
-use milepost::types::{BrokerId, ByteRange, ObjectId, ObjectKind};
+use milepost_types::{BrokerId, ByteRange, ObjectId, ObjectKind};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;

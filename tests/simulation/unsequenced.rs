@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use tokio::time::sleep;
 
 use crate::cluster::{Setup, SimulatedCluster, TOPIC_PARTITIONS};

@@ -29,10 +29,10 @@ OBJECTS=${OBJECTS:-1100} RATE=${RATE:-10}
 print_remains() { echo "objects of this test may remain below $PREFIX/" && return "$1"; } # CODE
 
 check_contract() {
-    local tests=(cargo test --quiet --manifest-path "$CLUSTER_ROOT/Cargo.toml" --workspace --lib --)
+    local tests=(cargo test --quiet --manifest-path "$CLUSTER_ROOT/Cargo.toml" -p milepost-storage --lib --)
     local log=$TEST_DIR/logs/contract.log
     [ -z "${LIB_TESTS:-}" ] || tests=("$LIB_TESTS")
-    RUST_BACKTRACE=0 MILEPOST_TEST_STORE_URL=$CLUSTER_STORE "${tests[@]}" storage::conformance::url --ignored >"$log" 2>&1 ||
+    RUST_BACKTRACE=0 MILEPOST_TEST_STORE_URL=$CLUSTER_STORE "${tests[@]}" conformance::url --ignored >"$log" 2>&1 ||
         fail "the contract suite"
     grep '^test result: ok. [1-9]' "$log" || fail "the contract suite has no tests"
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use milepost::batch::Codec;
+use milepost_wire::batch::Codec;
 
 use crate::cluster::BROKERS;
 use crate::frame::BatchShape;

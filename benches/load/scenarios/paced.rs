@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use futures::future::try_join_all;
-use milepost::batch::NO_PRODUCER;
+use milepost_wire::batch::NO_PRODUCER;
 
 use crate::cluster::BROKERS;
 use crate::consumer::{self, ReadUntil};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use milepost::types::Offset;
+use milepost_types::Offset;
 
 use crate::cluster::BenchCluster;
 use crate::consumer::{ReadUntil, VERSION, fetch_request};

@@ -5,7 +5,6 @@ use crate::GroupId;
 
 impl RaftNode {
     /// Before the group is opened: whether its log and its snapshot on this disk both end before `index`.
-    #[doc(hidden)]
     pub async fn lacks_entry(&self, id: GroupId, index: u64) -> bool {
         if self.last_unopened_index(id) >= index {
             return false;
@@ -25,7 +24,6 @@ impl RaftNode {
     /// Before the group is opened: its entries up to `index` are known to be committed. Until the log of this node is as
     /// long, it does not campaign, and votes only for candidates whose log is. Without lost entries this changes no
     /// election. Returns whether the log on disk is shorter.
-    #[doc(hidden)]
     pub fn expect_committed(&self, id: GroupId, index: u64) -> bool {
         lock(&self.inner.known_commits).insert(id, index);
         self.last_unopened_index(id) < index

@@ -11,7 +11,6 @@ use crate::{GroupId, NodeError, NodeId, WriteSnapshot};
 
 impl RaftNode {
     /// The log index of the state that [`RaftNode::seed_group`] writes.
-    #[doc(hidden)]
     pub const SEED_INDEX: u64 = 1;
 
     /// Takes the place of [`crate::RaftGroup::initialize`], before the group is opened: writes a snapshot with the first
@@ -20,7 +19,6 @@ impl RaftNode {
     ///
     /// # Errors
     /// [`NodeError::Io`]: the call can be repeated.
-    #[doc(hidden)]
     pub async fn seed_group(
         &self,
         id: GroupId,
@@ -45,7 +43,6 @@ impl RaftNode {
     ///
     /// # Errors
     /// [`NodeError::AlreadyOpen`]; [`NodeError::Io`]: the call can be repeated.
-    #[doc(hidden)]
     pub async fn initialize_closed_group(&self, id: GroupId, voters: BTreeSet<NodeId>) -> Result<(), NodeError> {
         let members = Membership::new(vec![voters.clone()], voters).map_err(|e| NodeError::Refused(e.to_string()))?;
         if !lock(&self.inner.opened).insert(id) {

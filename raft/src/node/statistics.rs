@@ -31,7 +31,6 @@ impl RaftNode {
     }
 
     /// The time of all syncs that operations of the log have waited for.
-    #[doc(hidden)]
     pub fn total_sync_time(&self) -> Duration {
         self.inner.log.stats().sync_timer.total()
     }
@@ -43,7 +42,6 @@ impl RaftNode {
     }
 
     /// How long a sync takes now. It grows while one hangs, and is zero while the log is idle.
-    #[doc(hidden)]
     pub fn current_sync_time(&self) -> Duration {
         self.inner.log.stats().sync_timer.current()
     }

@@ -12,14 +12,14 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
+use milepost_base::runtime;
+use milepost_cluster::metadata::{Cluster, Shard};
+use milepost_types::{BrokerId, ShardId};
 
 use crate::console::SharedResult;
-use crate::metadata::{Cluster, Shard};
-use crate::runtime;
 use crate::status::{
     ClusterSnapshot, GroupList, GroupReport, TopicLag, TopicList, TopicSummary, group_list, topic_list,
 };
-use crate::types::{BrokerId, ShardId};
 
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 

@@ -7,6 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use milepost_base::tls::ListenerTls;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tower_service::Service;
@@ -16,7 +17,6 @@ use crate::console::limited_listener::LimitedListener;
 use crate::console::metrics::{encode_response, process_registry};
 use crate::console::tls_listener::{Peer, TlsListener};
 use crate::console::{Readiness, ReadinessState};
-use crate::tls::ListenerTls;
 
 /// Serves `/live` and `/ready` until it is dropped, and other routes while they are attached.
 pub struct HttpServer {
@@ -32,7 +32,7 @@ struct SharedRoutes {
 
 impl HttpServer {
     /// With `tls`, the port accepts both HTTP and HTTPS.
-    pub(crate) fn start(listener: TcpListener, readiness: Readiness, tls: Option<ListenerTls>) -> HttpServer {
+    pub fn start(listener: TcpListener, readiness: Readiness, tls: Option<ListenerTls>) -> HttpServer {
         let listener = TlsListener::new(LimitedListener::new(listener), tls);
         let routes = Arc::new(SharedRoutes { readiness, attached: RwLock::default() });
         let router = Router::new()

@@ -11,7 +11,7 @@
 //!   no page is open.
 //! - **Limits**: 64 connections. One more closes the oldest. docs/console.md has the limits of the history.
 
-pub(crate) mod access;
+pub mod access;
 mod cluster_metrics;
 mod collector;
 mod history;
@@ -23,10 +23,10 @@ mod mirror_totals;
 mod pages;
 mod pointer_ages;
 mod readiness;
-pub(crate) mod records;
-pub(crate) mod screens;
+pub mod records;
+pub mod screens;
 mod self_check;
-pub(crate) mod shared_addresses;
+pub mod shared_addresses;
 mod shared_result;
 mod tls_listener;
 
@@ -34,11 +34,11 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
+use milepost_cluster::archive::Archive;
+use milepost_records::fetch::FetchService;
+use milepost_wire::server::Jwks;
 
-use crate::archive::Archive;
-use crate::fetch::FetchService;
 use crate::mirror::Mirrors;
-use crate::server::Jwks;
 
 pub(crate) use collector::Histories;
 pub(crate) use history::BrokerHistory;
@@ -47,16 +47,17 @@ pub use http_server::HttpServer;
 pub use metrics::MetricSources;
 pub use readiness::{Readiness, ReadinessState};
 pub(crate) use screens::health::Health;
-pub(crate) use screens::zone_loss::zone_loss_answer;
-pub(crate) use self_check::{SelfChecker, Unstored};
+pub use screens::zone_loss::zone_loss_answer;
+pub use self_check::SelfChecker;
+pub use self_check::Unstored;
 pub use shared_result::SharedResult;
-pub(crate) use tls_listener::open_tls;
+pub use tls_listener::open_tls;
 
 /// The name of the HTTP port in the audit log and in the metrics of certificates.
-pub(crate) const LISTENER: &str = "console";
+pub const LISTENER: &str = "console";
 
 /// The routes of a running broker, for [`HttpServer::attach`].
-pub(crate) fn routes(
+pub fn routes(
     sources: MetricSources,
     history: Arc<HistoryRecorder>,
     archive: Arc<Archive>,

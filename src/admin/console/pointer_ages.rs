@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milepost_cluster::replica::LocalShards;
+use milepost_shard::ShardState;
+use milepost_types::{Offset, Partition};
 use tokio::time::Instant;
-
-use crate::replica::LocalShards;
-use crate::shard::ShardState;
-use crate::types::{Offset, Partition};
 
 pub(super) struct PointerAges {
     shards: Arc<LocalShards>,

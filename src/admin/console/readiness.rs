@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering::Acquire};
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
+use milepost_cluster::controller::unreplaced_node;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::{LocalShard, LocalShards};
+use milepost_types::ShardId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::console::BrokerHistory;
-use crate::controller::unreplaced_node;
-use crate::metadata::Cluster;
-use crate::replica::{LocalShard, LocalShards};
 use crate::status::StatusClient;
-use crate::types::ShardId;
 
 const CATCH_UP_TICK: Duration = Duration::from_millis(20);
 const TICK: Duration = Duration::from_millis(250);
@@ -92,7 +92,7 @@ impl Readiness {
     /// Updates the state of a registered broker until the task is aborted. Sends requests only after the loss of its
     /// data directory, until it is ready.
     /// The broker is not ready before `is_listening` is set.
-    pub(crate) async fn monitor(self, cluster: Cluster, shards: Arc<LocalShards>, is_listening: Arc<AtomicBool>) {
+    pub async fn monitor(self, cluster: Cluster, shards: Arc<LocalShards>, is_listening: Arc<AtomicBool>) {
         let mut contact = LeaderContact::default();
         let mut has_caught_up = false;
         let started = Instant::now();
@@ -188,7 +188,7 @@ impl LeaderContact {
     fn record(&mut self, has_contact: bool, now: Instant) -> Option<SystemTime> {
         if !has_contact {
             self.regained_at = None;
-            self.lost_at.get_or_insert_with(|| (now, crate::runtime::now() - SILENCE_MAX));
+            self.lost_at.get_or_insert_with(|| (now, milepost_base::runtime::now() - SILENCE_MAX));
         } else if now - *self.regained_at.get_or_insert(now) >= CONTACT_MIN {
             *self = LeaderContact::default();
         }

@@ -7,23 +7,25 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_base::config::{Config, StoreScope};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::archive::Archive;
+use milepost_cluster::dynamic_config::topic_class::may_use_journal;
+use milepost_cluster::impairment::{ImpairmentMonitor, Resource};
+use milepost_cluster::journal::Segments;
+use milepost_cluster::metadata::{
+    CONSUMER_OFFSETS, Cluster, RootState, SAFE_REPLICAS, Shard, TRANSACTION_STATE, Topic,
+};
+use milepost_cluster::replica::LocalShards;
+use milepost_records::ingest::EarlyAcks;
+use milepost_security::AuthorizerMode;
+use milepost_storage::{BucketSetting, FencedStore, buckets};
+use milepost_types::{FormatLevel, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::archive::Archive;
-use crate::config::{Config, StoreScope};
 use crate::console::html::units::count;
 use crate::console::screens::Severity::{self, Critical, Info, Warning};
 use crate::console::{Readiness, ReadinessState, shared_addresses};
-use crate::dynamic_config::topic_class::may_use_journal;
-use crate::impairment::{ImpairmentMonitor, Resource};
-use crate::ingest::EarlyAcks;
-use crate::journal::Segments;
-use crate::metadata::{CONSUMER_OFFSETS, Cluster, RootState, SAFE_REPLICAS, Shard, TRANSACTION_STATE, Topic};
-use crate::replica::LocalShards;
-use crate::runtime::now_ms;
-use crate::security::AuthorizerMode;
-use crate::storage::{BucketSetting, FencedStore, buckets};
-use crate::types::{FormatLevel, ShardId};
 
 /// In a title, this stands for the brokers that have the finding.
 pub(super) const BROKERS: &str = "{brokers}";
@@ -36,7 +38,7 @@ const STORE_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SelfCheck {
+pub struct SelfCheck {
     pub findings: Vec<Finding>,
     /// The ids of the keys in `archive_key_file`. The first one encrypts.
     pub archive_keys: Vec<u64>,
@@ -50,7 +52,7 @@ pub(crate) struct SelfCheck {
 /// The ages of the oldest acknowledged records that the bucket may lack.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Unstored {
+pub struct Unstored {
     pub journal: Option<Duration>,
     pub early: Option<Duration>,
 }
@@ -63,7 +65,7 @@ impl Unstored {
 
 /// It has its own texts, so that brokers of other releases can show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Finding {
+pub struct Finding {
     pub severity: Severity,
     pub title: String,
     pub advice: String,
@@ -89,7 +91,7 @@ impl Finding {
     }
 }
 
-pub(crate) struct SelfChecker {
+pub struct SelfChecker {
     pub config: Config,
     pub cluster: Cluster,
     pub shards: Arc<LocalShards>,

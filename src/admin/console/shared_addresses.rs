@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::RootState;
+use milepost_cluster::metadata::RootState;
 
-pub(crate) const ADVICE: &str = "Clients must reach each broker at an address of its own, or consumer groups stall. Set `advertise` \
+pub const ADVICE: &str = "Clients must reach each broker at an address of its own, or consumer groups stall. Set `advertise` \
     or `advertised_listeners`. Behind a load balancer, give each broker its own port.";
 
 /// One sentence for each address of several running brokers.
-pub(crate) fn find(view: &RootState) -> Vec<String> {
+pub fn find(view: &RootState) -> Vec<String> {
     let mut by_address: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for broker in view.brokers().filter(|broker| broker.alive) {
         for endpoint in &broker.listeners {
@@ -18,7 +18,7 @@ pub(crate) fn find(view: &RootState) -> Vec<String> {
     }
     let shared = by_address.into_iter().filter(|(_, brokers)| brokers.len() > 1);
     let sentences = shared.map(|((listener, host, port), brokers)| {
-        let address = crate::config::HostPort { host, port };
+        let address = milepost_base::config::HostPort { host, port };
         format!("Brokers {} all advertise {address} for the listener {listener}.", brokers.join(", "))
     });
     sentences.collect()

@@ -9,21 +9,21 @@ use axum::extract::{ConnectInfo, Request};
 use axum::serve::{IncomingStream, Listener};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_base::config::Config;
+use milepost_base::tls::{CertificateExpiry, ListenerTls, ListenerTlsError};
 use rustls::ServerConfig;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
-use crate::config::Config;
 use crate::console::LISTENER;
 use crate::console::limited_listener::{LimitedListener, LimitedStream};
-use crate::tls::{CertificateExpiry, ListenerTls, ListenerTlsError};
 
 /// The first byte of a TLS client (RFC 8446, 5.1). No HTTP method begins with it.
 const HANDSHAKE_RECORD: u8 = 22;
 
 /// Reads `console_keystore`, if it is set, and follows its changes.
-pub(crate) fn open_tls(config: &Config, expiry: &CertificateExpiry) -> Result<Option<ListenerTls>, ListenerTlsError> {
+pub fn open_tls(config: &Config, expiry: &CertificateExpiry) -> Result<Option<ListenerTls>, ListenerTlsError> {
     let tls = config.console_tls.clone().map(|settings| ListenerTls::open(settings, LISTENER, expiry));
     tls.transpose().map_err(|error| match error.setting {
         "ssl_keystore_location" => ListenerTlsError { setting: "console_keystore", ..error },

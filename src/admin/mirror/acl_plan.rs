@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use milepost_security::PermissionType::{Allow, Deny};
+use milepost_security::{AclBinding, Operation, Principal, ResourceType, WILDCARD, is_acl_network};
+use milepost_types::FormatLevel;
+
 use super::acl_scope::{Acls, Resources, Scope, implies, named};
 use super::ownership::Owner;
-use crate::security::PermissionType::{Allow, Deny};
-use crate::security::{AclBinding, Operation, Principal, ResourceType, WILDCARD, is_acl_network};
-use crate::types::FormatLevel;
 
 /// Of each kind, in one entry.
 const CHANGES_MAX: usize = 10_000;

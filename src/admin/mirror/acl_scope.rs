@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milepost_cluster::metadata::{Mirror, RootState, is_internal};
+use milepost_security::{AclBinding, PatternType, ResourceType, WILDCARD};
+
 use super::ownership::Owner;
 use super::{GROUPS_OF_TOPICS, NamePattern};
-use crate::metadata::{Mirror, RootState, is_internal};
-use crate::security::{AclBinding, PatternType, ResourceType, WILDCARD};
 
 pub(super) type Acls = BTreeSet<AclBinding>;
 

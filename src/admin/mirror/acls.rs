@@ -6,6 +6,10 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
+use milepost_api::{AdminService, acl_binding};
+use milepost_cluster::metadata::{Mirror, MirrorChange};
+use milepost_security::{AclBinding, Authorizer, AuthorizerMode, ResourceType, WILDCARD};
+use milepost_wire::protocol::{ErrorCode, StrBytes};
 
 use super::acl_plan::{AclPlan, AclState, plan};
 use super::acl_scope::{Acls, Resources, Scope, implies};
@@ -16,10 +20,6 @@ use super::source::{Source, SourceMetadata, check};
 use super::source_groups::group_selection;
 use super::topics::matching;
 use super::{GROUPS_OF_TOPICS, NamePattern};
-use crate::api::{AdminService, acl_binding};
-use crate::metadata::{Mirror, MirrorChange};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::{AclBinding, Authorizer, AuthorizerMode, ResourceType, WILDCARD};
 
 /// Kafka's code in filters.
 const ANY: i8 = 1;

@@ -8,6 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milepost_base::config::HostPort;
+use milepost_cluster::dynamic_config::TopicClass;
+use milepost_cluster::metadata::{MirrorTopic, RootState, Topic, slice_of};
+use milepost_cluster::zone::{ZoneMapping, known_zones};
+use milepost_records::commit::SlotResolver;
+use milepost_types::{BrokerId, LeaderEpoch, Partition, ShardId, StorageClass, Timestamp, TopicId};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -19,12 +25,6 @@ use super::local_cluster::LocalCluster;
 use super::local_offsets::LocalLogs;
 use super::source::{Source, SourceBroker, SourceMetadata, Sources, text};
 use super::uploader::Uploads;
-use crate::commit::SlotResolver;
-use crate::config::HostPort;
-use crate::dynamic_config::TopicClass;
-use crate::metadata::{MirrorTopic, RootState, Topic, slice_of};
-use crate::types::{BrokerId, LeaderEpoch, Partition, ShardId, StorageClass, Timestamp, TopicId};
-use crate::zone::{ZoneMapping, known_zones};
 
 const TICK: Duration = Duration::from_millis(500);
 const METADATA_AGE_MAX: Duration = Duration::from_secs(10);

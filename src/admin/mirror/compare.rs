@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use milepost_cluster::metadata::{Mirror, MirrorState};
+use milepost_security::{AclBinding, ResourceType};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -20,8 +22,6 @@ use super::source::{Source, SourceMetadata, Sources, text};
 use super::source_groups::{group_selection, local_ids};
 use super::topics::matching;
 use super::{Comparison, GroupState, MirrorReport, NamePattern};
-use crate::metadata::{Mirror, MirrorState};
-use crate::security::{AclBinding, ResourceType};
 
 /// Below the time that a command waits for a response.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(20);

@@ -5,16 +5,16 @@ use std::collections::{BTreeSet, HashMap};
 
 use anyhow::Context;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use milepost_base::kafka_client::requests::{TOPIC_RESOURCE, configs_request};
+use milepost_base::simulated;
+use milepost_cluster::dynamic_config::{CleanupPolicy, ConfigDef, ConfigResolver, ConfigSource, topic};
+use milepost_cluster::metadata::{ConfigResourceId, Configs, MirrorTopic, RootEntry};
+use milepost_types::{Timestamp, TopicId};
 
 use super::CALL_TIMEOUT;
 use super::ownership::follows_source;
 use super::poll::{Copy, Poller};
 use super::source::{Source, SourceMetadata, check, text};
-use crate::dynamic_config::{CleanupPolicy, ConfigDef, ConfigResolver, ConfigSource, topic};
-use crate::kafka_client::requests::{TOPIC_RESOURCE, configs_request};
-use crate::metadata::{ConfigResourceId, Configs, MirrorTopic, RootEntry};
-use crate::simulated;
-use crate::types::{Timestamp, TopicId};
 
 /// In one request, and in one poll.
 pub(super) const TOPICS_MAX: usize = 500;

@@ -8,17 +8,17 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::{FetchRequest, OffsetForLeaderEpochRequest};
+use milepost_base::config::HostPort;
+use milepost_base::kafka_client::requests::{PartitionAtLeader, string};
+use milepost_cluster::replica::{QueryKind, QueryResponse};
+use milepost_records::fetch::{
+    PartitionLocation, PartitionLookup, load_batches, locate_blocks, look_up_partitions, split_batches,
+};
+use milepost_types::{LeaderEpoch, Offset, TopicId};
+use milepost_wire::batch::{BatchHeader, is_legacy};
 
 use super::local_offsets::LocalLogs;
 use super::source::{Source, check};
-use crate::batch::{BatchHeader, is_legacy};
-use crate::config::HostPort;
-use crate::fetch::{
-    PartitionLocation, PartitionLookup, load_batches, locate_blocks, look_up_partitions, split_batches,
-};
-use crate::kafka_client::requests::{PartitionAtLeader, string};
-use crate::replica::{QueryKind, QueryResponse};
-use crate::types::{LeaderEpoch, Offset, TopicId};
 
 /// A restore raises leader epochs by twice as much.
 pub(super) const RESTORE_EPOCHS: i32 = 1 << 15;

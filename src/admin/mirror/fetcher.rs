@@ -10,7 +10,14 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
+use milepost_base::config::HostPort;
+use milepost_base::kafka_client::requests::PartitionAtLeader;
+use milepost_base::runtime::now_ms;
 use milepost_client::BrokerError;
+use milepost_records::fetch::PartitionLocation;
+use milepost_records::fetch::timestamp_search::{EARLIEST, LATEST};
+use milepost_shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedPart};
+use milepost_types::{LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -20,13 +27,6 @@ use super::local_offsets::LocalOffsets;
 use super::records::{self, CheckedRecords, Continuation, Refusal};
 use super::source::{check, text};
 use super::uploader::{Feedback, Fetched, Part};
-use crate::config::HostPort;
-use crate::fetch::PartitionLocation;
-use crate::fetch::timestamp_search::{EARLIEST, LATEST};
-use crate::kafka_client::requests::PartitionAtLeader;
-use crate::runtime::now_ms;
-use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedPart};
-use crate::types::{LeaderEpoch, Offset, Partition, Slot, Timestamp, TopicId};
 
 const FETCH_BYTES_MAX: usize = 4 << 20;
 /// The source waits this long for a quarter of a full response.

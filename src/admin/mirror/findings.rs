@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use milepost_types::{Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::{GroupState, LateWrite, TopicProgress};
-use crate::types::{Timestamp, TopicId};
 
 /// A problem that is not found again ends after this time. It is above the timeout of a request to the source.
 const PROBLEM_AGE_MAX: Duration = Duration::from_secs(45);

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use milepost_cluster::metadata::{Cluster, RootState};
+use milepost_records::fetch::timestamp_search::EARLIEST;
+use milepost_types::{Offset, Partition, TopicId};
 use tokio::time::sleep;
 
 use super::source::Source;
-use crate::fetch::timestamp_search::EARLIEST;
-use crate::metadata::{Cluster, RootState};
-use crate::types::{Offset, Partition, TopicId};
 
 const TICK: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milepost_types::{Offset, TopicId};
+
 use super::GroupState;
 use super::local_groups::LocalGroups;
 use super::source_groups::SourceGroups;
-use crate::types::{Offset, TopicId};
 
 /// A group in one topic.
 pub(super) struct GroupInTopic {

@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, anyhow};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::MirrorSettings;
+use milepost_types::{Offset, Partition, Timestamp, TopicId};
 
 use super::group_states::group_states;
 use super::local_groups::OffsetChange;
@@ -16,9 +19,6 @@ use super::progress::BEHIND_MS;
 use super::source::SourceMetadata;
 use super::source_groups::{SourceGroups, group_selection, local_ids};
 use super::stored_offsets::GroupOffsets;
-use crate::metadata::MirrorSettings;
-use crate::runtime::now_ms;
-use crate::types::{Offset, Partition, Timestamp, TopicId};
 
 /// The committed offsets of the selected groups in copied topics.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milepost_cluster::metadata::MirrorState;
+use milepost_types::TopicId;
+
 use super::poll::{Copy, Poller};
 use super::source::{SourceMetadata, text};
 use super::source_groups::{SourceGroups, local_ids};
-use crate::metadata::MirrorState;
-use crate::types::TopicId;
 
 /// Of one topic.
 const GROUPS_MAX: usize = 100;

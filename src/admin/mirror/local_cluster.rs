@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
+use milepost_cluster::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
+use milepost_cluster::metadata::{Cluster, MirrorChange, MirrorTopic, RootEntry, RootState};
+use milepost_cluster::replica::{LeaderCandidates, LocalShards};
+use milepost_records::commit::with_shard;
+use milepost_types::{LeaderEpoch, ShardId, TopicId};
 use tokio::time::timeout;
 
 use super::CALL_TIMEOUT;
-use crate::commit::with_shard;
-use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
-use crate::metadata::{Cluster, MirrorChange, MirrorTopic, RootEntry, RootState};
-use crate::replica::{LeaderCandidates, LocalShards};
-use crate::types::{LeaderEpoch, ShardId, TopicId};
 
 /// Reads the metadata of this cluster, and proposes entries to its shards.
 pub(super) struct LocalCluster {

@@ -1,30 +1,30 @@
 //! Reads and removes the committed offsets that this cluster has in copies.
 //!
-//! The requests share [`MIRROR_OFFSETS`](crate::rpc::MIRROR_OFFSETS) with `stored_offsets.rs`, and need only entries of
+//! The requests share [`MIRROR_OFFSETS`](milepost_base::rpc::MIRROR_OFFSETS) with `stored_offsets.rs`, and need only entries of
 //! format level 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::Context;
+use milepost_api::AdminService;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, Cluster};
+use milepost_cluster::replica::LocalShards;
+use milepost_coordinator::coordinator_partition;
+use milepost_coordinator::group::GroupCoordinators;
+use milepost_records::commit::{Sequencers, decode_outcome};
+use milepost_shard::group::{
+    CommittedOffset, GroupExpiration, GroupExpirationBatch, GroupKind, GroupOffsetCommit, PartitionOffsets, StoredGroup,
+};
+use milepost_shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
+use milepost_types::{LeaderEpoch, Partition, ShardId, Slot, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::CopiedOffsets;
 use super::local_cluster::LocalCluster;
 use super::ownership::follows_source;
 use super::stored_offsets::OFFSETS_MAX;
-use crate::api::AdminService;
-use crate::commit::{Sequencers, decode_outcome};
-use crate::coordinator::coordinator_partition;
-use crate::coordinator::group::GroupCoordinators;
-use crate::metadata::{CONSUMER_OFFSETS, Cluster};
-use crate::replica::LocalShards;
-use crate::rpc::{self, RpcResponse};
-use crate::shard::group::{
-    CommittedOffset, GroupExpiration, GroupExpirationBatch, GroupKind, GroupOffsetCommit, PartitionOffsets, StoredGroup,
-};
-use crate::shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
-use crate::types::{LeaderEpoch, Partition, ShardId, Slot, TopicId};
 
 #[derive(Debug, Default)]
 pub(super) struct LocalGroup {

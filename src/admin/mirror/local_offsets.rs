@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use anyhow::anyhow;
-
-use crate::cache::Cache;
-use crate::fetch::{PartitionLocation, PartitionLookup, look_up_partitions};
-use crate::metadata::Topic;
-use crate::replica::{QueryKind, QueryResponse, ReplicaReader};
-use crate::types::{LeaderEpoch, Offset, Partition, ShardId};
+use milepost_cluster::cache::Cache;
+use milepost_cluster::metadata::Topic;
+use milepost_cluster::replica::{QueryKind, QueryResponse, ReplicaReader};
+use milepost_records::fetch::{PartitionLocation, PartitionLookup, look_up_partitions};
+use milepost_types::{LeaderEpoch, Offset, Partition, ShardId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LocalOffsets {

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use milepost_types::{Offset, Timestamp};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Offset, Timestamp};
 
 /// `topics` and `groups` are [patterns](super::NamePattern). The requests for topics return the names that they have selected.
 /// They return before the topics have their new state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum MirrorRequest {
+pub enum MirrorRequest {
     /// Returns a [`MirrorsReport`].
     Describe {
         mirror: Option<String>,
@@ -80,12 +79,12 @@ pub(crate) enum MirrorRequest {
 }
 
 /// By group and topic, the partitions whose offsets a mirror has written, and no client here has replaced.
-pub(crate) type CopiedOffsets = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
+pub type CopiedOffsets = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 /// `None` leaves a setting as it is.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MirrorOptions {
+pub struct MirrorOptions {
     pub topics: Option<String>,
     /// Empty for no groups.
     pub groups: Option<String>,
@@ -98,7 +97,7 @@ pub(crate) struct MirrorOptions {
 /// Of configs, group offsets and ACLs, with the source as it was during the request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Comparison {
+pub struct Comparison {
     pub differences: Vec<String>,
     /// What could not be compared, and why.
     pub unknown: Vec<String>,
@@ -109,7 +108,7 @@ pub(crate) struct Comparison {
 /// What a new mirror will copy.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Preview {
+pub struct Preview {
     pub source_cluster_id: String,
     pub brokers: usize,
     pub brokers_reaching_source: usize,
@@ -124,7 +123,7 @@ pub(crate) struct Preview {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Origin {
+pub struct Origin {
     /// Of the topic that was copied.
     pub source_topic_id: String,
     /// Empty unless the copy is promoted.
@@ -135,7 +134,7 @@ pub(crate) struct Origin {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MirrorsReport {
+pub struct MirrorsReport {
     pub mirrors: Vec<MirrorReport>,
     /// Brokers that did not respond.
     pub problems: Vec<String>,
@@ -143,7 +142,7 @@ pub(crate) struct MirrorsReport {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MirrorReport {
+pub struct MirrorReport {
     /// Empty for the demoted topics that no mirror has written.
     pub name: String,
     /// `None` if there are only topics with this name of a mirror.
@@ -162,7 +161,7 @@ pub(crate) struct MirrorReport {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct TopicReport {
+pub struct TopicReport {
     pub name: String,
     pub state: TopicState,
     /// The first is the reason, if the topic has failed.
@@ -186,7 +185,7 @@ pub(crate) struct TopicReport {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum TopicState {
+pub enum TopicState {
     /// Has a backlog.
     #[default]
     Copying,
@@ -202,7 +201,7 @@ pub(crate) enum TopicState {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct TopicProgress {
+pub struct TopicProgress {
     /// Offsets between the source's log starts and its ends.
     pub records: i64,
     pub lag_records: i64,
@@ -212,7 +211,7 @@ pub(crate) struct TopicProgress {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum GroupState {
+pub enum GroupState {
     /// Its consumers can start here: it has the offsets of the source, and no members there.
     Equal,
     /// Also if that is not known.
@@ -232,7 +231,7 @@ impl GroupState {
 
 /// Offsets at the source after the end of a promoted copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LateWrite {
+pub struct LateWrite {
     pub partition: i32,
     pub first_offset: Offset,
     pub end_offset: Offset,

@@ -31,7 +31,7 @@ mod local_cluster;
 mod local_groups;
 mod local_offsets;
 mod messages;
-pub(crate) mod msk_iam;
+pub mod msk_iam;
 mod name_pattern;
 mod ownership;
 mod poll;
@@ -39,7 +39,7 @@ mod preview;
 mod progress;
 mod promotion;
 mod recopy;
-pub(crate) mod records;
+pub mod records;
 #[cfg(test)]
 mod records_test;
 mod report;
@@ -52,7 +52,7 @@ mod stale;
 mod stored_offsets;
 mod topics;
 mod trial_fetch;
-pub(crate) mod undo;
+pub mod undo;
 mod uploader;
 mod writers;
 
@@ -67,22 +67,10 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-pub(crate) use messages::*;
-pub(crate) use name_pattern::{GROUPS_OF_TOPICS, NamePattern};
+pub use messages::*;
+pub use name_pattern::{GROUPS_OF_TOPICS, NamePattern};
 pub(crate) use uploader::ObjectWriter;
 
-use crate::api::AdminService;
-use crate::archive::Archive;
-use crate::cache::Cache;
-use crate::commit::Sequencers;
-use crate::config::Config;
-use crate::controller::run_while_leading;
-use crate::coordinator::group::GroupCoordinators;
-use crate::dynamic_config::StaticBrokerConfigs;
-use crate::metadata::Cluster;
-use crate::replica::{LocalShards, ReplicaReader};
-use crate::rpc::{self, RpcResponse};
-use crate::zone::ZoneMapping;
 use acls::AclCopier;
 use assignment::Copying;
 use compare::Comparer;
@@ -90,6 +78,18 @@ use findings::Findings;
 use local_cluster::LocalCluster;
 use local_groups::{GroupClient, GroupHandler};
 use local_offsets::LocalLogs;
+use milepost_api::AdminService;
+use milepost_base::config::Config;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::archive::Archive;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::controller::run_while_leading;
+use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::{LocalShards, ReplicaReader};
+use milepost_cluster::zone::ZoneMapping;
+use milepost_coordinator::group::GroupCoordinators;
+use milepost_records::commit::Sequencers;
 use poll::PollContext;
 use report::Reporter;
 use requests::Commands;
@@ -109,7 +109,7 @@ const CONCURRENT_NAME_LOOKUPS: usize = 16;
 const MALFORMED: &str = "the request is malformed";
 
 /// The mirrors of a broker. Runs the tasks of the parts, and routes requests to them.
-pub(crate) struct Mirrors {
+pub struct Mirrors {
     cluster: Cluster,
     archive: Arc<Archive>,
     findings: Arc<Findings>,

@@ -12,15 +12,14 @@ use aws_sigv4::sign::v4;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::BoxFuture;
+use milepost_base::config::{VERSION, mistakes};
+use milepost_base::kafka_client::{Connection, IamOptions};
 use milepost_client::{ClientConfig, Connector, Login, Stream};
+use milepost_security::SaslMechanism;
+use milepost_storage::s3::{Credentials, credentials_for_msk};
+use milepost_types::input;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::{Instant, timeout};
-
-use crate::config::{VERSION, mistakes};
-use crate::kafka_client::{Connection, IamOptions};
-use crate::security::SaslMechanism;
-use crate::storage::s3::{Credentials, credentials_for_msk};
-use crate::types::input;
 
 const TOKEN_LIFETIME: Duration = Duration::from_secs(900);
 /// Credentials are loaded again after this time, or after half of their lifetime.
@@ -31,8 +30,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(8);
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// [`Connection::client_config`], also for a login with IAM.
-pub(crate) fn client_config(connection: &Connection) -> ClientConfig {
-    let mut config = connection.client_config();
+pub fn client_config(connection: &Connection) -> ClientConfig {
+    let mut config = milepost_base::kafka_client::client_config(&connection);
     let Some(options) = connection.iam.clone() else { return config };
     let region = region(connection.bootstrap.iter().map(|address| address.host.as_str()));
     let credentials = Mutex::new(Err("none were loaded".to_owned()));

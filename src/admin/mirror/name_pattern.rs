@@ -1,17 +1,16 @@
 //! The values of `--topics` and `--groups`.
 
 use anyhow::anyhow;
+use milepost_coordinator::group::consumer::TopicPattern;
+use milepost_types::input::trim;
 use regex::{RegexSet, RegexSetBuilder};
-
-use crate::coordinator::group::consumer::TopicPattern;
-use crate::types::input::trim;
 
 /// `--groups` of a new mirror by default. As a pattern it selects the offsets of all groups. Unlike `.*`, it selects the ACLs
 /// of only those groups that have offsets in the mirror's topics.
-pub(crate) const GROUPS_OF_TOPICS: &str = "(.*)";
+pub const GROUPS_OF_TOPICS: &str = "(.*)";
 
 /// Selects topics or groups by their whole names. The id of a group may have any length and any characters.
-pub(crate) struct NamePattern {
+pub struct NamePattern {
     items: Vec<Item>,
     /// In the order of `items`.
     expressions: RegexSet,

@@ -4,8 +4,8 @@
 //! exception is what a client has done here. An offset that it has committed, and an ACL that it has created or deleted,
 //! stay as they are in every state. A mirror changes only what the source owns. `compare.rs` names all other differences.
 
-use crate::metadata::{MirrorState, MirrorTopic, RootState};
-use crate::types::TopicId;
+use milepost_cluster::metadata::{MirrorState, MirrorTopic, RootState};
+use milepost_types::TopicId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {

@@ -7,6 +7,10 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::Context;
+use milepost_api::AdminService;
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{MirrorState, MirrorTopic, RootState, Topic};
+use milepost_types::TopicId;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -20,10 +24,6 @@ use super::local_groups::GroupClient;
 use super::local_offsets::LocalLogs;
 use super::progress::Progress;
 use super::source::{Source, Sources, text};
-use crate::api::AdminService;
-use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
-use crate::runtime::now_ms;
-use crate::types::TopicId;
 
 /// The pause after a poll is ten times its duration, within these limits.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use milepost_cluster::dynamic_config::CleanupPolicy;
+use milepost_cluster::metadata::{Configs, Mirror, MirrorSettings};
+use milepost_records::fetch::timestamp_search::{EARLIEST, LATEST};
 use tokio::time::timeout;
 
 use super::compare::limited;
@@ -12,9 +15,6 @@ use super::source::{Source, SourceMetadata, text};
 use super::source_groups::group_selection;
 use super::topics::{Selection, epoch_base, matching, select};
 use super::{NamePattern, Preview};
-use crate::dynamic_config::CleanupPolicy;
-use crate::fetch::timestamp_search::{EARLIEST, LATEST};
-use crate::metadata::{Configs, Mirror, MirrorSettings};
 
 /// Together below the time that a command waits for a response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(12);

@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milepost_base::runtime::now_ms;
+use milepost_cluster::dynamic_config::{CleanupPolicy, ConfigResolver};
+use milepost_cluster::metadata::{MirrorChange, MirrorTopic, Topic};
+use milepost_records::fetch::timestamp_search::{EARLIEST, LATEST};
+use milepost_types::{Offset, Timestamp};
 use tokio::time::Instant;
 
 use super::local_offsets::LocalOffsets;
@@ -10,11 +15,6 @@ use super::poll::Poller;
 use super::source::{SourceMetadata, text};
 use super::stale::is_kept_stale;
 use super::{LateWrite, TopicProgress};
-use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
-use crate::fetch::timestamp_search::{EARLIEST, LATEST};
-use crate::metadata::{MirrorChange, MirrorTopic, Topic};
-use crate::runtime::now_ms;
-use crate::types::{Offset, Timestamp};
 
 /// A topic that is further behind has a backlog. Group offsets do not wait for it.
 pub(super) const BEHIND_MS: Timestamp = 60_000;

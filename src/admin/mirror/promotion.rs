@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use milepost_base::kafka_client::requests::PartitionAtLeader;
+use milepost_cluster::metadata::{MirrorSettings, MirrorState, Promotion, Topic};
+use milepost_records::fetch::PartitionLocation;
+use milepost_records::fetch::timestamp_search::LATEST;
+use milepost_types::Partition;
 use tracing::info;
 
 use super::divergence::CopyEnd;
@@ -12,11 +17,6 @@ use super::poll::{Copy, Poller};
 use super::progress::{Sample, stale_after_ms};
 use super::source::{SourceMetadata, text};
 use super::source_groups::{SourceGroups, group_selection, local_ids};
-use crate::fetch::PartitionLocation;
-use crate::fetch::timestamp_search::LATEST;
-use crate::kafka_client::requests::PartitionAtLeader;
-use crate::metadata::{MirrorSettings, MirrorState, Promotion, Topic};
-use crate::types::Partition;
 
 impl Poller<'_> {
     /// Call after [`Poller::measure_progress`].

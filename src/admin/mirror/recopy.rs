@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
+use milepost_base::kafka_client::requests::metadata_request;
+use milepost_cluster::metadata::{MirrorSettings, MirrorState, RootState, Topic};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::Writer;
 
 use super::NamePattern;
 use super::compare::limited;
@@ -12,10 +16,6 @@ use super::ownership::Owner;
 use super::requests::{Commands, select};
 use super::source::{Source, SourceMetadata};
 use super::source_groups::group_selection;
-use crate::kafka_client::requests::metadata_request;
-use crate::metadata::{MirrorSettings, MirrorState, RootState, Topic};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::Writer;
 
 /// In Metadata responses (KIP-430).
 const OPERATIONS_UNKNOWN: i32 = i32::MIN;

@@ -6,20 +6,21 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-
-use crate::batch::records::INFLATED_BYTES_MAX;
-use crate::batch::{BatchError, BatchPrefix, BufList, StoredBatch, is_legacy, offset_gap, patch, split_any_format};
-use crate::lifecycle::log_cleaner::{MarkerType, marker_type};
-use crate::runtime::spawn_blocking;
-use crate::shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedRole};
-use crate::types::{LeaderEpoch, Offset, Timestamp};
+use milepost_base::runtime::spawn_blocking;
+use milepost_records::lifecycle::log_cleaner::{MarkerType, marker_type};
+use milepost_shard::{COPIED_OFFSET_MAX, CopiedBatch, CopiedRole};
+use milepost_types::{LeaderEpoch, Offset, Timestamp};
+use milepost_wire::batch::records::INFLATED_BYTES_MAX;
+use milepost_wire::batch::{
+    BatchError, BatchPrefix, BufList, StoredBatch, is_legacy, offset_gap, patch, split_any_format,
+};
 
 /// Converted messages may be larger than the response, for which memory was reserved. They end at this excess.
 const GROWTH_BYTES_MAX: usize = 4 << 10;
 
 /// The copy that the records must continue.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Continuation {
+pub struct Continuation {
     pub offset: Offset,
     pub epoch_base: LeaderEpoch,
     /// The source may have removed tombstones and markers that the copy lacks.
@@ -27,7 +28,7 @@ pub(crate) struct Continuation {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct CheckedRecords {
+pub struct CheckedRecords {
     /// Not shared with the response, because the cache keeps them.
     pub bytes: Bytes,
     pub batches: Vec<CopiedBatch>,
@@ -42,7 +43,7 @@ pub(crate) struct CheckedRecords {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// The only one after which another fetch may succeed.
     #[error("the source returns a damaged batch: {0}")]
     Damaged(BatchError),
@@ -68,7 +69,7 @@ pub(super) async fn check_without_blocking(records: Bytes, copy: Continuation) -
 ///
 /// # Errors
 /// The first one is refused.
-pub(crate) fn check(mut rest: Bytes, mut copy: Continuation) -> Result<CheckedRecords, Refusal> {
+pub fn check(mut rest: Bytes, mut copy: Continuation) -> Result<CheckedRecords, Refusal> {
     let mut records = CheckedRecords { min_timestamp: Timestamp::MAX, ..CheckedRecords::default() };
     let (mut bytes, mut open) = (Vec::with_capacity(rest.len()), BTreeSet::new());
     let may_convert = is_legacy(&rest);

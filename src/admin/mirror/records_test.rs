@@ -1,13 +1,13 @@
 //! Checks of fetched records, and patterns.
 
 use bytes::Bytes;
+use milepost_shard::CopiedRole;
+use milepost_types::{LeaderEpoch, Offset, Producer};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch, end_transaction_marker};
+use milepost_wire::batch::{BatchHeader, offset_gap};
 
 use super::NamePattern;
 use super::records::{Continuation, Refusal, check};
-use crate::batch::build::{BatchOptions, NewRecord, batch, end_transaction_marker};
-use crate::batch::{BatchHeader, offset_gap};
-use crate::shard::CopiedRole;
-use crate::types::{LeaderEpoch, Offset, Producer};
 
 const PRODUCER: Producer = Producer { id: 7, epoch: 1 };
 const AT_TEN: Continuation = Continuation { offset: Offset(10), epoch_base: LeaderEpoch(100), is_stale: false };

@@ -1,4 +1,4 @@
-//! Combines the cluster metadata with the findings of all brokers ([`MIRROR_STATUS`](crate::rpc::MIRROR_STATUS)).
+//! Combines the cluster metadata with the findings of all brokers ([`MIRROR_STATUS`](milepost_base::rpc::MIRROR_STATUS)).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +7,11 @@ use std::time::Duration;
 use anyhow::anyhow;
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{Cluster, Mirror, MirrorState, MirrorTopic, RootState, Topic};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{BrokerId, Timestamp, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -15,12 +20,7 @@ use super::findings::{Findings, MirrorFindings, PollFindings, TopicFindings};
 use super::requests::check_name;
 use super::source::{Sources, text};
 use super::{Comparison, MALFORMED, MirrorOptions, MirrorReport, MirrorsReport, TopicReport, TopicState};
-use crate::metadata::{Cluster, Mirror, MirrorState, MirrorTopic, RootState, Topic};
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::now_ms;
-use crate::security::{Operation, Permissions, Resource};
 use crate::status::{ClusterSnapshot, StatusClient, decode_response, encode_response};
-use crate::types::{BrokerId, Timestamp, TopicId};
 
 const FINDINGS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Of a mirror, and of a topic.
@@ -40,7 +40,7 @@ pub(super) enum StatusRequest {
 type BrokerFindings = (BrokerId, BTreeMap<String, MirrorFindings>);
 
 /// Sends and handles [`StatusRequest`]s.
-pub(crate) struct Reporter {
+pub struct Reporter {
     pub(super) cluster: Cluster,
     pub(super) sources: Arc<Sources>,
     pub(super) findings: Arc<Findings>,

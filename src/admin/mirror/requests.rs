@@ -5,6 +5,16 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use async_trait::async_trait;
+use milepost_api::{AdminService, MirrorAdmin, RequestContext};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::dynamic_config::topic_class;
+use milepost_cluster::metadata::{
+    MetadataError, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, RootRejection, RootState, Topic,
+    is_internal,
+};
+use milepost_security::{AclBinding, Operation, Permissions, Resource};
+use milepost_shard::Writer;
+use milepost_types::{FormatLevel, Partition};
 use serde_json::{Value, to_value};
 use tokio::time::Instant;
 use tracing::warn;
@@ -20,16 +30,6 @@ use super::{
     CALL_TIMEOUT, Comparison, GROUPS_OF_TOPICS, MIRRORS_MAX, MirrorOptions, MirrorRequest, Mirrors, NamePattern,
     Origin, Preview,
 };
-use crate::api::{AdminService, MirrorAdmin, RequestContext};
-use crate::dynamic_config::topic_class;
-use crate::metadata::{
-    MetadataError, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, Promotion, RootRejection, RootState, Topic,
-    is_internal,
-};
-use crate::runtime::now_ms;
-use crate::security::{AclBinding, Operation, Permissions, Resource};
-use crate::shard::Writer;
-use crate::types::{FormatLevel, Partition};
 
 /// Enough for the names of 50,000 topics.
 const REQUEST_BYTES_MAX: usize = 16 << 20;

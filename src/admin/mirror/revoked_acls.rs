@@ -6,16 +6,16 @@
 use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
+use milepost_cluster::metadata::{
+    ConfigResourceId, Configs, MetadataError, Mirror, REVOKED_ACL_PREFIX, RootEntry, RootRejection, RootState,
+};
+use milepost_security::{AclBinding, ResourceType};
 
 use super::CALL_TIMEOUT;
 use super::acl_scope::Acls;
 use super::acls::AclCopier;
-use crate::metadata::{
-    ConfigResourceId, Configs, MetadataError, Mirror, REVOKED_ACL_PREFIX, RootEntry, RootRejection, RootState,
-};
-use crate::security::{AclBinding, ResourceType};
 
-const RESOURCE: ConfigResourceId = crate::metadata::REVOKED_ACLS;
+const RESOURCE: ConfigResourceId = milepost_cluster::metadata::REVOKED_ACLS;
 /// Each change has the whole list twice. An item ends when the source no longer has the ACL.
 const BYTES_MAX: usize = 2 << 20;
 /// While others change the list.

@@ -6,23 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail, ensure};
 use kafka_protocol::messages::DescribeShareGroupOffsetsRequest;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use milepost_base::config::HostPort;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::Topic;
+use milepost_coordinator::coordinator_partition;
+use milepost_coordinator::group::share::{ShareGroupRequest, ShareGroupResponse};
+use milepost_coordinator::share_partition::leader_client::send_to_leader;
+use milepost_coordinator::share_partition::wire::{ShareLeaderResponse, ShareOperation};
+use milepost_records::fetch::locate_partition;
+use milepost_shard::group::CommittedOffset;
+use milepost_types::{FormatLevel, Offset, Partition, ShardId, TopicId};
+use milepost_wire::protocol::StrBytes;
 use tokio::time::Instant;
 
 use super::CALL_TIMEOUT;
 use super::local_groups::{GroupClient, GroupHandler, GroupsRequest, LocalGroup, LocalGroups};
 use super::source::{Source, check};
 use super::source_groups::SourceGroups;
-use crate::config::HostPort;
-use crate::coordinator::coordinator_partition;
-use crate::coordinator::group::share::{ShareGroupRequest, ShareGroupResponse};
-use crate::coordinator::share_partition::leader_client::send_to_leader;
-use crate::coordinator::share_partition::wire::{ShareLeaderResponse, ShareOperation};
-use crate::fetch::locate_partition;
-use crate::metadata::Topic;
-use crate::protocol::StrBytes;
-use crate::rpc::{self, RpcResponse};
-use crate::shard::group::CommittedOffset;
-use crate::types::{FormatLevel, Offset, Partition, ShardId, TopicId};
 
 type Offsets = BTreeMap<Partition, (Offset, String)>;
 

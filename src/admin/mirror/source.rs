@@ -9,18 +9,18 @@ use futures::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use milepost_api::{MIRROR_TAG, PARTITIONS_MAX};
+use milepost_base::config::HostPort;
+use milepost_base::kafka_client::Connection;
+use milepost_base::kafka_client::requests::{PartitionAtLeader, host_port, metadata_request, offsets_request};
 use milepost_client::{BrokerError, Call, Client, ClientError};
+use milepost_cluster::metadata::{Cluster, Mirror};
+use milepost_cluster::zone::ZoneMapping;
+use milepost_types::{LeaderEpoch, Offset, Timestamp, TopicId, with_causes};
 use rand::seq::IndexedRandom;
 
 use super::requests::unknown_mirror;
 use super::{MirrorRequest, Origin};
-use crate::api::{MIRROR_TAG, PARTITIONS_MAX};
-use crate::config::HostPort;
-use crate::kafka_client::Connection;
-use crate::kafka_client::requests::{PartitionAtLeader, host_port, metadata_request, offsets_request};
-use crate::metadata::{Cluster, Mirror};
-use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, with_causes};
-use crate::zone::ZoneMapping;
 
 /// Above the largest batch that Kafka accepts by default in a request (`socket.request.max.bytes`).
 const RESPONSE_BYTES_MAX: u32 = 128 << 20;
@@ -218,7 +218,7 @@ impl Source {
         let offset = |partition: &PartitionAtLeader| {
             let found = found.get(&(partition.topic, partition.index)).context("the source returns no offset")?;
             check(found.error_code, "Describe")?;
-            ensure!((0..=crate::shard::COPIED_OFFSET_MAX.0).contains(&found.offset), "the source returns no offset");
+            ensure!((0..=milepost_shard::COPIED_OFFSET_MAX.0).contains(&found.offset), "the source returns no offset");
             Ok(Offset(found.offset))
         };
         Ok(partitions.iter().map(offset).collect())

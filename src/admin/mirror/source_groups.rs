@@ -6,18 +6,18 @@ use anyhow::ensure;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest};
+use milepost_base::config::HostPort;
+use milepost_base::kafka_client::requests::host_port;
 use milepost_client::BrokerError;
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, MirrorSettings};
+use milepost_security::Operation;
+use milepost_types::{Offset, Partition, TopicId};
+use milepost_wire::protocol::StrBytes;
 
 use super::NamePattern;
 use super::poll::Copy;
 use super::source::{Source, SourceMetadata, check, text};
 use super::stored_offsets::GroupOffsets;
-use crate::config::HostPort;
-use crate::kafka_client::requests::host_port;
-use crate::metadata::{CONSUMER_OFFSETS, MirrorSettings};
-use crate::protocol::StrBytes;
-use crate::security::Operation;
-use crate::types::{Offset, Partition, TopicId};
 
 const CONCURRENT_REQUESTS: usize = 8;
 

@@ -3,11 +3,12 @@
 //!
 //! That time is stored in [`MirrorTopic::promoted_at`], which has no other use before a promotion. So it needs no format level.
 
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{Configs, MirrorTopic, RootState, Topic};
+use milepost_types::Timestamp;
+
 use super::local_cluster::LocalCluster;
 use super::progress::stale_after_ms;
-use crate::metadata::{Configs, MirrorTopic, RootState, Topic};
-use crate::runtime::now_ms;
-use crate::types::Timestamp;
 
 pub(super) fn is_kept_stale(copy: &MirrorTopic) -> bool {
     copy.caught_up_at < copy.promoted_at

@@ -1,23 +1,23 @@
-//! [`MIRROR_OFFSETS`](crate::rpc::MIRROR_OFFSETS): the controller sends copied offsets to the coordinators of their groups.
+//! [`MIRROR_OFFSETS`](milepost_base::rpc::MIRROR_OFFSETS): the controller sends copied offsets to the coordinators of their groups.
 
 use std::collections::BTreeMap;
 
 use anyhow::Context;
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::simulated;
+use milepost_coordinator::coordinator_partition;
+use milepost_coordinator::group::admit_offsets;
+use milepost_records::commit::{decode_outcome, split_shard};
+use milepost_shard::group::{CommittedOffset, GroupOffsetCommit};
+use milepost_shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
+use milepost_types::{LeaderEpoch, Offset, Partition, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::local_groups::{GroupClient, GroupHandler};
 use super::{CALL_TIMEOUT, MALFORMED};
-use crate::commit::{decode_outcome, split_shard};
-use crate::coordinator::coordinator_partition;
-use crate::coordinator::group::admit_offsets;
-use crate::rpc::{self, RpcResponse};
-use crate::shard::group::{CommittedOffset, GroupOffsetCommit};
-use crate::shard::{CopyOffsets, EntryOutcome, MirrorEntry, ShardEntry, ShardState};
-use crate::simulated;
-use crate::types::{LeaderEpoch, Offset, Partition, ShardId};
 
 /// Unchanged offsets are written again after this time, so that they do not expire.
 const REWRITE_INTERVAL_MS: u64 = 3_600_000;

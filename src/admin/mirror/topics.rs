@@ -4,7 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use milepost_base::runtime::now_ms;
+use milepost_base::simulated;
+use milepost_cluster::metadata::{
+    Cluster, Configs, EPOCH_MARGIN, Mirror, MirrorChange, MirrorState, MirrorTopic, RootEntry, RootState, Topic,
+    is_internal,
+};
 use milepost_raft::LogLimit;
+use milepost_types::{LeaderEpoch, TopicId};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::{error, info};
@@ -15,13 +22,6 @@ use super::local_cluster::LocalCluster;
 use super::poll::Poller;
 use super::source::{SourceMetadata, SourceTopic, Sources, text};
 use super::{CALL_TIMEOUT, NamePattern, Origin};
-use crate::metadata::{
-    Cluster, Configs, EPOCH_MARGIN, Mirror, MirrorChange, MirrorState, MirrorTopic, RootEntry, RootState, Topic,
-    is_internal,
-};
-use crate::runtime::now_ms;
-use crate::simulated;
-use crate::types::{LeaderEpoch, TopicId};
 
 /// In one poll. The next one follows immediately.
 const NEW_TOPICS_MAX: usize = 500;

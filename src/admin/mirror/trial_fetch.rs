@@ -10,12 +10,12 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use milepost_client::ClientError;
+use milepost_records::fetch::timestamp_search::EARLIEST;
+use milepost_types::{LeaderEpoch, Offset, TopicId};
 use tokio::time::timeout;
 
 use super::records::{self, Continuation};
 use super::source::{Source, SourceMetadata, SourceTopic, check, text};
-use crate::fetch::timestamp_search::EARLIEST;
-use crate::types::{LeaderEpoch, Offset, TopicId};
 
 /// Partitions beyond these limits return no records, but still their errors.
 const RESPONSE_BYTES_MAX: i32 = 1 << 20;

@@ -7,18 +7,18 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use milepost_base::rpc;
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, MirrorState, MirrorTopic, RootState, Topic};
+use milepost_records::commit::decode_outcome;
+use milepost_shard::{CommitResult, EntryOutcome, Writer};
+use milepost_types::{Offset, ShardId};
 use tokio::time::sleep;
 use tracing::warn;
 
 use super::findings::Findings;
 use super::local_cluster::LocalCluster;
 use super::source::text;
-use crate::commit::decode_outcome;
-use crate::metadata::{CONSUMER_OFFSETS, MirrorState, MirrorTopic, RootState, Topic};
-use crate::rpc;
-use crate::runtime::now_ms;
-use crate::shard::{CommitResult, EntryOutcome, Writer};
-use crate::types::{Offset, ShardId};
 
 const CONCURRENT_TOPICS: usize = 256;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

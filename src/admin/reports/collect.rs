@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use milepost_api::ReportError;
+use milepost_base::config::StoreScope;
+use milepost_base::runtime;
+use milepost_cluster::cost::{LimitedProducer, MisalignedClient};
+use milepost_cluster::metadata::{ArchivePhase, RootState};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{BrokerId, FormatLevel, Timestamp, with_causes};
+use milepost_wire::protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-use crate::api::ReportError;
-use crate::config::StoreScope;
 use crate::console::{Health, Histories};
-use crate::cost::{LimitedProducer, MisalignedClient};
-use crate::metadata::{ArchivePhase, RootState};
-use crate::protocol::ErrorCode;
 use crate::reports::ReportRequest;
 use crate::reports::drain::drain_status;
-use crate::runtime;
-use crate::security::{Operation, Permissions, Resource};
 use crate::status::zone_loss::ZoneDependency;
 use crate::status::{self, ClusterReport, ClusterSnapshot, CostReports};
-use crate::types::{BrokerId, FormatLevel, Timestamp, with_causes};
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Report<T> {
+pub struct Report<T> {
     /// Null if the topic, group or broker does not exist.
     pub content: T,
     /// Why live brokers have not responded. Only in reports on the cluster, because it has internal addresses.
@@ -28,7 +28,7 @@ pub(crate) struct Report<T> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ClusterOverview {
+pub struct ClusterOverview {
     #[serde(flatten)]
     pub report: ClusterReport,
     pub misaligned_clients: Vec<MisalignedClient>,
@@ -40,7 +40,7 @@ pub(crate) struct ClusterOverview {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct CostSample {
+pub struct CostSample {
     pub live_brokers: Vec<BrokerId>,
     pub reports: CostReports,
     #[serde(default)]
@@ -48,12 +48,12 @@ pub(crate) struct CostSample {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct DeletedTopics {
+pub struct DeletedTopics {
     pub topics: Vec<DeletedTopic>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct DeletedTopic {
+pub struct DeletedTopic {
     pub topic: String,
     pub id: String,
     pub partitions: usize,
@@ -62,7 +62,7 @@ pub(crate) struct DeletedTopic {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct UpgradePlan {
+pub struct UpgradePlan {
     pub previous: FormatLevel,
     pub level: FormatLevel,
     /// The log archive is on, but has no restore point yet.
@@ -73,7 +73,7 @@ pub(crate) struct UpgradePlan {
 ///
 /// # Errors
 /// The coordinator of the group does not respond, or the format level is not possible.
-pub(crate) async fn collect(
+pub async fn collect(
     snapshot: &ClusterSnapshot,
     request: &ReportRequest,
     permissions: &Permissions,

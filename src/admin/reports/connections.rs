@@ -4,11 +4,10 @@ use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 
 use clap::{Args, value_parser};
+use milepost_base::config::command_values::{name, user};
+use milepost_types::BrokerId;
+use milepost_wire::server::{Activity, ClientConnection, OpenClients};
 use serde::{Deserialize, Serialize};
-
-use crate::config::command_values::{name, user};
-use crate::server::{Activity, ClientConnection, OpenClients};
-use crate::types::BrokerId;
 
 /// The most connections in a report.
 pub(crate) const CONNECTIONS_MAX: u16 = 10_000;
@@ -34,7 +33,7 @@ pub struct ConnectionFilter {
 const TEXT_BYTES_MAX: usize = 256;
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct ConnectionList {
+pub struct ConnectionList {
     /// Includes those beyond the limit.
     pub matching: usize,
     /// Those with the most bytes first.
@@ -42,7 +41,7 @@ pub(crate) struct ConnectionList {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ConnectionReport {
+pub struct ConnectionReport {
     pub broker: BrokerId,
     pub listener: String,
     pub address: SocketAddr,

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use milepost_cluster::controller::{can_drain_further, placement};
+use milepost_cluster::metadata::{ANY_ZONE, BrokerRegistration, Impairment};
+use milepost_types::{BrokerId, NodeId, ROOT_SHARD};
 use serde::{Deserialize, Serialize};
 
 use crate::console::{BrokerHistory, Unstored};
-use crate::controller::{can_drain_further, placement};
-use crate::metadata::{ANY_ZONE, BrokerRegistration, Impairment};
 use crate::status::ClusterSnapshot;
 use crate::status::tolerance::Tolerance;
 use crate::status::zone_loss::{ZoneDependency, zone_dependencies};
-use crate::types::{BrokerId, NodeId, ROOT_SHARD};
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct DrainStatus {
+pub struct DrainStatus {
     pub is_alive: bool,
     pub is_draining: bool,
     /// Of its first listener.
@@ -39,7 +39,7 @@ pub(crate) struct DrainStatus {
 
 /// The remaining load of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Remaining {
+pub struct Remaining {
     pub replicas: usize,
     pub leads: usize,
     /// Shards of which it serves partitions.

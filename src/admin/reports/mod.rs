@@ -21,17 +21,18 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-pub(crate) use collect::{ClusterOverview, CostSample, DeletedTopics, Report, UpgradePlan, collect};
-pub(crate) use connections::{ConnectionFilter, ConnectionList};
-pub(crate) use drain::{DrainStatus, Remaining};
-pub(crate) use request::ReportRequest;
+pub use collect::{ClusterOverview, CostSample, DeletedTopics, Report, UpgradePlan, collect};
+pub use connections::{ConnectionFilter, ConnectionList};
+pub use drain::{DrainStatus, Remaining};
+pub use request::ReportRequest;
 
-use crate::api::{ReportError, ReportSource};
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::runtime::spawn_blocking;
-use crate::security::Permissions;
-use crate::server::OpenClients;
+use milepost_api::{ReportError, ReportSource};
+use milepost_base::runtime::spawn_blocking;
+use milepost_cluster::metadata::Cluster;
+use milepost_security::Permissions;
+use milepost_wire::protocol::ErrorCode;
+use milepost_wire::server::OpenClients;
+
 use crate::status::ClusterSnapshot;
 
 /// Twice the longest group id.
@@ -42,7 +43,7 @@ const CONCURRENT_REPORTS_MAX: usize = 2;
 const BROKER_STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Collects reports for the clients of a broker.
-pub(crate) struct Reports {
+pub struct Reports {
     cluster: Cluster,
     clients: Arc<OpenClients>,
     turns: Semaphore,

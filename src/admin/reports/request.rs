@@ -1,17 +1,19 @@
 //! The kinds of reports, and the permissions that they need.
 
+use milepost_api::ReportError;
+use milepost_security::Operation::{Describe, DescribeConfigs};
+use milepost_security::{Permissions, Resource};
+use milepost_types::{BrokerId, FormatLevel};
+use milepost_wire::protocol::ErrorCode::{
+    ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::api::ReportError;
-use crate::protocol::ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
 use crate::reports::ConnectionFilter;
-use crate::security::Operation::{Describe, DescribeConfigs};
-use crate::security::{Permissions, Resource};
-use crate::types::{BrokerId, FormatLevel};
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ReportRequest {
+pub enum ReportRequest {
     Topics,
     DeletedTopics,
     Topic { name: String },

@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_base::config::Config;
+use milepost_cluster::archive::ArchiveObject;
+use milepost_cluster::metadata::{DirectoryIdentity, Incarnation, RootState, VoterSet};
+use milepost_storage::ObjectStore;
+use milepost_types::{NodeId, with_causes};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-use crate::archive::ArchiveObject;
-use crate::config::Config;
-use crate::metadata::{DirectoryIdentity, Incarnation, RootState, VoterSet};
 use crate::restore::{Restore, RestoreError, RestoreOptions, run};
-use crate::storage::ObjectStore;
-use crate::types::{NodeId, with_causes};
 
 const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
 /// Each attempt reads the archive, so the pause doubles.
@@ -23,7 +23,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
 
 /// Runs while a broker with an empty data directory tries to join. Returns when the incarnation has been restored.
-pub(crate) async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Config, incarnation: Incarnation) {
+pub async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Config, incarnation: Incarnation) {
     let options = RestoreOptions { execute: true, force: true, incarnation: Some(incarnation.0), ..Default::default() };
     let progress = |step: String| debug!(step, "restoring");
     sleep(JOIN_TIME_MAX).await;
@@ -51,7 +51,7 @@ pub(crate) async fn restore_when_lost(store: Arc<dyn ObjectStore>, config: &Conf
 
 /// A broker that has joined with an empty data directory must report the former one too: the controller may be lost before the
 /// archive has the new one. The task ends when the result is dropped.
-pub(crate) fn report_while_starting(store: &Arc<dyn ObjectStore>, config: &Config) -> JoinSet<()> {
+pub fn report_while_starting(store: &Arc<dyn ObjectStore>, config: &Config) -> JoinSet<()> {
     let is_enabled = config.auto_restore;
     let (store, config) = (store.clone(), config.clone());
     let reporting = async move {

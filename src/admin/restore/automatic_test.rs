@@ -1,5 +1,6 @@
+use milepost_cluster::metadata::sample;
+
 use super::*;
-use crate::metadata::sample;
 
 fn needs_restore(root: &RootState, lost: &[u64]) -> bool {
     has_lost_majority(root, &BTreeSet::from([1, 2, 3].map(NodeId)), NodeId(lost[0]), |node| lost.contains(&node.0))

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::net::TcpStream;
+use milepost_base::runtime::now_ms;
+use milepost_base::tls::internal_tls;
+use milepost_cluster::archive::{ArchiveStatus, claim_interval};
+use milepost_cluster::metadata::{Incarnation, RootState, RootStateMachine};
+use milepost_cluster::replica::read_replica_state;
 use milepost_raft::PeerClient;
+use milepost_shard::ShardState;
+use milepost_storage::store_requests::retried;
+use milepost_types::{ROOT_SHARD, ShardId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::archive::{ArchiveStatus, claim_interval};
-use crate::metadata::{Incarnation, RootState, RootStateMachine};
-use crate::replica::read_replica_state;
 use crate::restore::{Restore, RestoreError, refuse};
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::net::TcpStream;
-use crate::runtime::now_ms;
-use crate::shard::ShardState;
 use crate::status::decode_response;
-use crate::storage::store_requests::retried;
-use crate::tls::internal_tls;
-use crate::types::{ROOT_SHARD, ShardId};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::archive::{ArchiveBucket, ArchiveWriter, Manifest};
-use crate::metadata::{ArchivePhase, Incarnation, SegmentId};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::archive::{ArchiveBucket, ArchiveWriter, Manifest};
+use milepost_cluster::metadata::{ArchivePhase, Incarnation, SegmentId};
+use milepost_storage::StorageError;
+use milepost_types::Timestamp;
+
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::lag::{PointInTime, Unarchived};
 use crate::restore::rebuild::{Plan, Rebuilt};
 use crate::restore::{LossKind, Restore, RestoreError, format_time, refuse};
-use crate::runtime::now_ms;
-use crate::storage::StorageError;
-use crate::types::Timestamp;
 
 impl<'a> Restore<'a> {
     /// Rebuilds the cluster at the chosen point. With a `writer`, it also stores the checkpoints.

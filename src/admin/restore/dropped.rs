@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::metadata::{RootState, is_internal};
-use crate::types::TopicId;
+use milepost_cluster::metadata::{RootState, is_internal};
+use milepost_types::TopicId;
 
 const NAMED_TOPICS_MAX: usize = 20;
 

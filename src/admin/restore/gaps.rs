@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use milepost_base::simulated::limit;
+use milepost_shard::OffsetGap;
+use milepost_storage::layout::{ObjectBuilder, SectionContents};
+use milepost_storage::{Durable, StorageError};
+use milepost_types::{ByteRange, ObjectId, Offset, Partition, ShardId};
+use milepost_wire::batch::offset_gap;
 use tokio::time::Instant;
 
-use crate::batch::offset_gap;
 use crate::restore::Restore;
-use crate::shard::OffsetGap;
-use crate::simulated::limit;
-use crate::storage::layout::{ObjectBuilder, SectionContents};
-use crate::storage::{Durable, StorageError};
-use crate::types::{ByteRange, ObjectId, Offset, Partition, ShardId};
 
 const PARTITIONS_PER_OBJECT: usize = 50_000;
 const PUT_TIMEOUT: Duration = Duration::from_secs(120);

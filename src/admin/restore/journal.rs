@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::dynamic_config::topic_class::may_use_journal;
-use crate::metadata::RootState;
+use milepost_cluster::dynamic_config::topic_class::may_use_journal;
+use milepost_cluster::metadata::RootState;
+use milepost_shard::{BatchPointer, ShardState};
+use milepost_types::Partition;
+
 use crate::restore::gaps::EmptyRanges;
 use crate::restore::objects::Listing;
 use crate::restore::tail::Tail;
 use crate::restore::{LossKind, PartitionGap, RestoreReport};
-use crate::shard::{BatchPointer, ShardState};
-use crate::types::Partition;
 
 pub(super) struct JournalLosses {
     /// A range for each pointer into a segment that was never stored.

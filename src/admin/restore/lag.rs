@@ -6,14 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::archive::{ArchiveBucket, Manifest, Segment};
-use crate::metadata::SegmentId;
+use milepost_cluster::archive::{ArchiveBucket, Manifest, Segment};
+use milepost_cluster::metadata::SegmentId;
+use milepost_shard::ShardEntry;
+use milepost_storage::StorageError;
+use milepost_types::{ROOT_SHARD, ShardId, Timestamp};
+
 use crate::restore::objects::Listing;
 use crate::restore::tail::TailReader;
 use crate::restore::{Restore, RestoreError, format_time, refuse};
-use crate::shard::ShardEntry;
-use crate::storage::StorageError;
-use crate::types::{ROOT_SHARD, ShardId, Timestamp};
 
 /// The last restore point up to a time.
 pub(super) struct PointInTime<'a> {

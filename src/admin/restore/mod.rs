@@ -33,19 +33,20 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-pub(crate) use automatic::{report_while_starting, restore_when_lost};
+pub use automatic::{report_while_starting, restore_when_lost};
 pub(crate) use past::{PastCluster, Wanted};
-pub(crate) use rehearsal::rehearse_regularly;
-pub(crate) use report::format_time;
+pub use rehearsal::rehearse_regularly;
+pub use report::format_time;
 pub use report::{LossKind, PartitionGap, RestoreReport};
 
-use crate::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter};
-use crate::config::Config;
-use crate::metadata::Incarnation;
+use milepost_base::config::Config;
+use milepost_cluster::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter};
+use milepost_cluster::metadata::Incarnation;
+use milepost_storage::{FENCE_WAIT, ObjectPaths, ObjectStore, ResponsiveBuckets, StorageError, marker};
+use milepost_types::Timestamp;
+
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::rebuild::Rebuilt;
-use crate::storage::{FENCE_WAIT, ObjectPaths, ObjectStore, ResponsiveBuckets, StorageError, marker};
-use crate::types::Timestamp;
 
 const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 const VERIFICATIONS_MAX: usize = 3;

@@ -5,15 +5,15 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use milepost_cluster::metadata::RootState;
+use milepost_records::fetch::{Block, check_block, split_extent};
+use milepost_shard::{BatchPointer, ShardState};
+use milepost_storage::store_requests::{Scan, retried, visit_listed};
+use milepost_storage::{ObjectName, StorageError, buckets_of_key};
+use milepost_types::{ByteRange, ObjectId};
 
-use crate::fetch::{Block, check_block, split_extent};
-use crate::metadata::RootState;
 use crate::restore::Restore;
 use crate::restore::journal::is_lost;
-use crate::shard::{BatchPointer, ShardState};
-use crate::storage::store_requests::{Scan, retried, visit_listed};
-use crate::storage::{ObjectName, StorageError, buckets_of_key};
-use crate::types::{ByteRange, ObjectId};
 
 /// Each may be a whole compacted object.
 pub(super) const CONCURRENT_READS: usize = 8;

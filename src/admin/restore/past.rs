@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use milepost_base::runtime::spawn_blocking;
+use milepost_cluster::archive::{Archive, ArchiveBucket};
+use milepost_cluster::metadata::{ArchivePhase, Incarnation, PointId, RootState};
+use milepost_shard::{ShardRestore, ShardState};
+use milepost_storage::ResponsiveBuckets;
+use milepost_types::{ShardId, Timestamp};
+
 use super::lag::{PointInTime, Unarchived};
 use super::point::RestorePoint;
 use super::rebuild::partitions_by_shard;
 use super::time::Commits;
 use super::{Restore, RestoreError, RestoreOptions, format_time, refuse};
-use crate::archive::{Archive, ArchiveBucket};
-use crate::metadata::{ArchivePhase, Incarnation, PointId, RootState};
-use crate::runtime::spawn_blocking;
-use crate::shard::{ShardRestore, ShardState};
-use crate::storage::ResponsiveBuckets;
-use crate::types::{ShardId, Timestamp};
 
 static OPTIONS: LazyLock<RestoreOptions> = LazyLock::new(RestoreOptions::default);
 

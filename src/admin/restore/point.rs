@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
+use milepost_base::runtime::spawn_blocking;
+use milepost_cluster::archive::{ArchivedEntry, ArchivedRoot, Manifest};
+use milepost_cluster::metadata::{RootEntry, SegmentId};
+use milepost_shard::ShardState;
+use milepost_storage::StorageError;
+use milepost_types::{ROOT_SHARD, ShardId};
 
-use crate::archive::{ArchivedEntry, ArchivedRoot, Manifest};
-use crate::metadata::{RootEntry, SegmentId};
 use crate::restore::{Restore, RestoreError, format_time, refuse};
-use crate::runtime::spawn_blocking;
-use crate::shard::ShardState;
-use crate::storage::StorageError;
-use crate::types::{ROOT_SHARD, ShardId};
 
 const CONCURRENT_SEGMENTS: usize = 32;
 

@@ -1,12 +1,13 @@
 use std::sync::Arc;
 
+use milepost_base::config::{Config, ServeArgs};
+use milepost_cluster::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter, Segment, ShardLog};
+use milepost_cluster::metadata::{Checkpoint, Incarnation};
+use milepost_shard::{CreatePartitions, ShardEntry};
+use milepost_storage::{InMemoryStore, ObjectPaths};
+
 use super::*;
-use crate::archive::{ArchiveBucket, ArchiveKeys, ArchiveWriter, Segment, ShardLog};
-use crate::config::{Config, ServeArgs};
-use crate::metadata::{Checkpoint, Incarnation};
 use crate::restore::RestoreOptions;
-use crate::shard::{CreatePartitions, ShardEntry};
-use crate::storage::{InMemoryStore, ObjectPaths};
 
 const SHARD: ShardId = ShardId(1);
 const FIRST: SegmentId = SegmentId { term: 1, time: 10, number: 1 };

@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milepost_base::runtime::now_ms;
+use milepost_cluster::archive::{ArchiveObject, ArchiveWriter, ArchivedRoot, Manifest, Segment, ShardLog};
+use milepost_cluster::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
 use milepost_raft::RaftNode;
+use milepost_shard::{RestoredPartition, ShardRestore, ShardState, Writer, invariants};
+use milepost_storage::StorageError;
+use milepost_types::{LeaderEpoch, Offset, Partition, ROOT_SHARD, ShardId};
 
-use crate::archive::{ArchiveObject, ArchiveWriter, ArchivedRoot, Manifest, Segment, ShardLog};
-use crate::metadata::{ArchivePhase, Checkpoint, RootState, SegmentId, is_internal};
 use crate::restore::brokers::FormerBrokers;
 use crate::restore::dropped::{TopicLengths, describe_dropped};
 use crate::restore::gaps::EmptyRanges;
@@ -15,10 +19,6 @@ use crate::restore::point::RestorePoint;
 use crate::restore::tail::{Tail, TailReader};
 use crate::restore::time::Commits;
 use crate::restore::{LossKind, PartitionGap, Restore, RestoreReport};
-use crate::runtime::now_ms;
-use crate::shard::{RestoredPartition, ShardRestore, ShardState, Writer, invariants};
-use crate::storage::StorageError;
-use crate::types::{LeaderEpoch, Offset, Partition, ROOT_SHARD, ShardId};
 
 /// Elections that a shard may have had after its last archived entry.
 const UNARCHIVED_TERMS: u64 = 1 << 16;

@@ -6,18 +6,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_base::config::Config;
+use milepost_base::runtime::{now_ms, spawn_blocking};
+use milepost_cluster::archive::{Archive, ArchiveObject, Maintenance, Rehearsal};
+use milepost_cluster::cache::DamagedObjects;
+use milepost_cluster::metadata::{ArchivePhase, Cluster, SegmentId};
+use milepost_shard::invariants;
+use milepost_storage::{ResponsiveBuckets, StorageError};
+use milepost_types::{ROOT_SHARD, with_causes};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::archive::{Archive, ArchiveObject, Maintenance, Rehearsal};
-use crate::cache::DamagedObjects;
-use crate::config::Config;
-use crate::metadata::{ArchivePhase, Cluster, SegmentId};
 use crate::restore::{Restore, RestoreError, RestoreOptions};
-use crate::runtime::{now_ms, spawn_blocking};
-use crate::shard::invariants;
-use crate::storage::{ResponsiveBuckets, StorageError};
-use crate::types::{ROOT_SHARD, with_causes};
 
 /// A rehearsal reads the segments of up to one `gc_interval`, and a GET costs 8 % of a PUT. So at this distance rehearsals
 /// add about 1.4 % to the price of the segments.
@@ -30,7 +30,7 @@ const CONCURRENT_SEGMENTS: usize = 4;
 
 /// Runs on every broker; works only while this broker leads the root shard. `stored_intact_since_ms` is from the last
 /// rehearsal before the start of this broker.
-pub(crate) async fn rehearse_regularly(
+pub async fn rehearse_regularly(
     archive: Arc<Archive>,
     cluster: Cluster,
     config: Config,

@@ -4,9 +4,8 @@ use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::ValueEnum;
+use milepost_types::Timestamp;
 use serde::Serialize;
-
-use crate::types::Timestamp;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LossKind {
@@ -97,7 +96,7 @@ impl RestoreReport {
     }
 }
 
-pub(crate) fn format_time(time: Timestamp) -> String {
+pub fn format_time(time: Timestamp) -> String {
     /// The end of the year 9999.
     const TIME_MAX: Timestamp = 253_402_300_799_000;
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time.clamp(0, TIME_MAX) as u64)).to_string()

@@ -7,16 +7,16 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use milepost_base::simulated::has_mutant;
+use milepost_records::upload::producer_sequence;
+use milepost_shard::{BatchMetadata, ShardState, TailBatch};
+use milepost_storage::StorageError;
+use milepost_storage::layout::{Footer, LayoutError, Seal, Section, segment};
+use milepost_types::{ByteRange, ObjectId, ObjectKind, Partition, ShardId, Stream, Timestamp};
+use milepost_wire::batch::{BatchRules, validate};
 
-use crate::batch::{BatchRules, validate};
 use crate::restore::Restore;
 use crate::restore::objects::{CONCURRENT_READS, Listing, slice};
-use crate::shard::{BatchMetadata, ShardState, TailBatch};
-use crate::simulated::has_mutant;
-use crate::storage::StorageError;
-use crate::storage::layout::{Footer, LayoutError, Seal, Section, segment};
-use crate::types::{ByteRange, ObjectId, ObjectKind, Partition, ShardId, Stream, Timestamp};
-use crate::upload::producer_sequence;
 
 /// Enough for the footer of 2,000 partitions.
 const FOOTER_READ_BYTES: usize = 64 << 10;
@@ -155,7 +155,7 @@ fn held_batches(state: &ShardState) -> Vec<(Partition, ObjectId, ByteRange)> {
 }
 
 async fn read_footer(restore: &Restore<'_>, id: ObjectId, len: u64) -> Result<Option<Footer>, StorageError> {
-    let mut bytes = crate::simulated::limit("footer read bytes", FOOTER_READ_BYTES, 1..=100) as u64;
+    let mut bytes = milepost_base::simulated::limit("footer read bytes", FOOTER_READ_BYTES, 1..=100) as u64;
     loop {
         let parse = |end: Bytes| match Footer::parse(&end, len) {
             Err(LayoutError::TailTooShort { tail_bytes }) => Some(Err(tail_bytes)),

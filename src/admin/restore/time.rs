@@ -4,17 +4,17 @@
 use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
+use milepost_cluster::archive::Manifest;
+use milepost_cluster::dynamic_config::topic_class::may_use_journal;
+use milepost_cluster::journal::unstored_segments;
+use milepost_cluster::metadata::RootState;
+use milepost_shard::ShardState;
+use milepost_storage::StorageError;
+use milepost_storage::store_requests::retried;
+use milepost_types::{ObjectId, ShardId};
 
-use crate::archive::Manifest;
-use crate::dynamic_config::topic_class::may_use_journal;
-use crate::journal::unstored_segments;
-use crate::metadata::RootState;
 use crate::restore::Restore;
 use crate::restore::objects::Listing;
-use crate::shard::ShardState;
-use crate::storage::StorageError;
-use crate::storage::store_requests::retried;
-use crate::types::{ObjectId, ShardId};
 
 /// The transactions that count as committed at a point: those of its commit list, unless a journal segment with their records was
 /// never stored. Nobody has seen such a commit.

@@ -4,17 +4,17 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use milepost_base::rpc::RpcResponse;
+use milepost_cluster::cache;
+use milepost_cluster::metadata::{Cluster, Quorum};
+use milepost_cluster::replica::{LocalShard, LocalShards};
 use milepost_raft::{NodeId, RaftGroup, StateMachine};
+use milepost_records::lifecycle::LifecycleMetrics;
+use milepost_shard::PartitionState;
+use milepost_types::{BrokerId, Offset, ShardId, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::cache;
-use crate::lifecycle::LifecycleMetrics;
-use crate::metadata::{Cluster, Quorum};
-use crate::replica::{LocalShard, LocalShards};
-use crate::rpc::RpcResponse;
-use crate::shard::PartitionState;
 use crate::status::encode_response;
-use crate::types::{BrokerId, Offset, ShardId, TopicId};
 
 /// A Raft leader keeps its role when it loses its majority, but can commit nothing. After this time it is not reported
 /// as the leader.
@@ -64,7 +64,7 @@ pub struct PartitionStatus {
     pub bytes: u64,
 }
 
-/// Handles [`BROKER_STATUS`](crate::rpc::BROKER_STATUS).
+/// Handles [`BROKER_STATUS`](milepost_base::rpc::BROKER_STATUS).
 pub fn handle_broker_status(
     cluster: &Cluster,
     shards: &LocalShards,
@@ -98,7 +98,7 @@ fn group_status<S: StateMachine>(node: NodeId, group: &RaftGroup<S>) -> ShardSta
     ShardStatus { shard: group.id(), applied: group.applied().borrow().index, can_serve_reads: false, quorum }
 }
 
-/// Handles [`TOPIC_STATUS`](crate::rpc::TOPIC_STATUS): returns the topic's partitions in a shard, from this replica.
+/// Handles [`TOPIC_STATUS`](milepost_base::rpc::TOPIC_STATUS): returns the topic's partitions in a shard, from this replica.
 pub(super) fn handle_topic_status(shard: &LocalShard, topic: &[u8]) -> RpcResponse {
     let Ok(topic) = topic.try_into().map(TopicId::from_bytes) else {
         return RpcResponse::Rejected("a topic id has 16 bytes".into());

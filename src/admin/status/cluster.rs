@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use milepost_cluster::metadata::BrokerRegistration;
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, ROOT_SHARD, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::BrokerRegistration;
 use crate::status::ClusterSnapshot;
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, ROOT_SHARD, ShardId};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ClusterReport {
@@ -178,12 +178,12 @@ mod golden_test;
 mod tests {
     use std::collections::BTreeMap;
 
+    use milepost_cluster::metadata::{Quorum, QuorumMember, sample};
     use milepost_raft::PeerClient;
+    use milepost_types::NodeId;
 
     use super::*;
-    use crate::metadata::{Quorum, QuorumMember, sample};
     use crate::status::{BrokerStatus, ShardStatus, StatusClient};
-    use crate::types::NodeId;
 
     #[test]
     fn the_leader_with_the_latest_term_determines_leader_and_lag() {
@@ -206,8 +206,6 @@ mod tests {
         let first = report.shards.iter().find(|shard| shard.shard == ShardId(1)).unwrap();
         assert_eq!((first.leader, first.term, first.replicas[1].lag), (Some(BrokerId(0)), Some(8), Some(14)));
         assert_eq!(report.brokers.iter().map(|b| b.shards_led).collect::<Vec<_>>(), [1, 0]);
-        let text = crate::cli::cluster::format_tables(&report);
-        assert!(text.contains("0 1(14)") && text.contains("no leader"), "{text}");
         assert_eq!(report.zones.iter().map(|zone| zone.store_gets).collect::<Vec<_>>(), [5, 5]);
     }
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_cluster::cost::{CostReport, Dollars, MisalignedClient, Usage};
+use milepost_types::BrokerId;
 use serde::Serialize;
 
-use crate::cost::{CostReport, Dollars, MisalignedClient, Usage};
-use crate::rpc;
 use crate::status::ClusterSnapshot;
-use crate::types::BrokerId;
 
 /// The reports of the brokers that responded.
 pub type CostReports = BTreeMap<BrokerId, CostReport>;
@@ -66,7 +66,7 @@ pub fn misaligned_clients(reports: &CostReports) -> Vec<MisalignedClient> {
 }
 
 /// The cost between two reports of each broker. A broker without an earlier report is measured since its start.
-pub(crate) fn cluster_cost(live: &[BrokerId], earlier: &CostReports, reports: &CostReports) -> ClusterCost {
+pub fn cluster_cost(live: &[BrokerId], earlier: &CostReports, reports: &CostReports) -> ClusterCost {
     let mut topics: BTreeMap<String, TopicCost> = BTreeMap::new();
     let mut seconds: f64 = 0.0;
     for (broker, report) in reports {

@@ -2,16 +2,16 @@
 
 use std::fmt::Debug;
 
+use milepost_cluster::metadata::{Quorum, QuorumMember};
 use milepost_test_support::golden;
+use milepost_types::{BrokerId, NodeId, Offset, Partition, ShardId, TopicId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::metadata::{Quorum, QuorumMember};
 use crate::status::lag::{Lag, LagRequest, LagResponse};
 use crate::status::shard_groups::{GroupStatus, GroupsPage, GroupsRequest, MemberStatus};
 use crate::status::topic_list::{ShardTopics, TopicsRequest};
 use crate::status::{BrokerStatus, PartitionOffsets, PartitionStatus, ShardStatus, StoreUsage, TopicTotals};
-use crate::types::{BrokerId, NodeId, Offset, Partition, ShardId, TopicId};
 
 #[test]
 fn broker_status_has_stable_bytes() {
@@ -102,8 +102,8 @@ fn requests_to_shards_have_stable_bytes() {
 
 #[test]
 fn cost_report_has_stable_bytes() {
-    use crate::config::StorePrices;
-    use crate::cost::{CostReport, MisalignedClient, Misalignment, Prices, TopicUsage, Usage, ZoneBytes};
+    use milepost_base::config::StorePrices;
+    use milepost_cluster::cost::{CostReport, MisalignedClient, Misalignment, Prices, TopicUsage, Usage, ZoneBytes};
 
     let zones = ZoneBytes::from([("az1".into(), [("az2".into(), 900)].into())]);
     let topics = [("orders".into(), TopicUsage { received_bytes: 70.0, ..TopicUsage::default() })].into();

@@ -8,15 +8,15 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, RootState};
+use milepost_coordinator::coordinator_partition;
+use milepost_types::{BrokerId, Offset, Partition, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::coordinator::coordinator_partition;
-use crate::metadata::{CONSUMER_OFFSETS, RootState};
-use crate::rpc;
 use crate::status::lag::{Lag, Lags, Position};
 use crate::status::shard_groups::{GroupStatus, GroupsPage, GroupsRequest, MemberStatus};
 use crate::status::{ClusterSnapshot, StatusError, encode};
-use crate::types::{BrokerId, Offset, Partition, ShardId};
 
 /// No further page is requested when a list has this many committed offsets. Each takes about 200 B of memory.
 const OFFSETS_MAX: usize = 1_000_000;

@@ -1,15 +1,15 @@
-//! [`SHARD_LAG`](crate::rpc::SHARD_LAG): how far offsets are behind the ends of their partitions.
+//! [`SHARD_LAG`](milepost_base::rpc::SHARD_LAG): how far offsets are behind the ends of their partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_shard::{PartitionState, ShardState};
+use milepost_types::{Offset, Partition, ShardId, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::rpc;
-use crate::shard::{PartitionState, ShardState};
 use crate::status::record_time::{RecordTime, first_record_time};
 use crate::status::{ClusterSnapshot, encode};
-use crate::types::{Offset, Partition, ShardId, Timestamp, TopicId};
 
 /// Offsets in one request, and partitions of share groups in one response.
 const POSITIONS_MAX: usize = 100_000;

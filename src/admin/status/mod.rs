@@ -30,7 +30,7 @@ pub(crate) mod tolerance;
 mod topic;
 mod topic_list;
 mod visible;
-pub(crate) mod zone_loss;
+pub mod zone_loss;
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ use serde::de::DeserializeOwned;
 
 pub use broker_status::{BrokerStatus, PartitionStatus, ShardStatus, StoreUsage, handle_broker_status};
 pub use cluster::{BrokerReport, ClusterReport, ReplicaReport, ShardReport, ZoneReport, cluster_report};
-pub(crate) use cost::cluster_cost;
+pub use cost::cluster_cost;
 pub use cost::{ClusterCost, CostReports, TopicCost, cost_reports, misaligned_clients};
 pub use groups::{GroupList, GroupReport, MemberReport, PartitionLag, TopicLag, group_list, group_report};
 pub use settings::{SettingReport, SettingValue, SettingsReport, settings_report};
@@ -49,11 +49,11 @@ pub use snapshot::{ClusterSnapshot, StatusClient};
 pub use topic::{PartitionReport, TopicReport, ZoneGets, topic_report};
 pub use topic_list::{PartitionOffsets, TopicList, TopicSummary, TopicTotals, topic_list};
 
-use crate::coordinator::group::GroupCoordinators;
-use crate::replica::LocalShard;
-use crate::rpc::{self, RpcResponse};
-use crate::runtime;
-use crate::types::ShardId;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime;
+use milepost_cluster::replica::LocalShard;
+use milepost_coordinator::group::GroupCoordinators;
+use milepost_types::ShardId;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {

@@ -3,8 +3,8 @@
 //! A pointer has only the largest timestamp of its records. They are assumed to be evenly spread between that of the
 //! previous pointer and its own.
 
-use crate::shard::{BatchPointer, PartitionState, PointerLog, ProducerState};
-use crate::types::{Offset, Timestamp};
+use milepost_shard::{BatchPointer, PartitionState, PointerLog, ProducerState};
+use milepost_types::{Offset, Timestamp};
 
 /// The time that the records of a pointer into a write-ahead object are assumed to cover at most. They arrived within
 /// one upload interval, even if the previous pointer is hours older. The error is below 1 s if they cover up to 1.5 s.

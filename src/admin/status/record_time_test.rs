@@ -1,12 +1,13 @@
 //! Record times in logs with known timestamps.
 
-use super::RecordTime::{Compacted, NoRecord, Unknown, WriteAhead};
-use super::*;
-use crate::shard::{
+use milepost_shard::{
     BatchMetadata, BrokerFence, CreatePartitions, Extent, ObjectAppend, PartitionBatches, ReplacePointers, ShardEntry,
     ShardState, TxnMarkerTarget, WriteTxnMarkers,
 };
-use crate::types::{BrokerEpoch, ByteRange, LeaderEpoch, ObjectId, ObjectKind, Producer, Slot};
+use milepost_types::{BrokerEpoch, ByteRange, LeaderEpoch, ObjectId, ObjectKind, Producer, Slot};
+
+use super::RecordTime::{Compacted, NoRecord, Unknown, WriteAhead};
+use super::*;
 
 const TERM: u64 = 1;
 

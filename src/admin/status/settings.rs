@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::config::{EffectiveSetting, SettingSource, is_per_broker};
+use milepost_base::rpc;
+use milepost_types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{EffectiveSetting, SettingSource, is_per_broker};
-use crate::rpc;
 use crate::status::ClusterSnapshot;
-use crate::types::BrokerId;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsReport {
@@ -86,10 +86,10 @@ fn compare(by_broker: BTreeMap<BrokerId, Vec<EffectiveSetting>>) -> Vec<SettingR
 
 #[cfg(test)]
 mod tests {
+    use milepost_base::config::SettingSource::{Default, File, Flag, Variable};
     use milepost_test_support::golden;
 
     use super::*;
-    use crate::config::SettingSource::{Default, File, Flag, Variable};
 
     fn setting(name: &str, value: &str, source: SettingSource) -> EffectiveSetting {
         EffectiveSetting { name: name.to_owned(), value: Some(value.to_owned()), source }

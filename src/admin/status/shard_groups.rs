@@ -1,18 +1,18 @@
-//! [`SHARD_GROUPS`](crate::rpc::SHARD_GROUPS): the groups of a coordinator, in pages.
+//! [`SHARD_GROUPS`](milepost_base::rpc::SHARD_GROUPS): the groups of a coordinator, in pages.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ConsumerProtocolAssignment;
+use milepost_coordinator::group::GroupListing;
+use milepost_shard::ShardState;
+use milepost_shard::group::streams::{Role, StoredStreamsGroup};
+use milepost_shard::group::{Assignment, GroupKind, StoredGroup};
+use milepost_types::{Offset, TopicId};
+use milepost_wire::protocol::decode;
 use serde::{Deserialize, Serialize};
 
-use crate::coordinator::group::GroupListing;
-use crate::protocol::decode;
-use crate::shard::ShardState;
-use crate::shard::group::streams::{Role, StoredStreamsGroup};
-use crate::shard::group::{Assignment, GroupKind, StoredGroup};
 use crate::status::lag::{Position, by_topic};
-use crate::types::{Offset, TopicId};
 
 /// A page ends after the group with which it exceeds this estimated size.
 const PAGE_BYTES: usize = 2 << 20;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_cluster::metadata::{BrokerRegistration, Cluster, Quorum, RootState};
 use milepost_raft::PeerClient;
+use milepost_types::{BrokerId, ShardId, varint};
 use serde::de::DeserializeOwned;
 use tracing::debug;
 
-use crate::metadata::{BrokerRegistration, Cluster, Quorum, RootState};
-use crate::rpc;
 use crate::status::{BrokerStatus, StatusError, decode_response};
-use crate::types::{BrokerId, ShardId, varint};
 
 /// For all requests of a command, and for requests to shards, whose responses may be large.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

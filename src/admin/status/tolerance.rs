@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_base::simulated::has_mutant;
+use milepost_cluster::impairment::{VITALS_REQUEST, Vitals};
+use milepost_cluster::metadata::{Quorum, RootState, VoterSet};
+use milepost_types::{BrokerId, NodeId, ROOT_SHARD, ShardId};
 
-use crate::impairment::{VITALS_REQUEST, Vitals};
-use crate::metadata::{Quorum, RootState, VoterSet};
-use crate::rpc;
-use crate::simulated::has_mutant;
 use crate::status::{ClusterSnapshot, StatusClient};
-use crate::types::{BrokerId, NodeId, ROOT_SHARD, ShardId};
 
 /// As `RaftConfig::caught_up_entries`.
 const LAG_MAX: u64 = 1000;

@@ -1,7 +1,8 @@
+use milepost_cluster::metadata::sample::{self, nodes};
+use milepost_cluster::metadata::{QuorumMember, RootEntry};
+use milepost_types::FormatLevel;
+
 use super::*;
-use crate::metadata::sample::{self, nodes};
-use crate::metadata::{QuorumMember, RootEntry};
-use crate::types::FormatLevel;
 
 const SHARD: ShardId = ShardId(1);
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_cluster::metadata::{Configs, Topic};
+use milepost_types::{BrokerId, ROOT_SHARD, ShardId};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::metadata::{Configs, Topic};
-use crate::rpc;
 use crate::status::{ClusterSnapshot, PartitionStatus, StoreUsage};
-use crate::types::{BrokerId, ROOT_SHARD, ShardId};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TopicReport {

@@ -1,9 +1,9 @@
 //! The output of `milepost topics describe NAME --json`.
 
 use milepost_test_support::golden;
+use milepost_types::Offset;
 
 use super::*;
-use crate::types::Offset;
 
 #[test]
 fn json_field_names_are_stable() {

@@ -1,15 +1,15 @@
-//! The list of all topics, and its request [`SHARD_TOPICS`](crate::rpc::SHARD_TOPICS).
+//! The list of all topics, and its request [`SHARD_TOPICS`](milepost_base::rpc::SHARD_TOPICS).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_cluster::metadata::{Configs, Topic, is_internal};
+use milepost_shard::ShardState;
+use milepost_types::{Offset, ShardId, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::{Configs, Topic, is_internal};
-use crate::rpc;
-use crate::shard::ShardState;
 use crate::status::{ClusterSnapshot, encode};
-use crate::types::{Offset, ShardId, TopicId};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TopicList {

@@ -1,7 +1,8 @@
 //! Removes from reports what a caller may not see. The permissions are those of Kafka's requests with the same facts.
 
-use crate::security::Operation::{Describe, DescribeConfigs};
-use crate::security::{Permissions, Resource};
+use milepost_security::Operation::{Describe, DescribeConfigs};
+use milepost_security::{Permissions, Resource};
+
 use crate::status::{GroupList, GroupReport, TopicList, TopicReport};
 
 impl TopicList {

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use milepost_cluster::metadata::{BrokerRegistration, RootState, VoterSet};
+use milepost_types::{NodeId, ROOT_SHARD, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::{BrokerRegistration, RootState, VoterSet};
 use crate::status::ClusterSnapshot;
-use crate::types::{NodeId, ROOT_SHARD, ShardId};
 
 /// Why a shard has no majority without a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Cause {
+pub enum Cause {
     /// Other registered brokers would be better voters.
     Placement,
     /// The voters are spread, but some in other zones are down.
@@ -38,7 +38,7 @@ impl Cause {
 
 /// Shards that stop without a zone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ZoneDependency {
+pub struct ZoneDependency {
     pub zone: String,
     pub cause: Cause,
     pub shards: Vec<ShardId>,
@@ -52,7 +52,7 @@ impl ClusterSnapshot {
     }
 
     /// Counts the brokers that have responded. `None` while the root shard has no leader.
-    pub(crate) fn zone_dependencies(&self) -> Option<Vec<ZoneDependency>> {
+    pub fn zone_dependencies(&self) -> Option<Vec<ZoneDependency>> {
         Some(zone_dependencies(&self.root, &self.root_voters()?, |broker| self.statuses.contains_key(&broker.id)))
     }
 }
@@ -107,9 +107,10 @@ pub(crate) fn zone_dependencies(
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::RootEntry;
+    use milepost_cluster::metadata::sample::{self, brokers, nodes};
+
     use super::*;
-    use crate::metadata::RootEntry;
-    use crate::metadata::sample::{self, brokers, nodes};
 
     /// Zone, cause and shard. The first three brokers are the voters of the root shard.
     fn found(view: &RootState) -> Vec<String> {

@@ -3,14 +3,14 @@
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
-
-use crate::api::{AdminError, RequestContext};
-use crate::protocol::StrBytes;
-use crate::security::{
+use milepost_security::{
     AclBinding, AclFilter, AuthorizerMode, CLUSTER_NAME, Operation, PatternFilter, PatternType, PermissionType,
     ResourceType, is_acl_network,
 };
-use crate::types::FormatLevel;
+use milepost_types::FormatLevel;
+use milepost_wire::protocol::StrBytes;
+
+use crate::{AdminError, RequestContext};
 
 /// The most ACLs that one request creates or deletes, as in Kafka.
 pub const ACLS_PER_REQUEST_MAX: usize = 10_000;
@@ -165,8 +165,9 @@ pub fn filters(request: DeleteAclsRequest) -> Vec<Result<AclFilter, AdminError>>
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::protocol::ErrorCode;
+
     use super::*;
-    use crate::protocol::ErrorCode;
 
     fn creation() -> AclCreation {
         AclCreation::default()

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
+use milepost_base::config::Config;
+use milepost_cluster::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, Cluster, RootState, TRANSACTION_STATE};
+use milepost_cluster::quota::{QuotaClient, Quotas};
+use milepost_cluster::replica::{LocalShards, ReplicaReader};
+use milepost_cluster::zone::{self, ZoneMapping};
+use milepost_records::lifecycle::Repairer;
+use milepost_security::Authorizer;
+use milepost_types::{BrokerId, StorageClass};
+use milepost_wire::server::{AddressQueues, ClientConnection};
 use tokio::sync::Semaphore;
 
-use crate::api::common::advertised_brokers::AdvertisedBrokers;
-use crate::api::common::audit_log::AuditLog;
-use crate::api::common::telemetry::TelemetryCounters;
-use crate::config::Config;
-use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
-use crate::lifecycle::Repairer;
-use crate::metadata::{CONSUMER_OFFSETS, Cluster, RootState, TRANSACTION_STATE};
-use crate::quota::{QuotaClient, Quotas};
-use crate::replica::{LocalShards, ReplicaReader};
-use crate::security::Authorizer;
-use crate::server::{AddressQueues, ClientConnection};
-use crate::types::{BrokerId, StorageClass};
-use crate::zone::{self, ZoneMapping};
+use crate::common::advertised_brokers::AdvertisedBrokers;
+use crate::common::audit_log::AuditLog;
+use crate::common::telemetry::TelemetryCounters;
 
 #[derive(Debug, Clone)]
 pub struct AdminConfig {
@@ -66,7 +66,7 @@ impl From<&Config> for AdminConfig {
 
 impl AdminConfig {
     /// The configured number of partitions of an internal topic.
-    pub(in crate::api) fn internal_topic_partitions(&self, name: &str) -> Option<i32> {
+    pub(crate) fn internal_topic_partitions(&self, name: &str) -> Option<i32> {
         match name {
             CONSUMER_OFFSETS => Some(self.offsets_topic_partitions),
             TRANSACTION_STATE => Some(self.transaction_topic_partitions),
@@ -78,37 +78,37 @@ impl AdminConfig {
 /// The parts of the broker that administration APIs use. Clones are cheap.
 #[derive(Clone)]
 pub struct AdminService {
-    pub(in crate::api) cluster: Cluster,
-    pub(in crate::api) shards: Arc<LocalShards>,
-    pub(crate) replicas: Arc<ReplicaReader>,
-    pub(in crate::api) config: Arc<AdminConfig>,
-    pub(in crate::api) quotas: Arc<Quotas>,
-    pub(in crate::api) telemetry: Arc<TelemetryCounters>,
-    pub(crate) advertised_brokers: Arc<AdvertisedBrokers>,
+    pub cluster: Cluster,
+    pub shards: Arc<LocalShards>,
+    pub replicas: Arc<ReplicaReader>,
+    pub config: Arc<AdminConfig>,
+    pub quotas: Arc<Quotas>,
+    pub telemetry: Arc<TelemetryCounters>,
+    pub advertised_brokers: Arc<AdvertisedBrokers>,
     pub(crate) repairer: Arc<Repairer>,
-    pub(crate) open_clients: Arc<crate::server::OpenClients>,
-    pub(crate) reports: Arc<dyn crate::api::ReportSource>,
+    pub open_clients: Arc<milepost_wire::server::OpenClients>,
+    pub reports: Arc<dyn crate::ReportSource>,
     /// `None` in the clone that the mirrors themselves hold.
-    pub(crate) mirrors: Option<Arc<dyn crate::api::MirrorAdmin>>,
-    pub(crate) direct_reads: Option<Arc<crate::fetch::DirectReads>>,
-    pub(crate) deleted_topic_retention: Duration,
-    pub(crate) auto_restore: bool,
-    pub(crate) audit_log: Arc<AuditLog>,
+    pub mirrors: Option<Arc<dyn crate::MirrorAdmin>>,
+    pub direct_reads: Option<Arc<milepost_records::fetch::DirectReads>>,
+    pub deleted_topic_retention: Duration,
+    pub auto_restore: bool,
+    pub audit_log: Arc<AuditLog>,
     /// Limits the passwords that are checked at the same time to half of the cores.
-    pub(crate) password_checks: Arc<Semaphore>,
+    pub password_checks: Arc<Semaphore>,
     /// The queues of clients that wait for the above.
-    pub(crate) password_queues: Arc<AddressQueues>,
+    pub password_queues: Arc<AddressQueues>,
 }
 
 impl AdminService {
-    pub(crate) fn new(
+    pub fn new(
         cluster: Cluster,
         shards: Arc<LocalShards>,
         replicas: Arc<ReplicaReader>,
         config: AdminConfig,
         repairer: Arc<Repairer>,
-        open_clients: Arc<crate::server::OpenClients>,
-        reports: Arc<dyn crate::api::ReportSource>,
+        open_clients: Arc<milepost_wire::server::OpenClients>,
+        reports: Arc<dyn crate::ReportSource>,
     ) -> Self {
         let quotas = Arc::new(Quotas::new(cluster.clone()));
         let cores = available_parallelism().map_or(1, NonZeroUsize::get);
@@ -140,12 +140,12 @@ impl AdminService {
     }
 
     /// Resolves the effective configs of this broker.
-    pub(in crate::api) fn config_resolver<'a>(&'a self, view: &'a RootState) -> ConfigResolver<'a> {
+    pub(crate) fn config_resolver<'a>(&'a self, view: &'a RootState) -> ConfigResolver<'a> {
         self.config.static_configs.resolver(view, self.cluster.broker_id())
     }
 
     /// Returns the principal and client id that determine the quotas of a request.
-    pub(in crate::api) fn quota_client(&self, connection: &ClientConnection, client_id: Option<&str>) -> QuotaClient {
+    pub(crate) fn quota_client(&self, connection: &ClientConnection, client_id: Option<&str>) -> QuotaClient {
         let view = self.cluster.view();
         let zones = zone::known_zones(&view);
         let client_id = zone::strip_zone(client_id.unwrap_or(""), &self.config.zone_mapping, &zones).into_owned();
@@ -154,7 +154,7 @@ impl AdminService {
 
     /// The controller in responses. Every broker accepts controller requests, so this broker returns its own id while
     /// the root shard has no leader, unless it is impaired. Then clients do not have to wait for a controller.
-    pub(in crate::api) fn controller(&self, view: &RootState) -> BrokerId {
+    pub fn controller(&self, view: &RootState) -> BrokerId {
         let is_alive = |id: &BrokerId| view.broker(*id).is_some_and(|broker| broker.alive);
         let own = self.cluster.broker_id();
         let substitute = || view.impairment(own).and(view.brokers().find(|broker| view.is_in_service(broker)));

@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milepost_cluster::metadata::{BrokerRegistration, Cluster, RootState};
+use milepost_types::BrokerId;
+use milepost_wire::protocol::StrBytes;
 use tokio::time::Instant;
-
-use crate::metadata::{BrokerRegistration, Cluster, RootState};
-use crate::protocol::StrBytes;
-use crate::types::BrokerId;
 
 /// How long Kafka lists a broker without heartbeats (`broker.session.timeout.ms`).
 const LISTED_WHILE_DEAD: Duration = Duration::from_secs(9);
@@ -57,9 +56,10 @@ pub fn rack(broker: &BrokerRegistration) -> Option<StrBytes> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::RootEntry;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::metadata::RootEntry;
+    use crate::common::sample;
 
     #[test]
     fn a_listed_broker_stays_listed_for_some_time_after_it_has_died() {

@@ -3,26 +3,22 @@
 //! A request waits once, after all its changes. It also waits if it finds nothing to change, because it may repeat a
 //! request that has timed out.
 
+use milepost_base::runtime::now_ms;
+use milepost_cluster::dynamic_config::topic_class::{allows_journal, is_true};
+use milepost_cluster::metadata::{ArchivePhase, ConfigResourceId, Configs, RootEntry, RootState, STRICT_CONFIG};
+use milepost_types::{FormatLevel, ShardId, TopicId};
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{AdminError, AdminService};
-use crate::dynamic_config::topic_class::{allows_journal, is_true};
-use crate::metadata::{ArchivePhase, ConfigResourceId, Configs, RootEntry, RootState, STRICT_CONFIG};
-use crate::runtime::now_ms;
-use crate::types::{FormatLevel, ShardId, TopicId};
+use crate::{AdminError, AdminService};
 
 impl AdminService {
     /// Waits until the archive has the cluster metadata and these shards as they are now, or is off.
-    pub(in crate::api) async fn wait_for_archive(
-        &self,
-        shards: &[ShardId],
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
+    pub async fn wait_for_archive(&self, shards: &[ShardId], deadline: Instant) -> Result<(), AdminError> {
         timeout_at(deadline, self.cluster.wait_for_archive(shards)).await.map_err(|_| AdminError::NotArchived)
     }
 
     /// Waits until the archive has all shards and is a restore point, which its first round may not be, or is off.
-    pub(in crate::api) async fn wait_until_restorable(&self, deadline: Instant) -> Result<(), AdminError> {
+    pub(crate) async fn wait_until_restorable(&self, deadline: Instant) -> Result<(), AdminError> {
         loop {
             let shards = self.cluster.view().archived_shards();
             self.wait_for_archive(&shards, deadline).await?;
@@ -43,7 +39,7 @@ impl AdminService {
 
     /// Takes the configs before and after a change. A restore must know each topic that may have records only in journals, but
     /// brokers use a new class before the archive has it, and finish their batches with the old one afterwards.
-    pub(in crate::api) async fn announce_class_change(
+    pub(crate) async fn announce_class_change(
         &self,
         view: &RootState,
         resource: &ConfigResourceId,
@@ -65,11 +61,7 @@ impl AdminService {
     }
 
     /// Replaces these results by an error, unless the cluster metadata is archived in time.
-    pub(in crate::api) async fn fail_unless_archived<T>(
-        &self,
-        results: Vec<&mut Result<T, AdminError>>,
-        deadline: Instant,
-    ) {
+    pub(crate) async fn fail_unless_archived<T>(&self, results: Vec<&mut Result<T, AdminError>>, deadline: Instant) {
         if !results.is_empty()
             && let Err(e) = self.wait_for_metadata(deadline).await
         {

@@ -7,13 +7,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milepost_security::{AclBinding, Decision, DecisionLog, Operation, Resource};
+use milepost_wire::protocol::{ApiKey, StrBytes};
+use milepost_wire::server::ClientConnection;
 use serde::Serialize;
 use tokio::time::sleep;
 use tracing::{debug, info};
-
-use crate::protocol::{ApiKey, StrBytes};
-use crate::security::{AclBinding, Decision, DecisionLog, Operation, Resource};
-use crate::server::ClientConnection;
 
 const TARGET: &str = "milepost::audit";
 /// The outcome of a permitted change.
@@ -37,13 +36,13 @@ pub struct AuditLog {
 }
 
 /// Gets each line, whatever the log filter and the `tracing` subscriber of the program are.
-pub(crate) trait AuditSink: std::fmt::Debug + Send + Sync {
+pub trait AuditSink: std::fmt::Debug + Send + Sync {
     fn append(&self, event: AuditEvent<'_>);
 }
 
 /// The fields of a log event.
 #[derive(Serialize)]
-pub(crate) struct AuditEvent<'a> {
+pub struct AuditEvent<'a> {
     #[serde(flatten)]
     line: &'a AuditLine,
     count: u64,
@@ -78,7 +77,7 @@ struct AuditLine {
 }
 
 impl AuditLog {
-    pub(crate) fn new(file: Option<Box<dyn AuditSink>>) -> AuditLog {
+    pub fn new(file: Option<Box<dyn AuditSink>>) -> AuditLog {
         AuditLog { file, ..AuditLog::default() }
     }
 
@@ -89,7 +88,7 @@ impl AuditLog {
     }
 
     /// Logs the changes of a mirror, which has no connection.
-    pub(crate) fn log_copied_acls(self: &Arc<Self>, mirror: &str, created: &[AclBinding], deleted: &[AclBinding]) {
+    pub fn log_copied_acls(self: &Arc<Self>, mirror: &str, created: &[AclBinding], deleted: &[AclBinding]) {
         for (operation, acls) in [("CreateAcl", created), ("DeleteAcl", deleted)] {
             for (resource, details) in acls.iter().map(super::audited_changes::acl_fields) {
                 self.log(AuditLine {
@@ -213,12 +212,12 @@ impl RequestAudit {
     }
 
     /// Logs a permitted change of a topic that has no operation in ACLs.
-    pub(in crate::api) fn log_topic_change(&self, operation: &str, topic: &str, details: String) {
+    pub(crate) fn log_topic_change(&self, operation: &str, topic: &str, details: String) {
         self.log_details(operation, format!("Topic:{}", cut(topic)), details);
     }
 
     /// Logs the details of a permitted change. The caller has applied [`cut`] to the names.
-    pub(crate) fn log_details(&self, operation: &str, resource: String, details: String) {
+    pub fn log_details(&self, operation: &str, resource: String, details: String) {
         let resource = Some(resource);
         self.log.log(AuditLine { resource, reason: Some(details), ..self.line(operation.to_owned(), ALLOWED) });
     }
@@ -253,12 +252,12 @@ fn is_change(operation: Operation) -> bool {
 mod tests {
     use std::fs;
 
+    use milepost_security::Principal;
     use serde_json::Value;
     use tempfile::NamedTempFile;
     use tracing::subscriber::DefaultGuard;
 
     use super::*;
-    use crate::security::Principal;
 
     /// A request with its audit log in a file.
     struct LoggedRequest {

@@ -1,16 +1,16 @@
 //! Audit log entries for changes of the cluster metadata. The permission check names only the cluster.
 
+use milepost_cluster::metadata::{ConfigResourceId, QuotaEntity, QuotaEntityName, RootEntry, RootResponse, RootState};
+use milepost_security::AclBinding;
 use tokio::time::Instant;
 
-use crate::api::common::audit_log::{RequestAudit, cut};
-use crate::api::common::quota_entity::{CLIENT_ID, IP, USER};
-use crate::api::{AdminError, RequestContext};
-use crate::metadata::{ConfigResourceId, QuotaEntity, QuotaEntityName, RootEntry, RootResponse, RootState};
-use crate::security::AclBinding;
+use crate::common::audit_log::{RequestAudit, cut};
+use crate::common::quota_entity::{CLIENT_ID, IP, USER};
+use crate::{AdminError, RequestContext};
 
 impl RequestContext {
     /// Logs first: an entry may be committed although the client has disconnected, or its request has timed out.
-    pub(in crate::api) async fn log_and_propose(
+    pub(crate) async fn log_and_propose(
         &self,
         entry: RootEntry,
         deadline: Instant,

@@ -2,11 +2,12 @@
 //! that the client may perform ([`Permissions::authorized_operations`]), or the default, `i32::MIN`, if the request
 //! does not set the flag to include them.
 
-use crate::api::AdminError;
-use crate::security::Operation::{
+use milepost_security::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
 };
-use crate::security::{Permissions, Resource};
+use milepost_security::{Permissions, Resource};
+
+use crate::AdminError;
 
 pub const TOPIC_OPERATIONS: &[Operation] =
     &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];

@@ -2,22 +2,22 @@
 
 use std::collections::HashSet;
 
-use tokio::time::Instant;
-
-use crate::api::common::error::code_and_message;
-use crate::api::common::topic_names;
-use crate::api::common::{config_resource, topics};
-use crate::api::{AdminError, AdminService, RequestContext};
-use crate::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS, topic_class};
-use crate::dynamic_config::{dead_letters, limits, loggers};
-use crate::metadata::{
+use milepost_cluster::dynamic_config::{self, ConfigDef, ConfigType, STORAGE_CLASS, topic_class};
+use milepost_cluster::dynamic_config::{dead_letters, limits, loggers};
+use milepost_cluster::metadata::{
     ARCHIVE_CONFIG, AVOID_IMPAIRED_CONFIG, ConfigResourceId, Configs, DRAIN_CONFIG, MetadataError,
     RESTORE_WINDOW_CONFIG, RootEntry, RootRejection, RootState, TIMESTAMP_TYPE_CONFIG,
 };
-use crate::protocol::StrBytes;
-use crate::security::{Operation, Permissions};
-use crate::shard::Writer;
-use crate::types::{BrokerId, TopicId};
+use milepost_security::{Operation, Permissions};
+use milepost_shard::Writer;
+use milepost_types::{BrokerId, TopicId};
+use milepost_wire::protocol::StrBytes;
+use tokio::time::Instant;
+
+use crate::common::error::code_and_message;
+use crate::common::topic_names;
+use crate::common::{config_resource, topics};
+use crate::{AdminError, AdminService, RequestContext};
 
 /// Attempts to apply a change while other clients change the same resource.
 const ATTEMPTS_MAX: usize = 16;
@@ -388,9 +388,10 @@ fn check_storage_class(
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::protocol::ErrorCode;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::ErrorCode;
+    use crate::common::sample;
 
     fn text(text: &'static str) -> StrBytes {
         StrBytes::from_static_str(text)

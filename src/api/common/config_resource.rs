@@ -1,12 +1,13 @@
 //! Config resources, by the type and name in a request.
 
-use crate::api::AdminError;
-use crate::api::common::authorized_operations::authorize_cluster_operation;
-use crate::api::common::topic_names;
-use crate::dynamic_config::ConfigSource;
-use crate::metadata::{ConfigResourceId, RootRejection, RootState};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::BrokerId;
+use milepost_cluster::dynamic_config::ConfigSource;
+use milepost_cluster::metadata::{ConfigResourceId, RootRejection, RootState};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::BrokerId;
+
+use crate::AdminError;
+use crate::common::authorized_operations::authorize_cluster_operation;
+use crate::common::topic_names;
 
 /// Kafka's `ConfigResource.Type`.
 pub const TOPIC: i8 = 2;
@@ -100,9 +101,10 @@ pub fn dynamic_source(resource: &ConfigResourceId) -> ConfigSource {
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::protocol::ErrorCode;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::ErrorCode;
+    use crate::common::sample;
 
     #[test]
     fn configs_need_a_permission_on_the_topic_the_group_or_the_cluster() {

@@ -4,21 +4,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::common::admin::AdminService;
-use crate::api::common::audit_log::RequestAudit;
-use crate::api::common::groups::GroupService;
-use crate::api::common::transactions::TransactionService;
-use crate::batch::BufList;
-use crate::coordinator::share_partition::SharePartitionManager;
-use crate::cost::ObjectAccess;
-use crate::fetch::FetchService;
-use crate::metadata::RootState;
-use crate::produce::ProduceService;
-use crate::protocol::{ProtocolError, StrBytes};
-use crate::security::Permissions;
-use crate::server::ClientConnection;
-use crate::types::{MemoryPermit, ResponseMemory};
-use crate::zone::{self, ClientOrigin, ZoneMapping};
+use milepost_cluster::cost::ObjectAccess;
+use milepost_cluster::metadata::RootState;
+use milepost_cluster::zone::{self, ClientOrigin, ZoneMapping};
+use milepost_coordinator::share_partition::SharePartitionManager;
+use milepost_records::fetch::FetchService;
+use milepost_records::produce::ProduceService;
+use milepost_security::Permissions;
+use milepost_types::{MemoryPermit, ResponseMemory};
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::{ProtocolError, StrBytes};
+use milepost_wire::server::ClientConnection;
+
+use crate::common::admin::AdminService;
+use crate::common::audit_log::RequestAudit;
+use crate::common::groups::GroupService;
+use crate::common::transactions::TransactionService;
 
 /// The result of a handler. An error means that the request does not follow the protocol: the connection is closed.
 pub type ApiResult<R = BufList> = Result<R, ProtocolError>;
@@ -66,12 +67,12 @@ pub struct ClientInfo {
 }
 
 impl ClientInfo {
-    pub(in crate::api) fn is_java(&self) -> bool {
+    pub(crate) fn is_java(&self) -> bool {
         self.software.as_deref().is_some_and(|(name, _)| name == "apache-kafka-java")
     }
 
     /// The client's zone, if it is a zone of this cluster.
-    pub(in crate::api) fn zone<'v>(&self, view: &'v RootState, zones: &ZoneMapping) -> Option<&'v str> {
+    pub fn zone<'v>(&self, view: &'v RootState, zones: &ZoneMapping) -> Option<&'v str> {
         let client_id = self.client_id.as_deref().unwrap_or("");
         let client = ClientOrigin { client_id, listener: &self.listener, address: self.address.ip() };
         zone::client_zone(client, zones, &zone::known_zones(view))

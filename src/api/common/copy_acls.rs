@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-
-use crate::api::{AdminError, AdminService};
-use crate::security::{
+use milepost_security::{
     AclBinding, AclFilter, AclStore, Authorizer, AuthorizerMode, Operation, PatternFilter, PatternType, Principal,
     Resource, ResourceType, WILDCARD,
 };
 
+use crate::{AdminError, AdminService};
+
 impl AdminService {
     /// # Errors
     /// A client could read a topic with the name `copy`, but not the topic `original`. The message has the reason.
-    pub(crate) fn check_readers_of_copy(&self, original: &str, copy: &str) -> Result<(), AdminError> {
+    pub fn check_readers_of_copy(&self, original: &str, copy: &str) -> Result<(), AdminError> {
         let Some(reason) = new_reader(&self.config.authorizer, self.cluster.view().acls(), original, copy) else {
             return Ok(());
         };
@@ -83,8 +83,9 @@ fn boundaries(host: &str) -> Vec<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_security::PermissionType;
+
     use super::*;
-    use crate::security::PermissionType;
 
     /// Each rule has a permission, a user, a topic with `-` at the end of a prefix, and a host.
     fn reader_of_copy(rules: &[&str], is_open: bool) -> Option<String> {

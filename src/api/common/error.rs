@@ -1,9 +1,9 @@
 //! Errors of the administration APIs, with Kafka's error codes and messages.
 
-use crate::dynamic_config::DynamicConfigError;
-use crate::metadata::{MetadataError, RootRejection};
-use crate::protocol::{ErrorCode, StrBytes, TopicRef};
-use crate::types::BrokerId;
+use milepost_cluster::dynamic_config::DynamicConfigError;
+use milepost_cluster::metadata::{MetadataError, RootRejection};
+use milepost_types::BrokerId;
+use milepost_wire::protocol::{ErrorCode, StrBytes, TopicRef};
 
 /// An error for a part of a request: Kafka's error code, and a message for the user.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -147,7 +147,7 @@ impl AdminError {
     }
 
     /// Adds the topic name to errors of the root shard.
-    pub(in crate::api) fn with_topic_name(self, name: &str) -> AdminError {
+    pub fn with_topic_name(self, name: &str) -> AdminError {
         match self {
             AdminError::Cluster(MetadataError::Rejected(RootRejection::TopicExists)) => {
                 AdminError::TopicExists(name.to_owned())

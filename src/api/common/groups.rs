@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kafka_protocol::messages::TopicName;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, Cluster};
+use milepost_cluster::replica::read_index;
+use milepost_cluster::replica::{LocalShard, LocalShards};
+use milepost_coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
+use milepost_coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
+use milepost_coordinator::group::share::{ShareGroupRequest, ShareGroupResponse};
+use milepost_coordinator::group::{GroupConfig, GroupCoordinators, GroupError, GroupRequest, GroupResponse};
+use milepost_coordinator::{check_coordinator, coordinator_partition, wait_for_coordinator_read};
+use milepost_records::produce::VerifyTransaction;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{NodeId, Partition, ShardId, varint};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::api::AdminService;
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
-use crate::coordinator::group::consumer::{ConsumerGroupRequest, ConsumerGroupResponse};
-use crate::coordinator::group::share::{ShareGroupRequest, ShareGroupResponse};
-use crate::coordinator::group::{GroupConfig, GroupCoordinators, GroupError, GroupRequest, GroupResponse};
-use crate::coordinator::{check_coordinator, coordinator_partition, wait_for_coordinator_read};
-use crate::metadata::{CONSUMER_OFFSETS, Cluster};
-use crate::produce::VerifyTransaction;
-use crate::protocol::ErrorCode;
-use crate::replica::read_index;
-use crate::replica::{LocalShard, LocalShards};
-use crate::rpc::{self, RpcResponse};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::{NodeId, Partition, ShardId, varint};
+use crate::AdminService;
 
 /// Kafka's message if the assignment of a group has a topic that the client may not describe.
 pub const DENIED_ASSIGNMENT_MESSAGE: &str =
@@ -32,13 +32,13 @@ const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of the broker that the group APIs use.
 pub struct GroupService {
-    pub(in crate::api) cluster: Cluster,
-    pub(in crate::api) shards: Arc<LocalShards>,
-    pub(in crate::api) admin: Arc<AdminService>,
-    pub(in crate::api) coordinators: Arc<GroupCoordinators>,
+    pub cluster: Cluster,
+    pub shards: Arc<LocalShards>,
+    pub admin: Arc<AdminService>,
+    pub coordinators: Arc<GroupCoordinators>,
     /// Verifies the transaction of offsets that are committed in one.
-    pub(in crate::api) verify: Arc<dyn VerifyTransaction>,
-    pub(in crate::api) config: GroupConfig,
+    pub verify: Arc<dyn VerifyTransaction>,
+    pub config: GroupConfig,
 }
 
 impl GroupService {
@@ -61,16 +61,12 @@ impl GroupService {
         }
     }
 
-    pub(in crate::api) async fn call_classic(
-        &self,
-        group_id: &str,
-        request: ClassicGroupRequest,
-    ) -> ClassicGroupResponse {
+    pub(crate) async fn call_classic(&self, group_id: &str, request: ClassicGroupRequest) -> ClassicGroupResponse {
         self.call(group_id, request.into()).await.into_classic()
     }
 
     /// Like [`GroupService::call_classic`], but the response to an empty group id is INVALID_GROUP_ID.
-    pub(in crate::api) async fn call_classic_with_id(
+    pub(crate) async fn call_classic_with_id(
         &self,
         group_id: &str,
         request: ClassicGroupRequest,
@@ -83,7 +79,7 @@ impl GroupService {
 
     /// Like [`GroupService::call_classic_with_id`], for a member of the group. The response is
     /// GROUP_AUTHORIZATION_FAILED if it may not read the group.
-    pub(in crate::api) async fn call_as_member(
+    pub(crate) async fn call_as_member(
         &self,
         permissions: &Permissions,
         group_id: &str,
@@ -95,15 +91,11 @@ impl GroupService {
         self.call_classic_with_id(group_id, request).await
     }
 
-    pub(in crate::api) async fn call_consumer(
-        &self,
-        group_id: &str,
-        request: ConsumerGroupRequest,
-    ) -> ConsumerGroupResponse {
+    pub(crate) async fn call_consumer(&self, group_id: &str, request: ConsumerGroupRequest) -> ConsumerGroupResponse {
         self.call(group_id, request.into()).await.into_consumer()
     }
 
-    pub(in crate::api) async fn call_share(&self, group_id: &str, request: ShareGroupRequest) -> ShareGroupResponse {
+    pub(crate) async fn call_share(&self, group_id: &str, request: ShareGroupRequest) -> ShareGroupResponse {
         self.call(group_id, request.into()).await.into_share()
     }
 
@@ -111,7 +103,7 @@ impl GroupService {
     ///
     /// # Errors
     /// NOT_COORDINATOR if the topic does not exist yet.
-    pub(in crate::api) fn locate(&self, group_id: &str) -> Result<(ShardId, Partition), ErrorCode> {
+    pub fn locate(&self, group_id: &str) -> Result<(ShardId, Partition), ErrorCode> {
         let view = self.cluster.view();
         let topic = view.topic_by_name(CONSUMER_OFFSETS).filter(|topic| topic.is_live());
         topic.and_then(|topic| coordinator_partition(topic, group_id)).ok_or(ErrorCode::NotCoordinator)
@@ -121,7 +113,7 @@ impl GroupService {
     ///
     /// # Errors
     /// REQUEST_TIMED_OUT, which clients retry.
-    pub(in crate::api) async fn wait_for_archive(&self, group_id: &str) -> Result<(), ErrorCode> {
+    pub async fn wait_for_archive(&self, group_id: &str) -> Result<(), ErrorCode> {
         let (shard, _) = self.locate(group_id)?;
         let deadline = Instant::now() + ARCHIVE_TIMEOUT + self.cluster.node().sync_allowance();
         let archived = self.admin.wait_for_archive(&[shard], deadline).await;
@@ -137,7 +129,7 @@ impl GroupService {
     ///
     /// # Errors
     /// As [`check_coordinator`].
-    pub(in crate::api) fn coordinated_partition(&self, group_id: &str) -> Result<Partition, ErrorCode> {
+    pub(crate) fn coordinated_partition(&self, group_id: &str) -> Result<Partition, ErrorCode> {
         let (shard, partition) = self.local_shard(group_id)?;
         check_coordinator(&shard, self.cluster.node_id())?;
         Ok(partition)
@@ -148,21 +140,21 @@ impl GroupService {
     ///
     /// # Errors
     /// As [`wait_for_coordinator_read`].
-    pub(in crate::api) async fn read_shard(&self, group_id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
+    pub(crate) async fn read_shard(&self, group_id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
         let (shard, partition) = self.local_shard(group_id)?;
         wait_for_coordinator_read(&shard, self.cluster.node_id()).await?;
         Ok((shard, partition))
     }
 
     /// As [`GroupService::read_shard`], on any broker with a replica.
-    pub(in crate::api) async fn read_replica(&self, group_id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
+    pub(crate) async fn read_replica(&self, group_id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
         let (shard, partition) = self.local_shard(group_id)?;
         read_index(self.cluster.node(), &shard, ELECTION_WAIT_MAX).await.map_err(|_| ErrorCode::NotCoordinator)?;
         Ok((shard, partition))
     }
 
     /// The node that leads a shard now. Without a local replica, this broker requests it from the live voters.
-    pub(in crate::api) async fn shard_leader(&self, id: ShardId) -> Option<NodeId> {
+    pub(crate) async fn shard_leader(&self, id: ShardId) -> Option<NodeId> {
         if let Some(shard) = self.shards.get(id) {
             return shard.leader();
         }

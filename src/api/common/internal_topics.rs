@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milepost_cluster::metadata::{
+    CONSUMER_OFFSETS, MetadataError, NewTopic, RootRejection, TRANSACTION_STATE, Topic, is_internal,
+};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::api::common::topics;
-use crate::api::{AdminError, AdminService};
-use crate::metadata::{
-    CONSUMER_OFFSETS, MetadataError, NewTopic, RootRejection, TRANSACTION_STATE, Topic, is_internal,
-};
+use crate::common::topics;
+use crate::{AdminError, AdminService};
 
 /// Kafka's topic with the cluster metadata. Requests for it concern the root shard; there is no topic with this name.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";

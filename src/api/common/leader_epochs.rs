@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use milepost_cluster::metadata::{EPOCH_MARGIN, RootState, Topic};
+use milepost_cluster::replica::{PartitionQuery, QueryKind, QueryResponse};
+use milepost_types::{LeaderEpoch, NodeId, Partition, ShardId};
 use tokio::time::{Instant, timeout};
 
-use crate::api::AdminService;
-use crate::metadata::{EPOCH_MARGIN, RootState, Topic};
-use crate::replica::{PartitionQuery, QueryKind, QueryResponse};
-use crate::types::{LeaderEpoch, NodeId, Partition, ShardId};
+use crate::AdminService;
 
 /// How long to wait for the leader epochs of partitions without a local replica.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,8 +5,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::api::{AdminError, RequestContext};
-use crate::quota::{QuotaClient, Quotas};
+use milepost_cluster::quota::{QuotaClient, Quotas};
+
+use crate::{AdminError, RequestContext};
 
 /// Charges the partitions that a request creates or deletes to the client's quota.
 pub struct MutationQuota {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::group::OFFSET_METADATA_BYTES_MAX;
-use crate::dynamic_config::limits;
-use crate::fetch::locate_partition;
-use crate::metadata::RootState;
-use crate::metadata::Topic;
-use crate::protocol::ErrorCode;
-use crate::shard::group::CommittedOffset;
-use crate::types::{LeaderEpoch, Offset, Partition};
+use milepost_cluster::dynamic_config::limits;
+use milepost_cluster::metadata::RootState;
+use milepost_cluster::metadata::Topic;
+use milepost_coordinator::group::OFFSET_METADATA_BYTES_MAX;
+use milepost_records::fetch::locate_partition;
+use milepost_shard::group::CommittedOffset;
+use milepost_types::{LeaderEpoch, Offset, Partition};
+use milepost_wire::protocol::ErrorCode;
 
 /// The common fields of an offset in OffsetCommit and TxnOffsetCommit.
 pub struct RequestedOffset<'a> {
@@ -86,9 +86,10 @@ fn validate(
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::types::TopicId;
+    use crate::common::sample;
 
     #[test]
     fn only_offsets_of_existing_readable_partitions_are_committed() {

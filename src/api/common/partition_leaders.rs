@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::metadata::{BrokerRegistration, RootState, SLICES, Shard, Topic, slice_of};
-use crate::types::{BrokerId, NodeId, Partition, ShardId};
+use milepost_cluster::metadata::{BrokerRegistration, RootState, SLICES, Shard, Topic, slice_of};
+use milepost_types::{BrokerId, NodeId, Partition, ShardId};
 
 /// The replicas of a shard, as a client in this zone sees them.
 pub struct AdvertisedReplicas {
@@ -86,10 +86,11 @@ pub(crate) fn add_read_replicas(shards: &mut HashMap<ShardId, AdvertisedReplicas
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::ANY_ZONE;
+    use milepost_cluster::metadata::{RootEntry, to_ranges};
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::metadata::ANY_ZONE;
-    use crate::metadata::{RootEntry, to_ranges};
+    use crate::common::sample;
 
     fn leaders(view: &RootState, shard: ShardId, zone: Option<&str>, leader: Option<NodeId>) -> Vec<Option<BrokerId>> {
         let replicas = advertised_replicas(view, zone, [(shard, leader)].into_iter());

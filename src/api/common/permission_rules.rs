@@ -3,12 +3,12 @@
 //!
 //! Rules with the name of an API are for this API. The others are named after their permissions.
 
-use crate::security::Operation::{
+use milepost_security::Operation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
     TwoPhaseCommit, Write,
 };
-use crate::security::ResourceType::{Cluster, Group, Topic, TransactionalId};
-use crate::security::{Operation, ResourceType};
+use milepost_security::ResourceType::{Cluster, Group, Topic, TransactionalId};
+use milepost_security::{Operation, ResourceType};
 
 /// A permission that an API checks for some requests. Some permissions replace others: who may create topics in the
 /// cluster needs no permission for the topic.
@@ -82,8 +82,9 @@ pub const DESCRIBE_CLUSTER_CONFIGS: Rule = &[on(Cluster, DescribeConfigs)];
 
 #[cfg(test)]
 mod tests {
-    use crate::api::APIS;
-    use crate::protocol::ApiKey;
+    use milepost_wire::protocol::ApiKey;
+
+    use crate::APIS;
 
     #[test]
     fn only_these_apis_check_no_permission() {

@@ -7,20 +7,19 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use milepost_types::Producer;
 use tokio::sync::Semaphore;
-
-use crate::types::Producer;
 
 /// Transactional id, producer id and epoch. The requests of a fenced producer do not delay its successor.
 type Key = (String, i64, i16);
 
 /// A queue for each producer with requests in progress, and its length.
 #[derive(Default)]
-pub(in crate::api) struct ProducerOrder(Mutex<BTreeMap<Key, (Arc<Semaphore>, usize)>>);
+pub struct ProducerOrder(Mutex<BTreeMap<Key, (Arc<Semaphore>, usize)>>);
 
 impl ProducerOrder {
     /// Runs the request after the earlier ones of the producer. The first poll takes its place in the queue.
-    pub(in crate::api) async fn run<R>(&self, id: &str, producer: Producer, request: impl Future<Output = R>) -> R {
+    pub async fn run<R>(&self, id: &str, producer: Producer, request: impl Future<Output = R>) -> R {
         let place = Place { order: self, key: (id.to_owned(), producer.id, producer.epoch) };
         let queue = {
             let mut queues = self.0.lock().expect("no holder panics");

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::messages::BrokerId as ProtocolBrokerId;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsAssignment;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use milepost_cluster::metadata::RootState;
+use milepost_types::{BrokerId, NodeId};
 
-use crate::api::AdminError;
-use crate::metadata::RootState;
-use crate::types::{BrokerId, NodeId};
+use crate::AdminError;
 
 /// The nodes of the replicas of each partition, the preferred leader first.
 pub type ReplicaAssignment = Vec<Vec<NodeId>>;
@@ -108,10 +108,10 @@ fn invalid(message: &str) -> AdminError {
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+    use milepost_wire::protocol::ErrorCode;
 
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::ErrorCode;
+    use crate::common::sample;
 
     fn topic(assigned: &[(i32, &[i32])]) -> CreatableTopic {
         let assigned = assigned.iter().map(|(index, replicas)| {

@@ -1,15 +1,15 @@
 //! The voters of the root shard, which Kafka's tools see as the voters of the metadata quorum (KIP-853).
 
+use milepost_cluster::metadata::RootState;
+use milepost_types::{BrokerId, NodeId};
 use uuid::Uuid;
 
-use crate::api::{AdminError, AdminService};
-use crate::metadata::RootState;
-use crate::types::{BrokerId, NodeId};
+use crate::{AdminError, AdminService};
 
 impl AdminService {
     /// # Errors
     /// The request is for another cluster.
-    pub(in crate::api) fn check_cluster_id(&self, requested: Option<&str>) -> Result<(), AdminError> {
+    pub(crate) fn check_cluster_id(&self, requested: Option<&str>) -> Result<(), AdminError> {
         let cluster_id = self.cluster.cluster_id();
         if requested.is_some_and(|id| id != cluster_id) {
             return Err(AdminError::InconsistentClusterId(cluster_id.to_owned()));
@@ -18,7 +18,7 @@ impl AdminService {
     }
 
     /// Whether a broker is a voter of the root shard, with this directory id if one is given.
-    pub(in crate::api) fn is_root_voter(&self, broker: BrokerId, directory: Option<Uuid>) -> bool {
+    pub(crate) fn is_root_voter(&self, broker: BrokerId, directory: Option<Uuid>) -> bool {
         let view = self.cluster.view();
         let Some(broker) = view.broker(broker) else { return false };
         self.cluster.root().voters().contains(&broker.node)

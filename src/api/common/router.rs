@@ -9,21 +9,21 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::task::unconstrained;
-
-use crate::api::common::audit_log::RequestAudit;
-use crate::api::common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
-use crate::api::common::table_entry::Handler;
-use crate::api::find_api;
-use crate::kafka_client::COMMAND_CLIENT_ID;
-use crate::metadata::Standing;
-use crate::protocol::{self, ApiKey};
-use crate::quota::{PollTimer, QuotaType};
-use crate::security::{AuthorizerMode, Permissions};
-use crate::server::{
+use milepost_base::kafka_client::COMMAND_CLIENT_ID;
+use milepost_cluster::metadata::Standing;
+use milepost_cluster::quota::{PollTimer, QuotaType};
+use milepost_security::{AuthorizerMode, Permissions};
+use milepost_wire::protocol::{self, ApiKey};
+use milepost_wire::server::{
     ApiSupport, ClientConnection, ConnectionRejection, KafkaRequest, LATE_AFTER_MAX, RequestOutcome, ResponseFuture,
     Router,
 };
+use tokio::task::unconstrained;
+
+use crate::common::audit_log::RequestAudit;
+use crate::common::context::{ApiResult, ApiServices, ClientInfo, RequestContext};
+use crate::common::table_entry::Handler;
+use crate::find_api;
 
 /// The connection of a command outlasts a service epoch, but these requests do not.
 const CHANGES: [ApiKey; 10] = [

@@ -3,17 +3,18 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-pub use crate::metadata::sample::*;
+pub use milepost_cluster::metadata::sample::*;
 
-use crate::api::AdminConfig;
-use crate::dynamic_config::StaticBrokerConfigs;
-use crate::metadata::{RootEntry, RootState};
-use crate::security::{
+use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+use milepost_cluster::metadata::{RootEntry, RootState};
+use milepost_cluster::zone::ZoneMapping;
+use milepost_security::{
     AclBinding, AclStore, Authorizer, AuthorizerMode, Caller, Operation, PatternType, PermissionType, Permissions,
     Principal, Resource, WILDCARD,
 };
-use crate::types::{LeaderEpoch, StorageClass, TopicId};
-use crate::zone::ZoneMapping;
+use milepost_types::{LeaderEpoch, StorageClass, TopicId};
+
+use crate::AdminConfig;
 
 pub fn admin_config() -> AdminConfig {
     AdminConfig {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use milepost_security::SaslError;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::sleep;
 
-use crate::api::RequestContext;
-use crate::protocol::ErrorCode;
-use crate::security::SaslError;
+use crate::RequestContext;
 
 /// Kafka's default for `connection.failed.authentication.delay.ms`.
 const FAILURE_DELAY: Duration = Duration::from_millis(100);

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::GroupService;
-use crate::coordinator::group::share::{ShareGroupRequest, ShareGroupResponse};
-use crate::metadata::SHARE_VERSION;
-use crate::protocol::ErrorCode;
-use crate::security::{Operation, Permissions, Resource};
+use milepost_cluster::metadata::SHARE_VERSION;
+use milepost_coordinator::group::share::{ShareGroupRequest, ShareGroupResponse};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::GroupService;
 
 /// Kafka's message for UNKNOWN_TOPIC_OR_PARTITION.
 pub const UNKNOWN_PARTITION_MESSAGE: &str = "This server does not host this topic-partition.";
@@ -47,7 +48,7 @@ impl ShareGroupSummary {
 impl GroupService {
     /// # Errors
     /// UNSUPPORTED_VERSION if the cluster's `share.version` is 0.
-    pub(in crate::api) fn check_share_groups_enabled(&self) -> Result<(), ShareGroupError> {
+    pub(crate) fn check_share_groups_enabled(&self) -> Result<(), ShareGroupError> {
         if SHARE_VERSION.level(&self.cluster.view()) == 0 {
             return Err((ErrorCode::UnsupportedVersion, String::new()));
         }
@@ -56,10 +57,7 @@ impl GroupService {
 
     /// # Errors
     /// This broker does not coordinate the group, or is not ready; or there is no share group with this id.
-    pub(in crate::api) async fn share_group_summary(
-        &self,
-        group_id: &str,
-    ) -> Result<ShareGroupSummary, ShareGroupError> {
+    pub(crate) async fn share_group_summary(&self, group_id: &str) -> Result<ShareGroupSummary, ShareGroupError> {
         self.summarize(group_id, ShareGroupRequest::Describe).await
     }
 
@@ -68,7 +66,7 @@ impl GroupService {
     ///
     /// # Errors
     /// This broker does not coordinate the group, or is not ready; or the group has another type.
-    pub(in crate::api) async fn share_group_or_create(
+    pub(crate) async fn share_group_or_create(
         &self,
         group_id: &str,
         create: bool,

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::streams_group_heartbeat_request as request;
+use milepost_cluster::metadata::{STREAMS_VERSION, is_internal};
+use milepost_coordinator::group::GroupError;
+use milepost_coordinator::group::streams::{Reply, StreamsRequest, check_topology};
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::group::streams::{InternalTopic, Role, Subtopology, Tasks, Topology};
+use milepost_wire::protocol::{ErrorCode, StrBytes, text};
 
-use crate::api::common::topic_names;
-use crate::api::{GroupService, RequestContext};
-use crate::coordinator::group::GroupError;
-use crate::coordinator::group::streams::{Reply, StreamsRequest, check_topology};
-use crate::metadata::{STREAMS_VERSION, is_internal};
-use crate::protocol::{ErrorCode, StrBytes, text};
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::group::streams::{InternalTopic, Role, Subtopology, Tasks, Topology};
+use crate::common::topic_names;
+use crate::{GroupService, RequestContext};
 
 /// Each task of a description repeats it.
 const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
 
 impl GroupService {
-    pub(in crate::api) async fn call_streams<T>(
+    pub(crate) async fn call_streams<T>(
         &self,
         group_id: &str,
         request: impl FnOnce(Reply<T>) -> StreamsRequest,

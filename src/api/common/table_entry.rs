@@ -4,12 +4,12 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use milepost_wire::protocol::ApiKey;
+use milepost_wire::server::ResponseFuture;
 
-use crate::api::common::permission_rules::RequiredPermission;
-use crate::api::common::throttle::ThrottleTime;
-use crate::api::{APIS, RequestContext};
-use crate::protocol::ApiKey;
-use crate::server::ResponseFuture;
+use crate::common::permission_rules::RequiredPermission;
+use crate::common::throttle::ThrottleTime;
+use crate::{APIS, RequestContext};
 
 /// One entry of [`APIS`].
 pub struct Api {
@@ -33,7 +33,7 @@ pub enum Handler {
 }
 
 impl Api {
-    pub(in crate::api) const fn new(
+    pub const fn new(
         key: ApiKey,
         versions: RangeInclusive<i16>,
         permissions: &'static [RequiredPermission],
@@ -44,11 +44,11 @@ impl Api {
         Api { key, versions, advertised_min, permissions, throttle_time, handler }
     }
 
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{:?}", self.key)
     }
 
-    pub(in crate::api) const fn advertised_from(self, advertised_min: i16) -> Api {
+    pub(crate) const fn advertised_from(self, advertised_min: i16) -> Api {
         Api { advertised_min, ..self }
     }
 }
@@ -61,8 +61,8 @@ pub fn find_api(key: i16) -> Option<&'static Api> {
 /// The handler `name::name`.
 macro_rules! handler {
     ($name:ident) => {
-        $crate::api::common::table_entry::Handler::Concurrent(|context, version, body| {
-            $crate::api::common::router::respond(async move { $name::$name(&context, version, body).await })
+        $crate::common::table_entry::Handler::Concurrent(|context, version, body| {
+            $crate::common::router::respond(async move { $name::$name(&context, version, body).await })
         })
     };
 }
@@ -70,19 +70,19 @@ macro_rules! handler {
 /// The handler `name::name`, which returns a future for the response.
 macro_rules! ordered_handler {
     ($name:ident) => {
-        $crate::api::common::table_entry::Handler::Ordered(|context, version, body| {
+        $crate::common::table_entry::Handler::Ordered(|context, version, body| {
             #[allow(clippy::async_yields_async, reason = "the inner future waits for the response")]
             Box::pin(async move {
                 let started = $name::$name(&context, version, body).await;
                 started.unwrap_or_else(|e| {
-                    $crate::api::common::router::respond::<$crate::batch::BufList>(async { Err(e) })
+                    $crate::common::router::respond::<milepost_wire::batch::BufList>(async { Err(e) })
                 })
             })
         })
     };
 }
 
-pub(in crate::api) use {handler, ordered_handler};
+pub(crate) use {handler, ordered_handler};
 
 #[cfg(test)]
 mod tests {
@@ -117,7 +117,7 @@ mod tests {
                 }
                 file.push(letter.to_ascii_lowercase());
             }
-            let path = format!("{}/src/api/{file}.rs", env!("CARGO_MANIFEST_DIR"));
+            let path = format!("{}/{file}.rs", env!("CARGO_MANIFEST_DIR"));
             let source = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{path}: {e}"));
             let documentation = format!("/// {name} (API {}", api.key as i16);
             assert!(source.contains(&documentation), "{path}: {documentation}");

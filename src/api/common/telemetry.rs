@@ -5,14 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 
+use milepost_cluster::dynamic_config::client_metrics::{
+    INTERVAL_MS_CONFIG, INTERVAL_MS_DEFAULT, METRICS_CONFIG, match_patterns,
+};
+use milepost_cluster::dynamic_config::pattern::ClientPattern;
+use milepost_cluster::dynamic_config::split_list;
+use milepost_cluster::metadata::{ConfigResourceId, Configs, RootState};
+use milepost_storage::crc32c;
 use uuid::Uuid;
 
-use crate::api::ClientInfo;
-use crate::dynamic_config::client_metrics::{INTERVAL_MS_CONFIG, INTERVAL_MS_DEFAULT, METRICS_CONFIG, match_patterns};
-use crate::dynamic_config::pattern::ClientPattern;
-use crate::dynamic_config::split_list;
-use crate::metadata::{ConfigResourceId, Configs, RootState};
-use crate::storage::crc32c;
+use crate::ClientInfo;
 
 /// Kafka's `telemetry.max.bytes`.
 pub const PUSH_BYTES_MAX: usize = 1024 * 1024;
@@ -81,9 +83,10 @@ fn matches_client(configs: &Configs, client: &ClientInfo, instance: Uuid) -> boo
 mod tests {
     use std::sync::Arc;
 
+    use milepost_cluster::metadata::RootEntry;
+    use milepost_wire::protocol::StrBytes;
+
     use super::*;
-    use crate::metadata::RootEntry;
-    use crate::protocol::StrBytes;
 
     fn client(software: &str) -> ClientInfo {
         ClientInfo {

@@ -1,7 +1,8 @@
 //! Writes the throttle time into encoded responses.
 
-use crate::api::Api;
-use crate::batch::BufList;
+use milepost_wire::batch::BufList;
+
+use crate::Api;
 
 /// Where a response has its throttle time (KIP-219).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +39,9 @@ mod tests {
     use bytes::Bytes;
     use kafka_protocol::messages::*;
     use kafka_protocol::protocol::{Decodable, Encodable};
+    use milepost_wire::protocol::{ApiKey, decode, encode};
 
-    use crate::api::find_api;
-    use crate::protocol::{ApiKey, decode, encode};
+    use crate::find_api;
 
     /// Whether the responses of every supported version have the throttle time, and all other fields are unchanged.
     fn has_throttle_time<T: Encodable + Decodable + Default + PartialEq + 'static>(

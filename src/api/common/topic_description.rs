@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 
 use kafka_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use milepost_cluster::metadata::{RootState, Topic, is_internal};
+use milepost_types::{BrokerId, LeaderEpoch, Partition, ShardId};
+use milepost_wire::protocol::metadata::{PartitionRun, TopicMetadata};
+use milepost_wire::protocol::{ErrorCode, StrBytes, TopicRef};
 
-use crate::api::common::partition_leaders::AdvertisedReplicas;
-use crate::api::common::topic_names;
-use crate::metadata::{RootState, Topic, is_internal};
-use crate::protocol::metadata::{PartitionRun, TopicMetadata};
-use crate::protocol::{ErrorCode, StrBytes, TopicRef};
-use crate::types::{BrokerId, LeaderEpoch, Partition, ShardId};
+use crate::common::partition_leaders::AdvertisedReplicas;
+use crate::common::topic_names;
 
 /// Describes topics for one client.
 pub struct TopicDescriber<'a, E> {
@@ -95,12 +95,12 @@ pub fn failed_topic(topic_ref: &TopicRef, code: ErrorCode) -> TopicMetadata {
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::MetadataResponse;
+    use milepost_cluster::metadata::RootEntry;
+    use milepost_types::TopicId;
+    use milepost_wire::protocol::{decode, metadata};
 
     use super::*;
-    use crate::api::common::{partition_leaders, sample};
-    use crate::metadata::RootEntry;
-    use crate::protocol::{decode, metadata};
-    use crate::types::TopicId;
+    use crate::common::{partition_leaders, sample};
 
     fn by_name(name: &'static str) -> TopicRef {
         TopicRef::Name(StrBytes::from_static_str(name))

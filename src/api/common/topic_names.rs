@@ -4,9 +4,10 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
-use crate::api::AdminError;
-use crate::metadata::RootState;
-use crate::protocol::StrBytes;
+use milepost_cluster::metadata::RootState;
+use milepost_wire::protocol::StrBytes;
+
+use crate::AdminError;
 
 const NAME_BYTES_MAX: usize = 249;
 
@@ -86,9 +87,10 @@ impl PartitionsByName {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::LeaderEpoch;
+
     use super::*;
-    use crate::api::common::sample;
-    use crate::types::LeaderEpoch;
+    use crate::common::sample;
 
     #[test]
     fn names_follow_kafkas_rules() {
@@ -108,7 +110,10 @@ mod tests {
         assert!(reject_collision(&view, "a_b_c").is_err());
         assert!(reject_collision(&view, "a.b_c").is_ok(), "the same name is another error");
         assert!(reject_collision(&view, "a-b-c").is_ok());
-        view.apply(crate::metadata::RootEntry::DeleteTopic { topic: sample::topic_id(1), epoch: LeaderEpoch(0) });
+        view.apply(milepost_cluster::metadata::RootEntry::DeleteTopic {
+            topic: sample::topic_id(1),
+            epoch: LeaderEpoch(0),
+        });
         assert!(reject_collision(&view, "a_b_c").is_ok());
     }
 

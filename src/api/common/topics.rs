@@ -7,17 +7,19 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use milepost_cluster::controller::create_missing_shards;
+use milepost_cluster::dynamic_config::{self, STORAGE_CLASS, topic_class};
+use milepost_cluster::metadata::{
+    ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic,
+};
+use milepost_shard::group::streams::InternalTopic;
+use milepost_types::TopicId;
+use milepost_wire::server::yield_after_long_poll;
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
-use crate::api::common::{internal_topics, replica_assignment, topic_names};
-use crate::api::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, PARTITIONS_MAX, REQUEST_TIMEOUT_MAX};
-use crate::controller::create_missing_shards;
-use crate::dynamic_config::{self, STORAGE_CLASS, topic_class};
-use crate::metadata::{ConfigResourceId, NewTopic, RootEntry, RootRejection, RootResponse, RootState, Topic};
-use crate::server::yield_after_long_poll;
-use crate::shard::group::streams::InternalTopic;
-use crate::types::TopicId;
+use crate::common::{internal_topics, replica_assignment, topic_names};
+use crate::{AdminConfig, AdminError, AdminService, CONCURRENT_TOPICS_MAX, PARTITIONS_MAX, REQUEST_TIMEOUT_MAX};
 
 /// Shortest timeout, also for requests with a timeout of zero.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -136,7 +138,7 @@ fn configs(
         topic_class::check_class(view, &config.storage_classes, class).map_err(AdminError::InvalidConfig)?;
     }
     // No broker has this id, so only the defaults of all brokers count.
-    let resolver = config.static_configs.resolver(view, crate::types::BrokerId(-1));
+    let resolver = config.static_configs.resolver(view, milepost_types::BrokerId(-1));
     topic_class::check_combination(view, resolver, configs).map_err(AdminError::InvalidConfig)
 }
 
@@ -191,7 +193,7 @@ impl AdminService {
     ///
     /// # Errors
     /// Too few replicas are assigned manually.
-    pub(in crate::api) fn with_enough_replicas(&self, new: NewTopic) -> Result<NewTopic, AdminError> {
+    pub(crate) fn with_enough_replicas(&self, new: NewTopic) -> Result<NewTopic, AdminError> {
         let needed = DEFAULT_REPLICAS as u16;
         let is_possible = self.cluster.view().brokers().count() >= DEFAULT_REPLICAS;
         if !self.auto_restore || !is_possible || new.replication_factor >= needed {
@@ -205,21 +207,13 @@ impl AdminService {
     }
 
     /// Proposes a change to the root shard, and waits until it is applied on this broker.
-    pub(in crate::api) async fn propose(
-        &self,
-        entry: RootEntry,
-        deadline: Instant,
-    ) -> Result<RootResponse, AdminError> {
+    pub async fn propose(&self, entry: RootEntry, deadline: Instant) -> Result<RootResponse, AdminError> {
         let timeout = deadline.saturating_duration_since(Instant::now());
         Ok(self.cluster.propose(entry, timeout).await?)
     }
 
     /// Creates the topic and waits until all partitions are live.
-    pub(in crate::api) async fn create_topic(
-        &self,
-        new: NewTopic,
-        deadline: Instant,
-    ) -> Result<Arc<Topic>, AdminError> {
+    pub async fn create_topic(&self, new: NewTopic, deadline: Instant) -> Result<Arc<Topic>, AdminError> {
         let id = new.id;
         let partitions = new.partitions;
         if new.assignments.is_empty() {
@@ -232,11 +226,7 @@ impl AdminService {
 
     /// Creates the missing shards. Without any, the root shard would reject a topic too. But clients retry automatic topic
     /// creation, and each attempt would add an entry to its log.
-    pub(in crate::api) async fn wait_for_shards(
-        &self,
-        replication_factor: u16,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
+    pub(crate) async fn wait_for_shards(&self, replication_factor: u16, deadline: Instant) -> Result<(), AdminError> {
         let created = async {
             loop {
                 create_missing_shards(&self.cluster, replication_factor).await;
@@ -255,7 +245,7 @@ impl AdminService {
     }
 
     /// Waits until the topic has this many live partitions.
-    pub(in crate::api) async fn wait_until_live(
+    pub(crate) async fn wait_until_live(
         &self,
         id: TopicId,
         partitions: i32,
@@ -280,10 +270,10 @@ impl AdminService {
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopicConfig};
+    use milepost_wire::protocol::{ErrorCode, StrBytes};
 
     use super::*;
-    use crate::api::common::sample;
-    use crate::protocol::{ErrorCode, StrBytes};
+    use crate::common::sample;
 
     fn requested(name: &'static str, partitions: i32, factor: i16) -> CreatableTopic {
         let name = StrBytes::from_static_str(name).into();

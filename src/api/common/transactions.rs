@@ -2,31 +2,32 @@
 
 use std::sync::Arc;
 
-use crate::api::AdminService;
-use crate::api::common::producer_order::ProducerOrder;
-use crate::commit::store_transaction;
-use crate::coordinator::transaction::state_machine::{TransactionRequest, TransactionResponse};
-use crate::coordinator::transaction::{TransactionConfig, TransactionCoordinators};
-use crate::coordinator::{coordinator_partition, wait_for_coordinator_read};
-use crate::journal::Flush;
-use crate::metadata::{Cluster, TRANSACTION_STATE};
-use crate::produce::VerifyTransaction;
-use crate::protocol::ErrorCode;
-use crate::replica::{LocalShard, LocalShards};
-use crate::shard::transaction::TransactionState;
-use crate::simulated::has_mutant;
-use crate::types::{FormatLevel, Partition, Producer, ShardId};
+use milepost_base::simulated::has_mutant;
+use milepost_cluster::journal::Flush;
+use milepost_cluster::metadata::{Cluster, TRANSACTION_STATE};
+use milepost_cluster::replica::{LocalShard, LocalShards};
+use milepost_coordinator::transaction::state_machine::{TransactionRequest, TransactionResponse};
+use milepost_coordinator::transaction::{TransactionConfig, TransactionCoordinators};
+use milepost_coordinator::{coordinator_partition, wait_for_coordinator_read};
+use milepost_records::commit::store_transaction;
+use milepost_records::produce::VerifyTransaction;
+use milepost_shard::transaction::TransactionState;
+use milepost_types::{FormatLevel, Partition, Producer, ShardId};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::AdminService;
+use crate::common::producer_order::ProducerOrder;
 
 /// The parts of the broker that the transaction APIs use.
 pub struct TransactionService {
-    pub(in crate::api) cluster: Cluster,
-    pub(in crate::api) shards: Arc<LocalShards>,
-    pub(in crate::api) admin: Arc<AdminService>,
-    pub(in crate::api) coordinators: Arc<TransactionCoordinators>,
+    pub cluster: Cluster,
+    pub shards: Arc<LocalShards>,
+    pub admin: Arc<AdminService>,
+    pub coordinators: Arc<TransactionCoordinators>,
     /// Reaches the coordinators of other brokers.
-    pub(in crate::api) verifier: Arc<dyn VerifyTransaction>,
-    pub(in crate::api) config: TransactionConfig,
-    pub(in crate::api) order: ProducerOrder,
+    pub verifier: Arc<dyn VerifyTransaction>,
+    pub config: TransactionConfig,
+    pub order: ProducerOrder,
 }
 
 impl TransactionService {
@@ -43,7 +44,7 @@ impl TransactionService {
 
     /// Sends a request to the coordinator of a transactional id. The response is NOT_COORDINATOR if that is another
     /// broker.
-    pub(in crate::api) async fn call(&self, id: &str, request: TransactionRequest) -> TransactionResponse {
+    pub async fn call(&self, id: &str, request: TransactionRequest) -> TransactionResponse {
         match self.locate(id) {
             Ok((shard, partition)) => self.coordinators.call(shard, partition, id, request).await,
             Err(error) => TransactionResponse::Failed(error),
@@ -51,7 +52,7 @@ impl TransactionService {
     }
 
     /// Like [`TransactionService::call`]. Repeats the request with a new producer id if the coordinator needs one.
-    pub(in crate::api) async fn call_with_producer_id(
+    pub(crate) async fn call_with_producer_id(
         &self,
         id: &str,
         request: impl Fn(Option<i64>) -> TransactionRequest,
@@ -67,7 +68,7 @@ impl TransactionService {
     }
 
     /// Before a commit: has the journals upload the transaction's records. If some are lost, it can only be aborted.
-    pub(in crate::api) async fn store_records(&self, id: &str, producer: Producer) -> Result<(), ErrorCode> {
+    pub(crate) async fn store_records(&self, id: &str, producer: Producer) -> Result<(), ErrorCode> {
         let (shard, partition) = self.locate(id)?;
         let shard = self.shards.get(shard).ok_or(ErrorCode::NotCoordinator)?;
         // Only a ready leader is sure to have all partitions of the transaction.
@@ -92,7 +93,7 @@ impl TransactionService {
     }
 
     /// The Raft term of the transactional id's shard, if this broker has a replica of it.
-    pub(in crate::api) fn coordinator_term(&self, id: &str) -> Option<u64> {
+    pub(crate) fn coordinator_term(&self, id: &str) -> Option<u64> {
         let (shard, _) = self.locate(id).ok()?;
         Some(self.shards.get(shard)?.group.leadership().borrow().term)
     }
@@ -112,7 +113,7 @@ impl TransactionService {
     ///
     /// # Errors
     /// As [`wait_for_coordinator_read`].
-    pub(in crate::api) async fn read_shard(&self, id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
+    pub(crate) async fn read_shard(&self, id: &str) -> Result<(Arc<LocalShard>, Partition), ErrorCode> {
         let (shard, partition) = self.locate(id)?;
         let shard = self.shards.get(shard).ok_or(ErrorCode::NotCoordinator)?;
         wait_for_coordinator_read(&shard, self.cluster.node_id()).await?;

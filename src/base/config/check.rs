@@ -1,6 +1,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use milepost_security::Authorizer;
+use milepost_types::{BrokerId, NodeId};
 use url::Url;
 
 use super::listeners::client_listeners;
@@ -10,8 +12,6 @@ use super::{
     HostPort, HumanDuration, InternalTls, LogFormat, PartialConfig, StoreUrl, StoreUrls, ZoneCidr, console, log_filter,
     memory,
 };
-use crate::security::Authorizer;
-use crate::types::{BrokerId, NodeId};
 
 const MIB: usize = 1024 * 1024;
 

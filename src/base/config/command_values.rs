@@ -4,10 +4,10 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
+use milepost_types::{Timestamp, input};
 
 use super::ByteSize;
 use crate::runtime::now_ms;
-use crate::types::{Timestamp, input};
 
 const DAY_MS: i64 = 86_400_000;
 /// A time of day that is less ahead may be that of today, from another clock.
@@ -38,40 +38,40 @@ impl FromStr for PointInTime {
 }
 
 /// The name without `User:`.
-pub(crate) fn user(text: &str) -> Result<String, &'static str> {
+pub fn user(text: &str) -> Result<String, &'static str> {
     name(text.split_once(':').filter(|(kind, _)| input::is_keyword(kind, "User")).map_or(text, |(_, name)| name))
 }
 
 /// Rejects an empty name, which usually comes from a variable of the shell that is not set.
-pub(crate) fn name(text: &str) -> Result<String, &'static str> {
+pub fn name(text: &str) -> Result<String, &'static str> {
     Some(input::trim(text).to_owned()).filter(|name| !name.is_empty()).ok_or("must not be empty")
 }
 
-pub(crate) fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+pub fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').and_then(|(key, value)| Some((name(key).ok()?, input::trim(value).to_owned())));
     pair.ok_or("expected KEY=VALUE")
 }
 
 /// A size, with or without `/s`.
-pub(crate) fn byte_rate(text: &str) -> Result<ByteSize, &'static str> {
+pub fn byte_rate(text: &str) -> Result<ByteSize, &'static str> {
     // These are usually bits.
     let has_bits = ["Kb/", "Mb/", "Gb/"].iter().any(|unit| text.contains(unit));
     let size = without_per_second(text).parse().ok().filter(|_| !has_bits);
     size.ok_or("expected bytes per second, such as 10MB or 10MiB/s")
 }
 
-pub(crate) fn without_per_second(text: &str) -> &str {
+pub fn without_per_second(text: &str) -> &str {
     let is_second = |unit: &str| ["s", "sec", "second"].iter().any(|known| input::is_keyword(unit, known));
     input::trim(text.split_once('/').filter(|(_, unit)| is_second(unit)).map_or(text, |(amount, _)| amount))
 }
 
 /// Whether a duration has the unit `M`, which may be meant as minutes or as months.
-pub(crate) fn has_ambiguous_unit(text: &str) -> bool {
+pub fn has_ambiguous_unit(text: &str) -> bool {
     text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
 }
 
 /// `None` if the text is no duration.
-pub(crate) fn duration(text: &str) -> Result<Option<Duration>, &'static str> {
+pub fn duration(text: &str) -> Result<Option<Duration>, &'static str> {
     if has_ambiguous_unit(text) {
         return Err("the unit M is ambiguous: write min or months");
     }
@@ -102,7 +102,7 @@ fn recent_time(text: &str, now: Timestamp) -> Option<Timestamp> {
     (age < DAY_MS - CLOCK_ERROR_MS).then_some(now - age)
 }
 
-pub(crate) fn timestamp(text: &str) -> Option<Timestamp> {
+pub fn timestamp(text: &str) -> Option<Timestamp> {
     // Numbers of other lengths are more likely seconds, microseconds or offsets.
     if let Ok(milliseconds) = text.parse() {
         return (text.len() == 13).then_some(milliseconds);

@@ -1,9 +1,9 @@
 use std::fs;
 
 use clap::Args;
+use milepost_types::StorageClass;
 
 use super::*;
-use crate::types::StorageClass;
 
 /// Loads the configuration from flags, environment variables and the text of a file.
 pub(super) fn load(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>) -> Result<Config, ConfigError> {

@@ -39,7 +39,7 @@ pub(super) fn login_lifetime(settings: &PartialConfig) -> Result<Duration, Confi
 
 impl Config {
     /// The listener of `console_token_listener`, if it has OAUTHBEARER.
-    pub(crate) fn token_listener(&self) -> Option<&ListenerConfig> {
+    pub fn token_listener(&self) -> Option<&ListenerConfig> {
         let name = self.console_token_listener.as_ref()?;
         let listener = self.client_listeners.iter().find(|own| own.name.eq_ignore_ascii_case(name))?;
         listener.sasl.as_ref()?.tokens.is_some().then_some(listener)

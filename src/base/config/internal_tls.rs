@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use milepost_security::AuthorizerMode;
 use serde::Deserialize;
 
 use super::{Config, ConfigError, PartialConfig};
-use crate::security::AuthorizerMode;
 
 /// Whether connections between brokers use TLS.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
@@ -37,7 +37,7 @@ impl InternalTls {
     }
 
     /// Returns `None` if TLS is off. The files may be set nevertheless.
-    pub(crate) fn new(
+    pub fn new(
         mode: InternalTlsMode,
         certificate: Option<PathBuf>,
         key: Option<PathBuf>,
@@ -56,7 +56,7 @@ impl InternalTls {
     }
 
     /// The refusal of a broker that enforces ACLs while its internal port would accept callers without a certificate.
-    pub(crate) fn required(cause: &str) -> ConfigError {
+    pub fn required(cause: &str) -> ConfigError {
         let reason = format!(
             "must be \"require\" with authorizer = \"acl\", because {cause}, and ACLs do not apply on the internal port. \
              See \"Connections between brokers\" in security.md"
@@ -70,7 +70,7 @@ impl Config {
     ///
     /// # Errors
     /// The broker enforces ACLs, but could not close its internal port.
-    pub(crate) fn check_internal_port(&self) -> Result<(), ConfigError> {
+    pub fn check_internal_port(&self) -> Result<(), ConfigError> {
         let has_seeds = self.seeds.iter().any(|seed| *seed != self.internal_advertise);
         match &self.internal_tls {
             _ if self.authorizer.mode != AuthorizerMode::Acl => Ok(()),
@@ -80,12 +80,12 @@ impl Config {
         }
     }
 
-    pub(crate) fn own_certificates_dir(&self) -> PathBuf {
+    pub fn own_certificates_dir(&self) -> PathBuf {
         self.data_dir.join("internal-tls")
     }
 
     /// The files that a single broker creates for itself if it enforces ACLs and has no configured certificate.
-    pub(crate) fn own_internal_tls(&self) -> Option<InternalTls> {
+    pub fn own_internal_tls(&self) -> Option<InternalTls> {
         let dir = self.own_certificates_dir();
         (self.authorizer.mode == AuthorizerMode::Acl && self.internal_tls.is_none()).then(|| InternalTls {
             is_required: true,

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::Deserialize;
 
 use super::HostPort;
+use super::values::listen_address;
 
 /// How the clients of a listener connect. The names are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +68,7 @@ impl FromStr for ListenerAddress {
         if name.is_empty() {
             return Err("the name of the listener is missing".to_owned());
         }
-        Ok(ListenerAddress { name: name.to_uppercase(), address: HostPort::parse_listen(address)? })
+        Ok(ListenerAddress { name: name.to_uppercase(), address: listen_address(address)? })
     }
 }
 
@@ -129,7 +130,7 @@ mod tests {
         let parse = |text: &str| text.parse::<ListenerAddress>();
         let parsed = parse("inside://[::1]:9092").unwrap();
         assert_eq!((parsed.name.as_str(), parsed.address.to_string().as_str()), ("INSIDE", "[::1]:9092"));
-        assert_eq!(parse("PLAINTEXT://:9092").unwrap().address, HostPort::parse_listen(":9092").unwrap());
+        assert_eq!(parse("PLAINTEXT://:9092").unwrap().address, listen_address(":9092").unwrap());
         for text in ["", "h:1", "://h:1", "A://h", "A:h:1", "A://"] {
             assert!(parse(text).is_err(), "{text}");
         }

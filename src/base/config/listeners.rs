@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use milepost_security::SaslMechanism;
 use serde::Deserialize;
 
 use super::check::{advertised_address, conflict, invalid, loopback, require};
@@ -13,7 +14,6 @@ use super::{
     ConfigError, HostPort, HumanDuration, ListenerAddress, PartialConfig, SecurityProtocol, SslClientAuth, TlsVersion,
     TokenConfig,
 };
-use crate::security::SaslMechanism;
 
 /// A listener for clients.
 #[derive(Debug, Clone, PartialEq, Eq)]

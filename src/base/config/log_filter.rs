@@ -1,8 +1,7 @@
 //! The setting `log_filter`. Its library takes every unknown word for a module, and then logs only that module.
 
+use milepost_types::input;
 use tracing::level_filters::LevelFilter;
-
-use crate::types::input;
 
 /// Trims all parts, and accepts `warning` for `warn`.
 pub(super) fn normalize(filter: &str) -> String {

@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-pub(crate) const UNEXPANDED: &str = "seems to have a variable that was not expanded, and is used literally";
-pub(crate) const SHELL_PATTERN: &str = "is a regular expression: write .* for any text, as in 'orders.*'";
+pub const UNEXPANDED: &str = "seems to have a variable that was not expanded, and is used literally";
+pub const SHELL_PATTERN: &str = "is a regular expression: write .* for any text, as in 'orders.*'";
 
 /// The forms of shells, Kubernetes, templates and Windows. URLs encode braces.
 static VARIABLE: LazyLock<Regex> =
@@ -22,16 +22,16 @@ fn expression(text: &str) -> Regex {
     Regex::new(text).expect("the expression is valid")
 }
 
-pub(crate) fn has_variable(text: &str) -> bool {
+pub fn has_variable(text: &str) -> bool {
     text.contains(['$', '{', '%']) && VARIABLE.is_match(text)
 }
 
-pub(crate) fn is_topic_character(c: char) -> bool {
+pub fn is_topic_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')
 }
 
 /// Finds `orders*`, which as a regular expression matches `order`, but not `orders-eu`.
-pub(crate) fn is_shell_pattern(text: &str) -> bool {
+pub fn is_shell_pattern(text: &str) -> bool {
     text.match_indices('*').any(|(position, _)| {
         let mut before = text[..position].chars().rev();
         !matches!((before.next(), before.next()), (Some('.' | ')' | ']' | '}' | '\\'), _) | (_, Some('\\')))
@@ -39,7 +39,7 @@ pub(crate) fn is_shell_pattern(text: &str) -> bool {
 }
 
 /// For a group, a transactional id or a client id.
-pub(crate) fn of_name(name: &str) -> Option<&'static str> {
+pub fn of_name(name: &str) -> Option<&'static str> {
     // Subjects and client ids with a zone have commas too.
     if name.contains([',', ';']) && !name.contains('=') {
         Some("is one name, not a list: give each name separately")
@@ -55,7 +55,7 @@ pub(crate) fn of_name(name: &str) -> Option<&'static str> {
 }
 
 /// For a name without `User:`.
-pub(crate) fn of_user(name: &str) -> Option<&'static str> {
+pub fn of_user(name: &str) -> Option<&'static str> {
     if name.contains('=') && OTHER_SUBJECT.is_match(name) {
         Some("matches no certificate: a subject has the form CN=a,OU=b (RFC 2253)")
     } else if name.contains("User:") || name.contains(";CN=") || (name.contains(' ') && !name.contains('=')) {
@@ -70,7 +70,7 @@ pub(crate) fn of_user(name: &str) -> Option<&'static str> {
 }
 
 /// For a region of AWS. Other servers accept other names.
-pub(crate) fn of_region(region: &str) -> Option<String> {
+pub fn of_region(region: &str) -> Option<String> {
     if let Some(zone) = ZONE.captures(region) {
         let meant = zone.get(1).map_or("its region, such as eu-west-1".into(), |region| region.as_str().to_owned());
         return Some(format!("the region {region:?} is a zone: write {meant}"));
@@ -80,12 +80,12 @@ pub(crate) fn of_region(region: &str) -> Option<String> {
 }
 
 /// Whether the SDK of AWS sends its requests for S3 to another server.
-pub(crate) fn has_endpoint_variable() -> bool {
-    ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"].into_iter().any(|name| crate::types::input::variable(name).is_some())
+pub fn has_endpoint_variable() -> bool {
+    ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"].into_iter().any(|name| milepost_types::input::variable(name).is_some())
 }
 
 /// For the topic of an ACL.
-pub(crate) fn of_topic(name: &str) -> Option<&'static str> {
+pub fn of_topic(name: &str) -> Option<&'static str> {
     (name != "*" && !name.chars().all(is_topic_character))
         .then_some("matches no topic: their names have only letters, digits, '.', '_' and '-'")
 }

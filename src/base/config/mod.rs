@@ -10,8 +10,7 @@
 //! - **Never**: starts components, listens on sockets, or derives defaults from other brokers.
 
 mod check;
-pub(crate) mod command_values;
-mod connection_args;
+pub mod command_values;
 mod console;
 mod effective;
 mod internal_tls;
@@ -20,10 +19,10 @@ mod listeners;
 mod log_filter;
 mod machine;
 mod memory;
-pub(crate) mod mistakes;
+pub mod mistakes;
 mod parse;
 mod prices;
-pub(crate) mod reference;
+pub mod reference;
 mod settings;
 mod sources;
 mod store_scope;
@@ -45,19 +44,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use command_values::PointInTime;
-pub(crate) use connection_args::{COMMAND_CONFIG_VARIABLE, broker_address, path, sasl_mechanism};
-pub use connection_args::{ClientSecurityArgs, HostPort};
 pub use effective::{EffectiveSetting, SettingSource, is_per_broker};
 pub use internal_tls::{InternalTls, InternalTlsMode};
 pub use listener_values::{ListenerAddress, ListenerValue, SecurityProtocol, SslClientAuth, TlsVersion};
 pub use listeners::{
     ClientCertificates, ListenerConfig, ListenerSaslConfig, ListenerSettings, ListenerTlsConfig, PasswordFiles,
 };
+pub use milepost_connection::{ClientSecurityArgs, HostPort, broker_address, path, sasl_mechanism};
 pub use prices::{Cloud, Prices, StorePrices};
 pub use reference::markdown_reference;
 pub use settings::{PartialConfig, ServeArgs};
-pub(crate) use sources::{is_service_link, similar_setting};
-pub(crate) use store_scope::StoreScope;
+pub use sources::{is_service_link, similar_setting};
+pub use store_scope::StoreScope;
 pub use tokens::TokenConfig;
 pub use values::{
     ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HumanDuration, LogFormat, StoreUrl, StoreUrls,
@@ -65,14 +63,15 @@ pub use values::{
 };
 pub use version::{COMMIT, VERSION, version_and_commit};
 
+use milepost_security::Authorizer;
+use milepost_types::{BrokerId, NodeId};
+
 use crate::config::effective::SettingSources;
 use crate::config::machine::MachineLimits;
 use crate::config::parse::Setting;
-use crate::security::Authorizer;
-use crate::types::{BrokerId, NodeId};
 
 /// Prefix of all environment variables with settings.
-pub(crate) const ENVIRONMENT_PREFIX: &str = "MILEPOST_";
+pub const ENVIRONMENT_PREFIX: &str = "MILEPOST_";
 
 /// The validated configuration of `milepost serve`. The settings are documented in [`PartialConfig`].
 #[derive(Debug, Clone, PartialEq)]
@@ -198,7 +197,7 @@ pub struct CacheDiskConfig {
 impl CacheDiskConfig {
     /// The disk tier evicts whole blocks, and keeps a file open for each. So a larger tier has larger blocks: there are at most
     /// 256 up to 1 TiB, where they reach the largest size that foyer can address. A part of an object must fit into one.
-    pub(crate) fn block_bytes(capacity_bytes: usize) -> usize {
+    pub fn block_bytes(capacity_bytes: usize) -> usize {
         capacity_bytes.div_ceil(256).next_power_of_two().clamp(16 << 20, 4 << 30)
     }
 }
@@ -224,7 +223,7 @@ impl Config {
     }
 
     /// Values that are probably mistakes, for a configuration from [`Config::load`].
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         [
             warnings::find(self, &environment()),
             warnings::of_files(self),

@@ -11,16 +11,17 @@ use std::str::FromStr;
 use clap::builder::{OsStringValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, ArgAction, Command, ValueEnum};
 use ipnet::IpNet;
+use milepost_security::{AuthorizerMode, Principal, SaslMechanism};
+use milepost_types::input;
 use serde::{Deserialize, Deserializer};
 
 use super::text::SettingText;
+use super::values::listen_address;
 use super::{
     ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode,
     ListenerAddress, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias,
     ZoneCidr, ZoneListener,
 };
-use crate::security::{AuthorizerMode, Principal, SaslMechanism};
-use crate::types::input;
 
 /// The type of a setting. Errors show a correct form.
 pub(super) trait Setting: SettingText + Clone + Send + Sync + 'static {
@@ -178,7 +179,7 @@ impl Setting for bool {
 
 impl Setting for HostPort {
     fn parse(text: &str) -> Result<Self, String> {
-        HostPort::parse_listen(text)
+        listen_address(text)
     }
 
     /// Lists have the addresses of other brokers, which need a host.

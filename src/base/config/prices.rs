@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use milepost_types::input;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::{ConfigError, StoreUrls};
-use crate::types::input;
 
 /// The "GB" of price lists is a GiB.
 const GIB_PER_GB: f64 = 1e9 / (1u64 << 30) as f64;
@@ -91,7 +91,7 @@ impl Prices {
     }
 
     /// Replaces the prices that the file has.
-    pub(crate) fn with_file(self, path: Option<&Path>) -> Result<Prices, ConfigError> {
+    pub fn with_file(self, path: Option<&Path>) -> Result<Prices, ConfigError> {
         let Some(path) = path else { return Ok(self) };
         let prices = input::read_text(path).map_err(|e| e.to_string()).and_then(|text| self.with_toml(&text));
         prices.map_err(|reason| ConfigError::Invalid {

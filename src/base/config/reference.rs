@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn the_page_in_docs_is_up_to_date() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md")).unwrap();
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md")).unwrap();
         assert!(page == markdown_reference(), "run `cargo run -- config reference > docs/configuration.md`");
     }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use ipnet::IpNet;
+use milepost_security::{AuthorizerMode, Principal, SaslMechanism};
 use serde::Deserialize;
 
 use super::parse::{self, FlagParser, Setting};
@@ -13,7 +14,6 @@ use super::{
     ListenerAddress, ListenerSettings, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion,
     ZoneAlias, ZoneCidr, ZoneListener,
 };
-use crate::security::{AuthorizerMode, Principal, SaslMechanism};
 
 /// Hides a `Vec` from the macro of clap, which would parse its items.
 type Single<T> = T;

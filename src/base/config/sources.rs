@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
+use milepost_types::input;
 
 use super::{ConfigError, ENVIRONMENT_PREFIX, PartialConfig, ServeArgs};
-use crate::types::input;
 
 /// An empty zone means none. An empty issuer or audience must not disable the check of tokens.
 const MAY_BE_EMPTY: [&str; 3] = ["zone", "sasl-oauthbearer-expected-issuer", "sasl-oauthbearer-expected-audience"];
@@ -100,7 +100,7 @@ pub(super) fn from_environment(
 }
 
 /// Whether Kubernetes has set this variable for a Service whose name begins with `milepost`.
-pub(crate) fn is_service_link(variable: &str, value: &str) -> bool {
+pub fn is_service_link(variable: &str, value: &str) -> bool {
     let has_port_number = variable.split("_PORT_").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
     has_port_number
         || variable.ends_with("_SERVICE_HOST")
@@ -158,7 +158,7 @@ fn file_error(text: &str, error: &toml::de::Error) -> String {
 }
 
 /// The setting for a key that is written like a flag, a variable or a property of Kafka.
-pub(crate) fn similar_setting(key: &str) -> Option<&'static str> {
+pub fn similar_setting(key: &str) -> Option<&'static str> {
     let key = key.trim_start_matches(ENVIRONMENT_PREFIX).to_lowercase().replace(['.', '-'], "_");
     let key =
         ["_ms", "_minutes", "_enable"].into_iter().fold(key.trim_matches('_'), |key, end| key.trim_end_matches(end));

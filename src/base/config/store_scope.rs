@@ -10,7 +10,7 @@ use super::Config;
 /// The smallest one is the least.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum StoreScope {
+pub enum StoreScope {
     /// In the data directory, or in memory.
     Broker,
     Zone,
@@ -22,7 +22,7 @@ pub(crate) enum StoreScope {
 
 impl Config {
     /// Reads the file system.
-    pub(crate) fn store_scope(&self) -> StoreScope {
+    pub fn store_scope(&self) -> StoreScope {
         let is_known = |url: &Url| matches!(url.scheme(), "s3" | "gs");
         if self.has_store_in(&self.data_dir) || self.store.all().any(|url| url.scheme() == "memory") {
             StoreScope::Broker
@@ -36,7 +36,7 @@ impl Config {
     }
 
     /// The id of a zone that has the regional bucket, or without which the zonal buckets have no majority.
-    pub(crate) fn store_zone(&self) -> Option<&str> {
+    pub fn store_zone(&self) -> Option<&str> {
         let zones = || self.store.zonal.values().filter_map(zone_id);
         let is_needed = |zone: &&str| zones().filter(|other| other == zone).count() * 2 >= self.store.zonal.len();
         self.store.regional.as_ref().and_then(zone_id).or_else(|| zones().find(is_needed))

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use milepost_security::{AuthorizerMode, Principal, SaslMechanism};
 
 use super::{
     ByteSize, DirectReadMode, GroupAssignor, GroupMigrationPolicy, HostPort, HumanDuration, InternalTlsMode,
     ListenerAddress, ListenerValue, LogFormat, SecurityProtocol, SslClientAuth, StoreUrl, TlsVersion, ZoneAlias,
     ZoneCidr, ZoneListener,
 };
-use crate::security::{AuthorizerMode, Principal, SaslMechanism};
 
 const HIDDEN: &str = "***";
 

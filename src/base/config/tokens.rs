@@ -1,10 +1,10 @@
 //! Tokens of clients that authenticate with OAUTHBEARER.
 
+use milepost_security::TokenRules;
 use url::Url;
 
 use super::check::{invalid, require};
 use super::{ConfigError, ListenerSettings};
-use crate::security::TokenRules;
 
 /// The tokens that a listener accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]

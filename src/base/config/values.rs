@@ -6,33 +6,23 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
+use milepost_types::{StorageClass, input};
 use serde::Deserialize;
 use url::{Host, Url};
 
 use super::HostPort;
 use super::machine::wildcard_host;
 use super::text::without_secrets;
-use crate::types::{StorageClass, input};
+
+/// Also accepts `:port` for all addresses of this machine.
+pub(super) fn listen_address(text: &str) -> Result<HostPort, String> {
+    let text = input::trim(text);
+    let host = if text.starts_with(':') { wildcard_host() } else { "" };
+    format!("{host}{text}").parse()
+}
 
 /// More zones than any cloud region has.
 const ZONES_MAX: usize = 16;
-
-impl HostPort {
-    /// Also accepts `:port` for all addresses of this machine.
-    pub(super) fn parse_listen(text: &str) -> Result<HostPort, String> {
-        let text = input::trim(text);
-        let host = if text.starts_with(':') { wildcard_host() } else { "" };
-        format!("{host}{text}").parse()
-    }
-
-    pub(super) fn is_wildcard(&self) -> bool {
-        self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
-    }
-
-    pub fn is_loopback(&self) -> bool {
-        self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-    }
-}
 
 /// A number of bytes: `1048576`, `4MiB`, `1.5 GiB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -165,7 +155,7 @@ impl FromStr for ZoneListener {
         if zone.trim().is_empty() {
             return Err("the name of the zone is missing".to_owned());
         }
-        let listen = HostPort::parse_listen(listen)?;
+        let listen = listen_address(listen)?;
         let advertise: HostPort = advertise.trim().parse()?;
         if advertise.is_wildcard() {
             return Err(format!("clients cannot connect to {advertise}: add @ and an address to advertise"));
@@ -279,7 +269,7 @@ impl StoreUrls {
     }
 
     /// Whether `text`, in the format of the `--store` flag, names the same buckets.
-    pub(crate) fn is_same_as(&self, text: &str) -> bool {
+    pub fn is_same_as(&self, text: &str) -> bool {
         let urls: Result<Vec<StoreUrl>, String> = text.split(',').map(str::parse).collect();
         let is_same = |other: StoreUrls| {
             self.zonal.keys().eq(other.zonal.keys()) && self.all().map(place).eq(other.all().map(place))
@@ -370,7 +360,7 @@ macro_rules! try_from_string {
     };
 }
 
-try_from_string!(HostPort, HumanDuration, ZoneCidr, ZoneListener, ZoneAlias);
+try_from_string!(HumanDuration, ZoneCidr, ZoneListener, ZoneAlias);
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,8 @@
 //! Values that are valid, but probably mistakes. A broker starts with them.
 
+use milepost_types::input;
+
 use super::{ByteSize, Config, ENVIRONMENT_PREFIX, SettingSource, log_filter, mistakes};
-use crate::types::input;
 
 /// 30.44 days, as in humantime.
 const MONTH_SECONDS: u64 = 2_630_016;

@@ -1,7 +1,8 @@
 //! Settings that are set, but have no effect because of other ones.
 
+use milepost_security::AuthorizerMode;
+
 use super::{Config, ListenerConfig, SettingSource};
-use crate::security::AuthorizerMode;
 
 /// The console has no settings of its own for these.
 const SHARED_WITH_CONSOLE: [&str; 6] = [

@@ -1,31 +1,19 @@
-//! The shared parts of the Kafka clients in commands and mirrors: addresses, TLS and SASL, and common requests.
-//!
-//! - **In**: flags, variables, and files with the properties of Kafka's clients.
-//! - **Out**: a [`Connection`], and from it the configuration of a [`milepost_client::Client`]; [`requests`] for it.
-//! - **Promises**: errors contain no passwords. The file of a mirror's source is read without any variable.
-//! - **Never**: sends a request.
+//! What the Kafka clients in commands and mirrors share: the configuration of a [`milepost_client::Client`], and [`requests`] for it.
 
-mod connection;
-mod iam_options;
-mod known_keys;
-pub(crate) mod partitioner;
-mod prompt;
-mod properties;
-pub(crate) mod requests;
+pub mod partitioner;
+pub mod requests;
 
 use std::io;
 
 use futures::future::BoxFuture;
 use milepost_client::{ClientConfig, Connector, Stream};
 
-pub(crate) use connection::{Connection, password_from, read_password};
-pub(crate) use iam_options::IamOptions;
-pub(crate) use properties::Properties;
+pub use milepost_connection::{Connection, IamOptions, Properties, password_from, read_password};
 
 use crate::runtime::net::TcpStream;
 
 /// Brokers that are cut off still respond to this client, so that an operator can examine them.
-pub(crate) const COMMAND_CLIENT_ID: &str = "milepost-cli";
+pub const COMMAND_CLIENT_ID: &str = "milepost-cli";
 
 /// Uses the simulated network in the simulation.
 struct RuntimeConnector;
@@ -40,10 +28,8 @@ impl Connector for RuntimeConnector {
     }
 }
 
-impl Connection {
-    pub fn client_config(&self) -> ClientConfig {
-        let mut config = ClientConfig::new(&self.client_id, RuntimeConnector);
-        (config.tls, config.login) = (self.tls.clone(), self.login.clone());
-        config
-    }
+pub fn client_config(connection: &Connection) -> ClientConfig {
+    let mut config = ClientConfig::new(&connection.client_id, RuntimeConnector);
+    (config.tls, config.login) = (connection.tls.clone(), connection.login.clone());
+    config
 }

@@ -1,6 +1,6 @@
 //! The partition of a key, as in Kafka's Java producer.
 
-pub(crate) fn partition_of(key: &[u8], partitions: usize) -> usize {
+pub fn partition_of(key: &[u8], partitions: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % partitions
 }
 

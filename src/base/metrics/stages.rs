@@ -1,10 +1,10 @@
 use std::array;
 use std::time::Duration;
 
+use milepost_types::StorageClass;
 use serde::{Deserialize, Serialize};
 
 use crate::metrics::{Histogram, HistogramSnapshot, RequestTrace};
-use crate::types::StorageClass;
 
 /// The stages of a Produce request, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

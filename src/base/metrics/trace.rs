@@ -2,10 +2,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use milepost_types::StorageClass;
 use tokio::time::Instant;
 
 use crate::metrics::{FetchStage, ProduceStage};
-use crate::types::StorageClass;
 
 tokio::task_local! {
     static CURRENT: Arc<RequestTrace>;
@@ -49,7 +49,7 @@ impl RequestTrace {
     }
 
     /// The time since the start of the current request; zero without one.
-    pub(crate) fn current_age() -> Duration {
+    pub fn current_age() -> Duration {
         CURRENT.try_with(|trace| trace.started.elapsed()).unwrap_or_default()
     }
 

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId, PeerIdentity, RaftNode};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{FormatLevel, ShardId};
 use tokio::time::{Instant, sleep};
-
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{FormatLevel, ShardId};
 
 /// Who may send a kind of request, if callers have certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,7 +163,7 @@ request_kinds! {
 }
 
 /// The kinds with a stamp, each with the kind of the request behind the stamp.
-pub(crate) const STAMPED: [(u8, u8); 3] =
+pub const STAMPED: [(u8, u8); 3] =
     [(STAMPED_COMMIT, COMMIT), (STAMPED_ROOT_ENTRY, PROPOSE_ROOT_ENTRY), (STAMPED_DELETE_RECORDS, DELETE_RECORDS)];
 
 /// Whether the caller may send requests of this kind. Unknown kinds are rejected.
@@ -251,7 +250,7 @@ const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// See [`CallError`].
-pub(crate) async fn call_while_leading(
+pub async fn call_while_leading(
     node: &RaftNode,
     shard: ShardId,
     leader: NodeId,
@@ -301,7 +300,7 @@ pub async fn call_leader(
 }
 
 /// As [`call_leader`]. `request` returns the kind and the body for each attempt.
-pub(crate) async fn call_leader_with(
+pub async fn call_leader_with(
     node: &RaftNode,
     shard: ShardId,
     mut next_candidate: impl FnMut() -> Option<NodeId>,

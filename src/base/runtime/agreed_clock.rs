@@ -6,11 +6,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
-pub(crate) use process::wall_ms;
+pub use process::wall_ms;
 use process::{monotonic_ms, with_offset};
 
 /// Clocks that differ by more disagree.
-pub(crate) const TOLERANCE_MS: u64 = 30_000;
+pub const TOLERANCE_MS: u64 = 30_000;
 const UNKNOWN: i64 = 0;
 
 #[cfg(not(feature = "simulation"))]
@@ -61,7 +61,7 @@ fn system_ms() -> i64 {
 }
 
 /// Sets the agreed time. With `None`, the wall clock is used as it is.
-pub(crate) fn set(now_ms: Option<i64>) {
+pub fn set(now_ms: Option<i64>) {
     with_offset(|offset| offset.store(now_ms.map_or(UNKNOWN, |now| now - monotonic_ms()), Relaxed));
 }
 
@@ -73,13 +73,13 @@ pub(crate) fn correction(reading_ms: i64) -> Option<i64> {
 }
 
 /// How far the wall clock is ahead, if it disagrees.
-pub(crate) fn error_ms() -> Option<i64> {
+pub fn error_ms() -> Option<i64> {
     let wall = wall_ms();
     correction(wall).map(|agreed| wall.saturating_sub(agreed))
 }
 
 /// The median of the readings, if more than half of all `clocks` agree with it.
-pub(crate) fn majority(mut readings: Vec<i64>, clocks: usize) -> Option<i64> {
+pub fn majority(mut readings: Vec<i64>, clocks: usize) -> Option<i64> {
     readings.sort_unstable();
     let median = *readings.get(readings.len() / 2)?;
     let agreeing = readings.iter().filter(|reading| reading.abs_diff(median) <= TOLERANCE_MS).count();

@@ -16,7 +16,7 @@ const PAUSE_PER_DELAY: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Runs one step of a long task, and then pauses for a multiple of the time by which timers were late meanwhile.
-pub(crate) async fn with_low_priority<T>(mut step: impl Future<Output = T> + Unpin) -> T {
+pub async fn with_low_priority<T>(mut step: impl Future<Output = T> + Unpin) -> T {
     let mut delay = Duration::ZERO;
     loop {
         let due = Instant::now() + TICK;

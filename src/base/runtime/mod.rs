@@ -1,12 +1,12 @@
 //! Clock, network and blocking tasks: those of the Raft crate. The simulation replaces them.
 
-pub(crate) mod agreed_clock;
+pub mod agreed_clock;
 mod low_priority;
 mod pauses;
 
-pub(crate) use low_priority::with_low_priority;
+pub use low_priority::with_low_priority;
 pub use milepost_raft::runtime::*;
-pub(crate) use pauses::Pauses;
+pub use pauses::Pauses;
 use tokio::task::JoinSet;
 
 /// Milliseconds since the Unix epoch, for timestamps of records and in responses. Not for timeouts, because the system

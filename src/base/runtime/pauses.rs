@@ -9,7 +9,7 @@ use tokio::time::Instant;
 const REMEMBERED_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Pauses(Mutex<Option<Ticks>>);
+pub struct Pauses(Mutex<Option<Ticks>>);
 
 struct Ticks {
     last: Instant,

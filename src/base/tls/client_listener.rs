@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_security::{Principal, PrincipalMapper};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::NoServerSessionStorage;
@@ -18,13 +19,12 @@ use x509_parser::extensions::GeneralName;
 
 use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
 use crate::runtime::spawn_blocking;
-use crate::security::{Principal, PrincipalMapper};
+use crate::tls::PeerVerifier;
+use crate::tls::Truststore;
 use crate::tls::expiry::ExpiryMonitor;
-use crate::tls::identity::identity;
+use crate::tls::identity;
 use crate::tls::listener_files::ListenerFiles;
 use crate::tls::subject::format_subject;
-use crate::tls::truststore::Truststore;
-use crate::tls::verifier::PeerVerifier;
 use crate::tls::{CertificateExpiry, Keystore, with_advice};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -74,7 +74,7 @@ impl ListenerTls {
     }
 
     /// A warning, unless the certificate has the advertised host. A proxy may show clients another one, so this is no error.
-    pub(crate) fn check_host(&self, host: &str) -> Option<String> {
+    pub fn check_host(&self, host: &str) -> Option<String> {
         let certificate = webpki::EndEntityCert::try_from(self.first_certificate.as_ref()?).ok()?;
         certificate.verify_is_valid_for_subject_name(&ServerName::try_from(host).ok()?).err()?;
         Some(format!(

@@ -18,9 +18,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tempfile::NamedTempFile;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::identity::identity;
-use super::truststore::Truststore;
-use super::verifier::PeerVerifier;
+use super::PeerVerifier;
+use super::Truststore;
+use super::identity;
 use super::{CertificateExpiry, ListenerTls, client_config, der, fixtures};
 use crate::config::{ClientCertificates, ListenerTlsConfig, TlsVersion};
 

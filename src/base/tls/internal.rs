@@ -6,6 +6,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use milepost_raft::{PeerIdentity, TlsConfigs, TransportTls};
+use milepost_types::BrokerId;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -19,13 +20,12 @@ use x509_parser::extensions::GeneralName;
 
 use crate::config::InternalTls;
 use crate::runtime::spawn_blocking;
+use crate::tls::Peer;
+use crate::tls::PeerVerifier;
+use crate::tls::Truststore;
 use crate::tls::expiry::ExpiryMonitor;
-use crate::tls::identity::identity;
-use crate::tls::truststore::Truststore;
-use crate::tls::verifier::PeerVerifier;
-use crate::tls::web_form::Peer;
+use crate::tls::identity;
 use crate::tls::{CertificateExpiry, PemError, read_certificates, read_private_key, with_advice};
-use crate::types::BrokerId;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The name of the internal port in [`CertificateExpiry`]. Those of listeners for clients are in upper case.

@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use milepost_types::input;
+
 use crate::config::ListenerTlsConfig;
 use crate::tls::client_listener::{KEYSTORE, TRUSTSTORE, unusable};
 use crate::tls::{Keystore, ListenerTlsError, Passwords, is_readable_by_others};
-use crate::types::input;
 
 const PASSWORD_BYTES_MAX: usize = 4096;
 

@@ -4,6 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_base::rpc::RpcResponse;
+use milepost_base::runtime::now_ms;
+use milepost_shard::ShardEntry;
+use milepost_storage::StorageError;
+use milepost_types::{FormatLevel, ROOT_SHARD, ShardId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -16,11 +21,6 @@ use crate::archive::{
 use crate::metadata::{
     ArchiveHead, ArchivePhase, CLAIMS, Checkpoint, Cluster, ConfigResourceId, RootEntry, RootState, RoundId, SegmentId,
 };
-use crate::rpc::RpcResponse;
-use crate::runtime::now_ms;
-use crate::shard::ShardEntry;
-use crate::storage::StorageError;
-use crate::types::{FormatLevel, ROOT_SHARD, ShardId};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);

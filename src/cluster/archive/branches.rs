@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milepost_storage::StorageError;
+
 use crate::archive::ArchiveBucket;
 use crate::metadata::SegmentId;
-use crate::storage::StorageError;
 
 impl ArchiveBucket {
     /// The listed segments that cannot be of the same history as `tip`. Reads nothing if there is only one.

@@ -18,21 +18,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::runtime::now_ms;
+use milepost_base::simulated::limit;
+use milepost_storage::marker::{self, ClusterMarker};
+use milepost_storage::store_requests::{Scan, retried, visit_listed};
+use milepost_storage::{
+    KeyPrefix, ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c,
+    contested, crc32c, delete_with_retries, put_idempotent, put_patiently,
+};
+use milepost_types::{NodeId, ShardId, Timestamp};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::archive::{Owner, Segment, encode};
 use crate::metadata::{Checkpoint, Incarnation, SegmentId};
-use crate::runtime::now_ms;
-use crate::simulated::limit;
-use crate::storage::marker::{self, ClusterMarker};
-use crate::storage::store_requests::{Scan, retried, visit_listed};
-use crate::storage::{
-    KeyPrefix, ObjectKey, ObjectPaths, ObjectStore, PAGE_KEYS_MAX, StorageError, buckets_of_key, concat_crc32c,
-    contested, crc32c, delete_with_retries, put_idempotent, put_patiently,
-};
-use crate::types::{NodeId, ShardId, Timestamp};
 
 const VERSION: u8 = 1;
 const PUT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ const PART_BYTES: usize = 16 << 20;
 const HALVED_MS_MIN: i64 = 30 * 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ArchiveObject {
+pub enum ArchiveObject {
     Segment(SegmentId),
     CheckpointPart { shard: ShardId, started: SegmentId, unique: u64, part: u32 },
     Cycle(Timestamp),
@@ -70,7 +70,7 @@ impl fmt::Display for ArchiveObject {
 }
 
 impl ArchiveObject {
-    pub(crate) fn parse(name: &str) -> Option<ArchiveObject> {
+    pub fn parse(name: &str) -> Option<ArchiveObject> {
         let id = |term: &str, time: &str, number: &str| {
             Some(SegmentId { term: term.parse().ok()?, time: time.parse().ok()?, number: number.parse().ok()? })
         };
@@ -100,7 +100,7 @@ impl ArchiveObject {
 }
 
 #[derive(Clone)]
-pub(crate) struct ArchiveBucket {
+pub struct ArchiveBucket {
     pub store: Arc<dyn ObjectStore>,
     pub paths: ObjectPaths,
     pub incarnation: Incarnation,
@@ -108,7 +108,7 @@ pub(crate) struct ArchiveBucket {
 
 /// Writes and deletes objects of an archive. Only the owner of the bucket gets one, and a restore that has fenced it.
 #[derive(Clone)]
-pub(crate) struct ArchiveWriter {
+pub struct ArchiveWriter {
     bucket: ArchiveBucket,
     /// Its PUTs get no additional time for their length.
     is_urgent: bool,
@@ -379,7 +379,7 @@ impl ArchiveWriter {
 
 impl Checkpoint {
     /// A checkpoint without parts yet.
-    pub(crate) fn new(index: u64, started: SegmentId) -> Checkpoint {
+    pub fn new(index: u64, started: SegmentId) -> Checkpoint {
         Checkpoint { index, started, unique: rand::random(), parts: 0, bytes: 0 }
     }
 }

@@ -1,9 +1,9 @@
+use milepost_storage::InMemoryStore;
+use milepost_storage::fault::{FaultyStore, Latency, StoreOperation};
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use milepost_test_support::golden;
 
 use super::*;
-use crate::storage::InMemoryStore;
-use crate::storage::fault::{FaultyStore, Latency, StoreOperation};
 
 fn key() -> ObjectKey {
     ObjectKey::parse("c-1/archive/log/1-2-3").unwrap()

@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::now_ms;
+use milepost_base::simulated::limit;
+use milepost_types::ShardId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
@@ -11,10 +15,6 @@ use tracing::warn;
 use crate::archive::source::CheckpointRequest;
 use crate::archive::{Archive, Manifest, ShardLog, encode};
 use crate::metadata::{Checkpoint, SegmentId};
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::now_ms;
-use crate::simulated::limit;
-use crate::types::ShardId;
 
 const ENTRY_BYTES_MIN: usize = 8 << 20;
 const UPLOADS_MAX: usize = 4;

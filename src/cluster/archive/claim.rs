@@ -11,7 +11,7 @@ const CURRENT: &str = "milepost.claim";
 const PREVIOUS: &str = "milepost.claim.previous";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Claim {
+pub struct Claim {
     /// Above the number of the previous claim, and above all broker epochs that were issued before this one.
     pub number: u64,
     /// Random. Differs between two copies of a cluster.
@@ -79,11 +79,11 @@ impl OwnClaims {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::BrokerId;
     use proptest::prelude::*;
 
     use super::*;
     use crate::metadata::{RootRejection, RootResponse, sample};
-    use crate::types::BrokerId;
 
     fn claim(number: u64, token: u64) -> Claim {
         Claim { number, token }

@@ -7,12 +7,11 @@
 
 use std::collections::BTreeSet;
 
+use milepost_types::ShardId;
 use serde::{Deserialize, Serialize};
 
-use crate::types::ShardId;
-
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Commit {
+pub struct Commit {
     pub producer_id: i64,
     pub txn_no: u64,
     /// Of its partitions, of the offsets that it commits, and of its coordinator.

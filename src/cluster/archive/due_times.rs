@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milepost_types::{ROOT_SHARD, ShardId, Timestamp};
 use tokio::time::Instant;
-
-use crate::types::{ROOT_SHARD, ShardId, Timestamp};
 
 /// When the next round that reads all entries of each shard is due.
 pub(super) struct DueTimes {

@@ -1,7 +1,9 @@
 //! The bytes of segments, keys and requests. Each value is also the seed of a fuzz test of its decoder.
 
+use milepost_storage::ObjectPaths;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use milepost_test_support::golden;
+use milepost_types::{NodeId, ShardId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -9,8 +11,6 @@ use super::commit_list::Commit;
 use super::source::{CheckpointRequest, EntriesRequest, NewEntries};
 use super::{ArchiveObject, ArchiveStatus, ArchivedEntry, Maintenance, Manifest, Segment, ShardLog, encode};
 use crate::metadata::{ArchivePhase, Checkpoint, RoundId, SegmentId};
-use crate::storage::ObjectPaths;
-use crate::types::{NodeId, ShardId};
 
 const SHARD: ShardId = ShardId(2);
 const CHECKPOINT: Checkpoint = Checkpoint { index: 300, started: id(4), unique: 0xabc, parts: 2, bytes: 70_000 };

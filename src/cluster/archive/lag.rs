@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::rpc;
+use milepost_types::ROOT_SHARD;
 use tokio::time::{Instant, sleep};
 
 use crate::archive::{Archive, ArchiveStatus, READ_INDEX_TIMEOUT};
-use crate::rpc;
-use crate::types::ROOT_SHARD;
 
 /// Until its first complete round, the lag of a new controller can be too high by this time.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

@@ -42,24 +42,25 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use bucket::{ArchiveBucket, ArchiveObject, ArchiveWriter};
-pub(crate) use ownership::{BucketOwnership, Owner, OwnershipError, claim_interval};
-pub(crate) use prune::prune;
-pub(crate) use rollback::ArchiveEnd;
-pub(crate) use root_state::{ArchiveKeys, ArchivedRoot};
-pub(crate) use segment::{ArchivedEntry, Manifest, Segment, ShardLog};
+pub use bucket::{ArchiveBucket, ArchiveObject, ArchiveWriter};
+pub use ownership::{BucketOwnership, Owner, OwnershipError, claim_interval};
+pub use prune::prune;
+pub use rollback::ArchiveEnd;
+pub use root_state::{ArchiveKeys, ArchivedRoot};
+pub use segment::{ArchivedEntry, Manifest, Segment, ShardLog};
 
-use crate::config::Config;
+use milepost_base::config::Config;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_storage::StorageError;
+use milepost_types::{NodeId, ShardId, Timestamp};
+
 use crate::metadata::{Cluster, RoundId, SegmentId};
 use crate::replica::LocalShards;
-use crate::rpc::{self, RpcResponse};
-use crate::storage::StorageError;
-use crate::types::{NodeId, ShardId, Timestamp};
 
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A broker's part in the archive: the archiver while it is the controller, and a source of entries at all times.
-pub(crate) struct Archive {
+pub struct Archive {
     cluster: Cluster,
     shards: Arc<LocalShards>,
     pub bucket: ArchiveBucket,
@@ -84,7 +85,7 @@ struct Shared {
 
 /// A request of the garbage collector for an archive round.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct Maintenance {
+pub struct Maintenance {
     pub horizon: SegmentId,
     /// An object that this segment needs is missing, so all shards need later checkpoints.
     pub damaged: Option<SegmentId>,
@@ -93,7 +94,7 @@ pub(crate) struct Maintenance {
 /// The response to [`rpc::ARCHIVE_STATUS`]. The restore points are in the cluster metadata.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ArchiveStatus {
+pub struct ArchiveStatus {
     pub node: NodeId,
     /// The other fields are only valid on the controller.
     pub is_controller: bool,
@@ -115,7 +116,7 @@ pub(crate) struct ArchiveStatus {
 
 /// The result of loading the newest restore point from the bucket.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Rehearsal {
+pub struct Rehearsal {
     pub time_ms: Timestamp,
     /// When the next one begins.
     pub due_ms: Timestamp,

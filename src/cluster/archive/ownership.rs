@@ -17,7 +17,11 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::join_all;
+use milepost_base::simulated::has_mutant;
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_storage::store_requests::{list_with_retries, retried};
+use milepost_storage::{FencedStore, ObjectPaths, ObjectStore, StorageError, buckets, put_idempotent};
+use milepost_types::{BrokerEpoch, FormatLevel, with_causes};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
@@ -25,10 +29,6 @@ use crate::archive::ArchiveBucket;
 use crate::archive::claim::{Claim, OwnClaims};
 use crate::archive::rollback::ArchiveEnd;
 use crate::metadata::{Cluster, MetadataError, RootEntry, RootRejection, SegmentId};
-use crate::simulated::has_mutant;
-use crate::storage::store_requests::{list_with_retries, retried};
-use crate::storage::{FencedStore, ObjectPaths, ObjectStore, StorageError, buckets, put_idempotent};
-use crate::types::{BrokerEpoch, FormatLevel, with_causes};
 
 const CLAIM_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const PROPOSE_TIMEOUT: Duration = COMMIT_TIME_MAX;
@@ -45,13 +45,13 @@ const OLD_DISKS: &str = "these data directories are old or copied. Start the cur
 
 /// Proves that this cluster has claimed the bucket. Whatever writes to the bucket or deletes from it needs one.
 #[derive(Clone)]
-pub(crate) struct Owner {
+pub struct Owner {
     store: Arc<dyn ObjectStore>,
     has_conflict: Arc<AtomicBool>,
 }
 
 impl Owner {
-    #[cfg(test)]
+    /// For tests: without a claim.
     pub fn assumed(store: Arc<dyn ObjectStore>) -> Owner {
         Owner { store, has_conflict: Arc::default() }
     }
@@ -75,7 +75,7 @@ impl Owner {
 
 /// The time between two claims of a running cluster. A copy must find a conflict before its second cycle of garbage
 /// collection.
-pub(crate) fn claim_interval(gc_interval: Duration) -> Duration {
+pub fn claim_interval(gc_interval: Duration) -> Duration {
     CLAIM_INTERVAL_MAX.min(gc_interval / 2)
 }
 
@@ -90,7 +90,7 @@ impl ArchiveBucket {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OwnershipError {
+pub enum OwnershipError {
     #[error("the bucket is claimed by a newer state or a copy of this cluster (claim {0}): {OLD_DISKS}")]
     Foreign(Claim),
     #[error("the bucket is claimed by a newer state or a copy of this cluster (archived segment {0}): {OLD_DISKS}")]
@@ -116,7 +116,7 @@ impl Listing {
     }
 }
 
-pub(crate) struct BucketOwnership {
+pub struct BucketOwnership {
     cluster: Cluster,
     store: Arc<dyn ObjectStore>,
     paths: ObjectPaths,
@@ -125,7 +125,7 @@ pub(crate) struct BucketOwnership {
 }
 
 impl BucketOwnership {
-    pub(crate) fn new(cluster: Cluster, store: Arc<dyn ObjectStore>, paths: ObjectPaths) -> BucketOwnership {
+    pub fn new(cluster: Cluster, store: Arc<dyn ObjectStore>, paths: ObjectPaths) -> BucketOwnership {
         let paths = paths.of_incarnation(cluster.incarnation().0);
         BucketOwnership { cluster, store, paths, stored: None }
     }
@@ -134,7 +134,7 @@ impl BucketOwnership {
     ///
     /// # Errors
     /// The bucket belongs to another state of this cluster, or refuses the requests.
-    pub(crate) async fn claim_at_start(&mut self, end: &ArchiveEnd) -> Result<Owner, StorageError> {
+    pub async fn claim_at_start(&mut self, end: &ArchiveEnd) -> Result<Owner, StorageError> {
         loop {
             let claiming = async {
                 self.expect_current(end).await?;
@@ -164,13 +164,13 @@ impl BucketOwnership {
     }
 
     /// For a store that refuses all writes until the claim has succeeded.
-    pub(crate) fn future_owner(store: Arc<FencedStore>) -> Owner {
+    pub fn future_owner(store: Arc<FencedStore>) -> Owner {
         assert!(store.is_unclaimed());
         Owner { store, has_conflict: Arc::default() }
     }
 
     /// `None`, except with the deliberate bug of the simulation.
-    pub(crate) fn unproven_owner(&self) -> Option<Owner> {
+    pub fn unproven_owner(&self) -> Option<Owner> {
         has_mutant("unclaimed").then(|| self.owner(false))
     }
 
@@ -190,7 +190,7 @@ impl BucketOwnership {
     }
 
     /// Claims the bucket before objects are deleted.
-    pub(crate) async fn claim_to_delete(&mut self) -> Result<Owner, OwnershipError> {
+    pub async fn claim_to_delete(&mut self) -> Result<Owner, OwnershipError> {
         let listing = match self.claim().await {
             // Only deleting makes room. No copy can start until then, so the last stored claim decides.
             Err(OwnershipError::Store(StorageError::Full { .. })) => {
@@ -204,7 +204,7 @@ impl BucketOwnership {
 
     /// Runs on every broker that has started. The controller renews the claim, and the others if it does not: it may be of
     /// an older release.
-    pub(crate) async fn keep_claiming(mut self, owner: Owner, gc_interval: Duration, report_conflict: impl Fn(bool)) {
+    pub async fn keep_claiming(mut self, owner: Owner, gc_interval: Duration, report_conflict: impl Fn(bool)) {
         let mut earlier = [OwnClaims::default(); 2];
         loop {
             let has_conflict = owner.has_conflict.load(Ordering::Relaxed);

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use milepost_storage::StorageError;
 use tracing::warn;
 
 use crate::archive::{ArchiveBucket, ArchiveObject, ArchiveWriter, Maintenance, Manifest, Owner, confirm_leadership};
 use crate::metadata::{ArchivePhase, Cluster, Incarnation, SegmentId};
-use crate::storage::StorageError;
 
 /// The horizon is stored before it is in the cluster metadata, so this is safe on a former or fenced controller too.
-pub(crate) async fn prune(cluster: &Cluster, bucket: &ArchiveBucket, owner: &Owner) -> Result<(), StorageError> {
+pub async fn prune(cluster: &Cluster, bucket: &ArchiveBucket, owner: &Owner) -> Result<(), StorageError> {
     let Some(head) = cluster.view().archive_head().cloned() else { return Ok(()) };
     let bucket = bucket.writer(owner)?;
     let mut objects = bucket.list().await?;

@@ -1,7 +1,8 @@
+use milepost_types::ShardId;
+
 use super::*;
 use crate::archive::ShardLog;
 use crate::metadata::{Checkpoint, SegmentId};
-use crate::types::ShardId;
 
 fn id(number: u64) -> SegmentId {
     SegmentId { term: 1, time: number as i64, number }

@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_storage::{ResponsiveBuckets, StorageError};
+use milepost_types::{ROOT_SHARD, ShardId};
 use tokio::time::sleep;
 use tracing::{error, warn};
 
 use crate::archive::{Archive, ArchiveBucket, ArchivedEntry, Manifest, Segment};
 use crate::metadata::{Cluster, SegmentId};
-use crate::storage::{ResponsiveBuckets, StorageError};
-use crate::types::{ROOT_SHARD, ShardId};
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The end of the archive at the start of a broker.
 #[derive(Default)]
-pub(crate) struct ArchiveEnd {
+pub struct ArchiveEnd {
     /// The segment that the root shard names.
     head: SegmentId,
     /// Its controller may have failed before the root shard named it.

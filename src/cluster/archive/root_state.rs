@@ -4,6 +4,10 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use milepost_base::runtime::spawn_blocking;
+use milepost_base::tls::is_readable_by_others;
+use milepost_storage::StorageError;
+use milepost_types::{ROOT_SHARD, input};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -12,17 +16,13 @@ use serde_bytes::ByteBuf;
 use crate::archive::{ArchiveBucket, ArchiveObject, ArchiveWriter, Manifest, encode};
 use crate::dynamic_config::{ConfigType, broker};
 use crate::metadata::{Checkpoint, RootState, RootStateMachine, Secrets, write_state};
-use crate::runtime::spawn_blocking;
-use crate::storage::StorageError;
-use crate::tls::is_readable_by_others;
-use crate::types::{ROOT_SHARD, input};
 
 const KEY_BYTES: usize = 32;
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The content of `archive_key_file`. The first key encrypts, all decrypt.
 #[derive(Clone, Default)]
-pub(crate) struct ArchiveKeys(Vec<[u8; KEY_BYTES]>);
+pub struct ArchiveKeys(Vec<[u8; KEY_BYTES]>);
 
 impl ArchiveKeys {
     /// # Errors
@@ -37,7 +37,7 @@ impl ArchiveKeys {
         keys.map_err(|reason| format!("archive_key_file {}: {reason}", file.display()))
     }
 
-    pub(crate) fn parse(bytes: &[u8]) -> Result<ArchiveKeys, String> {
+    pub fn parse(bytes: &[u8]) -> Result<ArchiveKeys, String> {
         let text = input::decode_lossy(bytes).replace("\r\n", "\n");
         if text.contains('\0') {
             return Err("must be text in UTF-8, or in UTF-16 with a byte order mark".into());
@@ -95,7 +95,7 @@ struct RootCheckpoint {
     encrypted_secrets: Option<ByteBuf>,
 }
 
-pub(crate) struct ArchivedRoot {
+pub struct ArchivedRoot {
     pub state: RootState,
     /// No key decrypts the secrets, so the state has none.
     pub lacks_key: bool,

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use milepost_raft::LogPosition;
+use milepost_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::commit_list::Commit;
 use crate::metadata::{ArchivePhase, Checkpoint, SegmentId};
-use crate::types::{NodeId, ShardId, Timestamp};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Segment {
+pub struct Segment {
     pub manifest: Manifest,
     /// The entries since the previous segment.
     pub entries: BTreeMap<ShardId, Vec<ArchivedEntry>>,
@@ -19,7 +19,7 @@ pub(crate) struct Segment {
 
 /// Describes a restore point. An archiver can continue from it alone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Manifest {
+pub struct Manifest {
     pub id: SegmentId,
     pub previous: SegmentId,
     /// Objects of earlier restore points may be deleted.
@@ -42,7 +42,7 @@ pub(crate) struct Manifest {
 
 /// The archived state of one shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ShardLog {
+pub struct ShardLog {
     /// The last archived entry.
     pub index: u64,
     /// The highest known Raft term.
@@ -56,7 +56,7 @@ pub(crate) struct ShardLog {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ArchivedEntry {
+pub struct ArchivedEntry {
     pub index: u64,
     pub term: u64,
     #[serde(with = "serde_bytes")]

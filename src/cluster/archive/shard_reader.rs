@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_base::simulated::limit;
+use milepost_types::{NodeId, ShardId};
 use tokio::task::JoinSet;
 
 use crate::archive::commit_list::Commit;
@@ -12,9 +15,6 @@ use crate::archive::source::{EntriesRequest, NewEntries};
 use crate::archive::{Archive, Manifest, encode};
 use crate::metadata::TRANSACTION_STATE;
 use crate::replica::LeaderCandidates;
-use crate::rpc;
-use crate::simulated::limit;
-use crate::types::{NodeId, ShardId};
 
 /// Longer than an election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use milepost_base::rpc::RpcResponse;
+use milepost_shard::transaction::TransactionState;
+use milepost_types::ShardId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -14,9 +17,6 @@ use crate::archive::commit_list::Commit;
 use crate::archive::{Archive, ArchivedEntry, encode};
 use crate::metadata::{Checkpoint, SegmentId};
 use crate::replica::{LocalShard, read_index};
-use crate::rpc::RpcResponse;
-use crate::shard::transaction::TransactionState;
-use crate::types::ShardId;
 
 /// Leaves the archiver time to try another replica.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(900);

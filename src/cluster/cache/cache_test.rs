@@ -1,9 +1,9 @@
 use futures::future::join_all;
+use milepost_storage::InMemoryStore;
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
 
 use super::*;
-use crate::storage::InMemoryStore;
-use crate::storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId};
 
 fn id(sequence: u64) -> ObjectId {
     ObjectId { broker: BrokerId(1), epoch: BrokerEpoch(1), sequence, attempt: 0, ..ObjectId::default() }

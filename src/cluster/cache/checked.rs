@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_storage::{ChunkedBytes, StorageError, buckets_of_key, retry};
+use milepost_types::{ByteRange, ObjectId};
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::cache::pages::page_layout;
 use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, CacheError, GET_ATTEMPTS_MAX};
-use crate::storage::{ChunkedBytes, StorageError, buckets_of_key, retry};
-use crate::types::{ByteRange, ObjectId};
 
 /// Shorter ranges are checked at each read. So the list of checked ranges needs under 1 % of the memory of a part.
 const REMEMBERED_BYTES_MIN: u64 = 4096;
@@ -71,7 +71,7 @@ impl foyer::Code for CachedBytes {
 }
 
 /// The copies of a range in the buckets.
-pub(crate) enum StoredCopies {
+pub enum StoredCopies {
     Intact(Bytes),
     /// Every bucket has responded. Has the bytes of those with the object; fewer than requested if it is truncated.
     Damaged(Vec<Bytes>),
@@ -79,7 +79,7 @@ pub(crate) enum StoredCopies {
 
 impl Cache {
     /// Like [`Cache::get_range`]. Returns `None` if the object is too short, or if `is_intact` rejects the bytes.
-    pub(crate) async fn get_checked(
+    pub async fn get_checked(
         &self,
         object: ObjectId,
         range: ByteRange,
@@ -106,7 +106,7 @@ impl Cache {
     ///
     /// # Errors
     /// No copy is intact, but a bucket has failed or refused. That is no evidence of damage.
-    pub(crate) async fn read_copies(
+    pub async fn read_copies(
         &self,
         object: ObjectId,
         range: ByteRange,
@@ -151,7 +151,7 @@ impl Cache {
     }
 
     /// Removes bytes from memory and the disk tier that are damaged there, but intact in a bucket.
-    pub(crate) fn evict_damaged(&self, object: ObjectId, range: ByteRange) {
+    pub fn evict_damaged(&self, object: ObjectId, range: ByteRange) {
         let name = object.into();
         let key = self.fetcher.source.paths.key(object);
         warn!(%key, start = range.start, "damaged bytes were read, but a bucket has an intact copy");

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use milepost_base::simulated;
+use milepost_shard::BatchPointer;
+use milepost_storage::ObjectPaths;
+use milepost_types::ObjectId;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::error;
 
 use crate::cache::CacheError;
-use crate::shard::BatchPointer;
-use crate::simulated;
-use crate::storage::ObjectPaths;
-use crate::types::ObjectId;
 
 /// Further places are ignored until there is room.
 const PLACES_MAX: usize = 10_000;
@@ -36,7 +36,7 @@ struct Report {
 }
 
 #[derive(Debug)]
-pub(crate) struct DamagedObjects {
+pub struct DamagedObjects {
     paths: ObjectPaths,
     places: Mutex<BTreeMap<Place, Report>>,
     /// Searches for an intact copy in which a bucket has failed, and until when they are not repeated.

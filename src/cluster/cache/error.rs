@@ -1,5 +1,5 @@
-use crate::storage::{ObjectKey, StorageError};
-use crate::types::ByteRange;
+use milepost_storage::{ObjectKey, StorageError};
+use milepost_types::ByteRange;
 
 /// Errors of a read. Each variant implies how the reader should react.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foyer::{Hint, HybridCacheProperties, Location};
+use milepost_base::simulated::limit;
 use milepost_raft::NodeId;
+use milepost_storage::{Hedger, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
+use milepost_types::{ByteRange, ObjectKind};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -13,9 +16,6 @@ use crate::cache::other_zones::OtherZones;
 use crate::cache::part_key::PartKey;
 use crate::cache::{CacheConfig, CacheMetrics, GET_ATTEMPTS_MAX, OWNERS_TRIED_MAX, PartReadRequest, ZonePeers};
 use crate::journal::Journal;
-use crate::simulated::limit;
-use crate::storage::{Hedger, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, retry};
-use crate::types::{ByteRange, ObjectKind};
 
 /// The permits of a budget for a whole part. A shorter fetch that catches up takes fewer, at least one.
 const PERMITS_PER_PART: usize = 8;

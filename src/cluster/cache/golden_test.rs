@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use foyer::Code;
+use milepost_storage::{ChunkedBytes, ObjectName};
 use milepost_test_support::golden;
+use milepost_types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, ShardId, StorageClass};
 
 use crate::cache::PartReadRequest;
 use crate::cache::checked::{CachedBytes, CheckedRanges};
 use crate::cache::part_key::PartKey;
-use crate::storage::{ChunkedBytes, ObjectName};
-use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, ShardId, StorageClass};
 
 const ZONAL: ObjectId = ObjectId {
     broker: BrokerId(-2),

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use foyer::{Hint, HybridCacheProperties, Load, Location};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use milepost_storage::{ObjectName, StorageError};
+use milepost_types::ByteRange;
 
 use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, CacheError};
-use crate::storage::{ObjectName, StorageError};
-use crate::types::ByteRange;
 
 /// The least that a load counts for.
 pub(super) const LOAD_BYTES_MIN: u64 = 16 << 10;

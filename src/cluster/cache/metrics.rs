@@ -1,6 +1,5 @@
+use milepost_storage::HedgeMetrics;
 use prometheus_client::metrics::counter::Counter;
-
-use crate::storage::HedgeMetrics;
 
 /// Clones share the counters. GETs per object and zone are the `gets` of its brokers ÷ the uploaded objects of all
 /// brokers.

@@ -69,14 +69,20 @@ use futures::future::try_join_all;
 use milepost_raft::LogLimit;
 use tokio::sync::Semaphore;
 
-pub(crate) use checked::StoredCopies;
-pub(crate) use damaged_objects::DamagedObjects;
+pub use checked::StoredCopies;
+pub use damaged_objects::DamagedObjects;
 pub use error::{CacheError, CacheOpenError};
 pub use metrics::CacheMetrics;
-pub(crate) use pages::{CONSUMER_GET_BYTES, join_ranges};
+pub use pages::{CONSUMER_GET_BYTES, join_ranges};
 pub use part_cache::DiskCacheConfig;
 pub use part_layout::DEFAULT_LAYOUT;
-pub use zone_peers::{ClusterZonePeers, PartReadRequest, ZonePeers};
+pub use zone_peers::{ClusterZonePeers, NoZonePeers, PartReadRequest, ZonePeers};
+
+use milepost_base::config::Config;
+use milepost_base::metrics::{FetchStage, MemoryUsage, RequestTrace};
+use milepost_base::runtime::in_own_task;
+use milepost_storage::{ChunkedBytes, HedgeConfig, ObjectName, ObjectPaths, ObjectStore, StorageError};
+use milepost_types::ByteRange;
 
 use crate::cache::checked::{CachedBytes, CheckedRanges};
 use crate::cache::fetcher::{FetchPurpose, FetchSource, Fetcher};
@@ -84,11 +90,6 @@ use crate::cache::loads::Loads;
 use crate::cache::part_cache::PartCache;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
-use crate::config::Config;
-use crate::metrics::{FetchStage, MemoryUsage, RequestTrace};
-use crate::runtime::in_own_task;
-use crate::storage::{ChunkedBytes, HedgeConfig, ObjectName, ObjectPaths, ObjectStore, StorageError};
-use crate::types::ByteRange;
 
 /// The most parts of one range: 256 MiB of chunks of 4 MiB.
 pub const RANGE_PARTS_MAX: u64 = 64;
@@ -217,18 +218,18 @@ impl Cache {
     }
 
     /// Reads from the store without their retries and hedged requests, by their reader.
-    pub(crate) fn store_reads(&self) -> [(&'static str, u64); 3] {
+    pub fn store_reads(&self) -> [(&'static str, u64); 3] {
         let fetcher::StoreReads { live, behind, background } = &self.fetcher.source.store_reads;
         [("live", live), ("behind", behind), ("background", background)]
             .map(|(reader, count)| (reader, count.load(Relaxed)))
     }
 
-    pub(crate) fn damaged(&self) -> &Arc<DamagedObjects> {
+    pub fn damaged(&self) -> &Arc<DamagedObjects> {
         &self.damaged
     }
 
     /// A store that fails does so for all objects. See [`LogLimit::admit`].
-    pub(crate) fn admit_failure_line(&self) -> Option<u64> {
+    pub fn admit_failure_line(&self) -> Option<u64> {
         self.failure_log.admit()
     }
 
@@ -238,7 +239,7 @@ impl Cache {
     }
 
     /// All bytes of new objects that have entered the memory: written ones, and those of readers at the end of a partition.
-    pub(crate) fn added_bytes(&self) -> u64 {
+    pub fn added_bytes(&self) -> u64 {
         self.fetcher.source.added_bytes.load(Relaxed)
     }
 
@@ -430,5 +431,3 @@ mod golden_test;
 mod tests;
 #[cfg(test)]
 mod zone_test;
-#[cfg(test)]
-pub(crate) use zone_test::NoZonePeers;

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foyer::{HybridCacheProperties, Location};
+use milepost_base::simulated::limit;
+use milepost_storage::{FencedStore, ObjectName};
+use milepost_types::{ByteRange, ObjectId, ObjectKind};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -13,9 +16,6 @@ use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, CacheError, ClusterZonePeers, PartReadRequest, Slice, ZonePeers};
 use crate::metadata::Cluster;
-use crate::simulated::limit;
-use crate::storage::{FencedStore, ObjectName};
-use crate::types::{ByteRange, ObjectId, ObjectKind};
 
 /// Without the store, only a cache or a journal can end the usual read. This is enough for them.
 const USUAL_READ_TIME: Duration = Duration::from_millis(50);
@@ -33,7 +33,7 @@ pub(super) struct OtherZones {
 }
 
 impl Cache {
-    pub(crate) fn connect_other_zones(&self, cluster: Cluster, store: Arc<FencedStore>) {
+    pub fn connect_other_zones(&self, cluster: Cluster, store: Arc<FencedStore>) {
         let reads = Semaphore::new(limit("other_zone_reads", READS_MAX, 1..=4));
         self.fetcher.source.other_zones.get_or_init(|| OtherZones {
             peers: ClusterZonePeers::new(cluster),
@@ -48,7 +48,7 @@ impl Cache {
     }
 
     /// Gives up on a read after [`WAIT_MAX`] while the store does not respond. Its GETs continue.
-    pub(crate) async fn unless_store_is_silent<T>(&self, mut read: impl Future<Output = T> + Unpin) -> Option<T> {
+    pub async fn unless_store_is_silent<T>(&self, mut read: impl Future<Output = T> + Unpin) -> Option<T> {
         loop {
             let result = timeout(WAIT_MAX, &mut read).await.ok();
             if result.is_some() || self.other_zones().is_some_and(|zones| zones.store.is_silent()) {

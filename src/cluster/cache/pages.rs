@@ -4,16 +4,16 @@
 //! Pages do not pass between brokers: in each zone, one broker serves a partition.
 
 use futures::future::try_join_all;
+use milepost_base::metrics::{FetchStage, RequestTrace};
+use milepost_base::simulated::limit;
+use milepost_storage::{ChunkedBytes, ObjectName};
+use milepost_types::{ByteRange, ObjectId, ObjectKind};
 
 use crate::cache::checked::CachedBytes;
 use crate::cache::loads::{Entry, Loads, Pending};
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::{DEFAULT_LAYOUT, PartLayout};
 use crate::cache::{Cache, CacheError, Slice};
-use crate::metrics::{FetchStage, RequestTrace};
-use crate::simulated::limit;
-use crate::storage::{ChunkedBytes, ObjectName};
-use crate::types::{ByteRange, ObjectId, ObjectKind};
 
 /// The keys of the disk tier depend on it.
 const PAGE_BYTES: usize = 64 << 10;
@@ -21,7 +21,7 @@ const PAGE_BYTES: usize = 64 << 10;
 const GAP_BYTES_MAX: u64 = 128 << 10;
 const GET_BYTES_MAX: u64 = DEFAULT_LAYOUT.head_bytes;
 /// A consumer waits for its GETs. So these are short, and run side by side.
-pub(crate) const CONSUMER_GET_BYTES: u64 = 2 << 20;
+pub const CONSUMER_GET_BYTES: u64 = 2 << 20;
 
 pub(super) fn page_layout() -> PartLayout {
     let bytes = limit("page_bytes", PAGE_BYTES, 200..=2000) as u64;
@@ -29,7 +29,7 @@ pub(super) fn page_layout() -> PartLayout {
 }
 
 /// Joins ascending ranges of one object that one request should read. Each is completely in one of the results.
-pub(crate) fn join_ranges(ranges: impl Iterator<Item = ByteRange>) -> Vec<ByteRange> {
+pub fn join_ranges(ranges: impl Iterator<Item = ByteRange>) -> Vec<ByteRange> {
     join_up_to(GET_BYTES_MAX, ranges)
 }
 
@@ -49,12 +49,12 @@ fn join_up_to(bytes_max: u64, ranges: impl Iterator<Item = ByteRange>) -> Vec<By
 
 impl Cache {
     /// Returns a handle that reads compacted objects by pages. Each read is a GET, unless [`Cache::preload`] came first.
-    pub(crate) fn by_pages(&self) -> Cache {
+    pub fn by_pages(&self) -> Cache {
         Cache { uses_pages: true, ..self.clone() }
     }
 
     /// Returns a handle for consumers that are behind.
-    pub(crate) fn for_consumers_behind(&self) -> Cache {
+    pub fn for_consumers_behind(&self) -> Cache {
         let mut cache = self.for_catch_up().by_pages();
         cache.fetcher.serves_consumers = true;
         cache
@@ -103,7 +103,7 @@ impl Cache {
 
     /// Reads a range without adding it to this broker's cache. Only the owner of a write-ahead
     /// object loads all of it, because other jobs need the rest. The result may be shorter if the object is.
-    pub(crate) async fn read_once(&self, object: ObjectId, range: ByteRange) -> Result<ChunkedBytes, CacheError> {
+    pub async fn read_once(&self, object: ObjectId, range: ByteRange) -> Result<ChunkedBytes, CacheError> {
         let name = object.into();
         if object.kind == ObjectKind::Compacted {
             let starts = (range.start..range.end()).step_by(GET_BYTES_MAX as usize);

@@ -1,11 +1,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use milepost_storage::fault::{FaultyStore, StoreFault, StoreOperation};
+use milepost_storage::{HedgeConfig, InMemoryStore, ObjectPaths, ObjectStore};
 
 use super::*;
 use crate::cache::{CacheConfig, DiskCacheConfig, NoZonePeers};
-use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
-use crate::storage::{HedgeConfig, InMemoryStore, ObjectPaths, ObjectStore};
 
 const PAGE: u64 = PAGE_BYTES as u64;
 

@@ -8,12 +8,12 @@ use foyer::{
     BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCache, HybridCacheBuilder, HybridCacheProperties,
     LruConfig, PsyncIoEngineConfig, RecoverMode,
 };
+use milepost_base::config::CacheDiskConfig;
 
 use crate::cache::CacheOpenError;
 use crate::cache::checked::CachedBytes;
 use crate::cache::part_key::PartKey;
 use crate::cache::part_layout::PartLayout;
-use crate::config::CacheDiskConfig;
 
 /// Memory per entry in addition to its bytes.
 const ENTRY_BYTES: usize = 128;
@@ -110,10 +110,10 @@ fn block_number(file_name: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use milepost_types::ObjectId;
 
     use super::*;
     use crate::cache::DEFAULT_LAYOUT;
-    use crate::types::ObjectId;
 
     #[tokio::test]
     async fn a_large_disk_tier_has_few_files_and_none_remain_after_a_change_of_its_size() {

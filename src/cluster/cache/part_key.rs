@@ -1,10 +1,9 @@
 use std::io::{Read, Write};
 
 use bytes::BufMut;
-
-use crate::storage::ObjectName;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ShardId};
+use milepost_storage::ObjectName;
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ShardId};
 
 /// The longest encoded key: a type byte and five numbers of up to ten bytes, rounded up.
 const PACKED_BYTES_MAX: usize = 64;
@@ -114,9 +113,9 @@ impl foyer::Code for PartKey {
 #[cfg(test)]
 mod tests {
     use foyer::Code;
+    use milepost_types::{ATTEMPT_MAX, StorageClass};
 
     use super::*;
-    use crate::types::{ATTEMPT_MAX, StorageClass};
 
     #[test]
     fn encoded_keys_can_be_decoded() {

@@ -1,6 +1,6 @@
 use std::ops::Range;
 
-use crate::types::ByteRange;
+use milepost_types::ByteRange;
 
 /// How objects are split into parts: a head, then chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

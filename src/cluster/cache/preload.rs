@@ -11,16 +11,16 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use foyer::{Hint, HybridCacheProperties, Location};
+use milepost_base::metrics::{FetchStage, RequestTrace};
+use milepost_base::simulated::limit;
+use milepost_storage::ObjectName;
+use milepost_types::{ByteRange, ObjectId};
 
 use crate::cache::fetcher::SHORT_GET_BYTES;
 use crate::cache::loads::{Entry, LOAD_BYTES_MIN};
 use crate::cache::pages::page_layout;
 use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, CacheError, Slice};
-use crate::metrics::{FetchStage, RequestTrace};
-use crate::simulated::limit;
-use crate::storage::ObjectName;
-use crate::types::{ByteRange, ObjectId};
 
 /// More would wait for seconds, even with all GETs of the budget running.
 const LOADS_MAX: usize = 4096;
@@ -34,23 +34,23 @@ fn span(ranges: &[ByteRange]) -> ByteRange {
 impl Cache {
     /// More bytes could be evicted before they are read. Catch-up reads may have only half of the cache, and LRU keeps their
     /// consumed bytes as long as the unread ones.
-    pub(crate) fn preload_bytes_max(&self) -> u64 {
+    pub fn preload_bytes_max(&self) -> u64 {
         self.parts.cache.memory().capacity() as u64 / 4
     }
 
     /// The objects that [`Cache::preload`] can load short ranges of.
-    pub(crate) fn preload_objects_max(&self) -> usize {
+    pub fn preload_objects_max(&self) -> usize {
         limit("preloads", LOADS_MAX, 4..=64).min((self.preload_bytes_max() / LOAD_BYTES_MIN) as usize).max(1)
     }
 
     /// Whether so much is being loaded that read-ahead would evict it, or delay readers.
-    pub(crate) fn is_saturated(&self) -> bool {
+    pub fn is_saturated(&self) -> bool {
         let loads = self.loads();
         loads.bytes > self.preload_bytes_max() || loads.count > self.preload_objects_max()
     }
 
     /// The charge for these ranges of an object against [`Cache::preload_bytes_max`].
-    pub(crate) fn preload_bytes(&self, object: ObjectId, ranges: &[ByteRange]) -> u64 {
+    pub fn preload_bytes(&self, object: ObjectId, ranges: &[ByteRange]) -> u64 {
         let wanted: u64 = ranges.iter().map(|range| range.len).sum();
         let is_exact = self.has_pages(object.into()) || self.is_short(object, ranges);
         wanted.max(if is_exact { 0 } else { self.usual_object_bytes() }).max(LOAD_BYTES_MIN)
@@ -58,7 +58,7 @@ impl Cache {
 
     /// Starts to load the missing bytes of the ranges, in the order in which their objects first occur, as far as
     /// [`Cache::preload_bytes_max`] allows. Needs a handle [by pages](Cache::by_pages). Returns the number of new loads.
-    pub(crate) fn preload(&self, ranges: impl Iterator<Item = (ObjectId, ByteRange)>) -> usize {
+    pub fn preload(&self, ranges: impl Iterator<Item = (ObjectId, ByteRange)>) -> usize {
         let (mut objects, mut positions) = (Vec::<(ObjectId, Vec<ByteRange>)>::new(), HashMap::new());
         for (object, range) in ranges.filter(|(_, range)| range.len > 0 && self.uses_pages) {
             let position = *positions.entry(object).or_insert_with(|| {

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foyer::{HybridCacheProperties, Location};
+use milepost_base::metrics::{FetchStage, RequestTrace};
+use milepost_storage::{ObjectName, StorageError};
+use milepost_types::{ByteRange, ObjectId};
 
 use crate::cache::checked::{CachedBytes, CheckedRanges};
 use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, CacheError, Slice};
 use crate::journal::Journal;
-use crate::metrics::{FetchStage, RequestTrace};
-use crate::storage::{ObjectName, StorageError};
-use crate::types::{ByteRange, ObjectId};
 
 impl Cache {
-    pub(crate) fn connect_journal(self: &Arc<Self>, journal: &Arc<Journal>) {
+    pub fn connect_journal(self: &Arc<Self>, journal: &Arc<Journal>) {
         self.fetcher.source.journal.get_or_init(|| Arc::downgrade(journal));
         let cache = Arc::downgrade(self);
         let insert = move |id: ObjectId, bytes: Bytes| _ = cache.upgrade().map(|cache| cache.insert(id, bytes));

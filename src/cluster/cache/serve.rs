@@ -1,10 +1,10 @@
 use bytes::Bytes;
+use milepost_base::rpc::RpcResponse;
 use milepost_raft::NodeId;
 
 use crate::cache::fetcher::FetchPurpose;
 use crate::cache::part_key::PartKey;
 use crate::cache::{Cache, PartReadRequest};
-use crate::rpc::RpcResponse;
 
 impl Cache {
     /// Handles a read request from another broker of the zone: returns bytes of one part from the cache or the store.

@@ -8,16 +8,16 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use milepost_base::rpc::{self, RpcResponse};
 use milepost_raft::NodeId;
+use milepost_storage::{ObjectName, StorageError, crc32c};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{BrokerId, ByteRange, ObjectKind};
 use tokio::time::Instant;
 
 use crate::cache::part_key::{decode_object_name, encode_object_name};
 use crate::journal::backups;
 use crate::metadata::{BrokerRegistration, Cluster};
-use crate::rpc::{self, RpcResponse};
-use crate::storage::{ObjectName, StorageError, crc32c};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerId, ByteRange, ObjectKind};
 
 /// Longer than nearly every GET, because the owner may have to fetch the part first.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,6 +69,24 @@ pub trait ZonePeers: fmt::Debug + Send + Sync {
 
     /// Whether the node is in this zone. Record bytes are sent to other zones only while the store fails.
     fn is_in_same_zone(&self, node: NodeId) -> bool;
+}
+
+/// For a broker that is alone in its zone.
+#[derive(Debug)]
+pub struct NoZonePeers;
+
+impl ZonePeers for NoZonePeers {
+    fn owner(&self, _: &ObjectName) -> Option<NodeId> {
+        None
+    }
+
+    fn read(&self, _: NodeId, _: PartReadRequest) -> BoxFuture<'_, Result<Bytes, StorageError>> {
+        unreachable!("there is no other owner")
+    }
+
+    fn is_in_same_zone(&self, _: NodeId) -> bool {
+        false
+    }
 }
 
 /// The brokers of the zone according to the cluster metadata, except those that failed recently.
@@ -173,8 +191,9 @@ fn mix(mut x: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::{BrokerEpoch, ObjectId};
+
     use super::*;
-    use crate::types::{BrokerEpoch, ObjectId};
 
     const BROKERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 

@@ -5,31 +5,13 @@ use std::sync::{Mutex, OnceLock};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use milepost_base::rpc::RpcResponse;
 use milepost_raft::NodeId;
+use milepost_storage::InMemoryStore;
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
 
 use super::*;
-use crate::rpc::RpcResponse;
-use crate::storage::InMemoryStore;
-use crate::storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId};
-
-/// For a broker that is alone in its zone.
-#[derive(Debug)]
-pub(crate) struct NoZonePeers;
-
-impl ZonePeers for NoZonePeers {
-    fn owner(&self, _: &ObjectName) -> Option<NodeId> {
-        None
-    }
-
-    fn read(&self, _: NodeId, _: PartReadRequest) -> BoxFuture<'_, Result<Bytes, StorageError>> {
-        unreachable!("there is no other owner")
-    }
-
-    fn is_in_same_zone(&self, _: NodeId) -> bool {
-        false
-    }
-}
 
 /// Node 1 owns every object. If it is unavailable, node 2 does.
 #[derive(Debug)]

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
 use milepost_raft::NodeId;
+use milepost_types::{ShardId, varint};
 use tracing::{debug, info};
 
 use crate::metadata::{Cluster, RootState};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::types::{ShardId, varint};
 
 /// A node that has not acknowledged a heartbeat for this long is not elected.
 const SILENCE_MAX: Duration = Duration::from_secs(2);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use milepost_raft::{COMMIT_TIME_MAX, ClosedGroup, NodeError, NodeId};
+use milepost_types::ROOT_SHARD;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use crate::metadata::{Cluster, RootEntry, RootState};
-use crate::types::ROOT_SHARD;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const CONFIRM_TIMEOUT: Duration = COMMIT_TIME_MAX;
@@ -82,9 +82,10 @@ fn decide(view: &RootState, node_id: NodeId, group: ClosedGroup) -> FormerReplic
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::ShardId;
+
     use super::*;
     use crate::metadata::sample::{self, brokers, nodes};
-    use crate::types::ShardId;
 
     #[test]
     fn data_is_deleted_only_after_the_shard_has_left_this_node() {

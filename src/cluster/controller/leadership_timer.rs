@@ -23,7 +23,7 @@ impl LeadershipTimer {
 }
 
 /// Runs a task until the term ends. Then it is cancelled, because the next leader may already have finished the work.
-pub(crate) async fn run_while_leading<T>(
+pub async fn run_while_leading<T>(
     mut leadership: watch::Receiver<Leadership>,
     term: u64,
     task: impl Future<Output = T>,
@@ -40,8 +40,9 @@ mod tests {
     use std::future::{pending, ready};
     use std::time::Duration;
 
+    use milepost_types::NodeId;
+
     use super::*;
-    use crate::types::NodeId;
 
     #[test]
     fn a_new_term_starts_from_zero() {

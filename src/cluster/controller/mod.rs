@@ -17,7 +17,7 @@
 mod election;
 mod former_replicas;
 mod leadership_timer;
-pub(crate) mod placement;
+pub mod placement;
 mod reconcile;
 mod replica_mover;
 mod restored_shards;
@@ -33,11 +33,11 @@ mod zones_test;
 
 pub use election::{ElectionResult, elect_preferred_leader, handle_elect_leader, has_leader};
 pub use former_replicas::remove_former_replicas;
-pub(crate) use leadership_timer::run_while_leading;
+pub use leadership_timer::run_while_leading;
 pub use reconcile::{announce_ready, reconcile_shards, unreplaced_node, wait_for_replicas};
-pub(crate) use restored_shards::place_restored_shards;
+pub use restored_shards::place_restored_shards;
 pub use shard_load::{PUT_SHARE_VALID, ServedBytes, assigned_put_share, measure_shard_loads};
-pub(crate) use share_groups::handle_topic_share_groups;
+pub use share_groups::handle_topic_share_groups;
 pub use tasks::{create_missing_shards, run_controller};
-pub(crate) use voter_balancer::can_drain_further;
-pub(crate) use voter_count::resizing_moves;
+pub use voter_balancer::can_drain_further;
+pub use voter_count::resizing_moves;

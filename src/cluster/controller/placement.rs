@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use milepost_base::simulated::has_mutant;
 use milepost_raft::NodeId;
 
 use crate::metadata::{BrokerRegistration, RootEntry, RootState, Shard};
-use crate::simulated::has_mutant;
 
 const ROOT_VOTERS_MAX: usize = 3;
 
 /// The voters that the root shard should have: three, or one while there are fewer than three brokers. They are in as many
 /// zones as possible. Apart from that, existing voters are kept, unless another broker can replace a draining one. The
 /// leader is always kept. `is_ready` returns whether a learner has caught up and can become a voter.
-pub(crate) fn root_voters(
+pub fn root_voters(
     view: &RootState,
     voters: &BTreeSet<NodeId>,
     leader: NodeId,
@@ -127,10 +127,11 @@ pub(super) fn add_in_distinct_zones(
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::{BrokerId, ShardId};
+
     use super::*;
     use crate::metadata::sample::{self, brokers, join_with_directory};
     use crate::metadata::{CONSUMER_OFFSETS, ConfigResourceId, Configs, DRAIN_CONFIG};
-    use crate::types::{BrokerId, ShardId};
 
     fn node_set<const N: usize>(ids: [u64; N]) -> BTreeSet<NodeId> {
         ids.into_iter().map(NodeId).collect()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milepost_raft::{COMMIT_TIME_MAX, NodeId};
+use milepost_types::ShardId;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -14,7 +15,6 @@ use crate::controller::leadership_timer::LeadershipTimer;
 use crate::controller::tasks::SILENCE_MAX;
 use crate::metadata::{Cluster, RootEntry, RootState, Shard, VoterSet};
 use crate::replica::{LocalShard, LocalShards, ShardReplica, catch_up_replica};
-use crate::types::ShardId;
 
 const TICK: Duration = Duration::from_millis(500);
 const STEP_TIMEOUT: Duration = COMMIT_TIME_MAX;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_base::simulated;
+use milepost_types::{BrokerId, ShardId};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -13,8 +15,6 @@ use crate::controller::voter_balancer::{move_to_cancel, next_move};
 use crate::controller::voter_count::raise_internal_factor;
 use crate::metadata::{Cluster, RootEntry, RootState};
 use crate::replica::LocalShards;
-use crate::simulated;
-use crate::types::{BrokerId, ShardId};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Replicas move to balance the brokers only after none has come or gone for this long.

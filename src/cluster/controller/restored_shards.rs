@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_types::{BrokerId, NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::controller::placement::add_in_distinct_zones;
 use crate::metadata::{BrokerRegistration, Cluster, ReportWait, RootEntry, RootState};
-use crate::types::{BrokerId, NodeId, ShardId};
 
 /// Other brokers replace the former ones when none has joined for this time.
 const JOIN_WAIT: Duration = Duration::from_secs(60);
@@ -17,7 +17,7 @@ const TICK: Duration = Duration::from_millis(100);
 const PROPOSE_TIMEOUT: Duration = COMMIT_TIME_MAX;
 
 /// Runs on every broker at its start. Returns when all shards have voters.
-pub(crate) async fn place_restored_shards(cluster: &Cluster, report_wait: ReportWait<'_>) {
+pub async fn place_restored_shards(cluster: &Cluster, report_wait: ReportWait<'_>) {
     let (mut brokers, mut joined_at) = (0, Instant::now());
     loop {
         let view = cluster.view();

@@ -8,8 +8,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milepost_types::BrokerId;
+
 use crate::metadata::{BrokerRegistration, SLICES};
-use crate::types::BrokerId;
 
 /// The width of a band is proportional to the number of `brokers` in its zone. A zone without a complete assignment gets no band.
 /// That can happen while all brokers of the zone restart.

@@ -10,11 +10,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milepost_types::{BrokerId, ShardId};
+
 use crate::controller::serving_bands::in_bands;
 use crate::metadata::{
     ANY_ZONE, BrokerRegistration, CONSUMER_OFFSETS, RootEntry, RootState, SLICES, Shard, TRANSACTION_STATE, to_ranges,
 };
-use crate::types::{BrokerId, ShardId};
 
 /// A plan needs a few moves for each broker. The limit only prevents an endless loop.
 const MOVES_MAX: usize = 100_000;

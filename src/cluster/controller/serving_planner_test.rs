@@ -164,7 +164,7 @@ fn clients_without_a_zone_get_a_leader_of_each_topic_in_each_zone_and_spread_the
         apply_changes(&mut view);
         for topic in topics {
             let leaders = (0..).zip(&view.topic(topic).unwrap().placement).map(|(index, shard)| {
-                let slice = crate::metadata::slice_of(&crate::types::Partition { topic, index });
+                let slice = crate::metadata::slice_of(&milepost_types::Partition { topic, index });
                 view.shard(*shard).unwrap().serving_broker(ANY_ZONE, slice).unwrap()
             });
             let found = BTreeSet::from_iter(leaders.map(|id| view.broker(id).unwrap().zone.as_str()));
@@ -219,7 +219,7 @@ fn the_only_topic_is_served_by_all_brokers() {
     let topic = sample::topic(&mut view, "t", 1, 12, 12);
     apply_changes(&mut view);
     let shard = view.shard(view.topic(topic).unwrap().placement[0]).unwrap();
-    let partitions = (0..12).map(|index| crate::types::Partition { topic, index });
+    let partitions = (0..12).map(|index| milepost_types::Partition { topic, index });
     let mut counts: BTreeMap<BrokerId, u32> = BTreeMap::new();
     for partition in partitions {
         let broker = shard.serving_broker(ANY_ZONE, crate::metadata::slice_of(&partition)).unwrap();

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::join_all;
+use milepost_base::rpc::{self, RpcResponse};
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{BrokerId, ShardId};
 use tokio::time::{Instant, interval};
 use tracing::{debug, info};
 
 use crate::controller::serving_planner::serving_changes;
 use crate::metadata::{ANY_ZONE, BrokerRegistration, Cluster, RootEntry, RootState};
-use crate::rpc::{self, RpcResponse};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerId, ShardId};
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
 /// The loads are means of about this many measurements, so that serving brokers do not follow short peaks.
@@ -44,12 +44,12 @@ pub struct ServedBytes {
 
 impl ServedBytes {
     /// Records traffic of a producer, or of a consumer at the end of the log.
-    pub(crate) fn mark_live(&self) {
+    pub fn mark_live(&self) {
         *self.live_at.lock().expect("no holder panics") = Some(Instant::now());
     }
 
     /// Whether there was such traffic in the last second.
-    pub(crate) fn has_live_clients(&self) -> bool {
+    pub fn has_live_clients(&self) -> bool {
         self.live_at.lock().expect("no holder panics").is_some_and(|at| at.elapsed() < Duration::from_secs(1))
     }
 

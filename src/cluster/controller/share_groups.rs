@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use futures::future::try_join_all;
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
 use milepost_raft::{COMMIT_TIME_MAX, RaftNode};
+use milepost_shard::ShardEntry;
+use milepost_types::{FormatLevel, ShardId, TopicId, varint};
 
 use crate::metadata::{Cluster, Topic};
 use crate::replica::{LeaderCandidates, LocalShard, LocalShards, read_index};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::shard::ShardEntry;
-use crate::types::{FormatLevel, ShardId, TopicId, varint};
 
 const TIMEOUT: Duration = COMMIT_TIME_MAX;
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ pub(super) async fn start_in_added_partitions(
 }
 
 /// Handles [`rpc::TOPIC_SHARE_GROUPS`]. The body is the id of the topic.
-pub(crate) async fn handle_topic_share_groups(node: &RaftNode, shard: &LocalShard, body: &[u8]) -> RpcResponse {
+pub async fn handle_topic_share_groups(node: &RaftNode, shard: &LocalShard, body: &[u8]) -> RpcResponse {
     let Ok(topic) = body.try_into().map(TopicId::from_bytes) else {
         return RpcResponse::Rejected("malformed topic id".into());
     };

@@ -8,7 +8,11 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use futures::future::join_all;
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_base::runtime::now_ms;
 use milepost_raft::{COMMIT_TIME_MAX, NodeId};
+use milepost_shard::{CreatePartitions, ShardEntry};
+use milepost_types::{BrokerId, FormatLevel, ShardId, TopicId, varint};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
@@ -21,10 +25,6 @@ use crate::metadata::{
     Topic,
 };
 use crate::replica::{LeaderCandidates, LocalShards};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::runtime::now_ms;
-use crate::shard::{CreatePartitions, ShardEntry};
-use crate::types::{BrokerId, FormatLevel, ShardId, TopicId, varint};
 
 /// A broker without a heartbeat for this long is removed from Metadata responses.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);

@@ -5,12 +5,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use milepost_base::simulated::has_mutant;
 use milepost_raft::NodeId;
+use milepost_types::ShardId;
 
 use crate::controller::resizing_moves;
 use crate::metadata::{BrokerRegistration, RootEntry, RootState, Shard};
-use crate::simulated::has_mutant;
-use crate::types::ShardId;
 
 /// A shard costs as much as this many partitions in addition to its own.
 const SHARD_LOAD: u64 = 16;
@@ -55,7 +55,7 @@ pub(super) fn move_to_cancel(view: &RootState, stalled: &BTreeSet<ShardId>) -> O
 }
 
 /// Whether a shard of this draining node is moving, or is going to move.
-pub(crate) fn can_drain_further(view: &RootState, node: NodeId) -> bool {
+pub fn can_drain_further(view: &RootState, node: NodeId) -> bool {
     let balancer = Balancer::new(view);
     let mut shards = view.shards().filter(|shard| shard.members().any(|member| member == node));
     let resizing = BTreeMap::from_iter(resizing_moves(view));

@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 
+use milepost_types::{BrokerId, ShardId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -7,7 +8,6 @@ use super::*;
 use crate::controller::placement::shard_changes;
 use crate::metadata::sample::{self, brokers};
 use crate::metadata::{ConfigResourceId, Configs, DRAIN_CONFIG, REBALANCE_CONFIG};
-use crate::types::{BrokerId, ShardId};
 
 pub fn next_move(view: &RootState, is_settled: bool) -> Option<RootEntry> {
     super::next_move(view, is_settled, &BTreeSet::new())

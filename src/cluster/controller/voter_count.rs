@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use milepost_types::{NodeId, ShardId};
+
 use crate::controller::placement::add_in_distinct_zones;
 use crate::metadata::{
     BrokerRegistration, CONSUMER_OFFSETS, RootEntry, RootState, SAFE_REPLICAS, Shard, TRANSACTION_STATE,
 };
-use crate::types::{NodeId, ShardId};
 
 /// The groups and transactions of all topics depend on the internal ones.
 pub(super) fn raise_internal_factor(view: &RootState) -> Option<RootEntry> {
@@ -18,7 +19,7 @@ pub(super) fn raise_internal_factor(view: &RootState) -> Option<RootEntry> {
 }
 
 /// A move for each shard that needs another number of voters and can get it, beginning with the most partitions. Reads all topics.
-pub(crate) fn resizing_moves(view: &RootState) -> Vec<(ShardId, RootEntry)> {
+pub fn resizing_moves(view: &RootState) -> Vec<(ShardId, RootEntry)> {
     let mut requested = BTreeMap::<ShardId, u16>::new();
     for topic in view.topics().filter(|topic| !topic.deleting && view.can_resize_shards()) {
         for run in topic.placement.chunk_by(|a, b| a == b) {

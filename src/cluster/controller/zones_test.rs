@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use milepost_types::{BrokerId, FormatLevel, FormatRange, NodeId, ShardId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -11,7 +12,6 @@ use super::voter_balancer::tests::{cluster, complete_move, drain, join, move_all
 use super::voter_balancer::{self, RUNNING_MOVES_MAX, can_drain_further, move_to_cancel};
 use crate::metadata::sample::{self, brokers, nodes};
 use crate::metadata::{ConfigResourceId, REBALANCE_CONFIG, RegistrationRequest, RootEntry, RootState};
-use crate::types::{BrokerId, FormatLevel, FormatRange, NodeId, ShardId};
 
 const SHARD: ShardId = ShardId(1);
 

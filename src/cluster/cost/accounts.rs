@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Prices;
+use milepost_base::config::Prices;
+use milepost_types::TopicId;
+
 use crate::cost::{CLUSTER, Dollars, OTHER_TOPICS, TopicUsage};
-use crate::types::TopicId;
 
 /// The most topics with an account of their own on one broker.
 pub const TOPICS_MAX: usize = 1000;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use milepost_base::config::Prices;
+use milepost_wire::server::ConnectionState;
 use serde::{Deserialize, Serialize};
 
-use crate::config::Prices;
 use crate::cost::{SECONDS_PER_MONTH, TopicUsage};
-use crate::server::ConnectionState;
 use crate::zone::{self, ClientOrigin, ZoneMapping};
 
 /// The most misaligned clients that one broker lists.

@@ -1,9 +1,10 @@
 //! SSE-KMS without a Bucket Key: S3 then sends a request to KMS for each PUT and GET. The buckets of zones have the prices
 //! of directory buckets, which always have a Bucket Key.
 
-use crate::config::Prices;
+use milepost_base::config::Prices;
+use milepost_storage::{BucketSetting, ObjectStore, buckets};
+
 use crate::cost::{Dollars, StoreUsage};
-use crate::storage::{BucketSetting, ObjectStore, buckets};
 
 /// The list price of AWS, for symmetric keys.
 const DOLLARS_PER_THOUSAND: f64 = 0.003;

@@ -4,11 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use milepost_base::config::{Config, Prices};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::spawn_blocking;
 use milepost_raft::{APPEND_KIND, WireBytes};
+use milepost_storage::{BucketRef, ObjectStore, buckets};
+use milepost_types::{StorageClass, TopicId};
+use milepost_wire::server::{ActiveClients, ClientTraffic, ConnectionState};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::config::{Config, Prices};
 use crate::cost::accounts::{Accounts, Charges, NO_TOPIC, TopicNames, Weights};
 use crate::cost::clients::{Crossing, MisalignedClients, Zones};
 use crate::cost::limited_producers::{LimitedProducer, LimitedProducers};
@@ -18,11 +23,6 @@ use crate::cost::usage::add_zone_bytes;
 use crate::cost::{Dollars, MisalignedClient, ObjectAccess, TopicUsage, UNKNOWN_ZONE, Usage, ZoneBytes, kms};
 use crate::metadata::{Cluster, RootState};
 use crate::replica::LocalShards;
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::spawn_blocking;
-use crate::server::{ActiveClients, ClientTraffic, ConnectionState};
-use crate::storage::{BucketRef, ObjectStore, buckets};
-use crate::types::{StorageClass, TopicId};
 use crate::zone::{self, ZoneMapping};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -170,7 +170,7 @@ impl CostLedger {
         self.state().misaligned.list()
     }
 
-    pub(crate) fn limited_producers(&self) -> Vec<LimitedProducer> {
+    pub fn limited_producers(&self) -> Vec<LimitedProducer> {
         self.state().limited.iter().cloned().collect()
     }
 

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use milepost_base::config::Prices;
+use milepost_wire::server::{ConnectionState, Verdict, WindowLimit};
 use serde::{Deserialize, Serialize};
 
-use crate::config::Prices;
 use crate::cost::SECONDS_PER_MONTH;
 use crate::cost::clients::{LISTED_SECONDS, printable};
-use crate::server::{ConnectionState, Verdict, WindowLimit};
 
 /// Further producers are listed when others have expired.
 const LISTED_MAX: usize = 100;
 
 /// The connections with one client id from one address.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct LimitedProducer {
+pub struct LimitedProducer {
     /// Chosen by the client. At most 512 characters, all of them printable ASCII.
     pub client_id: String,
     pub address: IpAddr,
@@ -71,8 +71,9 @@ impl LimitedProducers {
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::server::WindowCause;
+
     use super::*;
-    use crate::server::WindowCause;
 
     #[test]
     fn the_list_is_bounded_and_keeps_only_producers_that_are_still_limited() {

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use milepost_storage::{BucketSetting, RequestCount, buckets};
+use milepost_wire::server::WindowCause;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -13,8 +15,6 @@ use prometheus_client::registry::Registry;
 use crate::cost::clients::Crossing;
 use crate::cost::ledger::bucket_class;
 use crate::cost::{CostLedger, TopicUsage};
-use crate::server::WindowCause;
-use crate::storage::{BucketSetting, RequestCount, buckets};
 
 impl CostLedger {
     pub fn register(self: &Arc<Self>, registry: &mut Registry) {

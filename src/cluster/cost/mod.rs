@@ -30,11 +30,11 @@ mod usage;
 pub use accounts::TOPICS_MAX;
 pub use clients::{MISALIGNED_CLIENTS_MAX, MisalignedClient, Misalignment};
 pub use ledger::{CostLedger, CostReport, CostSources};
-pub(crate) use limited_producers::LimitedProducer;
+pub use limited_producers::LimitedProducer;
 pub use objects::ObjectAccess;
 pub use usage::{Dollars, SECONDS_PER_MONTH, StoreUsage, TopicUsage, Usage, ZoneBytes};
 
-pub use crate::config::Prices;
+pub use milepost_base::config::Prices;
 
 /// The account of all cost that belongs to no topic. Topic names have no parentheses.
 pub const CLUSTER: &str = "(cluster)";

@@ -19,10 +19,10 @@
 //! other workloads can verify them. The model counts one packet per message; on a busy cluster several messages share a
 //! packet, so the real traffic is lower.
 
+use milepost_types::StorageClass;
 use serde::Serialize;
 
 use crate::cost::{StoreUsage, TopicUsage};
-use crate::types::StorageClass;
 
 /// Input of the model.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -164,7 +164,7 @@ pub fn milepost(cluster: &ClusterSpec) -> ClusterCosts {
 }
 
 /// [`milepost`], and the requests of object compaction with default settings. Short extents are merged once.
-pub(crate) fn milepost_with_compaction(cluster: &ClusterSpec) -> ClusterCosts {
+pub fn milepost_with_compaction(cluster: &ClusterSpec) -> ClusterCosts {
     let costs = milepost(cluster);
     let (bytes, objects) = (costs.uploaded_bytes, cluster.bytes_per_second / costs.object_bytes);
     let windows = (bytes / WINDOW_BYTES).max(1.0 / COMPACTION_DELAY_SECONDS);
@@ -183,7 +183,7 @@ pub(crate) fn milepost_with_compaction(cluster: &ClusterSpec) -> ClusterCosts {
 
 /// The storage class `journal`: the requests of segments, the commits of chunks, and the copies of chunks for the backup
 /// and for the consumers of the remaining zones. A broker writes one chunk for each `linger.ms`.
-pub(crate) fn journal(cluster: &ClusterSpec) -> ClusterCosts {
+pub fn journal(cluster: &ClusterSpec) -> ClusterCosts {
     let segments = milepost_with_compaction(&ClusterSpec { flush_seconds: SEGMENT_SECONDS, ..*cluster });
     let chunks = milepost(&ClusterSpec { flush_seconds: LINGER_SECONDS, ..*cluster });
     let backups = (cluster.zones - 1.0).min(1.0);
@@ -198,7 +198,7 @@ pub(crate) fn journal(cluster: &ClusterSpec) -> ClusterCosts {
 }
 
 /// The size of batches if each zone has a producer that does not wait until they are full.
-pub(crate) fn lingering_batch_bytes(cluster: &ClusterSpec) -> f64 {
+pub fn lingering_batch_bytes(cluster: &ClusterSpec) -> f64 {
     (cluster.bytes_per_second / cluster.zones * LINGER_SECONDS).max(RECORD_BYTES).min(cluster.batch_bytes)
 }
 
@@ -209,12 +209,12 @@ pub fn kafka(cluster: &ClusterSpec, follower_fetching: bool) -> ClusterCosts {
 
 /// Kafka with follower fetching, and with producers that choose a partition with a leader in their zone (KIP-1123).
 /// Producers can do that only for records without a key.
-pub(crate) fn kafka_with_rack_aware_clients(cluster: &ClusterSpec) -> ClusterCosts {
+pub fn kafka_with_rack_aware_clients(cluster: &ClusterSpec) -> ClusterCosts {
     kafka_traffic(cluster, followers_in_other_zones(cluster))
 }
 
 /// The charged traffic of Amazon MSK: replication between its brokers is free.
-pub(crate) fn msk(cluster: &ClusterSpec, follower_fetching: bool) -> ClusterCosts {
+pub fn msk(cluster: &ClusterSpec, follower_fetching: bool) -> ClusterCosts {
     kafka_traffic(cluster, client_crossings(cluster, follower_fetching))
 }
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use milepost_shard::BatchPointer;
+use milepost_storage::{FetchedContent, RequestsByObject, StoreOperation};
+use milepost_types::{ObjectId, StorageClass, TopicId};
+
 use crate::cost::TopicUsage;
 use crate::cost::accounts::{Charges, NO_TOPIC, Weights};
-use crate::shard::BatchPointer;
-use crate::storage::{FetchedContent, RequestsByObject, StoreOperation};
-use crate::types::{ObjectId, StorageClass, TopicId};
 
 /// The most accesses that are recorded in one second: 12 MB. Later ones have no part in the division.
 const ACCESSES_MAX: usize = 200_000;
@@ -188,8 +189,9 @@ impl PendingRequests {
 
 #[cfg(test)]
 mod tests {
+    use milepost_storage::RequestCount;
+
     use super::*;
-    use crate::storage::RequestCount;
 
     fn object(sequence: u64, attempt: u16) -> ObjectId {
         ObjectId { sequence, attempt, ..ObjectId::default() }

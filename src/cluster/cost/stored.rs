@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use milepost_shard::ShardState;
+use milepost_storage::{ObjectStore, buckets};
+use milepost_types::{StorageClass, TopicId};
+
 use crate::cost::TopicUsage;
 use crate::replica::LocalShards;
-use crate::shard::ShardState;
-use crate::storage::{ObjectStore, buckets};
-use crate::types::{StorageClass, TopicId};
 
 /// The buckets of the cluster.
 #[derive(Debug, Clone, Copy)]

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use milepost_base::config::{Prices, StorePrices};
+use milepost_types::StorageClass;
 use serde::{Deserialize, Serialize};
-
-use crate::config::{Prices, StorePrices};
-use crate::types::StorageClass;
 
 /// Clouds bill a month as 730 hours.
 pub const SECONDS_PER_MONTH: f64 = 730.0 * 3600.0;

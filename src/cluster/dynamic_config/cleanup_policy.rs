@@ -5,7 +5,7 @@ use crate::metadata::Configs;
 
 /// A topic may have both policies, or neither.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CleanupPolicy {
+pub struct CleanupPolicy {
     /// Log cleaning keeps the latest record of each key.
     pub compacts: bool,
     /// Retention deletes old records.

@@ -50,10 +50,11 @@ pub(super) fn reject_lockout(configs: &Configs) -> Result<(), DynamicConfigError
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::BrokerId;
+
     use super::*;
     use crate::dynamic_config::StaticBrokerConfigs;
     use crate::metadata::{ConfigResourceId, RootEntry, RootState};
-    use crate::types::BrokerId;
 
     fn configs(values: &[(&str, &str)]) -> Configs {
         values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()

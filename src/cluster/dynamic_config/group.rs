@@ -1,11 +1,12 @@
 //! Group configs (KIP-848, KIP-932, KIP-1071). They override the broker configs for one group.
 
+use milepost_types::BrokerId;
+
 use crate::dynamic_config::ConfigType::{Boolean, Int, List, Long, String as Text};
 use crate::dynamic_config::StaticBrokerConfigs;
 use crate::dynamic_config::validator::ConfigValidator::{Any, AtLeast, OneOf, ShareOffsetReset};
 use crate::dynamic_config::{ConfigDef, DynamicConfigError, broker, check_total_size, define, limits};
 use crate::metadata::{Configs, RootState};
-use crate::types::BrokerId;
 
 const ISOLATION: &[&str] = &["read_committed", "read_uncommitted"];
 
@@ -55,7 +56,7 @@ impl ConfigDef {
 ///
 /// # Errors
 /// [`DynamicConfigError::InvalidConfig`] for the first invalid config, with Kafka's message.
-pub(crate) fn validate(
+pub fn validate(
     view: &RootState,
     defaults: StaticBrokerConfigs,
     before: Option<&Configs>,

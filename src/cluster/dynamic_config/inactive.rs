@@ -14,7 +14,7 @@ impl ConfigDef {
 
 /// Logs the configs without effect that a change has set to another value than their default. Values are not logged,
 /// because those of unknown broker configs may be secrets.
-pub(crate) fn warn_of_inactive(resource: &ConfigResourceId, resource_name: &str, before: &Configs, after: &Configs) {
+pub fn warn_of_inactive(resource: &ConfigResourceId, resource_name: &str, before: &Configs, after: &Configs) {
     let (resource_type, find): (&str, fn(&str) -> Option<&'static ConfigDef>) = match resource {
         ConfigResourceId::Topic(_) => ("topic", ConfigDef::of_topic),
         ConfigResourceId::Broker(_) | ConfigResourceId::AllBrokers => ("broker", |name| Some(broker::find(name)?.0)),
@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn the_manual_lists_exactly_the_configs_without_effect() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/compatibility.md")).unwrap();
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md")).unwrap();
         let section = page.split("\n## ").find(|section| section.starts_with("Configs without effect")).unwrap();
         let rows = section.lines().filter_map(|line| line.split('|').nth(2));
         let listed: BTreeSet<&str> = rows.flat_map(|names| names.split('`').skip(1).step_by(2)).collect();

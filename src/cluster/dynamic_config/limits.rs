@@ -1,8 +1,9 @@
 //! Limits that have one value in the whole cluster. Kafka reads most of them from a broker's file.
 
+use milepost_types::FormatLevel;
+
 use crate::dynamic_config::{ConfigDef, broker, group};
 use crate::metadata::{ConfigResourceId, Configs, RootState};
-use crate::types::FormatLevel;
 
 pub const DEAD_LETTER_CREATION: &str = "errors.deadletterqueue.auto.create.topics.enable";
 pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";

@@ -11,10 +11,25 @@ const LEVELS: [Level; 5] = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN
 /// Its level is not changed by that of its parents, so no client turns it off.
 const AUDIT: &str = "milepost::audit";
 const CRATES: [&str; 4] = [ROOT, "milepost", "milepost_raft", "openraft"];
-#[rustfmt::skip]
-const MODULES: [&str; 17] = [
-    "api", "archive", "broker", "cache", "commit", "controller", "coordinator", "fetch", "impairment", "journal",
-    "lifecycle", "mirror", "produce", "replica", "server", "storage", "upload",
+/// The loggers below `milepost`, with their log targets.
+const MODULES: &[(&str, &[&str])] = &[
+    ("milepost.api", &["milepost_api"]),
+    ("milepost.archive", &["milepost_cluster::archive"]),
+    ("milepost.broker", &["milepost::broker"]),
+    ("milepost.cache", &["milepost_cluster::cache"]),
+    ("milepost.commit", &["milepost_records::commit"]),
+    ("milepost.controller", &["milepost_cluster::controller"]),
+    ("milepost.coordinator", &["milepost_coordinator"]),
+    ("milepost.fetch", &["milepost_records::fetch"]),
+    ("milepost.impairment", &["milepost_cluster::impairment"]),
+    ("milepost.journal", &["milepost_cluster::journal"]),
+    ("milepost.lifecycle", &["milepost_records::lifecycle"]),
+    ("milepost.mirror", &["milepost_admin::mirror"]),
+    ("milepost.produce", &["milepost_records::produce", "milepost_records::ingest"]),
+    ("milepost.replica", &["milepost_cluster::replica"]),
+    ("milepost.server", &["milepost_wire::server"]),
+    ("milepost.storage", &["milepost_storage"]),
+    ("milepost.upload", &["milepost_records::upload"]),
 ];
 
 /// `None` in a program that has its own subscriber.
@@ -34,8 +49,13 @@ pub fn enable(base: String, apply: impl Fn(&str) + Send + 'static) {
 }
 
 /// Kafka's tools accept no colon in a name.
-fn names() -> impl Iterator<Item = String> {
-    CRATES.map(str::to_owned).into_iter().chain(MODULES.map(|module| format!("milepost.{module}")))
+fn names() -> impl Iterator<Item = &'static str> {
+    CRATES.into_iter().chain(MODULES.iter().map(|(name, _)| *name))
+}
+
+/// A target is a prefix, so `milepost` covers all crates of the broker.
+fn targets(name: &str) -> Vec<&str> {
+    MODULES.iter().find(|(own, _)| *own == name).map_or(vec![name], |(_, targets)| targets.to_vec())
 }
 
 fn level_of(filter: &str, target: &str) -> &'static str {
@@ -47,7 +67,7 @@ fn level_of(filter: &str, target: &str) -> &'static str {
 fn filter(base: &str, changed: &BTreeMap<String, Level>) -> String {
     let directives = changed.iter().map(|(name, level)| match name.as_str() {
         ROOT => format!(",{level}"),
-        _ => format!(",{}={level}", name.replace('.', "::")),
+        _ => targets(name).iter().map(|target| format!(",{target}={level}")).collect(),
     });
     format!("{base}{},{AUDIT}={}", String::from_iter(directives), level_of(base, AUDIT))
 }
@@ -55,7 +75,7 @@ fn filter(base: &str, changed: &BTreeMap<String, Level>) -> String {
 pub fn levels() -> Vec<(String, &'static str)> {
     let Some(loggers) = &*LOGGERS.lock().expect("no holder panics") else { return Vec::new() };
     let filter = filter(&loggers.base, &loggers.changed);
-    names().map(|name| (name.clone(), level_of(&filter, &name.replace('.', "::")))).collect()
+    names().map(|name| (name.to_owned(), level_of(&filter, targets(name)[0]))).collect()
 }
 
 /// `None` restores the level of the setting.
@@ -96,7 +116,8 @@ mod tests {
     fn changed_levels_replace_those_of_the_setting_except_for_the_audit_log() {
         let changed = [(ROOT, Level::ERROR), ("openraft", Level::INFO), ("milepost.fetch", Level::DEBUG)];
         let filter = filter("info,openraft=off", &changed.map(|(name, level)| (name.to_owned(), level)).into());
-        let levels = ["milepost::api", "openraft", "milepost::fetch::read", AUDIT].map(|of| level_of(&filter, of));
+        let levels =
+            ["milepost_api", "openraft", "milepost_records::fetch::read", AUDIT].map(|of| level_of(&filter, of));
         assert_eq!(levels, ["ERROR", "INFO", "DEBUG", "INFO"]);
     }
 }

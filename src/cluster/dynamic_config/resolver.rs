@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
 
+use milepost_types::BrokerId;
+
 use crate::dynamic_config::{ConfigDef, ConfigSource, StaticBrokerConfigs};
 use crate::metadata::{ConfigResourceId, Configs, RootState};
-use crate::types::BrokerId;
 
 static NO_CONFIGS: Configs = Configs::new();
 

@@ -1,17 +1,18 @@
 //! The topic config with the schema ids that values may have.
 
+use milepost_types::FormatLevel;
+
 use crate::dynamic_config::split_list;
 use crate::metadata::Configs;
-use crate::types::FormatLevel;
 
-pub(crate) const SCHEMA_IDS: &str = "milepost.value.schema.ids";
+pub const SCHEMA_IDS: &str = "milepost.value.schema.ids";
 
 fn parse(item: &str) -> Option<i32> {
     item.parse().ok().filter(|id| *id >= 0)
 }
 
 /// Sorted. Empty if values are not checked.
-pub(crate) fn allowed(value: &str) -> Vec<i32> {
+pub fn allowed(value: &str) -> Vec<i32> {
     let mut ids: Vec<i32> = split_list(value).filter_map(parse).collect();
     ids.sort_unstable();
     ids

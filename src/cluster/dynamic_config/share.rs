@@ -89,10 +89,11 @@ fn sum(mut text: &str, units: &[(char, u64)]) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::BrokerId;
+
     use super::*;
     use crate::dynamic_config::StaticBrokerConfigs;
     use crate::metadata::RootEntry;
-    use crate::types::BrokerId;
 
     #[test]
     fn offset_resets_are_parsed_like_in_kafka() {

@@ -1,9 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::config::{Config, HostPort, ListenerConfig};
+use milepost_base::config::{Config, HostPort, ListenerConfig};
+use milepost_security::AuthorizerMode;
+
 use crate::dynamic_config::{STORAGE_CLASS, broker};
-use crate::security::AuthorizerMode;
 
 /// The configs that this broker was started with, under Kafka's names. Clones are cheap.
 #[derive(Debug, Clone, Default)]
@@ -111,8 +112,9 @@ fn security_configs(config: &Config) -> [(&'static str, String); 8] {
 
 #[cfg(test)]
 mod tests {
+    use milepost_base::config::ServeArgs;
+
     use super::*;
-    use crate::config::ServeArgs;
 
     #[test]
     fn security_configs_summarize_the_listeners() {

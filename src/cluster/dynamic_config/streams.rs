@@ -6,7 +6,7 @@ use crate::dynamic_config::{limits, split_list};
 use crate::metadata::{ConfigResourceId, RootState};
 
 #[derive(Debug, Clone)]
-pub(crate) struct StreamsConfig {
+pub struct StreamsConfig {
     pub session_timeout: Duration,
     pub initial_delay: Duration,
     pub standby_replicas: usize,

@@ -1,12 +1,13 @@
 //! Topic configs: their definitions and validation.
 
+use milepost_types::FormatLevel;
+
 use crate::dynamic_config::ConfigType::{Boolean, Double, Int, List, Long, String as Text};
 use crate::dynamic_config::validator::ConfigValidator::{
     Any, AtLeast, Between, BetweenOr, EachOf, OneOf, Ratio, ThrottledReplicas,
 };
 use crate::dynamic_config::{ConfigDef, DynamicConfigError, check_total_size, define, without_broker_default};
 use crate::metadata::{Configs, RootState, STRICT_CONFIG};
-use crate::types::FormatLevel;
 
 // The topic configs that Kafka does not have.
 pub const LATENCY: &str = "milepost.latency";
@@ -70,12 +71,12 @@ static INTERNAL_CONFIGS: &[ConfigDef] =
     &[define("internal.segment.bytes", "", Int, "1073741824", Any, "Stored for clients. There are no segment files.")];
 
 /// The configs to describe for a topic with these own ones.
-pub(crate) fn described(own: &Configs) -> impl Iterator<Item = &'static ConfigDef> {
+pub fn described(own: &Configs) -> impl Iterator<Item = &'static ConfigDef> {
     TOPIC_CONFIGS.iter().chain(INTERNAL_CONFIGS.iter().filter(|config| own.contains_key(config.name)))
 }
 
 /// Whether a mirror copies this config. Those for replicas and storage concern only one cluster.
-pub(crate) fn is_mirrored(name: &str) -> bool {
+pub fn is_mirrored(name: &str) -> bool {
     let is_local = ["milepost.", "remote.", "local.", "min.insync.", "unclean."].iter().any(|of| name.starts_with(of));
     ConfigDef::of_topic(name).is_some() && !is_local && !name.ends_with(".throttled.replicas")
 }
@@ -123,11 +124,7 @@ pub fn validate<'a>(configs: impl Iterator<Item = (&'a str, Option<&'a str>)>) -
 ///
 /// # Errors
 /// A topic cannot become strict without the log archive.
-pub(crate) fn check_strict(
-    view: &RootState,
-    was_strict: bool,
-    mut configs: Configs,
-) -> Result<Configs, DynamicConfigError> {
+pub fn check_strict(view: &RootState, was_strict: bool, mut configs: Configs) -> Result<Configs, DynamicConfigError> {
     // Brokers of 0.2.0 would refuse all later changes of the topic.
     if view.format_level() < FormatLevel::THIRD {
         configs.retain(|name, _| ConfigDef::find(INTERNAL_CONFIGS, name).is_none());

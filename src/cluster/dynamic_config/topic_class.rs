@@ -1,8 +1,9 @@
 //! The values of `milepost.storage.class`, and the configs that cannot be combined with them.
 
+use milepost_types::{FormatLevel, StorageClass};
+
 use crate::dynamic_config::{CleanupPolicy, ConfigResolver, LATENCY, STORAGE_CLASS};
 use crate::metadata::{ConfigResourceId, Configs, RootState, STRICT_CONFIG, Topic, is_internal};
-use crate::types::{FormatLevel, StorageClass};
 
 pub(crate) const EARLY_ACKS: &str = "milepost.acks.early";
 /// The disks that have a record when the journal acknowledges it.
@@ -10,14 +11,14 @@ const JOURNAL_COPIES: i64 = 2;
 const NEEDS_LEVEL: &str = "needs format level 2: run `milepost finalize-upgrade`";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TopicClass {
+pub enum TopicClass {
     Regional,
     Zonal,
     Journal,
     Auto,
 }
 
-pub(crate) fn is_true(configs: &Configs, name: &str) -> bool {
+pub fn is_true(configs: &Configs, name: &str) -> bool {
     configs.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
@@ -76,17 +77,17 @@ fn early_conflict(configs: &Configs, resolver: ConfigResolver<'_>) -> Option<&'s
 }
 
 /// A conflict can arise later, from a default of the brokers.
-pub(crate) fn acknowledges_early(configs: &Configs, resolver: ConfigResolver<'_>) -> bool {
+pub fn acknowledges_early(configs: &Configs, resolver: ConfigResolver<'_>) -> bool {
     is_true(configs, EARLY_ACKS) && early_conflict(configs, resolver).is_none()
 }
 
 /// Whether any broker may write the topic to its journal.
-pub(crate) fn may_use_journal(view: &RootState, topic: &Topic) -> bool {
+pub fn may_use_journal(view: &RootState, topic: &Topic) -> bool {
     !is_internal(&topic.name) && allows_journal(view, &ConfigResourceId::Topic(topic.id), &topic.configs)
 }
 
 /// Whether these configs of a topic or of brokers select the journal on any broker.
-pub(crate) fn allows_journal(view: &RootState, resource: &ConfigResourceId, configs: &Configs) -> bool {
+pub fn allows_journal(view: &RootState, resource: &ConfigResourceId, configs: &Configs) -> bool {
     let has_journal = |configs: &Configs| Some(TopicClass::from_name(configs.get(STORAGE_CLASS)?).has_journal());
     let by_default = || {
         let resources =
@@ -102,7 +103,7 @@ pub(crate) fn allows_journal(view: &RootState, resource: &ConfigResourceId, conf
 }
 
 /// Checks that the cluster can store a class.
-pub(crate) fn check_class(view: &RootState, buckets: &[StorageClass], name: &str) -> Result<(), String> {
+pub fn check_class(view: &RootState, buckets: &[StorageClass], name: &str) -> Result<(), String> {
     let class = TopicClass::from_name(name);
     if !buckets.contains(&class.bucket()) {
         let needed = if class.has_journal() { ", which the journal needs" } else { "" };
@@ -115,13 +116,13 @@ pub(crate) fn check_class(view: &RootState, buckets: &[StorageClass], name: &str
 }
 
 /// As [`check_class`], for a default of brokers. Release 0.1.0 accepts each of its classes there.
-pub(crate) fn check_default(view: &RootState, buckets: &[StorageClass], configs: &Configs) -> Result<(), String> {
+pub fn check_default(view: &RootState, buckets: &[StorageClass], configs: &Configs) -> Result<(), String> {
     let class = configs.get(STORAGE_CLASS).filter(|name| TopicClass::from_name(name).has_journal());
     class.map_or(Ok(()), |name| check_class(view, buckets, name))
 }
 
 /// Checks the configs of a topic against each other, and returns them in the form in which they are stored.
-pub(crate) fn check_combination(
+pub fn check_combination(
     view: &RootState,
     resolver: ConfigResolver<'_>,
     mut configs: Configs,
@@ -145,9 +146,10 @@ pub(crate) fn check_combination(
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::BrokerId;
+
     use super::*;
     use crate::dynamic_config::StaticBrokerConfigs;
-    use crate::types::BrokerId;
 
     #[test]
     fn a_topic_that_needs_three_copies_uses_the_bucket_and_its_configs_stay_valid() {

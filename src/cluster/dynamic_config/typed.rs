@@ -1,14 +1,15 @@
 //! Translates configs as people type them in commands to Kafka's forms, the only ones that brokers accept. Unknown
 //! configs stay as they are, because the brokers may have a later release.
 
-use crate::config::ByteSize;
-use crate::config::command_values::{byte_rate, duration};
+use milepost_base::config::ByteSize;
+use milepost_base::config::command_values::{byte_rate, duration};
+use milepost_types::input;
+
 use crate::dynamic_config::validator::ConfigValidator::{EachOf, OneOf};
 use crate::dynamic_config::{ConfigDef, ConfigType, broker, topic};
-use crate::types::input;
 
 #[derive(Clone, Copy)]
-pub(crate) enum ConfigsOf {
+pub enum ConfigsOf {
     Topic,
     Broker,
 }

@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milepost_base::simulated::has_mutant;
+use milepost_types::BrokerId;
 use tokio::time::Instant;
 
 use crate::impairment::symptoms::{Observed, SILENT, Severity, Symptom, symptoms};
 use crate::metadata::Impairment;
-use crate::simulated::has_mutant;
-use crate::types::BrokerId;
 
 /// Longer than an election, and than the time between the probes of two brokers at the start or the end of an outage.
 pub(super) const CONFIRM_TIME: Duration = Duration::from_secs(5);

@@ -1,12 +1,12 @@
 use std::time::Duration;
 
+use milepost_types::BrokerId;
 use proptest::prelude::*;
 use tokio::time::Instant;
 
 use super::judge::{Decision, Judge};
 use super::symptoms::Observed;
 use super::vitals::{DENIED_MS, FAILED_MS, Vitals};
-use crate::types::BrokerId;
 
 /// Brokers in three zones. Broker 0 is the controller.
 struct Model {

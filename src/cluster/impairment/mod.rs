@@ -21,8 +21,7 @@ mod symptoms;
 mod vitals;
 mod witness;
 
-pub(crate) use monitor::{ImpairmentMonitor, RUNTIME_DELAYS, Resource, is_store_saturated};
-pub(crate) use vitals::{VITALS_REQUEST, Vitals};
-#[cfg(test)]
-pub(crate) use witness::Witness;
-pub(crate) use witness::{WITNESS_REQUEST, witnesses_of_outage};
+pub use monitor::{ImpairmentMonitor, RUNTIME_DELAYS, Resource, is_store_saturated};
+pub use vitals::{VITALS_REQUEST, Vitals};
+pub use witness::Witness;
+pub use witness::{WITNESS_REQUEST, witnesses_of_outage};

@@ -7,7 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::metrics::Histogram;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::agreed_clock;
+use milepost_base::simulated::limit;
 use milepost_raft::{LogLimit, NodeId, RaftGroup, StateMachine};
+use milepost_storage::FencedStore;
+use milepost_types::BrokerId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
@@ -17,13 +23,7 @@ use crate::impairment::symptoms::Observed;
 use crate::impairment::vitals::{Contact, FAILED_MS, SLOW_MS, VITALS_REQUEST, Vitals, seems_cut_off};
 use crate::impairment::witness::Witness;
 use crate::metadata::{BrokerRegistration, Cluster, RootState, Standing};
-use crate::metrics::Histogram;
 use crate::replica::LocalShards;
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::agreed_clock;
-use crate::simulated::limit;
-use crate::storage::FencedStore;
-use crate::types::BrokerId;
 
 const TICK: Duration = Duration::from_millis(250);
 /// Between two requests for vitals, and their timeout. Also between two probes while the store is slow for any broker.
@@ -38,9 +38,9 @@ const CALLS_MAX: usize = 12;
 const CLOCKS_MIN: usize = 3;
 
 /// How late the ticks of this process were.
-pub(crate) static RUNTIME_DELAYS: LazyLock<Histogram> = LazyLock::new(Histogram::default);
+pub static RUNTIME_DELAYS: LazyLock<Histogram> = LazyLock::new(Histogram::default);
 
-pub(crate) struct ImpairmentMonitor {
+pub struct ImpairmentMonitor {
     cluster: Cluster,
     shards: Arc<LocalShards>,
     store: Arc<FencedStore>,
@@ -49,7 +49,7 @@ pub(crate) struct ImpairmentMonitor {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Resource {
+pub enum Resource {
     /// The object store, or the link to it.
     Store,
     Disk,
@@ -352,7 +352,7 @@ impl ImpairmentMonitor {
 }
 
 /// A backlog with much less throughput than usual counts only after an eviction has shown that other brokers do no better.
-pub(crate) fn is_store_saturated(store: &FencedStore, view: &RootState) -> bool {
+pub fn is_store_saturated(store: &FencedStore, view: &RootState) -> bool {
     let saturation = &store.windows.saturation;
     saturation.is_saturated() || saturation.has_backlog() && view.has_reinstated()
 }

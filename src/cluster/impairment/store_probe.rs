@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_storage::retry::with_retries;
+use milepost_storage::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, paths};
+use milepost_types::BrokerId;
 use tokio::time::{Instant, timeout};
 
 use crate::impairment::vitals::{DENIED_MS, FAILED_MS, SLOW_MS, StoreLatencies};
-use crate::storage::retry::with_retries;
-use crate::storage::{KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError, buckets, paths};
-use crate::types::BrokerId;
 
 const TIMEOUT: Duration = Duration::from_millis(FAILED_MS as u64);
 const ATTEMPTS_MAX: u32 = 3;
@@ -113,10 +113,11 @@ impl RecentProbes {
 mod tests {
     use std::sync::Arc;
 
+    use milepost_storage::InMemoryStore;
+    use milepost_storage::fault::StoreOperation::{Delete, Get, Head, List, Put};
+    use milepost_storage::fault::{FaultyStore, StoreFault};
+
     use super::*;
-    use crate::storage::InMemoryStore;
-    use crate::storage::fault::StoreOperation::{Delete, Get, Head, List, Put};
-    use crate::storage::fault::{FaultyStore, StoreFault};
 
     #[tokio::test(start_paused = true)]
     async fn single_slow_requests_make_a_store_erratic_but_not_slow() {

@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milepost_base::simulated::has_mutant;
+use milepost_types::BrokerId;
+
 use crate::impairment::vitals::{DENIED_MS, FAILED_MS, SLOW_MS, STORE_OPERATIONS, Vitals};
 use crate::metadata::Impairment;
-use crate::simulated::has_mutant;
-use crate::types::BrokerId;
 
 /// A broker is slow only if another one is this many times as fast.
 const FASTER_MIN: u32 = 4;

@@ -1,11 +1,10 @@
 //! The measurements that brokers exchange.
 
+use milepost_types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::types::BrokerId;
-
-/// The body of a [`BROKER_STATUS`](crate::rpc::BROKER_STATUS) request for vitals.
-pub(crate) const VITALS_REQUEST: &[u8] = b"v";
+/// The body of a [`BROKER_STATUS`](milepost_base::rpc::BROKER_STATUS) request for vitals.
+pub const VITALS_REQUEST: &[u8] = b"v";
 
 /// The latency of an operation that has failed, or that hangs.
 pub(super) const FAILED_MS: u32 = 2500;
@@ -20,7 +19,7 @@ pub(super) type StoreLatencies = [u32; 5];
 
 /// Sent with the names of its fields, so it may grow. Defaults are left out, because idle brokers send it across zones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Vitals {
+pub struct Vitals {
     pub wall_ms: i64,
     /// The time of its seal clock (`metadata/seal_clock.rs`).
     #[serde(default, skip_serializing_if = "is_default")]

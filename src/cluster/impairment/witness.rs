@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_types::{BrokerEpoch, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::Cluster;
-use crate::rpc::{self, RpcResponse};
-use crate::types::{BrokerEpoch, ShardId};
 
 /// The body of a [`BROKER_STATUS`](rpc::BROKER_STATUS) request. Earlier releases ignore it, and return their status.
-pub(crate) const WITNESS_REQUEST: &[u8] = b"w";
+pub const WITNESS_REQUEST: &[u8] = b"w";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sent with the names of its fields, so it may grow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Witness {
+pub struct Witness {
     /// In the metadata of the witness.
     pub caller_epoch: BrokerEpoch,
     pub lacks_store: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Witness {
 }
 
 /// The running brokers that have applied this broker's registration, if there are any and all of them lack the store.
-pub(crate) async fn witnesses_of_outage(cluster: &Cluster) -> Option<Vec<Witness>> {
+pub async fn witnesses_of_outage(cluster: &Cluster) -> Option<Vec<Witness>> {
     let request = |node| cluster.node().call(node, rpc::BROKER_STATUS, Bytes::from_static(WITNESS_REQUEST), TIMEOUT);
     let calls = Vec::from_iter(cluster.view().brokers().map(|broker| request(broker.node)));
     let decode = |response| match RpcResponse::decode(response) {

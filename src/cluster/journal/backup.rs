@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::simulated::has_mutant;
+use milepost_storage::layout::segment::frame_len;
+use milepost_types::{BrokerId, ByteRange, ObjectId};
 
 use crate::journal::segment::Segment;
 use crate::journal::{AGE_MAX, Journal, wire};
 use crate::metadata::{BrokerRegistration, RootState};
-use crate::rpc::{self, RpcResponse};
-use crate::simulated::has_mutant;
-use crate::storage::layout::segment::frame_len;
-use crate::types::{BrokerId, ByteRange, ObjectId};
 
 /// A backup uploads a segment of this age. With the lease of 10 s, that is before a restore lists the bucket.
 const OPEN_TIME: Duration = Duration::from_secs(3);

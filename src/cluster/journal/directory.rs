@@ -7,8 +7,7 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use milepost_raft::{LogDisk, LogFile, open_disk};
-
-use crate::storage::{ObjectKey, paths};
+use milepost_storage::{ObjectKey, paths};
 
 /// Ends the name of a file that is kept for the operator.
 pub(super) const DAMAGED: &str = ".damaged";

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// Unused requests are saved for this time. More would hide the price of a steady load for as long.
 const SAVED_SECONDS: f64 = 60.0;
 
-pub(crate) struct FlushBudget {
+pub struct FlushBudget {
     per_second: Option<f64>,
     saved_max: f64,
     /// Negative while a segment waits.

@@ -1,12 +1,12 @@
 //! The exact bytes of a segment, its key, and a request.
 
 use bytes::Bytes;
+use milepost_storage::ObjectPaths;
+use milepost_storage::layout::segment::{HEADER_BYTES, chunks, put_frame};
 use milepost_test_support::golden;
+use milepost_types::{BrokerEpoch, BrokerId, ByteRange, ObjectId};
 
 use crate::journal::wire;
-use crate::storage::ObjectPaths;
-use crate::storage::layout::segment::{HEADER_BYTES, chunks, put_frame};
-use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId};
 
 #[test]
 fn a_segment_keeps_its_bytes() {

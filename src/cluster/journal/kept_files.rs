@@ -6,14 +6,14 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use milepost_base::runtime::spawn_blocking;
 use milepost_raft::LogDisk;
+use milepost_storage::ObjectKey;
+use milepost_storage::layout::segment::frames;
+use milepost_types::ByteRange;
 use tracing::error;
 
 use crate::journal::directory::{DAMAGED, LONGER, name_of};
-use crate::runtime::spawn_blocking;
-use crate::storage::ObjectKey;
-use crate::storage::layout::segment::frames;
-use crate::types::ByteRange;
 
 #[derive(Default)]
 pub(super) struct KeptFiles {

@@ -38,18 +38,18 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub(crate) use backup::backups;
-pub(crate) use flush_budget::FlushBudget;
-pub(crate) use segments::{RunningSegments, Segments};
-pub(crate) use transactions::{Flush, GIVEN_UP, unstored_segments};
-#[cfg(test)]
-pub(crate) use wire::split_request;
-pub(crate) use write::OpenSegment;
+pub use flush_budget::FlushBudget;
+pub use segments::{RunningSegments, Segments};
+pub use transactions::{Flush, GIVEN_UP, unstored_segments};
+pub use wire::split_request;
+pub use write::OpenSegment;
+
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::simulated::limit;
+use milepost_storage::{FencedStore, ObjectPaths};
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel};
 
 use crate::metadata::Cluster;
-use crate::rpc::{self, RpcResponse};
-use crate::simulated::limit;
-use crate::storage::{FencedStore, ObjectPaths};
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel};
 
 /// New records go to the bucket while any segment is older than this. It bounds the data loss if both disks fail.
 const AGE_MAX: Duration = Duration::from_secs(10);
@@ -58,7 +58,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// Reads share a connection with appends, which accepts 1,024 requests.
 const READS_MAX: usize = 256;
 
-pub(crate) struct Journal {
+pub struct Journal {
     cluster: Cluster,
     paths: ObjectPaths,
     store: Arc<FencedStore>,
@@ -70,7 +70,7 @@ pub(crate) struct Journal {
 }
 
 #[derive(Default)]
-pub(crate) struct JournalCounters {
+pub struct JournalCounters {
     /// Synced on two disks.
     pub chunks: AtomicU64,
     pub bytes: AtomicU64,

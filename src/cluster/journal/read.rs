@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_base::rpc::{self, RpcResponse};
 use milepost_raft::NodeId;
+use milepost_storage::{ChunkedBytes, StorageError};
+use milepost_types::varint::{self, VarintReader};
+use milepost_types::{BrokerId, ByteRange, ObjectId};
 
 use crate::journal::backup::backups;
 use crate::journal::{Journal, wire};
-use crate::rpc::{self, RpcResponse};
-use crate::storage::{ChunkedBytes, StorageError};
-use crate::types::varint::{self, VarintReader};
-use crate::types::{BrokerId, ByteRange, ObjectId};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 

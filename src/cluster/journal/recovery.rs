@@ -10,6 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use milepost_raft::{LogDisk, open_disk};
+use milepost_storage::layout::segment::{Rest, frames};
+use milepost_storage::{ObjectName, ObjectPaths, marker};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::{error, warn};
@@ -17,8 +19,6 @@ use tracing::{error, warn};
 use super::{Segments, blocking};
 use crate::journal::directory::{DAMAGED, LONGER, create_and_lock, key_of};
 use crate::journal::segment::Segment;
-use crate::storage::layout::segment::{Rest, frames};
-use crate::storage::{ObjectName, ObjectPaths, marker};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MARKER_PAUSE: Duration = Duration::from_secs(1);

@@ -1,13 +1,13 @@
 //! One broker's copy of a segment, in memory. A frame is added here before it is written, so a PUT never needs the disk.
 
 use bytes::Bytes;
+use milepost_base::simulated::has_mutant;
+use milepost_storage::{ChunkedBytes, ObjectKey};
+use milepost_types::{ByteRange, ObjectId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::journal::directory::SegmentFile;
-use crate::simulated::has_mutant;
-use crate::storage::{ChunkedBytes, ObjectKey};
-use crate::types::{ByteRange, ObjectId};
 
 pub(super) struct Segment {
     pub id: ObjectId,

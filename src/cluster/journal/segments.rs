@@ -13,7 +13,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::runtime::spawn_blocking;
+use milepost_base::simulated::limit;
 use milepost_raft::{LogDisk, LogLimit};
+use milepost_storage::{ObjectKey, ObjectPaths, ObjectStore, PutWindows, StorageError, UploadKind};
+use milepost_types::{ByteRange, ObjectId};
 use tokio::sync::{OnceCell, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -22,10 +26,6 @@ use tracing::{error, warn};
 use crate::journal::directory::{DAMAGED, LONGER, has_segments, name_of};
 use crate::journal::kept_files::KeptFiles;
 use crate::journal::segment::Segment;
-use crate::runtime::spawn_blocking;
-use crate::simulated::limit;
-use crate::storage::{ObjectKey, ObjectPaths, ObjectStore, PutWindows, StorageError, UploadKind};
-use crate::types::{ByteRange, ObjectId};
 
 /// How long the start of a broker waits for the upload of its files.
 const START_WAIT: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ const START_WAIT: Duration = Duration::from_secs(5);
 const PUT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 
-pub(crate) struct Segments {
+pub struct Segments {
     /// Not fenced: a restore waits for these PUTs.
     store: Arc<dyn ObjectStore>,
     /// Shared by the whole broker. Created here, because segments are uploaded before the broker joins.
@@ -58,7 +58,7 @@ pub(crate) struct Segments {
 }
 
 /// When this is dropped, all tasks end and the directory is unlocked.
-pub(crate) struct RunningSegments(pub Arc<Segments>);
+pub struct RunningSegments(pub Arc<Segments>);
 
 impl Drop for RunningSegments {
     fn drop(&mut self) {

@@ -1,15 +1,14 @@
 use std::path::Path;
 
+use milepost_storage::fault::{FaultyStore, StoreFault, StoreOperation};
+use milepost_storage::layout::segment::put_frame;
+use milepost_storage::{InMemoryStore, marker};
+use milepost_types::{BrokerEpoch, BrokerId};
 use tempfile::TempDir;
-
-use super::recovery::{DOUBT_WAIT, LONGER_KEPT};
 use tokio::time::Instant;
 
+use super::recovery::{DOUBT_WAIT, LONGER_KEPT};
 use super::*;
-use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
-use crate::storage::layout::segment::put_frame;
-use crate::storage::{InMemoryStore, marker};
-use crate::types::{BrokerEpoch, BrokerId};
 
 const FRAME_BYTES: u64 = 20;
 const LONG: Duration = Duration::from_secs(3600);

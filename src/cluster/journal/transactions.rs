@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_shard::{PartitionState, ShardState};
+use milepost_storage::ObjectStore;
+use milepost_types::{ByteRange, ObjectId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::journal::{Journal, wire};
-use crate::rpc::{self, RpcResponse};
-use crate::shard::{PartitionState, ShardState};
-use crate::storage::ObjectStore;
-use crate::types::{ByteRange, ObjectId};
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 const FLUSHES_MAX: usize = 32;
 /// Takes the place of a lost segment that the operator has given up. Coordinators and restores then agree that prepared
 /// commits no longer wait for it. It is shorter than any chunk.
-pub(crate) const GIVEN_UP: &[u8] = b"\0";
+pub const GIVEN_UP: &[u8] = b"\0";
 
 /// The stage of an upload that a flush waits for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Flush {
+pub enum Flush {
     #[default]
     Stored = 0,
     /// The writer has the segment, and will upload it. From format level 3 on.
@@ -33,7 +33,7 @@ pub(crate) enum Flush {
 
 /// The segments that may have records of a producer's open transaction, and may not be stored. Later records of other
 /// producers add none, so a restore needs no more than the commit has waited for.
-pub(crate) fn unstored_segments(state: &ShardState, partition: &PartitionState, producer_id: i64) -> Vec<ObjectId> {
+pub fn unstored_segments(state: &ShardState, partition: &PartitionState, producer_id: i64) -> Vec<ObjectId> {
     let Some(producer) = partition.producer(producer_id) else { return Vec::new() };
     let pointers =
         producer.open_transaction.into_iter().flat_map(|open| partition.pointers.from_offset(open.first_offset));

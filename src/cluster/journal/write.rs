@@ -7,21 +7,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::rpc;
+use milepost_base::simulated::limit;
+use milepost_storage::layout::segment::{HEADER_BYTES, put_frame};
+use milepost_storage::retry::with_deadline;
+use milepost_storage::{ChunkedBytes, Durable, StorageError};
+use milepost_types::{BrokerId, ByteRange, ObjectId, Stream};
 use tokio::time::{Instant, sleep};
 
 use crate::journal::segment::Segment;
 use crate::journal::{Journal, wire};
-use crate::rpc;
-use crate::simulated::limit;
-use crate::storage::layout::segment::{HEADER_BYTES, put_frame};
-use crate::storage::retry::with_deadline;
-use crate::storage::{ChunkedBytes, Durable, StorageError};
-use crate::types::{BrokerId, ByteRange, ObjectId, Stream};
 
 const OPEN_TIME: Duration = Duration::from_secs(1);
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-pub(crate) struct OpenSegment {
+pub struct OpenSegment {
     journal: Arc<Journal>,
     segment: Arc<Segment>,
     /// Without one, the segment has one chunk, which waits for the PUT.

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use milepost_raft::{NodeId, RaftNode};
+use milepost_types::BrokerEpoch;
 use tokio::time::sleep;
 
 use crate::metadata::RootState;
-use crate::types::BrokerEpoch;
 
 const SEED_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Gives Raft the addresses of the other nodes. They come from broker registrations, and from the seeds as long as no
 /// registration has been applied, or when all brokers have new addresses.
-pub(crate) struct AddressBook {
+pub struct AddressBook {
     node: RaftNode,
     /// The broker epoch of the latest registration whose address was used, by node. The same registration must not
     /// overwrite an address that was discovered later.
@@ -82,10 +82,11 @@ fn is_newer(registered: &mut BTreeMap<NodeId, BrokerEpoch>, node: NodeId, epoch:
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::ShardId;
+
     use super::*;
     use crate::metadata::RootEntry;
     use crate::metadata::sample::{self, brokers, join_with_directory, nodes};
-    use crate::types::ShardId;
 
     #[test]
     fn a_replaced_node_is_forgotten_when_no_group_needs_it() {

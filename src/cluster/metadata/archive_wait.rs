@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::rpc;
+use milepost_types::{ROOT_SHARD, ShardId};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::metadata::{ArchivePhase, Cluster, RoundId};
-use crate::rpc;
-use crate::types::{ROOT_SHARD, ShardId};
 
 /// A round is requested again after this time, because its controller may have failed.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ pub(super) struct RoundRequests {
 
 impl Cluster {
     /// Until the bucket shows that the archive has ended, a restore takes it for complete.
-    pub(crate) fn waits_for_archive(&self) -> bool {
+    pub fn waits_for_archive(&self) -> bool {
         let view = self.view();
         view.is_archive_enabled() || view.archive_head().is_some_and(|head| head.phase != ArchivePhase::Ended)
     }
@@ -37,7 +37,7 @@ impl Cluster {
     /// Returns when the archive has all that was committed before the call in the root shard and in these shards, or when
     /// it has ended. A transaction that was prepared by then is in the commit list, if its shards and that of its coordinator
     /// are among these. Has no timeout.
-    pub(crate) async fn wait_for_archive(&self, shards: &[ShardId]) {
+    pub async fn wait_for_archive(&self, shards: &[ShardId]) {
         let mut awaited = None;
         while self.waits_for_archive() {
             // A round that is only slow still counts. The next one would be as slow.

@@ -205,7 +205,7 @@ impl Inner {
 }
 
 impl StateBudget {
-    pub(crate) fn set_limit(&self, bytes: usize) {
+    pub fn set_limit(&self, bytes: usize) {
         self.lock().limit = Some(bytes);
     }
 
@@ -214,7 +214,7 @@ impl StateBudget {
     }
 
     /// Without the bytes that were only admitted, which are an upper bound. For decisions that cannot be undone.
-    pub(crate) fn counted(&self) -> StateUsage {
+    pub fn counted(&self) -> StateUsage {
         let inner = self.lock();
         StateUsage { size: inner.counted, ..inner.usage() }
     }
@@ -228,7 +228,7 @@ impl StateBudget {
     ///
     /// # Errors
     /// The change must not be proposed.
-    pub(crate) fn admit(&self, kind: StateKind, bytes: usize, admission: Admission) -> Result<(), StateFull> {
+    pub fn admit(&self, kind: StateKind, bytes: usize, admission: Admission) -> Result<(), StateFull> {
         let mut inner = self.lock();
         let usage = inner.usage();
         if usage.has_room(kind, bytes, admission) {
@@ -250,7 +250,7 @@ impl StateBudget {
     }
 
     /// As [`StateBudget::admit`], for a change that cannot be refused.
-    pub(crate) fn charge(&self, kind: StateKind, bytes: usize) {
+    pub fn charge(&self, kind: StateKind, bytes: usize) {
         self.add(&mut self.lock(), kind, bytes);
     }
 
@@ -262,13 +262,13 @@ impl StateBudget {
     }
 
     /// Returns when a count is needed sooner than usual.
-    pub(crate) async fn count_due(&self) {
+    pub async fn count_due(&self) {
         self.count_due.notified().await;
     }
 
     /// Replaces what was admitted so far by the result of `count`, which first has to let those changes be applied.
     /// Only one may run at a time.
-    pub(crate) async fn recount(&self, count: impl Future<Output = StateSize>) {
+    pub async fn recount(&self, count: impl Future<Output = StateSize>) {
         let included = self.lock().admitted;
         let counted = count.await;
         let mut inner = self.lock();

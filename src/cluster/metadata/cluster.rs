@@ -4,7 +4,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_base::runtime::Pauses;
 use milepost_raft::{COMMIT_TIME_MAX, NodeId, PeerIdentity, ProposeError, RaftGroup, RaftNode};
+use milepost_storage::layout::Seal;
+use milepost_types::varint::{self, VarintReader};
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, ROOT_SHARD};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -16,11 +21,6 @@ use crate::metadata::seal_clock::SealClock;
 use crate::metadata::{
     RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, Stamp, StateBudget, StateFull,
 };
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::runtime::Pauses;
-use crate::storage::layout::Seal;
-use crate::types::varint::{self, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, ROOT_SHARD};
 
 /// Producer ids are allocated in blocks (Kafka: `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 const PRODUCER_ID_BLOCK: i64 = 1000;
@@ -49,7 +49,7 @@ pub enum MetadataError {
 
 /// How this broker treats its clients. `impairment` sets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub enum Standing {
     Serving,
     /// Produce and Fetch get errors that make clients look for other leaders.
     Impaired,
@@ -152,7 +152,7 @@ impl Cluster {
         self.inner.is_deregistered.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn standing(&self) -> Standing {
+    pub fn standing(&self) -> Standing {
         *self.inner.standing.lock().expect("no holder panics")
     }
 
@@ -166,17 +166,17 @@ impl Cluster {
     }
 
     /// Changes when the current service epoch of this broker ends.
-    pub(crate) fn watch_service_epoch(&self) -> watch::Receiver<()> {
+    pub fn watch_service_epoch(&self) -> watch::Receiver<()> {
         self.inner.root.state_machine().service_epoch.watch()
     }
 
     /// To be taken before the decision to send a request. `None` below format level 4.
-    pub(crate) fn stamp(&self) -> Option<Stamp> {
+    pub fn stamp(&self) -> Option<Stamp> {
         (self.format_level() >= FormatLevel::FOURTH).then(|| self.inner.root.state_machine().stamp())
     }
 
     /// To be taken before the decision which batches an object gets. `None` below format level 5.
-    pub(crate) fn seal(&self) -> Option<Seal> {
+    pub fn seal(&self) -> Option<Seal> {
         let (stamp, view) = self.inner.root.state_machine().applied();
         (view.format_level() >= FormatLevel::FIFTH).then(|| Seal { time_us: self.seal_clock().now(), stamp })
     }
@@ -195,12 +195,12 @@ impl Cluster {
     }
 
     /// Of this process. `impairment` supplies the ticks.
-    pub(crate) fn pauses(&self) -> &Pauses {
+    pub fn pauses(&self) -> &Pauses {
         &self.inner.pauses
     }
 
     /// For work that deletes by time. It begins when [`Cluster::doubts_clock`] is false.
-    pub(crate) fn spawn_with_confirmed_clock(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    pub fn spawn_with_confirmed_clock(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let mut doubts = self.inner.doubts_clock.subscribe();
         let work = Box::pin(work);
         tokio::spawn(async move {
@@ -211,7 +211,7 @@ impl Cluster {
     }
 
     /// Whether readers have to look for other leaders.
-    pub(crate) fn redirects_readers(&self) -> bool {
+    pub fn redirects_readers(&self) -> bool {
         self.is_deregistered() || self.standing() != Standing::Serving
     }
 
@@ -236,11 +236,11 @@ impl Cluster {
         &self.inner.round_requests
     }
 
-    pub(crate) fn incarnation(&self) -> Incarnation {
+    pub fn incarnation(&self) -> Incarnation {
         Incarnation::of_node(self.node_id())
     }
 
-    pub(crate) fn addresses(&self) -> &AddressBook {
+    pub fn addresses(&self) -> &AddressBook {
         &self.inner.addresses
     }
 
@@ -355,7 +355,7 @@ impl Cluster {
 
     /// Continues with producer ids that another Milepost cluster is unlikely to have issued. Its running producers keep
     /// theirs if they reach this cluster, and batches of a local producer with the same id would be dropped as duplicates.
-    pub(crate) async fn skip_producer_ids(&self, timeout: Duration) -> Result<(), MetadataError> {
+    pub async fn skip_producer_ids(&self, timeout: Duration) -> Result<(), MetadataError> {
         let first = self.incarnation().first_producer_number();
         if self.view().producer_id_count() - first < SKIPPED_PRODUCER_IDS.start {
             let count = rand::random_range(SKIPPED_PRODUCER_IDS);

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use milepost_raft::NodeId;
+use milepost_security::{AclBinding, ClusterSecret, ScramChange};
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::ArchiveHead;
 use crate::metadata::{Deletion, MirrorChange, SliceRange};
-use crate::security::{AclBinding, ClusterSecret, ScramChange};
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, ShardId, Timestamp, TopicId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootEntry {

@@ -1,7 +1,8 @@
 //! The cluster features that this version supports (KIP-584). The finalized levels are stored in the cluster metadata.
 
+use milepost_types::FormatLevel;
+
 use crate::metadata::{ConfigResourceId, FORMAT_LEVELS, RootState};
-use crate::types::FormatLevel;
 
 /// The cluster features in ApiVersions responses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub const FEATURES: [Feature; 5] =
     [GROUP_VERSION, METADATA_VERSION, FORMAT_FEATURE, SHARE_VERSION, TRANSACTION_VERSION];
 
 /// Level 1: Streams groups (KIP-1071). They need the third format level.
-pub(crate) const STREAMS_VERSION: Feature = feature("streams.version", 0, 0, 0);
+pub const STREAMS_VERSION: Feature = feature("streams.version", 0, 0, 0);
 
 /// What replaces the constants from the third format level on: Kafka's `4.4-IV1`, dead letters (KIP-1191), Streams groups.
 const AT_THIRD_LEVEL: [Feature; 3] = [
@@ -87,7 +88,7 @@ impl Feature {
     }
 
     /// All features, with the levels that the cluster's format supports.
-    pub(crate) fn supported(view: &RootState) -> impl Iterator<Item = Feature> {
+    pub fn supported(view: &RootState) -> impl Iterator<Item = Feature> {
         let all = FEATURES.into_iter().chain([STREAMS_VERSION]);
         all.map(|feature| feature.in_cluster(view)).filter(|feature| feature.max > 0)
     }

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use milepost_types::{FormatLevel, FormatRange};
 use tracing::{info, warn};
 
 use crate::metadata::{Cluster, DirectoryIdentity, RootRejection};
-use crate::types::{FormatLevel, FormatRange};
 
 /// The format levels that this build supports.
 pub const FORMAT_LEVELS: FormatRange = FormatRange {

@@ -5,7 +5,12 @@ use std::fs;
 
 use bytes::Bytes;
 use milepost_raft::{LogPosition, StateMachine};
+use milepost_security::{
+    AclBinding, ClusterSecret, Operation, PatternType, PermissionType, Principal, ResourceType, ScramChange,
+    ScramCredential, ScramMechanism,
+};
 use milepost_test_support::golden;
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, NodeId, ShardId, TopicId};
 
 use crate::metadata::cluster::{decode_response, encode_response};
 use crate::metadata::join::{JoinRequest, JoinResponse};
@@ -15,11 +20,6 @@ use crate::metadata::{
     ListenerEndpoint, NewTopic, Quorum, QuorumMember, QuotaEntity, QuotaEntityName, QuotaLimit, RegistrationRequest,
     RootEntry, RootRejection, RootResponse, RootState, RootStateMachine, RoundId, SegmentId, SliceRange, write_state,
 };
-use crate::security::{
-    AclBinding, ClusterSecret, Operation, PatternType, PermissionType, Principal, ResourceType, ScramChange,
-    ScramCredential, ScramMechanism,
-};
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, LeaderEpoch, NodeId, ShardId, TopicId};
 
 const LEVELS: FormatRange = FormatRange { min: FormatLevel(2), max: FormatLevel(300) };
 

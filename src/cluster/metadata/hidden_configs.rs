@@ -1,12 +1,13 @@
 //! State that is kept as the configs of brokers that do not exist. All releases replicate it, so it needs no format level, and
 //! clients cannot read or change it. Each user replaces all configs of its resource.
 
+use milepost_types::BrokerId;
+
 use crate::metadata::ConfigResourceId;
-use crate::types::BrokerId;
 
 /// See `archive/claim.rs`.
-pub(crate) const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN));
+pub const CLAIMS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN));
 /// See `mirror/revoked_acls.rs`.
-pub(crate) const REVOKED_ACLS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 1));
+pub const REVOKED_ACLS: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 1));
 /// See `state/impaired.rs`.
 pub const IMPAIRED: ConfigResourceId = ConfigResourceId::Broker(BrokerId(i32::MIN + 2));

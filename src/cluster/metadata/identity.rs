@@ -6,12 +6,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use milepost_raft::NodeId;
+use milepost_types::FormatLevel;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::metadata::RootRejection;
 use crate::metadata::format_level::check_readable;
-use crate::types::FormatLevel;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -1,16 +1,16 @@
 //! Each restore begins a new incarnation of the cluster. Its node ids, broker epochs and producer ids are above all that an
 //! earlier one can have issued, archived or not.
 
-use crate::types::{BrokerEpoch, NodeId};
+use milepost_types::{BrokerEpoch, NodeId};
 
 const ID_BITS: u32 = 32;
 const PRODUCER_ID_BITS: u32 = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Incarnation(pub u32);
+pub struct Incarnation(pub u32);
 
 impl Incarnation {
-    pub const FIRST: Incarnation = Incarnation(crate::storage::marker::INCARNATION_FIRST);
+    pub const FIRST: Incarnation = Incarnation(milepost_storage::marker::INCARNATION_FIRST);
 
     pub fn of_node(node: NodeId) -> Incarnation {
         Incarnation(((node.0 >> ID_BITS) as u32).saturating_add(1))
@@ -39,7 +39,7 @@ impl Incarnation {
         BrokerEpoch(self.restore_epoch().0 + 1)
     }
 
-    pub(crate) fn first_producer_number(self) -> i64 {
+    pub fn first_producer_number(self) -> i64 {
         i64::from(self.0 - 1) << PRODUCER_ID_BITS
     }
 }

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::security::{InvalidScramLine, ScramChange, parse_scram_credentials};
-use crate::tls::is_readable_by_others;
-use crate::types::input;
+use milepost_base::tls::is_readable_by_others;
+use milepost_security::{InvalidScramLine, ScramChange, parse_scram_credentials};
+use milepost_types::input;
 
 /// The file cannot be used. The error contains no part of it, because it has passwords.
 #[derive(Debug, thiserror::Error)]

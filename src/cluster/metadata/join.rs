@@ -13,7 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{join_all, ready};
+use milepost_base::rpc::{self, RpcResponse};
 use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId, PeerClient, TransportTls};
+use milepost_storage::marker::{self, ClaimResult, ClusterMarker};
+use milepost_storage::retry::with_retries;
+use milepost_storage::{self as storage, KeyPrefix, ListStart, ObjectKey, ObjectPaths, ObjectStore, list_pages, paths};
+use milepost_types::FormatLevel;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -24,11 +29,6 @@ use crate::metadata::identity::{DirectoryIdentity, IdentityError};
 use crate::metadata::initial_credentials::read_initial_credentials;
 use crate::metadata::register::call_root_leader;
 use crate::metadata::{InitialCredentialsError, RegistrationRequest, RootRejection};
-use crate::rpc::{self, RpcResponse};
-use crate::storage::marker::{self, ClaimResult, ClusterMarker};
-use crate::storage::retry::with_retries;
-use crate::storage::{self, KeyPrefix, ListStart, ObjectKey, ObjectPaths, ObjectStore, list_pages, paths};
-use crate::types::FormatLevel;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 const LIST_ATTEMPTS_MAX: u32 = 8;
@@ -188,7 +188,7 @@ impl Bootstrap<'_> {
         }
     }
 
-    pub(crate) async fn read_marker(&self) -> Result<Option<ClusterMarker>, JoinError> {
+    pub async fn read_marker(&self) -> Result<Option<ClusterMarker>, JoinError> {
         match marker::read(self.store, Instant::now() + STORE_TIMEOUT).await {
             Ok(marker) => Ok(Some(marker)),
             Err(storage::StorageError::NotFound { .. }) => Ok(None),
@@ -299,7 +299,7 @@ impl Bootstrap<'_> {
         self.join(marker).await
     }
 
-    pub(crate) async fn join(&self, marker: ClusterMarker) -> Result<(DirectoryIdentity, ClusterMarker), JoinError> {
+    pub async fn join(&self, marker: ClusterMarker) -> Result<(DirectoryIdentity, ClusterMarker), JoinError> {
         self.expect_configured("the bucket", &marker.cluster_id)?;
         let mut seeds: Vec<&String> =
             self.seeds.iter().filter(|seed| **seed != self.registration.internal_address).collect();

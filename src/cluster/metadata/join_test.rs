@@ -1,11 +1,11 @@
 use std::sync::Arc;
 
+use milepost_storage::InMemoryStore;
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault};
+use milepost_types::BrokerId;
 use tokio::time::advance;
 
 use super::*;
-use crate::storage::InMemoryStore;
-use crate::storage::fault::{FaultGate, FaultyStore, StoreFault};
-use crate::types::BrokerId;
 
 struct Directory {
     dir: tempfile::TempDir,

@@ -30,51 +30,51 @@ mod internal_topics;
 mod join;
 mod quorum;
 mod register;
-#[cfg(test)]
-pub(crate) mod sample;
+pub mod sample;
 mod seal_clock;
 mod service_epoch;
 mod state;
 mod state_machine;
 
 pub use budget::{Admission, StateBudget, StateFull, StateKind, StateSize, StateUsage};
-pub(crate) use cluster::Standing;
+pub use cluster::Standing;
 pub use cluster::{Cluster, MetadataError};
 pub use entry::{
     ConfigResourceId, Configs, ListenerEndpoint, NewTopic, QuotaEntity, QuotaEntityName, QuotaLimit,
     RegistrationRequest, RootEntry, RootRejection, RootResponse,
 };
-pub(crate) use features::STREAMS_VERSION;
+pub use features::STREAMS_VERSION;
 pub use features::{
     FEATURES, FORMAT_FEATURE, Feature, FeatureLevel, Features, GROUP_VERSION, METADATA_VERSION, SHARE_VERSION,
     TRANSACTION_VERSION,
 };
 pub use format_level::{FORMAT_LEVELS, RELEASE, record_format_level};
 pub use hidden_configs::IMPAIRED;
-pub(crate) use hidden_configs::{CLAIMS, REVOKED_ACLS};
+pub use hidden_configs::{CLAIMS, REVOKED_ACLS};
 pub use identity::{DirectoryIdentity, IdentityError};
-pub(crate) use incarnation::Incarnation;
+pub use incarnation::Incarnation;
 pub use initial_credentials::{InitialCredentialsError, read_initial_credentials};
 pub use internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 pub use join::{Bootstrap, JoinError, ReportWait, raft_dir};
 pub use quorum::{Quorum, QuorumMember};
 pub use register::{BrokerStart, RegistrationError};
-pub(crate) use service_epoch::Stamp;
+pub use service_epoch::Stamp;
 pub(crate) use state::StoredQuotas;
-pub(crate) use state::deleted::Deletion;
-pub(crate) use state::impaired::{AVOID_IMPAIRED_CONFIG, Impairment};
-pub(crate) use state::mirrors::{
+pub use state::deleted::Deletion;
+pub use state::impaired::{AVOID_IMPAIRED_CONFIG, Impairment};
+pub use state::mirrors::{
     EPOCH_MARGIN, Mirror, MirrorChange, MirrorSettings, MirrorState, MirrorTopic, PointId, Promotion,
     REVOKED_ACL_PREFIX,
 };
-pub(crate) use state::recovery::{
-    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, Checkpoint, RESTORE_WINDOW_CONFIG, RoundId, STRICT_CONFIG, Secrets,
-    SegmentId,
+pub use state::recovery::RoundId;
+pub(crate) use state::recovery::Secrets;
+pub use state::recovery::{
+    ARCHIVE_CONFIG, ArchiveHead, ArchivePhase, Checkpoint, RESTORE_WINDOW_CONFIG, STRICT_CONFIG, SegmentId,
 };
-pub(crate) use state::replication::{SAFE_REPLICAS, VoterSet};
+pub use state::replication::{SAFE_REPLICAS, VoterSet};
 pub use state::{
     ANY_ZONE, BrokerRegistration, DRAIN_CONFIG, REBALANCE_CONFIG, RootState, SERVING_BROKERS_CONFIG, SLICES, Shard,
     SliceRange, TIMESTAMP_TYPE_CONFIG, Topic, slice_of, to_ranges,
 };
 pub use state_machine::RootStateMachine;
-pub(crate) use state_machine::write_state;
+pub use state_machine::write_state;

@@ -1,12 +1,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
 use milepost_raft::{NodeId, ReplicationProgress};
+use milepost_types::ROOT_SHARD;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::{Cluster, MetadataError};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::types::ROOT_SHARD;
 
 /// The members of the root shard and their replication progress, according to its leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use milepost_base::rpc::{self, RpcResponse};
 use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId, PeerClient, PeerIdentity, RaftGroup, RaftNode};
+use milepost_security::ClusterSecret;
+use milepost_types::{BrokerEpoch, BrokerId, ROOT_SHARD};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -21,9 +24,6 @@ use crate::metadata::{
     Cluster, InitialCredentialsError, Quorum, RegistrationRequest, RootEntry, RootRejection, RootResponse,
     RootStateMachine,
 };
-use crate::rpc::{self, RpcResponse};
-use crate::security::ClusterSecret;
-use crate::types::{BrokerEpoch, BrokerId, ROOT_SHARD};
 
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -161,7 +161,7 @@ impl Cluster {
 
     /// Refuses a disk snapshot from the broker's latest run. It has the same number of starts as the current disk, so its
     /// registration would succeed and lock that disk out. Accepts the directory if no leader responds.
-    pub(crate) async fn check_log_is_current(node: &RaftNode, seeds: &[String]) -> Result<(), RegistrationError> {
+    pub async fn check_log_is_current(node: &RaftNode, seeds: &[String]) -> Result<(), RegistrationError> {
         let (client, own_address) = (node.client(), node.advertised_address());
         let mut responses: FuturesUnordered<_> = (seeds.iter().filter(|seed| **seed != own_address))
             .map(|seed| call_root_leader(&client, seed, rpc::DESCRIBE_QUORUM, Bytes::new(), CHECK_TIMEOUT))

@@ -10,12 +10,12 @@ use futures::future::BoxFuture;
 use milepost_raft::{
     Caller, GroupId, LogPosition, NodeId, NodeIdentity, RaftConfig, RaftNode, Service, SnapshotStore, StateMachine,
 };
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, ROOT_SHARD, ShardId, TopicId};
 
 use crate::metadata::addresses::AddressBook;
 use crate::metadata::{
     Cluster, ListenerEndpoint, NewTopic, RegistrationRequest, RootEntry, RootResponse, RootState, RootStateMachine,
 };
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, FormatRange, ROOT_SHARD, ShardId, TopicId};
 
 /// The listener of all brokers.
 pub const LISTENER: &str = "PLAINTEXT";

@@ -6,9 +6,8 @@
 
 use std::sync::Mutex;
 
+use milepost_base::runtime::now_ms;
 use tokio::time::Instant;
-
-use crate::runtime::now_ms;
 
 /// Counts microseconds, and never goes back.
 #[derive(Default)]

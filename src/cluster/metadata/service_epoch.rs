@@ -16,13 +16,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_base::rpc;
+use milepost_base::simulated::has_mutant;
+use milepost_types::BrokerId;
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
 use tokio::sync::watch;
 
 use crate::metadata::RootState;
-use crate::rpc;
-use crate::simulated::has_mutant;
-use crate::types::BrokerId;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
 
 /// In the memory of one broker.
 #[derive(Default)]
@@ -35,7 +35,7 @@ pub(crate) struct ServiceEpoch {
 
 /// Indexes of the root shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub struct Stamp {
     pub applied: u64,
     /// The last entry that may have changed a serving broker.
     pub change: u64,

@@ -1,9 +1,9 @@
 use milepost_raft::{LogPosition, NodeId, StateMachine};
 use milepost_test_support::golden;
+use milepost_types::BrokerEpoch;
 
 use super::*;
 use crate::metadata::{RegistrationRequest, RootEntry, RootStateMachine};
-use crate::types::BrokerEpoch;
 
 const OWN: BrokerId = BrokerId(0);
 const EPOCH: BrokerEpoch = BrokerEpoch(1);

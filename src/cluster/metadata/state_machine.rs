@@ -4,11 +4,11 @@ use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 use milepost_raft::{LogPosition, StateMachine, StateMachineError, WriteSnapshot};
+use milepost_types::{FormatLevel, FormatVersions};
 
 use crate::metadata::format_level::check_readable;
 use crate::metadata::service_epoch::{ServiceEpoch, Stamp};
 use crate::metadata::{CLAIMS, ConfigResourceId, RootEntry, RootResponse, RootState};
-use crate::types::{FormatLevel, FormatVersions};
 
 const SNAPSHOT_VERSIONS: FormatVersions = FormatVersions(&[
     (6, FormatLevel::FIRST),
@@ -38,24 +38,24 @@ impl RootStateMachine {
     }
 
     /// The applied index, and the state at this index.
-    pub(crate) fn applied(&self) -> (u64, Arc<RootState>) {
+    pub fn applied(&self) -> (u64, Arc<RootState>) {
         let state = self.state.read().expect("no writer panics");
         (self.index.load(Relaxed), state.clone())
     }
 
     /// The state, and the index since which it has had the same serving brokers.
-    pub(crate) fn serving(&self) -> (u64, Arc<RootState>) {
+    pub fn serving(&self) -> (u64, Arc<RootState>) {
         let state = self.state.read().expect("no writer panics");
         (self.serving_index.load(Relaxed), state.clone())
     }
 
-    pub(crate) fn stamp(&self) -> Stamp {
+    pub fn stamp(&self) -> Stamp {
         let _state = self.state.read().expect("no writer panics");
         Stamp { applied: self.index.load(Relaxed), change: self.change_index.load(Relaxed) }
     }
 
     /// Whether a request with this stamp may be executed.
-    pub(crate) fn accepts(&self, received: Stamp) -> bool {
+    pub fn accepts(&self, received: Stamp) -> bool {
         self.service_epoch.accepts(self.serving_index.load(Relaxed), received)
     }
 
@@ -78,7 +78,7 @@ impl RootStateMachine {
     }
 }
 
-pub(crate) fn write_state(state: &RootState, out: &mut dyn Write) -> io::Result<()> {
+pub fn write_state(state: &RootState, out: &mut dyn Write) -> io::Result<()> {
     out.write_all(&[SNAPSHOT_VERSIONS.at(state.format_level())])?;
     rmp_serde::encode::write(out, state).map_err(io::Error::other)
 }
@@ -150,10 +150,11 @@ impl StateMachine for RootStateMachine {
 
 #[cfg(test)]
 mod tests {
+    use milepost_security::{ClusterSecret, ScramChange, ScramCredential, ScramMechanism};
+    use milepost_types::BrokerId;
+
     use super::*;
     use crate::metadata::{Configs, DRAIN_CONFIG};
-    use crate::security::{ClusterSecret, ScramChange, ScramCredential, ScramMechanism};
-    use crate::types::BrokerId;
 
     #[test]
     fn readers_get_the_state_without_secrets() {

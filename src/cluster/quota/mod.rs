@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use milepost_types::PrunedMap;
 pub use poll_timer::PollTimer;
 use precedence::effective_ip_quota;
 pub use precedence::{QuotaScope, effective_quota};
@@ -29,7 +30,6 @@ use rate::Rate;
 use token_bucket::TokenBucket;
 
 use crate::metadata::Cluster;
-use crate::types::PrunedMap;
 
 /// Longest throttle time of a request. Kafka has no such bound. A client that waits longer than its request timeout
 /// closes the connection and sends the request again through another one.

@@ -1,6 +1,9 @@
 //! Bytes of queries to replicas on other brokers, and of the responses.
 
+use milepost_shard::{BatchPointer, TxnEndMarker};
 use milepost_test_support::golden;
+use milepost_types::varint::VarintReader;
+use milepost_types::{BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Offset, Partition, ShardId, StorageClass, TopicId};
 
 use crate::replica::query::{
     AbortedProducer, ActiveProducer, FetchedPointers, PartitionQuery, QueryError, QueryKind, QueryResponse,
@@ -8,9 +11,6 @@ use crate::replica::query::{
 };
 use crate::replica::wire::{ReadMode, decode_queries, decode_responses, encode_queries, encode_responses};
 use crate::replica::wire_test::{active_producer, fetched};
-use crate::shard::{BatchPointer, TxnEndMarker};
-use crate::types::varint::VarintReader;
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Offset, Partition, ShardId, StorageClass, TopicId};
 
 fn queries() -> Vec<PartitionQuery> {
     let kinds = [

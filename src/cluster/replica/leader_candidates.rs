@@ -2,12 +2,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::rpc::{self, LeaderError};
 use milepost_raft::NodeId;
+use milepost_types::ShardId;
 
 use crate::metadata::{Cluster, RootState, Stamp};
 use crate::replica::LocalShards;
-use crate::rpc::{self, LeaderError};
-use crate::types::ShardId;
 
 /// Nodes to try when the leader of a shard is unknown. Use one value for a request and its retries: each failed attempt
 /// advances it to the next node, so that a dead node is not tried forever.
@@ -45,7 +45,7 @@ impl LeaderCandidates {
     /// repeat.
     ///
     /// # Errors
-    /// See [`call_leader`](crate::rpc::call_leader).
+    /// See [`call_leader`](milepost_base::rpc::call_leader).
     pub async fn call(mut self, kind: u8, body: Bytes, timeout: Duration) -> Result<Bytes, LeaderError> {
         let cluster = self.cluster.clone();
         let request = || Stamp::add(cluster.stamp(), kind, body.clone());
@@ -55,7 +55,7 @@ impl LeaderCandidates {
     /// As [`LeaderCandidates::call`], for a request that must not take effect twice.
     ///
     /// # Errors
-    /// See [`call_leader_once`](crate::rpc::call_leader_once).
+    /// See [`call_leader_once`](milepost_base::rpc::call_leader_once).
     pub async fn call_once(mut self, kind: u8, body: Bytes, timeout: Duration) -> Result<Bytes, LeaderError> {
         let cluster = self.cluster.clone();
         rpc::call_leader_once(cluster.node(), self.shard, || self.next_candidate(), kind, body, timeout).await
@@ -86,9 +86,10 @@ fn candidates(view: &RootState, shard: ShardId, known_leader: Option<NodeId>) ->
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::BrokerId;
+
     use super::*;
     use crate::metadata::sample::{self, brokers, nodes};
-    use crate::types::BrokerId;
 
     #[test]
     fn every_voter_is_a_candidate_and_stopped_brokers_come_last() {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milepost_raft::RaftNode;
+use milepost_shard::Slot;
+use milepost_types::Partition;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -12,8 +14,6 @@ use crate::replica::query::{self, PartitionQuery, QueryError, QueryResponse, Que
 use crate::replica::read_index::apply_read_index;
 use crate::replica::wire::{ITEMS_MAX, POINTERS_MAX};
 use crate::replica::{ChangeWaiter, ReaderLocation, ShardReplica};
-use crate::shard::Slot;
-use crate::types::Partition;
 
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time for the check of an offset past the end of this replica. Readers that do not wait for data need it too,
@@ -142,12 +142,12 @@ fn reject_ahead(responses: QueryResponses) -> QueryResponses {
 #[cfg(test)]
 mod tests {
     use milepost_raft::{LogPosition, StateMachine};
+    use milepost_shard::{CreatePartitions, PartitionState, ShardEntry};
+    use milepost_types::{LeaderEpoch, Offset, Producer};
 
     use super::*;
     use crate::metadata::sample;
     use crate::replica::{ActiveProducer, LocalShard, QueryKind};
-    use crate::shard::{CreatePartitions, PartitionState, ShardEntry};
-    use crate::types::{LeaderEpoch, Offset, Producer};
 
     #[test]
     fn a_response_ends_when_it_has_enough_items() {

@@ -4,10 +4,10 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use milepost_raft::{NodeId, RaftGroup};
+use milepost_types::ShardId;
 use tokio::time::Instant;
 
 use crate::replica::ShardReplica;
-use crate::types::ShardId;
 
 /// Without contact to the leader for this long (the lease of a leader), the replica may be partitioned and stops
 /// serving reads.

@@ -35,9 +35,8 @@ mod wire_test;
 
 pub use leader_candidates::LeaderCandidates;
 pub use local_shards::{LocalShard, LocalShards};
-pub(crate) use query::bytes_from_offset;
-#[cfg(test)]
-pub(crate) use query::evaluate;
+pub use query::bytes_from_offset;
+pub use query::evaluate;
 pub use query::{
     AbortedProducer, ActiveProducer, FetchedPointers, PartitionQuery, QueryError, QueryKind, QueryResponse,
     QueryResponses, total_bytes,
@@ -47,4 +46,4 @@ pub use reader::{ReplicaReader, WatchedShard, handle_replica_query};
 pub use shard_replica::{ChangeWaiter, IncomingEntry, ReaderLocation, ShardReplica};
 pub use state_pages::{IncompleteState, ReplicaStateBytes, StateCopies, read_replica_state};
 pub use subscription::handle_follow_request;
-pub(crate) use waiters::ChangedPartitions;
+pub use waiters::ChangedPartitions;

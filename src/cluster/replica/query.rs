@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use crate::shard::{AbortedTxn, BatchPointer, PartitionState, ProducerState, Writer};
-use crate::types::{LeaderEpoch, Offset, Partition, Producer, Timestamp};
+use milepost_shard::{AbortedTxn, BatchPointer, PartitionState, ProducerState, Writer};
+use milepost_types::{LeaderEpoch, Offset, Partition, Producer, Timestamp};
 
 /// Limit of pointers returned for a timestamp lookup. The reader searches them in order; more than one is needed only
 /// if a batch header has a wrong maximum timestamp.
@@ -112,7 +112,7 @@ impl FetchedPointers {
     }
 
     /// Keeps the first pointers. `bytes` and `aborted` still cover all of them.
-    pub(crate) fn truncate(&mut self, pointers_max: usize) {
+    pub fn truncate(&mut self, pointers_max: usize) {
         self.has_more |= self.pointers.len() > pointers_max;
         self.pointers.truncate(pointers_max);
     }
@@ -134,11 +134,7 @@ pub enum QueryError {
 /// One result per query, in the same order. From another broker there may be fewer, for the first queries.
 pub type QueryResponses = Vec<Result<QueryResponse, QueryError>>;
 
-pub(crate) fn evaluate(
-    partition: &PartitionState,
-    term: u64,
-    query: &PartitionQuery,
-) -> Result<QueryResponse, QueryError> {
+pub fn evaluate(partition: &PartitionState, term: u64, query: &PartitionQuery) -> Result<QueryResponse, QueryError> {
     // The term may be older than the applied entries.
     let appended = partition.leader_epochs.last().map_or(LeaderEpoch(-1), |(epoch, _)| *epoch);
     let current = partition.leader_epoch(term).max(appended);
@@ -256,7 +252,7 @@ fn fetch(
 }
 
 /// Estimated size of a pointer's records from `offset` on, assuming records of equal size. At least one byte.
-pub(crate) fn bytes_from_offset(pointer: &BatchPointer, offset: Offset) -> usize {
+pub fn bytes_from_offset(pointer: &BatchPointer, offset: Offset) -> usize {
     // Pointers from other brokers are not validated, so nothing here may overflow.
     let offsets_from = |first: Offset| pointer.last_offset.0.saturating_sub(first.0).saturating_add(1).max(1) as u128;
     let all = offsets_from(pointer.base_offset);
@@ -290,9 +286,10 @@ pub(super) fn is_complete(responses: &QueryResponses, bytes_min: usize) -> bool 
 
 #[cfg(test)]
 mod tests {
+    use milepost_shard::{BatchMetadata, CreatePartitions, ObjectAppend, PartitionBatches, ShardEntry, ShardState};
+    use milepost_types::{BrokerEpoch, BrokerId, ObjectId, Slot};
+
     use super::*;
-    use crate::shard::{BatchMetadata, CreatePartitions, ObjectAppend, PartitionBatches, ShardEntry, ShardState};
-    use crate::types::{BrokerEpoch, BrokerId, ObjectId, Slot};
 
     /// A shard with one empty partition, in slot 0.
     fn shard() -> ShardState {

@@ -1,12 +1,12 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
 use milepost_raft::{RaftNode, ReadError};
+use milepost_types::varint::{self, VarintReader};
 
 use crate::replica::LocalShard;
 use crate::replica::local_shards::ReadableShard;
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::types::varint::{self, VarintReader};
 
 /// Waits until this replica has applied everything that was committed in the cluster before the call.
 ///

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc::{self, RpcResponse};
 use milepost_raft::{NodeId, RaftNode};
+use milepost_types::{LeaderEpoch, Offset, Partition, ShardId, TopicId};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
@@ -18,8 +20,6 @@ use crate::replica::remote_replicas::{Floors, RemoteReplicas};
 use crate::replica::subscription::{Subscription, Subscriptions};
 use crate::replica::wire::{self, ReadMode};
 use crate::replica::{ChangeWaiter, ChangedPartitions, LocalShard, LocalShards, ReaderLocation, ShardReplica, local};
-use crate::rpc::{self, RpcResponse};
-use crate::types::{LeaderEpoch, Offset, Partition, ShardId, TopicId};
 
 /// Timeout of a remote query, in addition to the time that it waits for data.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub struct ReplicaReader {
     subscriptions: Subscriptions,
     waiting: Semaphore,
     /// Counts the queries of [`ReplicaReader::wait_for_data`].
-    pub(crate) lookups: AtomicU64,
+    pub lookups: AtomicU64,
 }
 
 /// A shard with partitions that a reader watches.
@@ -58,7 +58,7 @@ pub struct WatchedShard {
 }
 
 impl WatchedShard {
-    pub(crate) fn has_source_of(&self, other: &WatchedShard) -> bool {
+    pub fn has_source_of(&self, other: &WatchedShard) -> bool {
         match (&self.source, &other.source) {
             (Source::Replica(a), Source::Replica(b)) => a.ptr_eq(b),
             (Source::Subscription(a), Source::Subscription(b)) => a.ptr_eq(b),
@@ -89,12 +89,12 @@ impl ReplicaReader {
     }
 
     /// Copies of the states that this broker has in memory: those of its replicas and of its subscriptions.
-    pub(crate) fn states(&self) -> Vec<crate::shard::ShardState> {
+    pub fn states(&self) -> Vec<milepost_shard::ShardState> {
         let replicas = self.shards.all().into_iter().map(|shard| shard.replica().applied().1);
         replicas.chain(self.subscriptions.all().into_iter().map(|copy| copy.replica().applied().1)).collect()
     }
 
-    pub(crate) fn leader(&self, shard: ShardId) -> LeaderCandidates {
+    pub fn leader(&self, shard: ShardId) -> LeaderCandidates {
         LeaderCandidates::new(self.cluster.clone(), self.shards.clone(), shard)
     }
 
@@ -164,7 +164,7 @@ impl ReplicaReader {
     }
 
     /// Like [`ReplicaReader::watch`], for a reader that must know which partitions have changed.
-    pub(crate) fn report_changes(
+    pub fn report_changes(
         &self,
         shard: ShardId,
         partitions: &[Partition],
@@ -359,13 +359,13 @@ pub async fn handle_replica_query(node: &RaftNode, shard: &LocalShard, body: Byt
 mod tests {
     use futures::future::BoxFuture;
     use milepost_raft::{Caller, LogPosition, Service, StateMachine};
+    use milepost_types::varint::VarintReader;
+    use milepost_types::{BrokerId, LeaderEpoch, Offset, Partition, TopicId};
 
     use super::*;
     use crate::metadata::sample;
     use crate::metadata::{RegistrationRequest, RootEntry};
     use crate::replica::{QueryKind, QueryResponse};
-    use crate::types::varint::VarintReader;
-    use crate::types::{BrokerId, LeaderEpoch, Offset, Partition, TopicId};
 
     /// Responds to the first two queries of each request.
     struct FullResponses;

@@ -3,10 +3,10 @@ use std::sync::{Mutex, RwLock};
 use std::time::Duration;
 
 use milepost_raft::NodeId;
+use milepost_types::{BrokerId, ShardId};
 use tokio::time::Instant;
 
 use crate::metadata::{Cluster, RootState};
-use crate::types::{BrokerId, ShardId};
 
 /// A node that did not respond is tried last for this long.
 const UNRESPONSIVE_FOR: Duration = Duration::from_secs(5);

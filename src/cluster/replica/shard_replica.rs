@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milepost_raft::{LogPosition, StateMachine, StateMachineError, WriteSnapshot};
+use milepost_shard::{EntryOutcome, ShardEntry, ShardState, Slot};
+use milepost_types::{ByteRange, ObjectId, Partition, TopicId};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use crate::replica::waiters::{ChangedPartitions, Waiter, Waiters};
-use crate::shard::{EntryOutcome, ShardEntry, ShardState, Slot};
-use crate::types::{ByteRange, ObjectId, Partition, TopicId};
 
 /// A reader that waits for a change in one of several partitions.
 pub type ChangeWaiter = Arc<Notify>;
@@ -233,9 +233,10 @@ impl StateMachine for ShardReplica {
 
 #[cfg(test)]
 mod tests {
+    use milepost_shard::{BatchMetadata, ObjectAppend, PartitionBatches};
+    use milepost_types::{BrokerEpoch, BrokerId};
+
     use super::*;
-    use crate::shard::{BatchMetadata, ObjectAppend, PartitionBatches};
-    use crate::types::{BrokerEpoch, BrokerId};
 
     /// An entry with ten bytes for each slot, in this order.
     fn append<const N: usize>(slots: [u32; N]) -> Bytes {

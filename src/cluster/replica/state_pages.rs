@@ -10,13 +10,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use milepost_base::rpc::RpcResponse;
 use milepost_raft::{RaftGroup, StateCopy, StateMachine};
+use milepost_types::ShardId;
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
-
-use crate::rpc::RpcResponse;
-use crate::types::ShardId;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
 
 const PAGE_BYTES: usize = 4 << 20;
 const COPIES_MAX: usize = 4;
@@ -73,7 +72,7 @@ impl Default for StateCopies {
 }
 
 impl StateCopies {
-    /// Handles [`REPLICA_SNAPSHOT`](crate::rpc::REPLICA_SNAPSHOT), for the replica of the requested shard. `body` is empty for
+    /// Handles [`REPLICA_SNAPSHOT`](milepost_base::rpc::REPLICA_SNAPSHOT), for the replica of the requested shard. `body` is empty for
     /// the first page, or else has the number of the copy and the position in it.
     pub async fn handle_request<S: StateMachine>(&self, group: &RaftGroup<S>, body: &[u8]) -> RpcResponse {
         let page = if body.is_empty() { self.create(group).await } else { self.read_next(body).await };
@@ -156,7 +155,7 @@ impl Read for ReplicaStateBytes {
     }
 }
 
-/// Reads the state of a replica. `call` sends the body of a [`REPLICA_SNAPSHOT`](crate::rpc::REPLICA_SNAPSHOT) request to the
+/// Reads the state of a replica. `call` sends the body of a [`REPLICA_SNAPSHOT`](milepost_base::rpc::REPLICA_SNAPSHOT) request to the
 /// broker and returns the body of the response, or `None` if the broker has no replica. Returns the applied index and
 /// the encoded state.
 ///

@@ -9,7 +9,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::spawn_blocking;
 use milepost_raft::{LogPosition, NodeId, RaftNode, StateMachine};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{ShardId, with_causes};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -17,10 +21,6 @@ use tracing::debug;
 use crate::replica::local_shards::{ReadableShard, SILENCE_MAX};
 use crate::replica::remote_replicas::RemoteReplicas;
 use crate::replica::{IncompleteState, LocalShard, ShardReplica, read_replica_state};
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::spawn_blocking;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{ShardId, with_causes};
 
 /// A response without entries is sent after this time. Less than [`SILENCE_MAX`], so that readers do not consider the
 /// subscription as interrupted.

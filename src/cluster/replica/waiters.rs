@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use milepost_shard::Slot;
+use milepost_types::Partition;
 use tokio::sync::Notify;
 
 use crate::replica::ChangeWaiter;
-use crate::shard::Slot;
-use crate::types::Partition;
 
 /// A reader of many partitions, which learns which of them have changed.
 #[derive(Debug, Default)]
-pub(crate) struct ChangedPartitions {
+pub struct ChangedPartitions {
     waiter: ChangeWaiter,
     list: Arc<Mutex<Vec<Partition>>>,
 }

@@ -2,14 +2,14 @@
 //! about 15 per pointer.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_shard::{put_pointers, read_pointers};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{LeaderEpoch, Offset, Partition, Producer, ShardId, TopicId};
 
 use crate::replica::query::{
     self, AbortedProducer, ActiveProducer, FetchedPointers, PartitionQuery, QueryError, QueryKind, QueryResponse,
     QueryResponses,
 };
-use crate::shard::{put_pointers, read_pointers};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{LeaderEpoch, Offset, Partition, Producer, ShardId, TopicId};
 
 /// Maximum number of queries in a frame.
 const QUERIES_MAX: usize = 1 << 20;

@@ -1,3 +1,8 @@
+use milepost_shard::{BatchPointer, TxnEndMarker};
+use milepost_types::varint::VarintReader;
+use milepost_types::{
+    BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Offset, Partition, Producer, ShardId, StorageClass, TopicId,
+};
 use proptest::prelude::*;
 
 use crate::replica::query::{
@@ -5,11 +10,6 @@ use crate::replica::query::{
     QueryResponses, bytes_from_offset,
 };
 use crate::replica::wire::*;
-use crate::shard::{BatchPointer, TxnEndMarker};
-use crate::types::varint::VarintReader;
-use crate::types::{
-    BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Offset, Partition, Producer, ShardId, StorageClass, TopicId,
-};
 
 fn query(topic: u8, index: i32, kind: QueryKind) -> PartitionQuery {
     PartitionQuery {

@@ -23,7 +23,8 @@ use std::net::IpAddr;
 
 pub use pick_broker::pick_broker;
 
-use crate::config::{Config, ZoneCidr};
+use milepost_base::config::{Config, ZoneCidr};
+
 use crate::metadata::RootState;
 
 /// The configured mapping of networks and alternative names to zones.

@@ -1,6 +1,6 @@
 //! Distributes partitions over the brokers of a zone.
 
-use crate::types::{BrokerId, Partition};
+use milepost_types::{BrokerId, Partition};
 
 /// Picks the preferred read replica of a partition. `brokers` holds (id, alive) and includes dead brokers, so that the
 /// partitions of live brokers do not move when another broker dies.
@@ -40,8 +40,9 @@ fn mix(word: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     fn picked(topic: u8, partitions: i32, brokers: &[(BrokerId, bool)]) -> Vec<Option<BrokerId>> {
         let topic = TopicId::from_bytes([topic; 16]);

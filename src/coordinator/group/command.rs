@@ -1,9 +1,10 @@
-use crate::coordinator::group::RequestId;
-use crate::shard::group::GroupChange;
-use crate::types::Slot;
+use milepost_shard::group::GroupChange;
+use milepost_types::Slot;
+
+use crate::group::RequestId;
 
 /// An instruction of a group state machine to the
-/// [`GroupCoordinator`](crate::coordinator::group::coordinator::GroupCoordinator).
+/// [`GroupCoordinator`](crate::group::coordinator::GroupCoordinator).
 #[derive(Debug, Clone, PartialEq)]
 pub enum CoordinatorCommand<Response, Proposal> {
     /// Send the response to this request.

@@ -4,23 +4,23 @@ mod streams_requests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use crate::coordinator::group::coordinators::{GroupCoordinatorRequest, GroupCoordinatorService};
-use crate::coordinator::group::manager::{GroupCommand, GroupManager, GroupProposal};
-use crate::coordinator::group::streams::StreamsGroups;
-use crate::coordinator::group::{GroupMetrics, GroupRef, GroupRequestContext, GroupResponse, MetadataView, growth};
-use crate::coordinator::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
-use crate::metadata::{Cluster, ConfigResourceId, RootState, StateKind, Topic};
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShard;
-use crate::runtime::now_ms;
-use crate::shard::group::{
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{Cluster, ConfigResourceId, RootState, StateKind, Topic};
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::group::{
     GroupChange, GroupEntry, GroupExpiration, GroupExpirationBatch, GroupOffsetCommit, OffsetCommitBatch,
 };
-use crate::shard::memory::HeapBytes;
-use crate::shard::{EntryOutcome, Rejection, ShardEntry};
-use crate::types::{FormatLevel, Slot, TopicId};
+use milepost_shard::memory::HeapBytes;
+use milepost_shard::{EntryOutcome, Rejection, ShardEntry};
+use milepost_types::{FormatLevel, Slot, TopicId};
+use milepost_wire::protocol::ErrorCode;
+use tokio::time::Instant;
+
+use crate::group::coordinators::{GroupCoordinatorRequest, GroupCoordinatorService};
+use crate::group::manager::{GroupCommand, GroupManager, GroupProposal};
+use crate::group::streams::StreamsGroups;
+use crate::group::{GroupMetrics, GroupRef, GroupRequestContext, GroupResponse, MetadataView, growth};
+use crate::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
 
 /// As in Kafka, so the first member gets epoch 2.
 const INITIAL_GROUP_EPOCH: i32 = 1;

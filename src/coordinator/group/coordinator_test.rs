@@ -1,14 +1,15 @@
 use std::collections::BTreeSet;
 
+use milepost_cluster::metadata::{Deletion, NewTopic, RootEntry, sample};
+use milepost_cluster::replica::ShardReplica;
+use milepost_records::commit::Sequencers;
+use milepost_shard::CreatePartitions;
+use milepost_shard::group::CommittedOffset;
+use milepost_types::{LeaderEpoch, NodeId, Partition};
+
 use super::*;
-use crate::commit::Sequencers;
-use crate::coordinator::group::GroupCoordinators;
-use crate::coordinator::group::test_harness::test_config;
-use crate::metadata::{Deletion, NewTopic, RootEntry, sample};
-use crate::replica::ShardReplica;
-use crate::shard::CreatePartitions;
-use crate::shard::group::CommittedOffset;
-use crate::types::{LeaderEpoch, NodeId, Partition};
+use crate::group::GroupCoordinators;
+use crate::group::test_harness::test_config;
 
 #[test]
 fn the_metadata_version_increases_only_when_topics_change() {

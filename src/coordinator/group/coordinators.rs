@@ -2,20 +2,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::LocalShard;
 use milepost_raft::NodeId;
+use milepost_records::commit::Sequencers;
+use milepost_types::{Partition, ShardId};
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::commit::Sequencers;
-use crate::coordinator::group::GroupError;
-use crate::coordinator::group::coordinator::GroupCoordinator;
-use crate::coordinator::group::streams::{Reply, StreamsRequest};
-use crate::coordinator::group::{GroupConfig, GroupListing, GroupMetrics, GroupRequest, GroupResponse};
-use crate::coordinator::{CoordinatorRuntime, CoordinatorService};
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShard;
-use crate::types::{Partition, ShardId};
+use crate::group::GroupError;
+use crate::group::coordinator::GroupCoordinator;
+use crate::group::streams::{Reply, StreamsRequest};
+use crate::group::{GroupConfig, GroupListing, GroupMetrics, GroupRequest, GroupResponse};
+use crate::{CoordinatorRuntime, CoordinatorService};
 
 /// Runs a [`GroupCoordinator`] for every shard that this broker leads, and routes requests to them.
 pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinatorService>;
@@ -98,7 +98,7 @@ impl GroupCoordinators {
     }
 
     /// As [`GroupCoordinators::call`], for a Streams group.
-    pub(crate) async fn call_streams<T>(
+    pub async fn call_streams<T>(
         &self,
         (shard, partition): (ShardId, Partition),
         group_id: &str,
@@ -135,12 +135,12 @@ impl GroupCoordinators {
     }
 
     /// The time on the shard's clock, if this broker is its coordinator. That in the state may be days behind.
-    pub(crate) async fn clock_ms(&self, shard: ShardId) -> Option<u64> {
+    pub async fn clock_ms(&self, shard: ShardId) -> Option<u64> {
         self.send(shard, |respond_to| GroupCoordinatorRequest::Clock { respond_to }).await?
     }
 
     /// The memory of the classic groups in all coordinators of this broker. `None` if one does not respond in time.
-    pub(crate) async fn classic_memory(&self, wait_max: Duration) -> Option<usize> {
+    pub async fn classic_memory(&self, wait_max: Duration) -> Option<usize> {
         let request = |shard| self.send(shard, |respond_to| GroupCoordinatorRequest::Memory { respond_to });
         let responses = timeout(wait_max, join_all(self.open_shards().into_iter().map(request))).await.ok()?;
         Some(responses.into_iter().flatten().sum())

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use milepost_test_support::golden;
+use milepost_types::TopicId;
 
-use crate::coordinator::group::metadata_view::topics_digest;
-use crate::types::TopicId;
+use crate::group::metadata_view::topics_digest;
 
 #[test]
 fn the_digest_of_topics_keeps_its_value() {

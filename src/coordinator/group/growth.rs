@@ -1,14 +1,15 @@
 //! The memory that a request to a group needs, which it must get from the budget before it changes anything.
 
-use crate::coordinator::group::classic::{ClassicGroupRequest, JoinGroup};
-use crate::coordinator::group::consumer::ConsumerGroupRequest;
-use crate::coordinator::group::share::ShareGroupRequest;
-use crate::coordinator::group::{GroupError, GroupRef, GroupRequest};
-use crate::metadata::{Admission, StateBudget, StateFull, StateKind};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{CommittedOffset, StoredGroup, group_bytes};
-use crate::shard::memory::HeapBytes;
-use crate::types::Partition;
+use milepost_cluster::metadata::{Admission, StateBudget, StateFull, StateKind};
+use milepost_shard::group::{CommittedOffset, StoredGroup, group_bytes};
+use milepost_shard::memory::HeapBytes;
+use milepost_types::Partition;
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::classic::{ClassicGroupRequest, JoinGroup};
+use crate::group::consumer::ConsumerGroupRequest;
+use crate::group::share::ShareGroupRequest;
+use crate::group::{GroupError, GroupRef, GroupRequest};
 
 /// A member without its subscription and assignment, in the log and in the coordinator.
 const MEMBER_BYTES: usize = 1024;
@@ -62,7 +63,7 @@ pub(super) fn admit_member(budget: &StateBudget, id: &str, exists: bool, bytes: 
 }
 
 /// An offset that replaces another one needs nothing, unless its metadata is longer.
-pub(crate) fn admit_offsets(
+pub fn admit_offsets(
     budget: &StateBudget,
     id: &str,
     stored: Option<&StoredGroup>,

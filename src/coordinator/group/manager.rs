@@ -3,20 +3,20 @@
 
 use std::convert::identity;
 
+use milepost_shard::group::{GroupExpiration, GroupKind, StoredGroup, StoredGroups};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::command::CoordinatorCommand;
-use crate::coordinator::group::modern::ModernProposal;
-use crate::coordinator::group::offsets::TopicNames;
-use crate::coordinator::group::offsets::delete_offsets;
-use crate::coordinator::group::streams::StreamsGroup;
-use crate::coordinator::group::{
+use crate::group::command::CoordinatorCommand;
+use crate::group::modern::ModernProposal;
+use crate::group::offsets::TopicNames;
+use crate::group::offsets::delete_offsets;
+use crate::group::streams::StreamsGroup;
+use crate::group::{
     GroupConfig, GroupError, GroupListing, GroupRef, GroupRequest, GroupRequestContext, GroupResponse, MetadataView,
     RequestId, classic, consumer, share,
 };
-use crate::protocol::ErrorCode;
-use crate::shard::group::{GroupExpiration, GroupKind, StoredGroup, StoredGroups};
-use crate::types::Slot;
 
 pub type GroupCommand = CoordinatorCommand<GroupResponse, GroupProposal>;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use milepost_shard::group::{Assignment, StoredGroup};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::{MetadataView, classic, consumer, share};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{Assignment, StoredGroup};
-use crate::types::Slot;
+use crate::group::{MetadataView, classic, consumer, share};
 
 /// Identifies a request that waits for its response. Issued by the coordinator.
 pub type RequestId = u64;

@@ -2,8 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-
-use crate::types::TopicId;
+use milepost_types::TopicId;
 
 /// The topics and group configs in this broker's copy of the cluster metadata.
 pub trait MetadataView {

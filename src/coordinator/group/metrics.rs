@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::coordinator::group::GroupListing;
+use crate::group::GroupListing;
 
 type Labels = [(&'static str, &'static str); 2];
 
@@ -15,9 +15,9 @@ pub struct GroupMetrics {
     commits: Counter,
     commit_entries: Counter,
     groups: Family<Labels, Gauge>,
-    pub(crate) dead_letters: Counter,
-    pub(crate) dead_letters_waiting: Gauge,
-    pub(crate) dead_letter_stalls: Gauge,
+    pub dead_letters: Counter,
+    pub dead_letters_waiting: Gauge,
+    pub dead_letter_stalls: Gauge,
 }
 
 impl GroupMetrics {

@@ -9,7 +9,7 @@
 //! - **Never**: reads records, or assigns the partitions of classic groups (one of their members does).
 //! - **Limits**: see [`classic::ClassicGroupConfig`], [`consumer::ConsumerGroupConfig`] and
 //!   [`share::ShareGroupConfig`]; [`OFFSET_METADATA_BYTES_MAX`] of metadata in an offset commit. New groups, members and
-//!   offsets need room in the [`StateBudget`](crate::metadata::StateBudget).
+//!   offsets need room in the [`StateBudget`](milepost_cluster::metadata::StateBudget).
 //!
 //! ```text
 //! GroupCoordinators   routes requests to the coordinator of a shard
@@ -41,7 +41,7 @@ mod modern;
 mod offsets;
 mod records;
 pub mod share;
-pub(crate) mod streams;
+pub mod streams;
 mod timed_groups;
 
 #[cfg(test)]
@@ -52,14 +52,14 @@ mod test_harness;
 use std::time::Duration;
 
 pub use coordinators::GroupCoordinators;
-pub(crate) use growth::admit_offsets;
+pub use growth::admit_offsets;
 pub use messages::{
     GroupError, GroupListing, GroupRef, GroupRequest, GroupRequestContext, GroupResponse, HeartbeatResult, RequestId,
 };
 pub use metadata_view::MetadataView;
 pub use metrics::GroupMetrics;
 
-use crate::config::{Config, GroupMigrationPolicy};
+use milepost_base::config::{Config, GroupMigrationPolicy};
 
 /// By default, the longest metadata of an offset commit, in UTF-16 units (Kafka: `offset.metadata.max.bytes`).
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;

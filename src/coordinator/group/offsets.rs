@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::coordinator::group::classic::{OffsetCommit, ProducerTransaction};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{CommittedOffset, GroupChange, GroupExpiration, StoredGroup};
-use crate::types::{Partition, Slot, TopicId};
+use milepost_shard::group::{CommittedOffset, GroupChange, GroupExpiration, StoredGroup};
+use milepost_types::{Partition, Slot, TopicId};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::classic::{OffsetCommit, ProducerTransaction};
 
 impl From<OffsetCommit> for GroupChange {
     fn from(OffsetCommit { retention_ms, offsets, transaction, .. }: OffsetCommit) -> GroupChange {

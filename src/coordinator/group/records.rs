@@ -1,21 +1,21 @@
-//! [`GROUP_RECORDS`](crate::rpc::GROUP_RECORDS): builds the records of `__consumer_offsets` from the state of the groups.
+//! [`GROUP_RECORDS`](milepost_base::rpc::GROUP_RECORDS): builds the records of `__consumer_offsets` from the state of the groups.
 //! Their formats are those of Kafka's `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey` and `GroupMetadataValue`.
 
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
+use milepost_base::rpc::RpcResponse;
+use milepost_base::runtime::{now_ms, spawn_blocking};
+use milepost_cluster::metadata::RootState;
+use milepost_cluster::replica::LocalShard;
+use milepost_records::fetch::offsets_topic::{Found, Query, RecordsRequest};
+use milepost_shard::ShardEntry;
+use milepost_shard::group::{GroupLog, GroupRecord, StoredClassicGroup, StoredGroups};
+use milepost_types::{FormatLevel, Offset, Slot, Timestamp, TopicId};
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
 
-use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::coordinator::group::GroupCoordinators;
-use crate::coordinator::wait_for_coordinator_read;
-use crate::fetch::offsets_topic::{Found, Query, RecordsRequest};
-use crate::metadata::RootState;
-use crate::replica::LocalShard;
-use crate::rpc::RpcResponse;
-use crate::runtime::{now_ms, spawn_blocking};
-use crate::shard::ShardEntry;
-use crate::shard::group::{GroupLog, GroupRecord, StoredClassicGroup, StoredGroups};
-use crate::types::{FormatLevel, Offset, Slot, Timestamp, TopicId};
+use crate::group::GroupCoordinators;
+use crate::wait_for_coordinator_read;
 
 const OFFSET_KEY_VERSION: i16 = 1;
 const GROUP_KEY_VERSION: i16 = 2;
@@ -25,7 +25,7 @@ const VALUE_VERSION: i16 = 3;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
 impl GroupCoordinators {
-    pub(crate) async fn handle_records_request(&self, shard: &LocalShard, body: Bytes) -> RpcResponse {
+    pub async fn handle_records_request(&self, shard: &LocalShard, body: Bytes) -> RpcResponse {
         let Ok(request) = rmp_serde::from_slice(&body) else {
             return RpcResponse::Rejected("malformed request".into());
         };

@@ -1,14 +1,14 @@
 //! Decides whether a group is a Streams group, and passes its requests on.
 
+use milepost_cluster::dynamic_config::StreamsConfig;
+use milepost_shard::memory::HeapBytes;
+use milepost_types::{Partition, Slot};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::{ClusterMetadata, GroupCoordinator};
-use crate::coordinator::group::growth;
-use crate::coordinator::group::streams::{Inputs, StreamsRequest};
-use crate::dynamic_config::StreamsConfig;
-use crate::protocol::ErrorCode;
-use crate::shard::memory::HeapBytes;
-use crate::types::{Partition, Slot};
+use crate::group::growth;
+use crate::group::streams::{Inputs, StreamsRequest};
 
 fn inputs<'a>(metadata: &'a ClusterMetadata, id: &str) -> Inputs<'a> {
     Inputs { now: Instant::now(), view: metadata, config: StreamsConfig::of(id, &metadata.root) }

@@ -5,24 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_shard::group::{Assignment, CommittedOffset, GroupChange, GroupEntry};
+use milepost_shard::{CreatePartitions, ShardEntry, ShardState};
+use milepost_types::{Slot, TopicId};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::{
-    self, ClassicGroupRequest, ClassicGroupResponse, JoinGroup, MemberIdentity, OffsetCommit,
-};
-use crate::coordinator::group::consumer::{
+use crate::group::classic::{self, ClassicGroupRequest, ClassicGroupResponse, JoinGroup, MemberIdentity, OffsetCommit};
+use crate::group::consumer::{
     ConsumerAssignor, ConsumerGroupConfig, ConsumerGroupRequest, ConsumerGroupResponse, ConsumerHeartbeat,
 };
-use crate::coordinator::group::manager::{GroupCommand, GroupManager, GroupProposal};
-use crate::coordinator::group::modern::assigned_partitions;
-use crate::coordinator::group::{
+use crate::group::manager::{GroupCommand, GroupManager, GroupProposal};
+use crate::group::modern::assigned_partitions;
+use crate::group::{
     GroupConfig, GroupRef, GroupRequest, GroupRequestContext, GroupResponse, HeartbeatResult, MetadataView, RequestId,
     share,
 };
-use crate::protocol::ErrorCode;
-use crate::shard::group::{Assignment, CommittedOffset, GroupChange, GroupEntry};
-use crate::shard::{CreatePartitions, ShardEntry, ShardState};
-use crate::types::{Slot, TopicId};
 
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 pub const REBALANCE_TIMEOUT_MS: i32 = 60_000;

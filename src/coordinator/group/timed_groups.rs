@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::fmt::Debug;
 
+use milepost_types::shrink_if_sparse;
 use tokio::time::Instant;
-
-use crate::types::shrink_if_sparse;
 
 /// Number of stale entries that the timer queue may have before it is cleaned.
 const TIMER_SLACK: usize = 1024;

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use milepost_cluster::cache::Cache;
+use milepost_records::fetch::LoadError;
+use milepost_shard::PartitionState;
+use milepost_shard::share::{DeadRange, DeadRanges, DeliveryRange};
+use milepost_types::{Offset, Timestamp};
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
+use milepost_wire::batch::records::{self, INFLATED_BYTES_MAX};
+use milepost_wire::batch::{BatchHeader, HEADER_BYTES};
 
-use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::batch::records::{self, INFLATED_BYTES_MAX};
-use crate::batch::{BatchHeader, HEADER_BYTES};
-use crate::cache::Cache;
-use crate::coordinator::share_partition::pointers::select_pointers;
-use crate::coordinator::share_partition::read::read_acquired;
-use crate::coordinator::share_partition::wire::{AckBatch, AckType, AcquiredPartition, AcquiredRange};
-use crate::fetch::LoadError;
-use crate::shard::PartitionState;
-use crate::shard::share::{DeadRange, DeadRanges, DeliveryRange};
-use crate::types::{Offset, Timestamp};
+use crate::share_partition::pointers::select_pointers;
+use crate::share_partition::read::read_acquired;
+use crate::share_partition::wire::{AckBatch, AckType, AcquiredPartition, AcquiredRange};
 
 /// For one batch of letters.
 const LETTERS_MAX: usize = 2000;
@@ -42,7 +42,7 @@ pub(super) fn of_acknowledgements(acks: &[AckBatch], changed: &[DeliveryRange]) 
 }
 
 /// The next letters of a group in a partition.
-pub(crate) struct Letters {
+pub struct Letters {
     pub group: String,
     pub topic: String,
     pub partition: i32,
@@ -52,7 +52,7 @@ pub(crate) struct Letters {
     pub source: Option<Bytes>,
 }
 
-pub(crate) fn next_waiting(ranges: &DeadRanges) -> Vec<(Offset, DeadRange)> {
+pub fn next_waiting(ranges: &DeadRanges) -> Vec<(Offset, DeadRange)> {
     let offsets = |range: DeadRange| {
         (range.records.first_offset.0..=range.records.last_offset.0).map(move |at| (Offset(at), range))
     };

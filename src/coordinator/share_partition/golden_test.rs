@@ -1,13 +1,13 @@
 //! The bytes of requests and responses between brokers.
 
+use milepost_shard::{AbortedTxn, BatchPointer, TxnEndMarker};
 use milepost_test_support::golden;
+use milepost_types::{BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Offset, Partition, TopicId};
 
-use crate::coordinator::share_partition::wire::{
+use crate::share_partition::wire::{
     AckBatch, AckType, AcquiredPartition, AcquiredRange, ShareLeaderRequest, ShareLeaderResponse, ShareOperation,
     SharePartitionOffset, pack, unpack,
 };
-use crate::shard::{AbortedTxn, BatchPointer, TxnEndMarker};
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, ObjectId, Offset, Partition, TopicId};
 
 fn partition(index: i32) -> Partition {
     Partition { topic: TopicId::from_bytes(*b"0123456789abcdef"), index }

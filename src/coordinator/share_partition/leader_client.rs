@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_base::rpc;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::{LeaderCandidates, LocalShards};
+use milepost_records::commit::with_shard;
+use milepost_types::{Offset, Partition, ShardId};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::commit::with_shard;
-use crate::coordinator::share_partition::SharePartitionManager;
-use crate::coordinator::share_partition::sessions::{ClosedShareSession, MemberKey};
-use crate::coordinator::share_partition::wire::{
+use crate::share_partition::SharePartitionManager;
+use crate::share_partition::sessions::{ClosedShareSession, MemberKey};
+use crate::share_partition::wire::{
     AckBatch, AcquiredPartition, ShareLeaderRequest, ShareLeaderResponse, ShareOperation, SharePartitionOffset, pack,
     unpack,
 };
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::replica::{LeaderCandidates, LocalShards};
-use crate::rpc;
-use crate::types::{Offset, Partition, ShardId};
 
 /// A leader election takes about a second. After this timeout, and the time for a sync, the client gets a retriable error.
 /// Short, because a fetch waits for one shard after another.
@@ -29,7 +29,7 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The limits for the records that one fetch acquires.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct AcquireLimits {
+pub struct AcquireLimits {
     pub records: u32,
     pub bytes: u64,
     /// The limits may be exceeded up to the end of a batch.
@@ -40,7 +40,7 @@ pub(crate) struct AcquireLimits {
 ///
 /// # Errors
 /// NOT_LEADER_OR_FOLLOWER if no leader responds within the timeout. Retriable.
-pub(crate) async fn send_to_leader(
+pub async fn send_to_leader(
     cluster: &Cluster,
     shards: &Arc<LocalShards>,
     shard: ShardId,
@@ -75,7 +75,7 @@ impl SharePartitionManager {
     ///
     /// Requests go to one shard after another, in the order of their first partitions, so that a member never acquires
     /// more than the limits. If no shard has records, this waits for all of them together.
-    pub(crate) async fn acquire(
+    pub async fn acquire(
         &self,
         key: &MemberKey,
         partitions: &[(Partition, ShardId)],
@@ -143,7 +143,7 @@ impl SharePartitionManager {
     }
 
     /// Returns one error code for each partition, ordered by shard.
-    pub(crate) async fn acknowledge(
+    pub async fn acknowledge(
         &self,
         key: &MemberKey,
         acks: Vec<(Partition, ShardId, Vec<AckBatch>)>,
@@ -166,7 +166,7 @@ impl SharePartitionManager {
     }
 
     /// Replaces the successes in strict topics by REQUEST_TIMED_OUT, unless their shards are archived in time.
-    pub(crate) async fn wait_for_archive(&self, results: &mut [(Partition, ErrorCode)]) {
+    pub async fn wait_for_archive(&self, results: &mut [(Partition, ErrorCode)]) {
         let strict =
             results.iter_mut().filter(|(partition, error)| *error == ErrorCode::None && self.is_strict(partition));
         let (shards, errors): (Vec<ShardId>, Vec<&mut ErrorCode>) =
@@ -181,7 +181,7 @@ impl SharePartitionManager {
 
     /// Releases all records that the member has acquired in this session. If a leader does not respond, the records
     /// become available when their acquisition locks expire.
-    pub(crate) async fn release(&self, session: ClosedShareSession) {
+    pub async fn release(&self, session: ClosedShareSession) {
         let ClosedShareSession { key, partitions } = session;
         let view = self.cluster.view();
         let find_shard = |partition: &Partition| {
@@ -228,7 +228,7 @@ impl SharePartitionManager {
     ///
     /// # Errors
     /// See [`send_to_leader`].
-    pub(crate) async fn describe(
+    pub async fn describe(
         &self,
         shard: ShardId,
         group_id: &str,
@@ -241,7 +241,7 @@ impl SharePartitionManager {
     }
 
     /// Restarts delivery of these partitions at the given offsets.
-    pub(crate) async fn reset_offsets(
+    pub async fn reset_offsets(
         &self,
         shard: ShardId,
         group_id: &str,
@@ -271,7 +271,7 @@ fn group_by_shard(partitions: &[(Partition, ShardId)]) -> Vec<(ShardId, Vec<Part
 }
 
 /// Decodes an error code of a share partition leader.
-pub(crate) fn error_from_code(code: i16) -> ErrorCode {
+pub fn error_from_code(code: i16) -> ErrorCode {
     const LEADER_ERRORS: [ErrorCode; 9] = [
         ErrorCode::None,
         ErrorCode::UnknownTopicOrPartition,

@@ -1,25 +1,25 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use milepost_base::rpc::RpcResponse;
+use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::LocalShard;
 use milepost_raft::NodeId;
+use milepost_records::commit::Sequencers;
+use milepost_records::fetch::FetchService;
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::oneshot;
 
-use crate::commit::Sequencers;
-use crate::coordinator::share_partition::leader::SharePartitionLeader;
-use crate::coordinator::share_partition::wire::{ShareLeaderRequest, ShareLeaderResponse, pack, unpack};
-use crate::coordinator::{CoordinatorRuntime, CoordinatorService};
-use crate::dynamic_config::StaticBrokerConfigs;
-use crate::fetch::FetchService;
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShard;
-use crate::rpc::RpcResponse;
+use crate::share_partition::leader::SharePartitionLeader;
+use crate::share_partition::wire::{ShareLeaderRequest, ShareLeaderResponse, pack, unpack};
+use crate::{CoordinatorRuntime, CoordinatorService};
 
 /// Runs a [`SharePartitionLeader`] for every shard that this broker leads, and routes requests to them.
 pub type SharePartitionLeaders = CoordinatorRuntime<SharePartitionService>;
 
 /// Empty until the broker can read records. Its shards may have leaders before.
-pub(crate) type LateFetchService = Arc<OnceLock<Weak<FetchService>>>;
+pub type LateFetchService = Arc<OnceLock<Weak<FetchService>>>;
 
 /// The dependencies of a [`SharePartitionLeader`].
 pub struct SharePartitionService {
@@ -57,7 +57,7 @@ impl SharePartitionLeaders {
         CoordinatorRuntime::with_service(SharePartitionService { cluster, defaults, fetch: None }, sequencers)
     }
 
-    pub(crate) fn with_fetch(
+    pub fn with_fetch(
         cluster: Cluster,
         sequencers: Arc<Sequencers>,
         defaults: StaticBrokerConfigs,

@@ -32,17 +32,17 @@
 //! written in batches. After a leader change, acquired records are available again, and deliveries without an
 //! acknowledgement are not counted.
 
-pub(crate) mod dead_letters;
+pub mod dead_letters;
 mod leader;
-pub(crate) mod leader_client;
+pub mod leader_client;
 mod leaders;
-pub(crate) mod offsets;
+pub mod offsets;
 mod partition;
 mod pointers;
-pub(crate) mod read;
-pub(crate) mod request;
-pub(crate) mod sessions;
-pub(crate) mod wire;
+pub mod read;
+pub mod request;
+pub mod sessions;
+pub mod wire;
 
 #[cfg(test)]
 mod golden_test;
@@ -51,28 +51,28 @@ mod partition_test;
 
 use std::sync::Arc;
 
-pub(crate) use leaders::LateFetchService;
+pub use leaders::LateFetchService;
 pub use leaders::SharePartitionLeaders;
-#[cfg(test)]
-pub(crate) use wire::{ShareLeaderRequest, ShareLeaderResponse, ShareOperation, pack, unpack};
+pub use wire::{ShareLeaderRequest, ShareLeaderResponse, ShareOperation, pack, unpack};
 
-use crate::cache::Cache;
-use crate::config::Config;
-use crate::coordinator::share_partition::sessions::{MemberKey, ShareSessionCache};
-use crate::dynamic_config::{ShareDeliveryConfig, StaticBrokerConfigs};
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShards;
-use crate::types::Partition;
+use milepost_base::config::Config;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::dynamic_config::{ShareDeliveryConfig, StaticBrokerConfigs};
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::LocalShards;
+use milepost_types::Partition;
+use milepost_wire::protocol::ErrorCode;
+
+use crate::share_partition::sessions::{MemberKey, ShareSessionCache};
 
 /// The part of the share group APIs that runs on the broker of the client: sessions, requests to the leaders, and
 /// reading the records.
 pub struct SharePartitionManager {
-    pub(crate) cluster: Cluster,
-    pub(crate) shards: Arc<LocalShards>,
-    pub(crate) cache: Arc<Cache>,
+    pub cluster: Cluster,
+    pub shards: Arc<LocalShards>,
+    pub cache: Arc<Cache>,
     defaults: StaticBrokerConfigs,
-    pub(crate) sessions: ShareSessionCache,
+    pub sessions: ShareSessionCache,
 }
 
 impl SharePartitionManager {
@@ -94,7 +94,7 @@ impl SharePartitionManager {
     ///
     /// # Errors
     /// See [`ShareSessionCache::open`].
-    pub(crate) async fn open_session(
+    pub async fn open_session(
         &self,
         key: &MemberKey,
         partitions: Vec<Partition>,
@@ -107,7 +107,7 @@ impl SharePartitionManager {
     }
 
     /// The duration of an acquisition lock.
-    pub(crate) fn lock_timeout_ms(&self, group_id: &str) -> i32 {
+    pub fn lock_timeout_ms(&self, group_id: &str) -> i32 {
         i32::try_from(self.group_config(group_id).lock_duration.as_millis()).unwrap_or(i32::MAX)
     }
 

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::LocalShards;
+use milepost_types::{LeaderEpoch, Offset, Partition, ROOT_SHARD, ShardId, TopicId};
+use milepost_wire::protocol::ErrorCode;
 
-use crate::coordinator::share_partition::SharePartitionManager;
-use crate::coordinator::share_partition::leader_client::{error_from_code, send_to_leader};
-use crate::coordinator::share_partition::wire::{ShareLeaderResponse, ShareOperation, SharePartitionOffset};
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShards;
-use crate::types::{LeaderEpoch, Offset, Partition, ROOT_SHARD, ShardId, TopicId};
+use crate::share_partition::SharePartitionManager;
+use crate::share_partition::leader_client::{error_from_code, send_to_leader};
+use crate::share_partition::wire::{ShareLeaderResponse, ShareOperation, SharePartitionOffset};
 
 /// The start offset of a partition in which the group has no state.
 const NO_OFFSET: Offset = Offset(-1);
 
 /// The offset of a partition in which the group has no state.
-pub(crate) fn no_offset(partition: Partition) -> SharePartitionOffset {
+pub fn no_offset(partition: Partition) -> SharePartitionOffset {
     SharePartitionOffset { partition, start_offset: NO_OFFSET, leader_epoch: LeaderEpoch(0), error_code: 0 }
 }
 
@@ -50,7 +50,7 @@ pub async fn delete_share_group_state(
 }
 
 impl SharePartitionManager {
-    pub(crate) fn topic_id(&self, name: &str) -> Option<TopicId> {
+    pub fn topic_id(&self, name: &str) -> Option<TopicId> {
         self.cluster.view().topic_by_name(name).filter(|topic| !topic.deleting).map(|topic| topic.id)
     }
 
@@ -58,18 +58,14 @@ impl SharePartitionManager {
     ///
     /// # Errors
     /// The leader of a shard did not respond. Safe to retry.
-    pub(crate) async fn group_offsets(&self, group_id: &str) -> Result<Vec<SharePartitionOffset>, ErrorCode> {
+    pub async fn group_offsets(&self, group_id: &str) -> Result<Vec<SharePartitionOffset>, ErrorCode> {
         let requests = partition_shards(&self.cluster).into_iter().map(|shard| self.describe(shard, group_id, None));
         let offsets: Result<Vec<_>, _> = join_all(requests).await.into_iter().collect();
         Ok(offsets?.concat())
     }
 
     /// The offsets of these partitions, in the same order.
-    pub(crate) async fn partition_offsets(
-        &self,
-        group_id: &str,
-        partitions: &[Partition],
-    ) -> Vec<SharePartitionOffset> {
+    pub async fn partition_offsets(&self, group_id: &str, partitions: &[Partition]) -> Vec<SharePartitionOffset> {
         let failed = |partition: &Partition, error: ErrorCode| SharePartitionOffset {
             error_code: error.code(),
             ..no_offset(*partition)
@@ -101,7 +97,7 @@ impl SharePartitionManager {
     }
 
     /// The lag in the partitions of those shards that respond.
-    pub(crate) async fn lags(&self, group_id: &str, shards: BTreeSet<ShardId>) -> HashMap<Partition, i64> {
+    pub async fn lags(&self, group_id: &str, shards: BTreeSet<ShardId>) -> HashMap<Partition, i64> {
         let send = |shard| send_to_leader(&self.cluster, &self.shards, shard, group_id, ShareOperation::Lag);
         let responses = join_all(shards.into_iter().map(send)).await.into_iter();
         responses.flat_map(|of| if let Ok(ShareLeaderResponse::Lags(lags)) = of { lags } else { Vec::new() }).collect()
@@ -111,7 +107,7 @@ impl SharePartitionManager {
     ///
     /// # Errors
     /// The leader of a shard did not respond.
-    pub(crate) async fn delete_topic_offsets(&self, group_id: &str, topic: TopicId) -> Result<bool, ErrorCode> {
+    pub async fn delete_topic_offsets(&self, group_id: &str, topic: TopicId) -> Result<bool, ErrorCode> {
         let partition_count = self.cluster.view().topic(topic).map_or(0, |topic| topic.live_partitions);
         let partitions: Vec<Partition> = (0..partition_count).map(|index| Partition { topic, index }).collect();
         let offsets = self.partition_offsets(group_id, &partitions).await;

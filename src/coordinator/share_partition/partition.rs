@@ -1,11 +1,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use milepost_shard::share::{DeliveryRange, SharePartitionState};
+use milepost_types::Offset;
 use tokio::time::Instant;
 
-use crate::coordinator::share_partition::wire::{AckBatch, AckType, AcquiredRange};
-use crate::shard::share::{DeliveryRange, SharePartitionState};
-use crate::types::Offset;
+use crate::share_partition::wire::{AckBatch, AckType, AcquiredRange};
 
 /// The delivery state of one partition for one share group, in the memory of the partition's leader (Kafka:
 /// `SharePartition`). Uses no clock and no I/O.

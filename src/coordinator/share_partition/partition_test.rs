@@ -1,13 +1,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milepost_shard::share::{DeliveryRange, SharePartitionState};
+use milepost_types::Offset;
 use proptest::prelude::*;
 use tokio::time::Instant;
 
-use crate::coordinator::share_partition::partition::{NotAcquired, SharePartition};
-use crate::coordinator::share_partition::wire::{AckBatch, AckType, AcquiredRange};
-use crate::shard::share::{DeliveryRange, SharePartitionState};
-use crate::types::Offset;
+use crate::share_partition::partition::{NotAcquired, SharePartition};
+use crate::share_partition::wire::{AckBatch, AckType, AcquiredRange};
 
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const DELIVERY_COUNT_MAX: u16 = 3;

@@ -1,8 +1,9 @@
 //! Selects the batch pointers that hold acquired records.
 
-use crate::coordinator::share_partition::wire::AcquiredPartition;
-use crate::shard::{BatchPointer, PartitionState};
-use crate::types::Offset;
+use milepost_shard::{BatchPointer, PartitionState};
+use milepost_types::Offset;
+
+use crate::share_partition::wire::AcquiredPartition;
 
 /// Offset ranges, the pointers that hold them, and the estimated size of their records.
 #[derive(Debug, Default)]

@@ -1,22 +1,24 @@
 //! Reads the batches of acquired records through this broker's cache.
 
 use futures::future::join_all;
+use milepost_cluster::cache::Cache;
+use milepost_records::fetch::{
+    Block, ExtentIndex, LoadError, PlacedBatch, load_unshared, locate_blocks, split_batches,
+};
+use milepost_shard::AbortedTxn;
+use milepost_storage::ChunkedBytes;
+use milepost_types::Offset;
+use milepost_wire::batch::{BatchError, BatchHeader, BufList};
 use tracing::error;
 
-use crate::batch::{BatchError, BatchHeader, BufList};
-use crate::cache::Cache;
-use crate::coordinator::share_partition::wire::{AckBatch, AckType, AcquiredPartition, AcquiredRange};
-use crate::fetch::{Block, ExtentIndex, LoadError, PlacedBatch, load_unshared, locate_blocks, split_batches};
-use crate::shard::AbortedTxn;
-use crate::storage::ChunkedBytes;
-use crate::types::Offset;
+use crate::share_partition::wire::{AckBatch, AckType, AcquiredPartition, AcquiredRange};
 
 /// Objects that are loaded in parallel for one partition.
 const LOADS_MAX: usize = 8;
 
 /// The batches and acquired ranges of one partition that go into the response.
 #[derive(Debug, Default)]
-pub(crate) struct AcquiredData {
+pub struct AcquiredData {
     pub records: BufList,
     pub ranges: Vec<AcquiredRange>,
     /// Acknowledgements for acquired records that are not in the response: gaps, and records to deliver later.
@@ -38,7 +40,7 @@ impl AcquiredData {
 }
 
 /// Reads whole batches while they fit in `bytes_max`; at least one if `at_least_one`.
-pub(crate) async fn read_acquired(
+pub async fn read_acquired(
     cache: &Cache,
     acquired: &AcquiredPartition,
     bytes_max: usize,

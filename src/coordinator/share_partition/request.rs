@@ -3,25 +3,25 @@
 use std::collections::HashMap;
 
 use kafka_protocol::messages::GroupId;
+use milepost_cluster::metadata::{RootState, SHARE_VERSION};
+use milepost_records::fetch::locate_partition;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{Offset, Partition, ShardId};
+use milepost_wire::protocol::{ErrorCode, StrBytes, TopicRef};
 
-use crate::coordinator::share_partition::SharePartitionManager;
-use crate::coordinator::share_partition::sessions::MemberKey;
-use crate::coordinator::share_partition::wire::{AckBatch, AckType};
-use crate::fetch::locate_partition;
-use crate::metadata::{RootState, SHARE_VERSION};
-use crate::protocol::{ErrorCode, StrBytes, TopicRef};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::{Offset, Partition, ShardId};
+use crate::share_partition::SharePartitionManager;
+use crate::share_partition::sessions::MemberKey;
+use crate::share_partition::wire::{AckBatch, AckType};
 
 /// The acknowledgements of one partition, or the error of that partition.
-pub(crate) type ParsedAcks = Result<Vec<AckBatch>, ErrorCode>;
+pub type ParsedAcks = Result<Vec<AckBatch>, ErrorCode>;
 
 /// Validates the acknowledgements of one partition: the first offset, last offset and types of each batch. `renews` is
 /// the request's flag that allows renewing acquisition locks.
 ///
 /// # Errors
 /// INVALID_REQUEST if the batches overlap or are not in order, or if one is invalid: see [`AckBatch::from_client`].
-pub(crate) fn parse_acks<'a>(batches: impl Iterator<Item = (Offset, Offset, &'a [i8])>, renews: bool) -> ParsedAcks {
+pub fn parse_acks<'a>(batches: impl Iterator<Item = (Offset, Offset, &'a [i8])>, renews: bool) -> ParsedAcks {
     let mut acks: Vec<AckBatch> = Vec::new();
     for (first_offset, last_offset, types) in batches {
         let ack = AckBatch::from_client(first_offset, last_offset, types, renews)?;
@@ -39,7 +39,7 @@ impl SharePartitionManager {
     /// # Errors
     /// One of the ids is missing, the client may not read the group, or share groups are disabled (feature
     /// `share.version`).
-    pub(crate) fn member_key(
+    pub fn member_key(
         &self,
         permissions: &Permissions,
         group_id: Option<&GroupId>,
@@ -60,7 +60,7 @@ impl SharePartitionManager {
     ///
     /// # Errors
     /// UNKNOWN_TOPIC_ID or UNKNOWN_TOPIC_OR_PARTITION
-    pub(crate) fn shard_of(&self, partition: &Partition) -> Result<ShardId, ErrorCode> {
+    pub fn shard_of(&self, partition: &Partition) -> Result<ShardId, ErrorCode> {
         let view = self.cluster.view();
         let topic = view.active_topic(partition.topic).ok_or(ErrorCode::UnknownTopicId)?;
         let index = usize::try_from(partition.index).ok().filter(|_| partition.index < topic.live_partitions);
@@ -68,7 +68,7 @@ impl SharePartitionManager {
     }
 
     /// See [`readable_shards`].
-    pub(crate) fn readable_shards<'a>(
+    pub fn readable_shards<'a>(
         &self,
         permissions: &Permissions,
         partitions: impl IntoIterator<Item = &'a Partition>,
@@ -77,7 +77,7 @@ impl SharePartitionManager {
     }
 
     /// Acknowledges records. Skips partitions without acknowledgements.
-    pub(crate) async fn acknowledge_partitions(
+    pub async fn acknowledge_partitions(
         &self,
         permissions: &Permissions,
         key: &MemberKey,
@@ -128,9 +128,10 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+    use milepost_cluster::metadata::sample;
+    use milepost_security::{Decision, DecisionLog};
+
     use super::*;
-    use crate::metadata::sample;
-    use crate::security::{Decision, DecisionLog};
 
     #[derive(Debug, Default)]
     struct DecisionCount(AtomicUsize);

@@ -2,22 +2,21 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 
 use milepost_raft::LogLimit;
+use milepost_types::Partition;
+use milepost_wire::protocol::ErrorCode;
 use tracing::warn;
-
-use crate::protocol::ErrorCode;
-use crate::types::Partition;
 
 /// The sessions of a broker have this much in addition to the memory for requests: one byte in this many.
 const MEMORY_SHARE: usize = 16;
 
 /// Session epoch of a request that opens a session.
-pub(crate) const INITIAL_EPOCH: i32 = 0;
+pub const INITIAL_EPOCH: i32 = 0;
 /// Session epoch of a request that closes the session.
-pub(crate) const FINAL_EPOCH: i32 = -1;
+pub const FINAL_EPOCH: i32 = -1;
 
 /// Share sessions (KIP-932): the partitions that members fetch from this broker. In a session, requests contain only
 /// changes of the partitions.
-pub(crate) struct ShareSessionCache {
+pub struct ShareSessionCache {
     sessions: Mutex<Sessions>,
     bytes_max: usize,
     nearly_full_log: LogLimit,
@@ -32,7 +31,7 @@ struct Sessions {
 
 /// A member of a share group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct MemberKey {
+pub struct MemberKey {
     pub group_id: String,
     pub member_id: String,
 }
@@ -46,7 +45,7 @@ struct ShareSession {
 
 /// A closed session. The member may still have acquired records in its partitions.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ClosedShareSession {
+pub struct ClosedShareSession {
     pub key: MemberKey,
     pub partitions: Vec<Partition>,
 }
@@ -161,8 +160,9 @@ fn session_bytes(key: &MemberKey, partitions: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     fn partition(index: i32) -> Partition {
         Partition { topic: TopicId::ZERO, index }

@@ -2,12 +2,11 @@
 //! with fields by position: an acquire request takes a few dozen bytes, its response a few dozen for each pointer.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_shard::{AbortedTxn, BatchPointer};
+use milepost_types::{LeaderEpoch, Offset, Partition};
+use milepost_wire::protocol::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::protocol::ErrorCode;
-use crate::shard::{AbortedTxn, BatchPointer};
-use crate::types::{LeaderEpoch, Offset, Partition};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareLeaderRequest {
@@ -235,8 +234,9 @@ pub fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MalformedShareMess
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[test]
     fn requests_decode_to_the_encoded_value() {

@@ -6,27 +6,27 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_base::runtime::now_ms;
+use milepost_base::simulated::has_mutant;
+use milepost_cluster::metadata::{Admission, Cluster, Incarnation, StateKind};
+use milepost_cluster::replica::LocalShard;
+use milepost_records::commit::TxnMarkerClient;
+use milepost_shard::transaction::{
+    TransactionChange, TransactionEntry, TransactionMetadata, TransactionState, transactional_id_bytes,
+};
+use milepost_shard::{PRODUCER_BYTES, ShardEntry, Slot};
+use milepost_types::LeaderEpoch;
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use crate::commit::TxnMarkerClient;
-use crate::coordinator::transaction::coordinators::{TransactionCoordinatorRequest, TransactionCoordinatorService};
-use crate::coordinator::transaction::markers::write_markers;
-use crate::coordinator::transaction::state_machine::{
+use crate::transaction::coordinators::{TransactionCoordinatorRequest, TransactionCoordinatorService};
+use crate::transaction::markers::write_markers;
+use crate::transaction::state_machine::{
     AppliedTransactions, CoordinatorTime, IncomingTransactionRequest, PreparedTransaction, TransactionCommand,
     TransactionRequest, TransactionResponse, TransactionStateManager,
 };
-use crate::coordinator::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
-use crate::metadata::{Admission, Cluster, Incarnation, StateKind};
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShard;
-use crate::runtime::now_ms;
-use crate::shard::transaction::{
-    TransactionChange, TransactionEntry, TransactionMetadata, TransactionState, transactional_id_bytes,
-};
-use crate::shard::{PRODUCER_BYTES, ShardEntry, Slot};
-use crate::simulated::has_mutant;
-use crate::types::LeaderEpoch;
+use crate::{Coordinator, PendingResponses, ProposalResult, Proposals, ShardClock, take_batch};
 
 /// Proposals in flight of one coordinator. Less than the queue length of a sequencer.
 const PROPOSALS_MAX: usize = 1024;

@@ -1,17 +1,17 @@
 use std::sync::Arc;
 
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::LocalShard;
 use milepost_raft::NodeId;
+use milepost_records::commit::{Sequencers, TxnMarkerClient};
+use milepost_types::{Partition, ShardId};
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::oneshot;
 
-use crate::commit::{Sequencers, TxnMarkerClient};
-use crate::coordinator::transaction::TransactionConfig;
-use crate::coordinator::transaction::coordinator::TransactionCoordinator;
-use crate::coordinator::transaction::state_machine::{TransactionRequest, TransactionResponse};
-use crate::coordinator::{CoordinatorRuntime, CoordinatorService};
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::replica::LocalShard;
-use crate::types::{Partition, ShardId};
+use crate::transaction::TransactionConfig;
+use crate::transaction::coordinator::TransactionCoordinator;
+use crate::transaction::state_machine::{TransactionRequest, TransactionResponse};
+use crate::{CoordinatorRuntime, CoordinatorService};
 
 /// Runs a [`TransactionCoordinator`] for every shard that this broker leads, and routes requests to them.
 pub type TransactionCoordinators = CoordinatorRuntime<TransactionCoordinatorService>;

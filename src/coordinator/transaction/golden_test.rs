@@ -1,12 +1,10 @@
 //! Golden bytes of the verify request to a transaction coordinator and of its response.
 
 use milepost_test_support::golden;
+use milepost_types::{Partition, Producer, ShardId, TopicId};
+use milepost_wire::protocol::ErrorCode;
 
-use crate::coordinator::transaction::verify::{
-    PARTITION_ERRORS, VerifyRequest, decode_verify_response, encode_verify_response,
-};
-use crate::protocol::ErrorCode;
-use crate::types::{Partition, Producer, ShardId, TopicId};
+use crate::transaction::verify::{PARTITION_ERRORS, VerifyRequest, decode_verify_response, encode_verify_response};
 
 fn partition(topic: u8, index: i32) -> Partition {
     Partition { topic: TopicId::from_bytes([topic; 16]), index }

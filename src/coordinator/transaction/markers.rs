@@ -3,13 +3,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_records::commit::{TxnMarker, TxnMarkerClient};
+use milepost_shard::Rejection;
+use milepost_shard::transaction::input_shard;
+use milepost_types::{LeaderEpoch, Partition, ShardId};
 use tokio::time::sleep;
 
-use crate::commit::{TxnMarker, TxnMarkerClient};
-use crate::coordinator::transaction::state_machine::PreparedTransaction;
-use crate::shard::Rejection;
-use crate::shard::transaction::input_shard;
-use crate::types::{LeaderEpoch, Partition, ShardId};
+use crate::transaction::state_machine::PreparedTransaction;
 
 /// The timeout of one request to the leader of a shard.
 const REQUEST_TIMEOUT: Duration = COMMIT_TIME_MAX;
@@ -79,12 +79,12 @@ fn is_ended(partition: Partition, marker: &TxnMarker, result: Result<(), Rejecti
 mod tests {
     use std::sync::Arc;
 
+    use milepost_cluster::metadata::{RootEntry, sample};
     use milepost_raft::{LogPosition, StateMachine};
+    use milepost_types::Producer;
     use tokio::time::timeout;
 
     use super::*;
-    use crate::metadata::{RootEntry, sample};
-    use crate::types::Producer;
 
     #[tokio::test]
     async fn a_dropped_shard_needs_no_markers() {

@@ -31,12 +31,12 @@ use std::time::Duration;
 
 pub use coordinators::TransactionCoordinators;
 pub use verify::{TransactionVerifier, handle_verify};
-#[cfg(test)]
-pub(crate) use verify::{VerifyRequest, decode_verify_response};
+pub use verify::{VerifyRequest, decode_verify_response};
 
-use crate::config::Config;
-use crate::coordinator::transaction::state_machine::TransactionStateConfig;
-use crate::simulated;
+use milepost_base::config::Config;
+use milepost_base::simulated;
+
+use crate::transaction::state_machine::TransactionStateConfig;
 
 /// Longer than it usually takes to write markers, and shorter than client timeouts.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::{Cluster, TRANSACTION_STATE};
+use milepost_cluster::replica::{LeaderCandidates, LocalShard, LocalShards};
+use milepost_records::commit::with_shard;
+use milepost_records::produce::VerifyTransaction;
+use milepost_shard::transaction::{input_shard, put_partitions, read_partitions};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{Partition, Producer, ShardId, TopicId};
+use milepost_wire::protocol::ErrorCode;
 
-use crate::commit::with_shard;
-use crate::coordinator::coordinator_partition;
-use crate::coordinator::transaction::TransactionCoordinators;
-use crate::coordinator::transaction::state_machine::{AddPartitions, TransactionRequest, TransactionResponse};
-use crate::metadata::{Cluster, TRANSACTION_STATE};
-use crate::produce::VerifyTransaction;
-use crate::protocol::ErrorCode;
-use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
-use crate::rpc::{self, RpcResponse};
-use crate::shard::transaction::{input_shard, put_partitions, read_partitions};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{Partition, Producer, ShardId, TopicId};
+use crate::coordinator_partition;
+use crate::transaction::TransactionCoordinators;
+use crate::transaction::state_machine::{AddPartitions, TransactionRequest, TransactionResponse};
 
 /// Longer than a change of the coordinator, which takes about a second. After this time, the producer gets a retriable
 /// error.
@@ -32,7 +32,7 @@ pub struct TransactionVerifier {
 
 /// A request to check that partitions belong to the producer's open transaction, or to add them to it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct VerifyRequest {
+pub struct VerifyRequest {
     /// The partition of `__transaction_state` that the transactional id belongs to.
     pub state_partition: Partition,
     pub id: String,
@@ -162,7 +162,7 @@ pub(super) fn encode_verify_response(results: &[Result<u64, ErrorCode>]) -> Byte
     out.freeze()
 }
 
-pub(crate) fn decode_verify_response(bytes: &[u8]) -> Result<Vec<Result<u64, ErrorCode>>, MalformedBytes> {
+pub fn decode_verify_response(bytes: &[u8]) -> Result<Vec<Result<u64, ErrorCode>>, MalformedBytes> {
     let mut r = VarintReader::new(bytes);
     let result = |r: &mut VarintReader| match r.signed_int::<i16>()? {
         0 => Ok(Ok(r.u64()?)),

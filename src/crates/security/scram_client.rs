@@ -32,7 +32,6 @@ impl ScramClient {
     }
 
     /// A new salt and the salted password, for AlterUserScramCredentials. Takes milliseconds.
-    #[doc(hidden)]
     pub fn salt_password(mechanism: ScramMechanism, password: &str, iterations: u32) -> (Vec<u8>, Vec<u8>) {
         let salt = kafka_salt(random_bytes());
         (salt.clone(), mechanism.salted_password(password.as_bytes(), &salt, iterations))

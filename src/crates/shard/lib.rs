@@ -64,10 +64,8 @@ mod transactions_test;
 pub use cleaning::{CleaningProgress, CompleteCleaning};
 pub use commit_result::{CommitResult, EntryOutcome, Rejection, ReleasedBatch};
 pub use entry::{BrokerFence, CreatePartitions, ReleaseHeldBatches, ShardEntry, ShardEntryError};
-#[doc(hidden)]
 pub use erasure::{AdvanceErasure, ErasurePosition, ErasureProgress};
 pub use milepost_types::Slot;
-#[doc(hidden)]
 pub use mirror_entry::{
     COPIED_OFFSET_MAX, CopiedBatch, CopiedPart, CopiedRole, CopyOffsets, MirrorEntry, SetWriter, Writer,
 };
@@ -80,7 +78,6 @@ pub use pointer_log::PointerLog;
 pub use pointer_page::{put_pointers, read_pointers};
 pub use producer::{OpenTransaction, PRODUCER_BYTES, ProducerMemory, ProducerState};
 pub use snapshot::SnapshotError;
-#[doc(hidden)]
 pub use state::restore::{OffsetGap, RestoredPartition, ShardRestore, TailBatch};
 pub use state::{ApplyEffect, ShardState};
 pub use transaction_index::AbortedTxn;

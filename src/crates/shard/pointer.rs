@@ -55,7 +55,6 @@ impl BatchPointer {
     }
 
     /// Whether the stored batches have their offsets, leader epochs and append times. Otherwise the pointer has them.
-    #[doc(hidden)]
     pub fn has_final_headers(&self) -> bool {
         self.level > 0 || self.object.has_copies()
     }

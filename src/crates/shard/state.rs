@@ -80,7 +80,6 @@ impl ShardState {
         self.stamp_fence
     }
 
-    #[doc(hidden)]
     pub fn erasure(&self) -> Option<ErasureProgress> {
         self.erasure
     }
@@ -89,7 +88,6 @@ impl ShardState {
         self.partitions.get(&self.slots.get(id)?)
     }
 
-    #[doc(hidden)]
     pub fn slot_of(&self, id: &Partition) -> Option<Slot> {
         self.slots.get(id)
     }
@@ -222,14 +220,12 @@ impl ShardState {
     }
 
     /// A writer settles a segment when the bucket has it. The end of its epoch does so without that proof.
-    #[doc(hidden)]
     pub fn may_be_in_journal(&self, object: ObjectId) -> bool {
         let is_stored = |(epoch, settled): &(BrokerEpoch, u64)| *epoch == object.epoch && object.sequence < *settled;
         object.is_segment() && !self.fences.get(&object.broker).is_some_and(is_stored)
     }
 
     /// The brokers that have sent objects to this shard.
-    #[doc(hidden)]
     pub fn writers(&self) -> impl Iterator<Item = BrokerId> {
         self.chains.keys().copied()
     }

@@ -4,7 +4,6 @@ pub mod arc_map;
 mod causes;
 mod format;
 mod ids;
-#[doc(hidden)]
 pub mod input;
 mod object_id;
 mod offset;
@@ -23,7 +22,6 @@ pub use offset::{LeaderEpoch, Offset};
 pub use producer::{Producer, increment_sequence, sequence_distance};
 pub use pruned_map::{PrunedMap, shrink_if_sparse};
 pub use response_memory::{MemoryPermit, ResponseMemory, ResponseMemoryPool};
-#[doc(hidden)]
 pub use stream::Stream;
 pub use topic::{Partition, TopicId};
 

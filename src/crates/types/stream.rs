@@ -30,7 +30,6 @@ impl Stream {
     }
 }
 
-#[doc(hidden)]
 impl ObjectId {
     pub fn segment(broker: BrokerId, epoch: BrokerEpoch, sequence: u64) -> ObjectId {
         ObjectId { broker, epoch, sequence, attempt: Stream::Journal.lowest_attempt(), ..ObjectId::default() }

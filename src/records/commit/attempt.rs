@@ -8,18 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use milepost_base::simulated::has_mutant;
+use milepost_cluster::metadata::{Cluster, slice_of};
+use milepost_types::{Partition, ShardId};
+use milepost_wire::server::{ConnectionEnd, LATE_AFTER_MAX};
 use tokio::time::Instant;
-
-use crate::metadata::{Cluster, slice_of};
-use crate::server::{ConnectionEnd, LATE_AFTER_MAX};
-use crate::simulated::has_mutant;
-use crate::types::{Partition, ShardId};
 
 /// The timeout in a request may be 0.
 const LATE_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// A Produce request with `acks=1` or `acks=all`. Its batches without a sequence hold it until they have results.
-pub(crate) struct Attempt {
+pub struct Attempt {
     connection: Arc<ConnectionEnd>,
     late_from: Instant,
     /// The timeout of the request, including the wait for admission, in which the broker may miss a close by the client. It does
@@ -28,7 +27,7 @@ pub(crate) struct Attempt {
 }
 
 /// The batches of an [`Attempt`] for one partition.
-pub(crate) struct PartitionAttempt {
+pub struct PartitionAttempt {
     attempt: Arc<Attempt>,
     may_have_moved: Box<dyn Fn() -> bool + Send + Sync>,
     needs_archive: AtomicBool,
@@ -116,7 +115,7 @@ impl Drop for Attempt {
 impl Attempt {
     /// On a new connection.
     fn for_tests() -> (Arc<Attempt>, Arc<ConnectionEnd>) {
-        let connection = crate::server::ConnectionState::new([127, 0, 0, 1].into(), "test".into()).end;
+        let connection = milepost_wire::server::ConnectionState::new([127, 0, 0, 1].into(), "test".into()).end;
         (Arc::new(Attempt::new(connection.clone(), Duration::from_secs(30), Duration::ZERO)), connection)
     }
 }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::{LeaderCandidates, LocalShard, LocalShards};
+use milepost_shard::{ShardEntry, Slot};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{Offset, Partition, ShardId, TopicId};
 
 use crate::commit::Sequencers;
 use crate::commit::wire::with_shard;
-use crate::metadata::Cluster;
-use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::shard::{ShardEntry, Slot};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{Offset, Partition, ShardId, TopicId};
 
 /// A request with this offset deletes up to the high watermark (Kafka: `DeleteRecordsRequest.HIGH_WATERMARK`).
 const HIGH_WATERMARK: Offset = Offset(-1);
@@ -103,7 +103,7 @@ fn encode_delete_request(offsets: &[(Partition, Offset)]) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_delete_request(bytes: &[u8]) -> Result<Vec<(Partition, Offset)>, MalformedBytes> {
+pub fn decode_delete_request(bytes: &[u8]) -> Result<Vec<(Partition, Offset)>, MalformedBytes> {
     let mut r = VarintReader::new(bytes);
     let read_offset = |r: &mut VarintReader| {
         let partition = Partition { topic: TopicId::from_bytes(r.array()?), index: r.int()? };
@@ -128,7 +128,7 @@ fn encode_delete_response(results: &[DeleteRecordsResult]) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_delete_response(bytes: &[u8]) -> Result<Vec<DeleteRecordsResult>, MalformedBytes> {
+pub fn decode_delete_response(bytes: &[u8]) -> Result<Vec<DeleteRecordsResult>, MalformedBytes> {
     let mut r = VarintReader::new(bytes);
     let to_result = |number| match number {
         0.. => Ok(DeleteRecordsResult::LogStart(Offset(number))),

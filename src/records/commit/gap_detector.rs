@@ -2,11 +2,10 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use milepost_base::simulated;
+use milepost_shard::Slot;
+use milepost_types::ShardId;
 use tokio::time::Instant;
-
-use crate::shard::Slot;
-use crate::simulated;
-use crate::types::ShardId;
 
 /// The longest time that a broker tries to upload and commit an object. A missing batch that has not arrived by then
 /// only arrives if its producer sends it again.

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use milepost_shard::{CommitResult, EntryOutcome};
 use milepost_test_support::golden;
+use milepost_types::varint::{self, VarintReader};
+use milepost_types::{Offset, ShardId, Slot};
 
 use crate::commit::slot_resolver::{decode_slots, encode_slots};
 use crate::commit::wire::{
     REJECTIONS, decode_commit_response, decode_outcome, encode_commit_response, encode_outcome, split_shard, with_shard,
 };
-use crate::shard::{CommitResult, EntryOutcome};
-use crate::types::varint::{self, VarintReader};
-use crate::types::{Offset, ShardId, Slot};
 
 #[test]
 fn outcomes_keep_their_bytes() {

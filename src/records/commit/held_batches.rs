@@ -6,17 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::simulated;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::{CommitResult, EntryOutcome, ObjectAppend, ReleaseHeldBatches, ShardEntry, Slot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commit::gap_detector::PREDECESSOR_WAIT_MAX;
 use crate::commit::reused_sequences::reject_reused_sequences;
 use crate::commit::sequencer::Sequencers;
 use crate::commit::wire::encode_outcome;
-use crate::metadata::Cluster;
-use crate::replica::LocalShard;
-use crate::rpc::{self, RpcResponse};
-use crate::shard::{CommitResult, EntryOutcome, ObjectAppend, ReleaseHeldBatches, ShardEntry, Slot};
-use crate::simulated;
 
 /// How long a held batch waits for an earlier sequence. If the gap is not final after that, its producer has to retry.
 const HOLD_MAX: Duration = Duration::from_millis(1000);

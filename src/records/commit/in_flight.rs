@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use milepost_shard::CommitResult;
 use tokio::sync::{oneshot, watch};
 
 use crate::commit::{CommitError, PartitionAttempt};
-use crate::shard::CommitResult;
 
 /// The produce requests that this broker has in flight.
 ///
@@ -89,7 +89,7 @@ pub struct CommitResultSender {
     /// The client has `acks=0`, or has its response already. It will not repeat the batch, which must outlast failures and timeouts.
     pub(crate) is_only_copy: bool,
     /// `None` if the batch outlasts its request: it has a sequence, or its producer does not wait for the result.
-    pub(crate) attempt: Option<Arc<PartitionAttempt>>,
+    pub attempt: Option<Arc<PartitionAttempt>>,
 }
 
 impl CommitResultSender {

@@ -6,7 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::simulated;
+use milepost_cluster::metadata::{Cluster, Stamp};
+use milepost_cluster::replica::{LeaderCandidates, LocalShards};
 use milepost_raft::{COMMIT_TIME_MAX, CallError, NodeId};
+use milepost_shard::{CommitResult, EntryOutcome, OBJECTS_REMEMBERED_MAX, ObjectAppend, PartitionBatches, Rejection};
+use milepost_storage::Durable;
+use milepost_types::{ObjectId, ShardId, Slot, Stream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, warn};
@@ -15,13 +22,6 @@ use crate::commit::in_flight::CommitResultSender;
 use crate::commit::merge::{MergedBatch, merge_batches};
 use crate::commit::settled_watermark::ObjectInFlight;
 use crate::commit::wire::{decode_commit_response, decode_outcome, with_shard};
-use crate::metadata::{Cluster, Stamp};
-use crate::replica::{LeaderCandidates, LocalShards};
-use crate::rpc::{self, RpcResponse};
-use crate::shard::{CommitResult, EntryOutcome, OBJECTS_REMEMBERED_MAX, ObjectAppend, PartitionBatches, Rejection};
-use crate::simulated;
-use crate::storage::Durable;
-use crate::types::{ObjectId, ShardId, Slot, Stream};
 
 /// Requests of one lane that are in flight: as many as the shard remembers. With fewer, slow commits would leave a queue in
 /// the lane, in which every object reaches its deadline.

@@ -1,15 +1,15 @@
 use bytes::Bytes;
+use milepost_cluster::metadata::{RegistrationRequest, RootEntry, sample};
 use milepost_raft::{Caller, LogPosition, Service, StateMachine};
+use milepost_shard::{BatchMetadata, ProducerSequence, Slot};
+use milepost_storage::{InMemoryStore, ObjectPaths};
+use milepost_types::{Offset, Producer};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::*;
 use crate::commit::wire::encode_commit_response;
 use crate::commit::{CommitResultReceiver, InFlightBarrier, PartitionAttempt, SettledTracker};
-use crate::metadata::{RegistrationRequest, RootEntry, sample};
-use crate::shard::{BatchMetadata, ProducerSequence, Slot};
-use crate::storage::{InMemoryStore, ObjectPaths};
-use crate::types::{Offset, Producer};
 
 /// Appends every object, and throttles the producers.
 struct ThrottledLeader;

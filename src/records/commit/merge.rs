@@ -1,8 +1,9 @@
 //! Merges adjacent batches of producers without idempotence, so that they share one batch pointer in the log.
 
+use milepost_shard::{BatchMetadata, CommitResult, PartitionBatches};
+use milepost_types::Offset;
+
 use crate::commit::{CommitError, CommitResultSender};
-use crate::shard::{BatchMetadata, CommitResult, PartitionBatches};
-use crate::types::Offset;
 
 /// One batch in the log, which may consist of several batches of clients. Has the senders of their results.
 pub(super) struct MergedBatch {
@@ -108,10 +109,11 @@ fn merge(batch: &BatchMetadata, next: &BatchMetadata) -> Option<BatchMetadata> {
 mod tests {
     use std::sync::Arc;
 
+    use milepost_shard::{ProducerSequence, Rejection};
+    use milepost_types::{Offset, Producer, Slot};
+
     use super::*;
     use crate::commit::InFlightBarrier;
-    use crate::shard::{ProducerSequence, Rejection};
-    use crate::types::{Offset, Producer, Slot};
 
     fn batch(len: u32, offset_count: u32, max_timestamp: i64) -> BatchMetadata {
         BatchMetadata { len, offset_count, max_timestamp, sequence: None }

@@ -3,13 +3,13 @@
 //! - **In**: [`Submission`]: the batches of one durable object for one shard, with a result sender for each batch. Also
 //!   all other entries for a shard's log ([`Sequencers::propose`]): transaction markers ([`TxnMarkerClient`]), new log
 //!   start offsets ([`delete_records()`]), changes of coordinators.
-//! - **Out**: a [`CommitResult`](crate::shard::CommitResult) for each batch, from applied state only.
+//! - **Out**: a [`CommitResult`](milepost_shard::CommitResult) for each batch, from applied state only.
 //! - **Promises**: a shard gets the objects of each stream of this broker in order. A request without a
 //!   response is repeated for the same object and gets the first results. An unknown outcome is never reported as a
 //!   failure. A batch without a sequence is left out if its producer may have retried it ([`Attempt`]).
 //! - **Never**: reads record bytes; assigns offsets. Applying an entry does.
 //! - **Limits**: [`IN_FLIGHT_MAX`] requests in flight per shard. A submission fails (outcome unknown) after its
-//!   deadline. New producers need room in the [`StateBudget`](crate::metadata::StateBudget).
+//!   deadline. New producers need room in the [`StateBudget`](milepost_cluster::metadata::StateBudget).
 //!
 //! ```text
 //! upload ─▶ CommitLane ══RPC══▶ Sequencer ─▶ Raft ─▶ apply
@@ -36,24 +36,21 @@ mod wire;
 #[cfg(test)]
 mod golden_test;
 
-pub(crate) use attempt::{Attempt, PartitionAttempt};
+pub use attempt::Attempt;
+pub use attempt::PartitionAttempt;
 pub use delete_records::{DeleteRecordsResult, delete_records};
-#[cfg(test)]
-pub(crate) use delete_records::{decode_delete_request, decode_delete_response};
+pub use delete_records::{decode_delete_request, decode_delete_response};
 pub use gap_detector::PREDECESSOR_WAIT_MAX;
 pub use in_flight::{CommitResultReceiver, CommitResultSender, InFlightBarrier, InFlightGuard};
 pub use lane::{CommitError, CommitLanes, IN_FLIGHT_MAX, Submission};
 pub use producer_expiry::{ProducerLimits, expire_idle_producers, expire_producers};
 pub use sequencer::{Sequencer, Sequencers};
 pub use settled_watermark::{ObjectInFlight, SettledTracker};
-#[cfg(test)]
-pub(crate) use slot_resolver::decode_slots;
+pub use slot_resolver::decode_slots;
 pub use slot_resolver::{SlotError, SlotResolver, handle_slots_request};
-pub(crate) use stored_transactions::{handle_store_transaction, store_transaction};
-#[cfg(test)]
-pub(crate) use txn_markers::decode_txn_marker;
+pub use stored_transactions::{handle_store_transaction, store_transaction};
+pub use txn_markers::decode_txn_marker;
 pub use txn_markers::{TxnMarker, TxnMarkerClient};
-pub(crate) use wire::decode_commit_response;
-#[cfg(test)]
-pub(crate) use wire::encode_outcome;
+pub use wire::decode_commit_response;
+pub use wire::encode_outcome;
 pub use wire::{decode_outcome, split_shard, with_shard};

@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_base::runtime::now_ms;
+use milepost_base::simulated;
+use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+use milepost_cluster::metadata::{Cluster, StateKind};
+use milepost_cluster::replica::{LocalShard, LocalShards};
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_shard::{ProducerMemory, ShardEntry};
+use milepost_types::{Slot, Timestamp};
 use tokio::task::yield_now;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, info};
 
 use crate::commit::Sequencers;
-use crate::dynamic_config::StaticBrokerConfigs;
-use crate::metadata::{Cluster, StateKind};
-use crate::replica::{LocalShard, LocalShards};
-use crate::runtime::now_ms;
-use crate::shard::{ProducerMemory, ShardEntry};
-use crate::simulated;
-use crate::types::{Slot, Timestamp};
 
 /// A pass reads all partitions of the broker, but only a few at a time. It takes about 20 ms for 100,000 partitions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -6,9 +6,9 @@
 //!
 //! Only the leader's response changes. The results of apply are replicated state, which all releases must agree on.
 
-use crate::replica::LocalShard;
-use crate::shard::{BatchMetadata, CommitResult, ObjectAppend, Rejection};
-use crate::types::Offset;
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::{BatchMetadata, CommitResult, ObjectAppend, Rejection};
+use milepost_types::Offset;
 
 pub(super) fn has_transactional_batch(append: &ObjectAppend) -> bool {
     append.parts.iter().flat_map(|part| &part.batches).any(|batch| transactional_producer_id(batch).is_some())

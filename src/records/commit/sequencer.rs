@@ -6,20 +6,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_base::rpc::RpcResponse;
+use milepost_base::runtime::now_ms;
+use milepost_base::simulated::{self, has_mutant};
+use milepost_cluster::metadata::{Admission, RootStateMachine, Stamp, StateBudget, StateKind};
+use milepost_cluster::replica::LocalShard;
 use milepost_raft::{NodeId, ProposeError};
+use milepost_shard::entry::encode_append_entry;
+use milepost_shard::{EntryOutcome, MirrorEntry, ObjectAppend, PRODUCER_BYTES, ShardEntry, ShardState};
+use milepost_types::{BrokerEpoch, BrokerId, FormatLevel, ShardId, Stream};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::commit::gap_detector::GapDetector;
 use crate::commit::reused_sequences::{has_transactional_batch, reject_reused_sequences};
 use crate::commit::wire::{encode_commit_response, encode_outcome};
-use crate::metadata::{Admission, RootStateMachine, Stamp, StateBudget, StateKind};
-use crate::replica::LocalShard;
-use crate::rpc::RpcResponse;
-use crate::runtime::now_ms;
-use crate::shard::entry::encode_append_entry;
-use crate::shard::{EntryOutcome, MirrorEntry, ObjectAppend, PRODUCER_BYTES, ShardEntry, ShardState};
-use crate::simulated::{self, has_mutant};
-use crate::types::{BrokerEpoch, BrokerId, FormatLevel, ShardId, Stream};
 
 /// Requests in the queue of one shard. Further ones get `NotLeader` and are retried.
 const QUEUE_MAX: usize = 4096;
@@ -127,7 +127,7 @@ impl Sequencers {
     }
 
     /// Proposes the batches of one object. Requests are proposed in the order of the calls.
-    pub(crate) fn commit(
+    pub fn commit(
         &self,
         shard: ShardId,
         encoded_append: Bytes,

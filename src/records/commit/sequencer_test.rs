@@ -1,19 +1,19 @@
 use std::collections::BTreeSet;
 
 use futures::FutureExt;
+use milepost_cluster::metadata::{Cluster, sample};
+use milepost_cluster::replica::ShardReplica;
+use milepost_shard::{
+    BatchMetadata, BatchTransaction, CommitResult, CreatePartitions, PartitionBatches, ProducerSequence, Rejection,
+    Slot, TxnMarkerTarget, WriteTxnMarkers,
+};
+use milepost_types::{LeaderEpoch, ObjectId, Offset, Producer};
 use tempfile::TempDir;
 
 use super::*;
 use crate::commit::held_batches::RELEASES_MAX;
 use crate::commit::producer_expiry::VISITED_MAX;
 use crate::commit::{ProducerLimits, decode_outcome, expire_producers};
-use crate::metadata::{Cluster, sample};
-use crate::replica::ShardReplica;
-use crate::shard::{
-    BatchMetadata, BatchTransaction, CommitResult, CreatePartitions, PartitionBatches, ProducerSequence, Rejection,
-    Slot, TxnMarkerTarget, WriteTxnMarkers,
-};
-use crate::types::{LeaderEpoch, ObjectId, Offset, Producer};
 
 /// The leader of a shard with three partitions.
 async fn start_leader() -> (Cluster, Arc<LocalShard>, Sequencers, TempDir) {

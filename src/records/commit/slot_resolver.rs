@@ -2,14 +2,14 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::{LeaderCandidates, LocalShard, LocalShards};
+use milepost_shard::Slot;
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{Partition, PrunedMap, ShardId, TopicId};
 
 use crate::commit::wire::with_shard;
-use crate::metadata::Cluster;
-use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
-use crate::rpc::{self, RpcResponse};
-use crate::shard::Slot;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{Partition, PrunedMap, ShardId, TopicId};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -98,7 +98,7 @@ pub(super) fn encode_slots(slots: &[(i32, Slot)]) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_slots(bytes: &[u8]) -> Result<Vec<(i32, Slot)>, MalformedBytes> {
+pub fn decode_slots(bytes: &[u8]) -> Result<Vec<(i32, Slot)>, MalformedBytes> {
     let mut r = VarintReader::new(bytes);
     (0..r.count(2)?).map(|_| Ok((r.int()?, Slot(r.int()?)))).collect()
 }

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_base::simulated::has_mutant;
+use milepost_cluster::dynamic_config::topic_class::may_use_journal;
+use milepost_cluster::journal::{Flush, Journal, unstored_segments};
+use milepost_cluster::metadata::{Cluster, Topic, is_internal};
+use milepost_cluster::replica::{LeaderCandidates, LocalShard, LocalShards, read_index};
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_shard::ShardState;
+use milepost_types::{FormatLevel, Partition, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tracing::warn;
 
 use crate::commit::{TxnMarkerClient, with_shard};
-use crate::dynamic_config::topic_class::may_use_journal;
-use crate::journal::{Flush, Journal, unstored_segments};
-use crate::metadata::{Cluster, Topic, is_internal};
-use crate::replica::{LeaderCandidates, LocalShard, LocalShards, read_index};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::shard::ShardState;
-use crate::simulated::has_mutant;
-use crate::types::{FormatLevel, Partition, ShardId};
 
 const TIMEOUT: Duration = COMMIT_TIME_MAX;
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ fn is_stored(flush: &Flush) -> bool {
 impl TxnMarkerClient {
     /// Returns when a restore would commit this prepared transaction. The upload of its segments began before it was
     /// prepared, and runs beside the round of the archive. Below format level 3, it has also ended before.
-    pub(crate) async fn wait_until_restorable(
+    pub async fn wait_until_restorable(
         &self,
         producer_id: i64,
         partitions: &[(Partition, ShardId)],
@@ -67,7 +67,7 @@ impl TxnMarkerClient {
 }
 
 /// Sends no request in a cluster that never had journal topics.
-pub(crate) async fn store_transaction(
+pub async fn store_transaction(
     cluster: &Cluster,
     shards: &Arc<LocalShards>,
     producer_id: i64,
@@ -92,7 +92,7 @@ pub(crate) async fn store_transaction(
 }
 
 /// Handles [`rpc::STORE_TRANSACTION`].
-pub(crate) async fn handle_store_transaction(
+pub async fn handle_store_transaction(
     cluster: &Cluster,
     journal: &Journal,
     shard: &LocalShard,

@@ -2,18 +2,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, Cluster, StateKind};
+use milepost_cluster::replica::{LeaderCandidates, LocalShard, LocalShards};
+use milepost_shard::{
+    ANY_TRANSACTION, EntryOutcome, PRODUCER_BYTES, Rejection, ShardEntry, TxnMarkerTarget, WriteTxnMarkers,
+};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{LeaderEpoch, Partition, Producer, ShardId, TopicId};
 
 use crate::commit::Sequencers;
 use crate::commit::wire::{decode_outcome, encode_outcome, with_shard};
-use crate::metadata::{CONSUMER_OFFSETS, Cluster, StateKind};
-use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::runtime::now_ms;
-use crate::shard::{
-    ANY_TRANSACTION, EntryOutcome, PRODUCER_BYTES, Rejection, ShardEntry, TxnMarkerTarget, WriteTxnMarkers,
-};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{LeaderEpoch, Partition, Producer, ShardId, TopicId};
 
 /// The end of a transaction as decided by its coordinator. See [`WriteTxnMarkers`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,7 +140,7 @@ fn encode(marker: &TxnMarker, partitions: &[Partition]) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_txn_marker(bytes: &[u8]) -> Result<(TxnMarker, Vec<Partition>), MalformedBytes> {
+pub fn decode_txn_marker(bytes: &[u8]) -> Result<(TxnMarker, Vec<Partition>), MalformedBytes> {
     let mut r = VarintReader::new(bytes);
     let marker = TxnMarker {
         producer: Producer { id: r.signed()?, epoch: r.signed_int()? },
@@ -166,11 +166,11 @@ mod tests {
 
     use futures::FutureExt;
     use futures::future::{BoxFuture, ready};
+    use milepost_cluster::metadata::sample;
     use milepost_raft::{Caller, Service};
     use milepost_test_support::golden;
 
     use super::*;
-    use crate::metadata::sample;
 
     /// Sends these responses, one for each request.
     struct ScriptedLeader(Mutex<VecDeque<RpcResponse>>);

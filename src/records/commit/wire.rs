@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::shard::{CommitResult, EntryOutcome, Rejection};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{Offset, ShardId};
+use milepost_shard::{CommitResult, EntryOutcome, Rejection};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{Offset, ShardId};
 
 /// Prefixes a request with its shard. All requests to a shard begin with this.
 pub fn with_shard(shard: ShardId, rest: &[u8]) -> Bytes {

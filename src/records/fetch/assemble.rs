@@ -2,16 +2,16 @@ use std::iter::once;
 use std::mem::take;
 
 use bytes::Bytes;
+use milepost_shard::BatchPointer;
+use milepost_storage::ChunkedBytes;
+use milepost_types::{LeaderEpoch, Offset, Timestamp};
+use milepost_wire::batch::{self, BatchError, BatchHeader, BatchPrefix, BufList, TimestampType, patch};
 
-use crate::batch::{self, BatchError, BatchHeader, BatchPrefix, BufList, TimestampType, patch};
 use crate::fetch::blocks::Block;
 use crate::fetch::read::ReadLimits;
-use crate::shard::BatchPointer;
-use crate::storage::ChunkedBytes;
-use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 /// A stored batch with the values that were assigned when it was committed.
-pub(crate) struct PlacedBatch {
+pub struct PlacedBatch {
     pub header: BatchHeader,
     pub bytes: Bytes,
     pub base_offset: Offset,
@@ -41,7 +41,7 @@ impl PlacedBatch {
 
 /// Splits the bytes of a block into batches. In a write-ahead object their offsets are consecutive from the pointer's
 /// base offset. Those of an extent or of a mirror have the assigned values in their headers.
-pub(crate) fn split_batches(
+pub fn split_batches(
     block: &Block,
     bytes: ChunkedBytes,
 ) -> impl Iterator<Item = Result<PlacedBatch, batch::BatchError>> {
@@ -159,9 +159,10 @@ impl ResponseBatches {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::ObjectId;
+    use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+
     use super::*;
-    use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::types::ObjectId;
 
     fn pointer(level: u8, len: usize) -> BatchPointer {
         BatchPointer {

@@ -10,15 +10,15 @@
 //! The batches have their final headers, so an extent can be read without any other metadata.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_base::simulated;
+use milepost_cluster::cache::{Cache, CacheError};
+use milepost_shard::{AbortedTxn, BatchPointer};
+use milepost_storage::crc32c;
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{ByteRange, FormatLevel, Offset, Timestamp};
 
-use crate::cache::{Cache, CacheError};
 use crate::fetch::read::{LoadError, load_error};
 use crate::fetch::verify::read_again;
-use crate::shard::{AbortedTxn, BatchPointer};
-use crate::simulated;
-use crate::storage::crc32c;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{ByteRange, FormatLevel, Offset, Timestamp};
 
 /// A block ends with the batch that reaches this size.
 pub const BLOCK_BYTES: usize = 256 * 1024;
@@ -36,7 +36,7 @@ const VERSION_WITH_CHECKSUMS: u8 = 0x22;
 /// Adjacent record batches that are loaded together: the range of a pointer into a write-ahead object, or one block of an
 /// extent. It is never an extent with its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Block(BatchPointer, Option<u32>);
+pub struct Block(BatchPointer, Option<u32>);
 
 impl Block {
     /// A block with the given batches, such as an extent without its index.
@@ -56,7 +56,7 @@ impl Block {
 
 /// One entry of an extent's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BlockEntry {
+pub struct BlockEntry {
     pub last_offset: Offset,
     pub len: u64,
     pub max_timestamp: Timestamp,
@@ -66,7 +66,7 @@ pub(crate) struct BlockEntry {
 
 /// The index of an extent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ExtentIndex {
+pub struct ExtentIndex {
     pub blocks: Vec<Block>,
     /// The aborted transactions with records between the first and the last offset of the extent. They may begin before it
     /// and end after it.
@@ -74,12 +74,7 @@ pub(crate) struct ExtentIndex {
 }
 
 /// Encodes the index of an extent that begins at `base_offset`. `aborted` is in the order of the markers.
-pub(crate) fn encode_index(
-    base_offset: Offset,
-    aborted: &[AbortedTxn],
-    blocks: &[BlockEntry],
-    format: FormatLevel,
-) -> Bytes {
+pub fn encode_index(base_offset: Offset, aborted: &[AbortedTxn], blocks: &[BlockEntry], format: FormatLevel) -> Bytes {
     let has_checksums = format >= FormatLevel::SECOND;
     let mut out = BytesMut::with_capacity(5 + 12 * (aborted.len() + blocks.len()));
     out.put_u32_le(0);
@@ -122,7 +117,7 @@ pub(crate) fn index_end(extent: &[u8]) -> Result<usize, MalformedBytes> {
 ///
 /// # Errors
 /// The index is corrupt, or longer than `head`.
-pub(crate) fn read_index(extent: &BatchPointer, head: &[u8]) -> Result<ExtentIndex, MalformedBytes> {
+pub fn read_index(extent: &BatchPointer, head: &[u8]) -> Result<ExtentIndex, MalformedBytes> {
     if extent.level == 0 {
         return Ok(ExtentIndex { blocks: vec![Block::of_batches(*extent)], aborted: Vec::new() });
     }
@@ -170,7 +165,7 @@ pub(crate) fn read_index(extent: &BatchPointer, head: &[u8]) -> Result<ExtentInd
 ///
 /// # Errors
 /// The index is corrupt.
-pub(crate) fn split_extent(extent: &BatchPointer, bytes: &Bytes) -> Result<Vec<(Block, Bytes)>, MalformedBytes> {
+pub fn split_extent(extent: &BatchPointer, bytes: &Bytes) -> Result<Vec<(Block, Bytes)>, MalformedBytes> {
     let ExtentIndex { blocks, .. } = read_index(extent, bytes)?;
     let with_bytes = |block: Block| {
         let start = (block.0.start - extent.start) as usize;
@@ -217,7 +212,7 @@ pub(crate) async fn load_index(cache: &Cache, pointer: &BatchPointer) -> Result<
 ///
 /// # Errors
 /// The first block cannot be located. After that, an error only ends the list.
-pub(crate) async fn locate_blocks(
+pub async fn locate_blocks(
     cache: &Cache,
     pointers: &[BatchPointer],
     from: Offset,
@@ -249,11 +244,11 @@ pub(crate) async fn locate_blocks(
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::{LeaderEpoch, ObjectId, ObjectKind};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::{LeaderEpoch, ObjectId, ObjectKind};
 
     fn extent(base_offset: i64, entries: &[BlockEntry], index: &Bytes) -> BatchPointer {
         BatchPointer {

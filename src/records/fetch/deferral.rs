@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milepost_types::Partition;
+use milepost_wire::server::DeferredReads;
 use tokio::time::Instant;
-
-use crate::server::DeferredReads;
-use crate::types::Partition;
 
 /// Longer than most GETs, so that a consumer without pauses rarely waits.
 const OVERDUE_AFTER: Duration = Duration::from_millis(200);
@@ -51,8 +50,9 @@ impl<'a> Deferrals<'a> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[tokio::test(start_paused = true)]
     async fn a_partition_is_overdue_once_in_each_period_without_records() {

@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use kafka_protocol::messages::FetchRequest;
+use milepost_base::config::DirectReadMode;
+use milepost_cluster::metadata::RootState;
 use milepost_reader::lookup::{self, Location, Lookup};
+use milepost_shard::BatchPointer;
+use milepost_storage::{ObjectPaths, RangeSigner, StorageError};
+use milepost_types::{LeaderEpoch, Offset, TopicId};
+use milepost_wire::batch::{BufList, offset_gap, patch};
 use tracing::debug;
 
-use crate::batch::{BufList, offset_gap, patch};
-use crate::config::DirectReadMode;
 use crate::fetch::read::FetchedRecords;
 use crate::fetch::request::FetchParams;
 use crate::fetch::session::FINAL_EPOCH;
 use crate::fetch::wait_for_data::LookupResult;
-use crate::metadata::RootState;
-use crate::shard::BatchPointer;
-use crate::storage::{ObjectPaths, RangeSigner, StorageError};
-use crate::types::{LeaderEpoch, Offset, TopicId};
 
 /// In one response.
 const LOCATIONS_MAX: usize = 256;
 const LOOKUP_BYTES_MAX: usize = 1024;
 
-pub(crate) struct DirectReads {
+pub struct DirectReads {
     paths: ObjectPaths,
     /// `None` if readers get only keys.
     signer: Option<RangeSigner>,

@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 
 use kafka_protocol::messages::FetchRequest;
+use milepost_cluster::replica::{QueryKind, QueryResponse, ReplicaReader};
+use milepost_types::{LeaderEpoch, Offset};
+use milepost_wire::protocol::fetch::{EpochEnd, FetchPartition};
+use milepost_wire::protocol::{ErrorCode, TopicRef};
 
 use crate::fetch::request::FetchParams;
 use crate::fetch::wait_for_data::LocationResult;
 use crate::fetch::{PartitionLookup, look_up_partitions};
-use crate::protocol::fetch::{EpochEnd, FetchPartition};
-use crate::protocol::{ErrorCode, TopicRef};
-use crate::replica::{QueryKind, QueryResponse, ReplicaReader};
-use crate::types::{LeaderEpoch, Offset};
 
 /// By topic and partition. Consumers send none.
 pub(super) type LastEpochs = HashMap<TopicRef, HashMap<i32, LeaderEpoch>>;

@@ -6,16 +6,16 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use milepost_types::{ObjectId, Offset, Partition, PrunedMap};
 use tokio::time::{Instant, sleep_until};
 
 use crate::fetch::LoadError;
-use crate::types::{ObjectId, Offset, Partition, PrunedMap};
 
 /// A failed read is repeated after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct ReadStart {
+pub struct ReadStart {
     pub partition: Partition,
     pub offset: Offset,
     /// Of the first pointer, so that an error ends with a repair or a compaction.
@@ -23,7 +23,7 @@ pub(crate) struct ReadStart {
 }
 
 #[derive(Default)]
-pub(crate) struct FailedReads(Mutex<PrunedMap<ReadStart, (LoadError, Instant)>>);
+pub struct FailedReads(Mutex<PrunedMap<ReadStart, (LoadError, Instant)>>);
 
 impl FailedReads {
     /// An unavailable store is no error for the client, and has its own pauses.
@@ -52,8 +52,9 @@ impl FailedReads {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[tokio::test(start_paused = true)]
     async fn a_storage_error_is_remembered_for_a_second_and_only_for_its_read() {

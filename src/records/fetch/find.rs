@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milepost_base::metrics::RequestTrace;
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, Topic};
+use milepost_security::Permissions;
+use milepost_types::FormatLevel;
+use milepost_wire::protocol::ErrorCode;
+use milepost_wire::protocol::fetch::FetchPartition;
 use tokio::time::Instant;
 
 use crate::fetch::request::FetchParams;
 use crate::fetch::session_watch::{SessionWatch, Visibility};
 use crate::fetch::wait_for_data::{LocationResult, LookupResult, wait_for_data};
 use crate::fetch::{FetchService, locate, offsets_topic};
-use crate::metadata::{CONSUMER_OFFSETS, Topic};
-use crate::metrics::RequestTrace;
-use crate::protocol::ErrorCode;
-use crate::protocol::fetch::FetchPartition;
-use crate::security::Permissions;
-use crate::types::FormatLevel;
 
 /// All by the position among the visited partitions.
 pub(super) struct FoundData {

@@ -4,14 +4,23 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::FetchRequest;
+use milepost_base::metrics::RequestTrace;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::controller::ServedBytes;
+use milepost_cluster::cost::ObjectAccess;
+use milepost_cluster::dynamic_config::limits;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::ReplicaReader;
+use milepost_cluster::zone::{self, ZoneMapping};
 use milepost_reader::lookup::{self, Location, Lookup};
+use milepost_security::Permissions;
+use milepost_types::ResponseMemory;
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
+use milepost_wire::protocol::{self, ErrorCode, fetch};
+use milepost_wire::server::{ConnectionState, FetchedEnd};
 use tokio::time::{Instant, sleep_until};
 
-use crate::batch::BufList;
-use crate::cache::Cache;
-use crate::controller::ServedBytes;
-use crate::cost::ObjectAccess;
-use crate::dynamic_config::limits;
 use crate::fetch::direct::DirectReads;
 use crate::fetch::divergence;
 use crate::fetch::failed_reads::FailedReads;
@@ -23,32 +32,23 @@ use crate::fetch::response::{by_topic, empty_response, error_response};
 use crate::fetch::session::{FetchSessions, SessionChanges, SessionFetch};
 use crate::fetch::timestamp_search::TimestampSearcher;
 use crate::fetch::wait_for_data::{LocationResult, LookupResult};
-use crate::metadata::Cluster;
-use crate::metrics::RequestTrace;
-use crate::protocol::fetch::{FetchPartition, FetchResponse, FetchTopic};
-use crate::protocol::{self, ErrorCode, fetch};
-use crate::replica::ReplicaReader;
-use crate::security::Permissions;
-use crate::server::{ConnectionState, FetchedEnd};
-use crate::types::ResponseMemory;
-use crate::zone::{self, ZoneMapping};
 
 /// Serves the APIs that read partitions.
 pub struct FetchService {
-    pub(crate) cluster: Cluster,
-    pub(crate) replicas: Arc<ReplicaReader>,
+    pub cluster: Cluster,
+    pub replicas: Arc<ReplicaReader>,
     pub(super) cache: Arc<Cache>,
     /// The same cache, with a separate budget for GETs.
     pub(super) catch_up_cache: Cache,
     pub(super) read_ahead: Arc<ReadAhead>,
-    pub(crate) failed_reads: FailedReads,
+    pub failed_reads: FailedReads,
     zones: ZoneMapping,
     sessions: FetchSessions,
     pub(super) served_bytes: Arc<ServedBytes>,
     pub(super) object_access: Arc<ObjectAccess>,
-    pub(crate) timestamp_searcher: TimestampSearcher,
+    pub timestamp_searcher: TimestampSearcher,
     pub(super) offsets_topic_warning: OffsetsTopicWarning,
-    pub(crate) direct_reads: Option<Arc<DirectReads>>,
+    pub direct_reads: Option<Arc<DirectReads>>,
 }
 
 impl FetchService {

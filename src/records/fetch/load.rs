@@ -6,6 +6,12 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_base::runtime::with_low_priority;
+use milepost_cluster::replica::{FetchedPointers, QueryKind, QueryResponse};
+use milepost_types::ResponseMemory;
+use milepost_wire::protocol::ErrorCode;
+use milepost_wire::protocol::fetch::FetchPartition;
+use milepost_wire::server::ConnectionState;
 use tokio::time::{Instant, timeout_at};
 
 use crate::fetch::FetchService;
@@ -20,12 +26,6 @@ use crate::fetch::replay::{Replay, begins_with_extent, keep_few_objects, keep_wh
 use crate::fetch::request::FetchParams;
 use crate::fetch::response::{aborted_transactions, without_records};
 use crate::fetch::wait_for_data::{LocationResult, LookupResult, build_query};
-use crate::protocol::ErrorCode;
-use crate::protocol::fetch::FetchPartition;
-use crate::replica::{FetchedPointers, QueryKind, QueryResponse};
-use crate::runtime::with_low_priority;
-use crate::server::ConnectionState;
-use crate::types::ResponseMemory;
 
 /// Queries for one partition of a request after the first. If all of them find only empty batches, the last of these is
 /// returned, and the client continues after it.

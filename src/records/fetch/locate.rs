@@ -1,22 +1,22 @@
 use std::sync::Arc;
 
-use crate::metadata::{Cluster, Topic};
-use crate::protocol::{ErrorCode, TopicRef};
-use crate::replica::QueryError;
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::{LeaderEpoch, Partition, ShardId};
+use milepost_cluster::metadata::{Cluster, Topic};
+use milepost_cluster::replica::QueryError;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{LeaderEpoch, Partition, ShardId};
+use milepost_wire::protocol::{ErrorCode, TopicRef};
 
 /// A partition and its shard.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PartitionLocation {
+pub struct PartitionLocation {
     pub partition: Partition,
     pub shard: ShardId,
 }
 
 /// # Errors
 /// The client may not do this with the topic, or there is no such topic. See
-/// [`RootState::authorized_topic`](crate::metadata::RootState::authorized_topic).
-pub(crate) fn find_topic(
+/// [`RootState::authorized_topic`](milepost_cluster::metadata::RootState::authorized_topic).
+pub fn find_topic(
     cluster: &Cluster,
     topic: &TopicRef,
     operation: Operation,
@@ -49,7 +49,7 @@ pub(super) fn find_fetched_topic(
 
 /// # Errors
 /// [`ErrorCode::UnknownTopicOrPartition`] if the partition does not exist.
-pub(crate) fn locate_partition(topic: &Topic, index: i32) -> Result<PartitionLocation, ErrorCode> {
+pub fn locate_partition(topic: &Topic, index: i32) -> Result<PartitionLocation, ErrorCode> {
     if index < 0 || index >= topic.live_partitions {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }

@@ -12,7 +12,7 @@
 //!   loop of requests or GETs (`failed_reads.rs`).
 //! - **Never**: decodes records, except to find a timestamp.
 //! - **Limits**: the byte limits of the request, [`RESPONSE_BYTES_MAX`], and the memory that
-//!   [`ResponseMemory`](crate::types::ResponseMemory) grants before records are read.
+//!   [`ResponseMemory`](milepost_types::ResponseMemory) grants before records are read.
 //!
 //! ```text
 //! locate (topic → shard) ─▶ wait for data (pointers from replicas) ─▶ read (cache) ─▶ assemble (patch headers)
@@ -28,7 +28,7 @@ mod find;
 mod handler;
 mod load;
 mod locate;
-pub(crate) mod offsets_topic;
+pub mod offsets_topic;
 mod offsets_topic_warning;
 mod partition_lookup;
 mod partition_set;
@@ -46,21 +46,19 @@ pub mod timestamp_search;
 mod verify;
 mod wait_for_data;
 
-pub(crate) use assemble::{PlacedBatch, split_batches};
-pub(crate) use blocks::{
-    BLOCK_BYTES, Block, BlockEntry, ExtentIndex, INDEX_BYTES_MAX, encode_index, index_end, load_index, locate_blocks,
-    read_index, split_extent,
-};
-pub(crate) use direct::DirectReads;
-pub(crate) use failed_reads::{FailedReads, ReadStart};
+pub use assemble::{PlacedBatch, split_batches};
+pub use blocks::{BLOCK_BYTES, Block, BlockEntry, ExtentIndex, encode_index, locate_blocks, read_index, split_extent};
+pub(crate) use blocks::{INDEX_BYTES_MAX, index_end, load_index};
+pub use direct::DirectReads;
+pub use failed_reads::{FailedReads, ReadStart};
 pub use handler::FetchService;
-pub(crate) use locate::{PartitionLocation, find_topic, locate_partition};
-pub(crate) use partition_lookup::{PartitionLookup, look_up_partitions};
+pub use locate::{PartitionLocation, find_topic, locate_partition};
+pub use partition_lookup::{PartitionLookup, look_up_partitions};
 pub use prefetch::prefetch;
-#[cfg(test)]
-pub(crate) use read::{FetchedRecords, ReadLimits, read_records};
-pub(crate) use read::{LoadError, load_batches, load_error, load_unshared};
-pub(crate) use verify::{check_block, prefixes_crc32c};
+pub(crate) use read::load_error;
+pub use read::{FetchedRecords, ReadLimits, read_records};
+pub use read::{LoadError, load_batches, load_unshared};
+pub use verify::{check_block, prefixes_crc32c};
 
 /// The most record bytes in one response, whatever the client allows (Kafka: the broker's `fetch.max.bytes`).
 pub const RESPONSE_BYTES_MAX: usize = 55 * 1024 * 1024;

@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_base::rpc;
+use milepost_cluster::metadata::CONSUMER_OFFSETS;
+use milepost_types::{FormatLevel, LeaderEpoch, Offset, Partition, ShardId, Timestamp, TopicId};
+use milepost_wire::protocol::ErrorCode;
+use milepost_wire::protocol::fetch::FetchPartition;
 use serde::{Deserialize, Serialize};
 
 use crate::commit::with_shard;
@@ -13,11 +18,6 @@ use crate::fetch::locate::PartitionLocation;
 use crate::fetch::request::FetchParams;
 use crate::fetch::timestamp_search::{LATEST, ListedOffset};
 use crate::fetch::wait_for_data::LocationResult;
-use crate::metadata::CONSUMER_OFFSETS;
-use crate::protocol::ErrorCode;
-use crate::protocol::fetch::FetchPartition;
-use crate::rpc;
-use crate::types::{FormatLevel, LeaderEpoch, Offset, Partition, ShardId, Timestamp, TopicId};
 
 /// Coordinators do not wait for records. So a Fetch that finds none waits at most this long.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,13 +25,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RecordsRequest {
+pub struct RecordsRequest {
     pub queries: Vec<(Partition, Query)>,
     pub bytes_max: usize,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum Query {
+pub enum Query {
     #[serde(rename = "r")]
     Records { first: Offset, bytes_max: usize },
     #[serde(rename = "e")]
@@ -42,7 +42,7 @@ pub(crate) enum Query {
 
 /// The response has one for each query.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Found {
+pub enum Found {
     #[serde(rename = "r")]
     Records {
         end: Offset,
@@ -93,7 +93,7 @@ impl FetchService {
     }
 
     /// For ListOffsets, like [`FetchService::fetch_offsets_topic`]. The log of pointers is right about the earliest offset.
-    pub(crate) async fn list_offsets_topic(
+    pub async fn list_offsets_topic(
         &self,
         requested: Vec<(&mut LocationResult, Timestamp)>,
     ) -> BTreeMap<usize, ListedOffset> {

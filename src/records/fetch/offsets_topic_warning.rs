@@ -4,10 +4,9 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use milepost_cluster::metadata::CONSUMER_OFFSETS;
 use tokio::time::Instant;
 use tracing::warn;
-
-use crate::metadata::CONSUMER_OFFSETS;
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 

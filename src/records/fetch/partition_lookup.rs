@@ -1,14 +1,14 @@
 use std::collections::HashMap;
 
 use futures::future::join_all;
+use milepost_cluster::replica::{PartitionQuery, QueryKind, QueryResponse, ReplicaReader};
+use milepost_types::{LeaderEpoch, ShardId};
+use milepost_wire::protocol::ErrorCode;
 
 use crate::fetch::locate::{PartitionLocation, error_code};
-use crate::protocol::ErrorCode;
-use crate::replica::{PartitionQuery, QueryKind, QueryResponse, ReplicaReader};
-use crate::types::{LeaderEpoch, ShardId};
 
 /// A query for one partition of a request.
-pub(crate) struct PartitionLookup {
+pub struct PartitionLookup {
     pub location: Result<PartitionLocation, ErrorCode>,
     pub client_epoch: LeaderEpoch,
     /// See [`PartitionQuery::read_committed`].
@@ -18,7 +18,7 @@ pub(crate) struct PartitionLookup {
 }
 
 /// Sends linearizable queries to all shards in parallel, one per shard. Results are in the order of `lookups`.
-pub(crate) async fn look_up_partitions(
+pub async fn look_up_partitions(
     replicas: &ReplicaReader,
     lookups: &[PartitionLookup],
 ) -> Vec<Result<QueryResponse, ErrorCode>> {

@@ -1,8 +1,8 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use crate::protocol::TopicRef;
-use crate::types::{LeaderEpoch, Offset};
+use milepost_types::{LeaderEpoch, Offset};
+use milepost_wire::protocol::TopicRef;
 
 /// A partition that a client fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,11 +104,11 @@ impl PartitionSet {
 mod tests {
     use std::collections::BTreeMap;
 
+    use milepost_types::TopicId;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::TopicId;
 
     fn topic(id: u128) -> TopicRef {
         TopicRef::Id(TopicId::from_bytes(id.to_be_bytes()))

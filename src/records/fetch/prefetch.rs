@@ -1,11 +1,10 @@
 use std::sync::Arc;
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_base::simulated;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::replica::IncomingEntry;
 use tokio::sync::mpsc;
-
-use crate::cache::Cache;
-use crate::replica::IncomingEntry;
-use crate::simulated;
 
 /// Half of the limit for concurrent GETs, which prefetches share with readers.
 const PREFETCHES_MAX: usize = 8;

@@ -4,24 +4,24 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use milepost_base::simulated;
+use milepost_cluster::cache::{Cache, CacheError};
+use milepost_cluster::replica::{AbortedProducer, FetchedPointers};
+use milepost_shard::AbortedTxn;
+use milepost_storage::ChunkedBytes;
+use milepost_types::{ByteRange, ObjectId, Offset};
+use milepost_wire::batch::{BatchError, BufList, build};
+use milepost_wire::protocol::ErrorCode;
 use tracing::{error, warn};
 
-use crate::batch::{BatchError, BufList, build};
-use crate::cache::{Cache, CacheError};
 use crate::fetch::assemble::ResponseBatches;
 use crate::fetch::blocks::{Block, ExtentIndex, locate_blocks};
 use crate::fetch::locate::PartitionLocation;
 use crate::fetch::verify::{check_block, read_again};
-use crate::protocol::ErrorCode;
-use crate::replica::{AbortedProducer, FetchedPointers};
-use crate::shard::AbortedTxn;
-use crate::simulated;
-use crate::storage::ChunkedBytes;
-use crate::types::{ByteRange, ObjectId, Offset};
 
 /// The reason why the bytes of a batch pointer cannot be loaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoadError {
+pub enum LoadError {
     /// The store is unavailable. The response has no records for the partition, and the client retries.
     Unavailable,
     /// The object does not exist. The pointer may have changed in the meantime.
@@ -43,7 +43,7 @@ impl From<LoadError> for ErrorCode {
 
 /// Limits for the records of one partition in a response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ReadLimits {
+pub struct ReadLimits {
     pub bytes_max: usize,
     /// Whether the first batch is returned even if it is longer than `bytes_max`, so that the client makes progress.
     pub allow_large_first_batch: bool,
@@ -53,7 +53,7 @@ pub(crate) struct ReadLimits {
 
 /// Batches of one partition for a response.
 #[derive(Debug, Default)]
-pub(crate) struct FetchedRecords {
+pub struct FetchedRecords {
     pub batches: BufList,
     /// The aborted transactions with records in these batches. Others may be included that begin after them.
     pub aborted: Vec<AbortedProducer>,
@@ -65,7 +65,7 @@ pub(crate) struct FetchedRecords {
 
 /// Loads the batches of a block from the cache, checks them, and reports damage. The end marker of a transaction is
 /// not stored, but built here.
-pub(crate) async fn load_batches(cache: &Cache, block: &Block) -> Result<ChunkedBytes, LoadError> {
+pub async fn load_batches(cache: &Cache, block: &Block) -> Result<ChunkedBytes, LoadError> {
     let pointer = block.pointer();
     if let Some(end) = pointer.control {
         let producer = end.producer();
@@ -110,7 +110,7 @@ pub(crate) fn load_error(cache: &Cache, object: ObjectId, range: ByteRange, erro
 const SHARED_BYTES_MIN: usize = 256 * 1024;
 
 /// Like [`load_batches`], but short ranges do not keep the whole cached part in memory.
-pub(crate) async fn load_unshared(cache: &Cache, block: &Block) -> Result<ChunkedBytes, LoadError> {
+pub async fn load_unshared(cache: &Cache, block: &Block) -> Result<ChunkedBytes, LoadError> {
     let bytes = load_batches(cache, block).await?;
     Ok(if bytes.len() < SHARED_BYTES_MIN { bytes.copy_to_bytes().into() } else { bytes })
 }
@@ -136,7 +136,7 @@ fn merge_aborted(
 
 /// Loads the batches of the pointers' blocks, a few at a time, and patches their headers for the reader. A poll after
 /// `is_due` was set returns the batches that are loaded, if there are any.
-pub(crate) async fn read_records(
+pub async fn read_records(
     cache: &Cache,
     location: &PartitionLocation,
     fetched: &FetchedPointers,

@@ -7,18 +7,20 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use milepost_base::simulated::limit;
+use milepost_cluster::cache::{CONSUMER_GET_BYTES, Cache};
+use milepost_cluster::replica::{
+    FetchedPointers, PartitionQuery, QueryKind, QueryResponse, ReplicaReader, bytes_from_offset,
+};
+use milepost_shard::BatchPointer;
+use milepost_types::{ByteRange, LeaderEpoch, ObjectId, Offset};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::cache::{CONSUMER_GET_BYTES, Cache};
 use crate::fetch::blocks::{BLOCK_BYTES, load_blocks};
 use crate::fetch::locate::PartitionLocation;
 use crate::fetch::replay::begins_with_extent;
 use crate::fetch::streams::{Stream, Streams};
-use crate::replica::{FetchedPointers, PartitionQuery, QueryKind, QueryResponse, ReplicaReader, bytes_from_offset};
-use crate::shard::BatchPointer;
-use crate::simulated::limit;
-use crate::types::{ByteRange, LeaderEpoch, ObjectId, Offset};
 
 /// Limit of concurrent read-ahead tasks. Further requests start none.
 const TASKS_MAX: usize = 64;

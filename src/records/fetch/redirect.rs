@@ -5,13 +5,14 @@
 //! zone's serving brokers too. A client may get its metadata on another connection. If it keeps returning, it gets a voter.
 //! Java 2.8 does not refresh metadata in which that broker is offline, so an error makes it do that.
 
+use milepost_cluster::metadata::{RootState, slice_of};
+use milepost_cluster::zone;
+use milepost_types::{BrokerId, Offset};
+use milepost_wire::server::{ConnectionState, RedirectUse};
+
 use crate::fetch::FetchService;
 use crate::fetch::locate::PartitionLocation;
 use crate::fetch::request::FetchParams;
-use crate::metadata::{RootState, slice_of};
-use crate::server::{ConnectionState, RedirectUse};
-use crate::types::{BrokerId, Offset};
-use crate::zone;
 
 /// The client does not follow its redirect, and must refresh its metadata.
 pub(super) struct OutdatedMetadata;
@@ -53,9 +54,10 @@ fn preferred_replica(
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::{RootEntry, SLICES, sample, to_ranges};
+    use milepost_types::{Partition, ShardId, TopicId};
+
     use super::*;
-    use crate::metadata::{RootEntry, SLICES, sample, to_ranges};
-    use crate::types::{Partition, ShardId, TopicId};
 
     #[test]
     fn readers_get_the_serving_broker_unless_it_is_down_or_they_ignore_it() {

@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 
+use milepost_cluster::replica::{FetchedPointers, bytes_from_offset};
+use milepost_types::{ObjectId, Offset};
+
 use crate::fetch::blocks::BLOCK_BYTES;
-use crate::replica::{FetchedPointers, bytes_from_offset};
-use crate::types::{ObjectId, Offset};
 
 /// A requested partition whose first pointer is an extent.
 pub(super) struct Replay<'a> {

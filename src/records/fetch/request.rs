@@ -2,12 +2,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
 use kafka_protocol::messages::FetchRequest;
+use milepost_types::{LeaderEpoch, Offset, ShardId};
+use milepost_wire::protocol::{StrBytes, TopicRef};
 
 use crate::fetch::RESPONSE_BYTES_MAX;
 use crate::fetch::partition_set::{PartitionSet, RequestedPartition, Watermarks};
 use crate::fetch::session::{FINAL_EPOCH, SessionFetch, SessionRequest, TOPIC_NAME_BYTES_MAX};
-use crate::protocol::{StrBytes, TopicRef};
-use crate::types::{LeaderEpoch, Offset, ShardId};
 
 /// From this version on, requests contain topic ids instead of names (KIP-516).
 const TOPIC_IDS_VERSION: i16 = 13;

@@ -1,10 +1,11 @@
 //! The parts of a Fetch response other than its records.
 
+use milepost_cluster::replica::{AbortedProducer, FetchedPointers};
+use milepost_wire::protocol::ErrorCode;
+use milepost_wire::protocol::fetch::{AbortedTransaction, FetchPartition, FetchResponse, FetchTopic};
+
 use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::request::FetchParams;
-use crate::protocol::ErrorCode;
-use crate::protocol::fetch::{AbortedTransaction, FetchPartition, FetchResponse, FetchTopic};
-use crate::replica::{AbortedProducer, FetchedPointers};
 
 /// A partition of the response with watermarks and aborted transactions, but no records.
 pub(super) fn without_records(

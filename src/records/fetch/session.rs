@@ -6,13 +6,13 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use milepost_types::Offset;
+use milepost_wire::protocol::fetch::FetchPartition;
+use milepost_wire::protocol::{ErrorCode, TopicRef};
 use tokio::time::Instant;
 
 use crate::fetch::partition_set::{PartitionSet, RequestedPartition, Watermarks};
 use crate::fetch::session_watch::SessionWatch;
-use crate::protocol::fetch::FetchPartition;
-use crate::protocol::{ErrorCode, TopicRef};
-use crate::types::Offset;
 
 /// Partitions of all sessions, which need up to 100 MB. Clients above this limit get no session, so they send complete
 /// requests.

@@ -1,6 +1,7 @@
+use milepost_types::{LeaderEpoch, TopicId};
+use milepost_wire::batch::BufList;
+
 use super::*;
-use crate::batch::BufList;
-use crate::types::{LeaderEpoch, TopicId};
 
 const TOPIC: u128 = 1;
 const NOTHING: [i32; 0] = [];

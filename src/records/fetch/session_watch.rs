@@ -6,18 +6,19 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use milepost_cluster::metadata::{Cluster, Topic};
+use milepost_cluster::replica::{ChangedPartitions, ReplicaReader, WatchedShard};
+use milepost_types::{Partition, ShardId, TopicId};
+use milepost_wire::protocol::TopicRef;
+
 use crate::fetch::request::FetchParams;
 use crate::fetch::wait_for_data::LocationResult;
-use crate::metadata::{Cluster, Topic};
-use crate::protocol::TopicRef;
-use crate::replica::{ChangedPartitions, ReplicaReader, WatchedShard};
-use crate::types::{Partition, ShardId, TopicId};
 
 /// What a client sees, apart from its partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Visibility {
     pub read_committed: bool,
-    /// See [`Permissions::version`](crate::security::Permissions::version).
+    /// See [`Permissions::version`](milepost_security::Permissions::version).
     pub permissions_version: u64,
 }
 

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
+use milepost_base::simulated::limit;
+use milepost_types::{Offset, Partition};
 use tokio::time::Instant;
-
-use crate::simulated::limit;
-use crate::types::{Offset, Partition};
 
 /// Further readers get no read-ahead.
 const STREAMS_MAX: usize = 16_384;
@@ -84,8 +83,9 @@ impl Streams {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[tokio::test(start_paused = true)]
     async fn a_window_follows_the_speed_of_its_reader() {

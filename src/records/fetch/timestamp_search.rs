@@ -3,20 +3,20 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use milepost_base::runtime;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::replica::{PartitionQuery, QueryKind, QueryResponse};
+use milepost_shard::BatchPointer;
+use milepost_storage::ChunkedBytes;
+use milepost_types::{LeaderEpoch, Offset, Timestamp};
+use milepost_wire::batch;
+use milepost_wire::batch::records::{self, INFLATED_BYTES_MAX};
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::Semaphore;
 
-use crate::batch;
-use crate::batch::records::{self, INFLATED_BYTES_MAX};
-use crate::cache::Cache;
 use crate::fetch::assemble::split_batches;
 use crate::fetch::blocks::{Block, load_blocks};
 use crate::fetch::read::{LoadError, load_batches};
-use crate::protocol::ErrorCode;
-use crate::replica::{PartitionQuery, QueryKind, QueryResponse};
-use crate::runtime;
-use crate::shard::BatchPointer;
-use crate::storage::ChunkedBytes;
-use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 // Timestamps with a special meaning (Kafka: ListOffsetsRequest).
 pub const LATEST: Timestamp = -1;
@@ -25,7 +25,7 @@ pub const MAX_TIMESTAMP: Timestamp = -3;
 pub const EARLIEST_LOCAL: Timestamp = -4;
 pub const LATEST_TIERED: Timestamp = -5;
 /// The first offset that waits for tiered storage (KIP-1023). There is none.
-pub(crate) const EARLIEST_PENDING_UPLOAD: Timestamp = -6;
+pub const EARLIEST_PENDING_UPLOAD: Timestamp = -6;
 
 /// The result if no record matches.
 pub const NO_OFFSET: ListedOffset = ListedOffset { offset: Offset(-1), timestamp: -1, epoch: LeaderEpoch(-1) };
@@ -148,7 +148,7 @@ impl TimestampSearcher {
 
 impl super::FetchService {
     /// The offset that ListOffsets returns for this time. `None` if all records are older.
-    pub(crate) async fn offset_for_time(
+    pub async fn offset_for_time(
         &self,
         location: super::PartitionLocation,
         timestamp: Timestamp,
@@ -249,12 +249,12 @@ mod tests {
 
     use bytes::Bytes;
     use futures::FutureExt;
+    use milepost_cluster::cache::{CacheConfig, NoZonePeers};
+    use milepost_storage::{InMemoryStore, ObjectPaths, ObjectStore};
+    use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
+    use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 
     use super::*;
-    use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::cache::{CacheConfig, NoZonePeers};
-    use crate::storage::{InMemoryStore, ObjectPaths, ObjectStore};
-    use crate::types::{BrokerEpoch, BrokerId, ObjectId};
 
     fn object(sequence: u64) -> ObjectId {
         ObjectId { broker: BrokerId(1), epoch: BrokerEpoch(1), sequence, attempt: 1, ..ObjectId::default() }

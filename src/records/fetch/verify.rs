@@ -9,27 +9,27 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_cluster::cache::{Cache, CacheError, StoredCopies};
+use milepost_storage::crc32c;
+use milepost_types::{ByteRange, ObjectId};
+use milepost_wire::batch::{BatchError, BatchPrefix, check_crc};
 use tracing::warn;
 
-use crate::batch::{BatchError, BatchPrefix, check_crc};
-use crate::cache::{Cache, CacheError, StoredCopies};
 use crate::fetch::assemble::split_batches;
 use crate::fetch::blocks::Block;
 use crate::fetch::read::{LoadError, load_error};
-use crate::storage::crc32c;
-use crate::types::{ByteRange, ObjectId};
 
 /// Consumers repeat a failed fetch without a pause. Damaged bytes are read from the store at most this often.
 const READ_AGAIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The checksum of those bytes of adjacent batches that their own CRCs do not cover.
-pub(crate) fn prefixes_crc32c(prefixes: &[BatchPrefix]) -> u32 {
+pub fn prefixes_crc32c(prefixes: &[BatchPrefix]) -> u32 {
     crc32c(prefixes.iter().map(|prefix| prefix.0).collect::<Vec<_>>().as_flattened())
 }
 
 /// # Errors
 /// The bytes are not those that were stored for the block.
-pub(crate) fn check_block(block: &Block, bytes: &Bytes) -> Result<(), BatchError> {
+pub fn check_block(block: &Block, bytes: &Bytes) -> Result<(), BatchError> {
     let pointer = block.pointer();
     if bytes.len() as u64 != pointer.len {
         return Err(BatchError::Truncated);

@@ -2,17 +2,17 @@ use std::collections::HashMap;
 
 use futures::future::{OptionFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
+use milepost_cluster::replica::{
+    ChangedPartitions, FetchedPointers, PartitionQuery, QueryKind, QueryResponse, QueryResponses, ReplicaReader,
+    total_bytes,
+};
+use milepost_types::ShardId;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{Instant, sleep_until};
 
 use crate::fetch::locate::{PartitionLocation, error_code};
 use crate::fetch::partition_set::RequestedPartition;
 use crate::fetch::request::FetchParams;
-use crate::protocol::ErrorCode;
-use crate::replica::{
-    ChangedPartitions, FetchedPointers, PartitionQuery, QueryKind, QueryResponse, QueryResponses, ReplicaReader,
-    total_bytes,
-};
-use crate::types::ShardId;
 
 /// The location of a requested partition, or an error if it does not exist.
 pub(super) type LocationResult = Result<PartitionLocation, ErrorCode>;

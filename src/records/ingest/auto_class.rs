@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::config::Prices;
-use crate::simulated::limit;
+use milepost_base::config::Prices;
+use milepost_base::simulated::limit;
 
 /// A change needs this many intervals in a row in which the other path is cheaper by [`MARGIN`].
 const INTERVALS: u32 = 3;

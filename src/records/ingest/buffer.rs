@@ -2,13 +2,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use milepost_base::config::Config;
+use milepost_base::metrics::RequestTrace;
+use milepost_types::StorageClass;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::config::Config;
 use crate::ingest::put_token_bucket::PutTokenBucket;
-use crate::metrics::RequestTrace;
-use crate::types::StorageClass;
 use crate::upload::{PARTIAL_UPLOADS_MAX, PendingBatch, SealedBuffer, UploadGuard};
 
 /// The most queued calls per storage class.

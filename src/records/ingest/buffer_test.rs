@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
+use milepost_shard::CommitResult;
+use milepost_types::{Offset, Partition, ShardId, Slot, StorageClass, TopicId};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::batch::{BatchRules, validate};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::batch::build::{BatchOptions, NewRecord, batch};
-use crate::batch::{BatchRules, validate};
 use crate::commit::{CommitResultReceiver, CommitResultSender, InFlightBarrier};
 use crate::ingest::{Ingest, IngestCall, IngestConfig, LIGHT_REQUESTS_MAX, PutBudget, RELAXED_WAIT_MAX};
-use crate::shard::CommitResult;
-use crate::types::{Offset, Partition, ShardId, Slot, StorageClass, TopicId};
 use crate::upload::{PARTIAL_UPLOADS_MAX, PendingBatch, SealedBuffer};
 
 const PUT: Duration = Duration::from_millis(30);

@@ -12,16 +12,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::{Cluster, RootState};
 use milepost_raft::{LogLimit, NodeId};
+use milepost_shard::{CommitResult, Rejection};
+use milepost_types::{Partition, ShardId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::error;
 
 use crate::commit::{CommitResultReceiver, split_shard, with_shard};
-use crate::metadata::{Cluster, RootState};
-use crate::rpc::{self, RpcResponse};
-use crate::shard::{CommitResult, Rejection};
-use crate::types::{Partition, ShardId};
 
 /// While a batch is on its way for longer, responses wait for the commit. This limits what a crash can lose.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -33,12 +33,12 @@ const DRAIN_WAIT: Duration = Duration::from_millis(500);
 const IMPAIRED_WAIT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) struct EarlyAcks {
+pub struct EarlyAcks {
     cluster: Cluster,
     tickets: watch::Sender<Tickets>,
     /// The latest one of each shard.
     drains: Mutex<BTreeMap<ShardId, Drain>>,
-    pub(crate) records: AtomicU64,
+    pub records: AtomicU64,
     pub(crate) records_lost: AtomicU64,
     loss_log: LogLimit,
 }
@@ -70,7 +70,7 @@ struct Issued {
 }
 
 /// The batches of a request for one shard have this until their commit results.
-pub(crate) struct Ticket {
+pub struct Ticket {
     early: Arc<EarlyAcks>,
     key: (ShardId, u64),
 }
@@ -88,7 +88,7 @@ impl EarlyAcks {
     }
 
     /// Returns the metadata that decides which partitions this broker may accept. `None` after a timeout.
-    pub(crate) async fn admit(self: &Arc<Self>, shard: ShardId) -> Option<(Arc<Ticket>, Arc<RootState>)> {
+    pub async fn admit(self: &Arc<Self>, shard: ShardId) -> Option<(Arc<Ticket>, Arc<RootState>)> {
         loop {
             // In this order, another broker's drain either waits for the ticket, or its change is in the view.
             let ticket = self.issue(shard);
@@ -174,7 +174,7 @@ impl EarlyAcks {
     }
 
     /// Counts the records of acknowledged batches, and those that turn out to be lost.
-    pub(crate) fn follow(self: &Arc<Self>, batches: Vec<(Partition, u64, CommitResultReceiver)>) {
+    pub fn follow(self: &Arc<Self>, batches: Vec<(Partition, u64, CommitResultReceiver)>) {
         let this = self.clone();
         self.records.fetch_add(batches.iter().map(|(_, records, _)| records).sum(), Relaxed);
         tokio::spawn(async move {

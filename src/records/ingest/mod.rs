@@ -42,7 +42,9 @@ mod buffer_test;
 pub use buffer::{
     Ingest, IngestCall, IngestClosed, IngestConfig, LIGHT_REQUESTS_MAX, PutBudget, PutShare, RELAXED_WAIT_MAX,
 };
-pub(crate) use early::{EarlyAcks, Ticket};
-pub(crate) use routes::{ChosenRoutes, ClassStatus, Route, Routes, TopicLoad};
-pub(crate) use strict_memory::StrictMemory;
-pub(crate) use topic_paths::TopicPaths;
+pub use early::EarlyAcks;
+pub use early::Ticket;
+pub(crate) use routes::{ChosenRoutes, Route, TopicLoad};
+pub use routes::{ClassStatus, Routes};
+pub use strict_memory::StrictMemory;
+pub use topic_paths::TopicPaths;

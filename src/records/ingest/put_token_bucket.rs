@@ -1,8 +1,7 @@
 use std::time::Duration;
 
+use milepost_types::StorageClass;
 use tokio::time::Instant;
-
-use crate::types::StorageClass;
 
 /// The most uploads that may start in a row while earlier ones are still running.
 const OVERLAPPING_MAX: f64 = 20.0;

@@ -10,22 +10,22 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use milepost_base::config::Config;
+use milepost_base::simulated::limit;
+use milepost_cluster::dynamic_config::TopicClass;
+use milepost_cluster::journal::Journal;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::zone::known_zones;
+use milepost_types::{PrunedMap, ShardId, StorageClass, TopicId};
+use milepost_wire::server::ProducerWindow;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
-use crate::config::Config;
-use crate::dynamic_config::TopicClass;
 use crate::ingest::TopicPaths;
 use crate::ingest::auto_class::{self, AutoClass, CostModel, Loads};
-use crate::journal::Journal;
-use crate::metadata::Cluster;
-use crate::server::ProducerWindow;
-use crate::simulated::limit;
-use crate::types::{PrunedMap, ShardId, StorageClass, TopicId};
 use crate::upload::ChunkCall;
-use crate::zone::known_zones;
 
 /// After a producer has needed the journal, an `auto` topic stays there for this multiple of the time since the need began,
 /// and at most for [`NEED_REMEMBERED_MS`]. So a short burst does not move the other producers of the topic for long.
@@ -53,10 +53,10 @@ pub(crate) struct TopicLoad {
 type RouteGuard = watch::Receiver<()>;
 pub(crate) type ChosenRoutes = BTreeMap<RouteKey, (Route, RouteGuard)>;
 
-pub(crate) struct Routes {
+pub struct Routes {
     cluster: Cluster,
     journal: Arc<Journal>,
-    pub(crate) chunks: mpsc::Sender<ChunkCall>,
+    pub chunks: mpsc::Sender<ChunkCall>,
     state: Mutex<State>,
 }
 
@@ -99,7 +99,7 @@ struct State {
 /// The journal, `auto` and early acknowledgement on one broker. Counts are since its start.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ClassStatus {
+pub struct ClassStatus {
     /// Of the segments that the broker has as a writer or backup.
     pub journal_bytes: u64,
     pub journal_bytes_max: u64,
@@ -262,7 +262,7 @@ impl TopicPaths {
         self.routes.enter(topics, deadline).await
     }
 
-    pub(crate) fn class_status(&self) -> ClassStatus {
+    pub fn class_status(&self) -> ClassStatus {
         let TopicPaths { routes, early, .. } = self;
         let (journal, state) = (&routes.journal, routes.state());
         ClassStatus {

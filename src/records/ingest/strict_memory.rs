@@ -1,14 +1,13 @@
 //! Limits the results of strict topics that wait for the log archive.
 
+use milepost_base::metrics::MemoryUsage;
 use tokio::sync::{Semaphore, SemaphorePermit};
-
-use crate::metrics::MemoryUsage;
 
 /// The memory budget for waiting results is the request memory divided by this number.
 const MEMORY_DIVISOR: usize = 4;
 
 /// The budget for results that wait for the archive. It is separate, so that a stall takes no memory from other requests.
-pub(crate) struct StrictMemory {
+pub struct StrictMemory {
     free: Semaphore,
     bytes_max: usize,
 }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::ingest::{EarlyAcks, Routes, StrictMemory};
-use crate::storage::FencedStore;
+use milepost_storage::FencedStore;
 
-pub(crate) struct TopicPaths {
+use crate::ingest::{EarlyAcks, Routes, StrictMemory};
+
+pub struct TopicPaths {
     pub strict_memory: StrictMemory,
     pub routes: Routes,
     pub early: Arc<EarlyAcks>,

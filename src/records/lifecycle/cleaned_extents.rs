@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
+use milepost_shard::{AbortedTxn, BatchPointer};
+use milepost_types::Slot;
 
 use crate::fetch::Block;
 use crate::lifecycle::cleaner::LogCleaner;
@@ -10,8 +12,6 @@ use crate::lifecycle::cleaning_pass::{LedPartition, PassError};
 use crate::lifecycle::compacted_object::LoadedInput;
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::LoadedBlock;
-use crate::shard::{AbortedTxn, BatchPointer};
-use crate::types::Slot;
 
 /// Adjacent extents after cleaning, which become one.
 #[derive(Default)]

@@ -7,11 +7,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
+use milepost_base::runtime::spawn_blocking;
+use milepost_base::simulated;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
+use milepost_cluster::metadata::{Cluster, Topic};
+use milepost_cluster::replica::LocalShards;
+use milepost_shard::{CleaningProgress, CompleteCleaning, PartitionState, ShardEntry, ShardState, Writer};
+use milepost_types::{Offset, ShardId, Slot, Timestamp, TopicId, with_causes};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::cache::Cache;
-use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
 use crate::lifecycle::cleaned_extents::CleanerOutput;
 use crate::lifecycle::cleaning_pass::{LedPartition, Pass, PassError, RepairScope};
 use crate::lifecycle::cleaning_planner::{DuePartition, Pauses, TopicCleaning, next_group};
@@ -23,12 +29,6 @@ use crate::lifecycle::publisher::ObjectPublisher;
 use crate::lifecycle::running_jobs::RunningJob;
 use crate::lifecycle::store_clock::StoreClock;
 use crate::lifecycle::topic_configs::TopicConfigs;
-use crate::metadata::{Cluster, Topic};
-use crate::replica::LocalShards;
-use crate::runtime::spawn_blocking;
-use crate::shard::{CleaningProgress, CompleteCleaning, PartitionState, ShardEntry, ShardState, Writer};
-use crate::simulated;
-use crate::types::{Offset, ShardId, Slot, Timestamp, TopicId, with_causes};
 
 /// The limit for the decompressed records of a batch. It must not be a config: a batch that one pass has skipped and a
 /// later one decodes would outlive the tombstones of its keys. This is the default of `max.decompressed.message.bytes`.
@@ -95,7 +95,7 @@ impl History {
 impl LogCleaner {
     /// Cleans the partition with the highest share of dirty bytes first, together with others if it is small.
     /// `map_bytes` is the size of the key map. Few dirty bytes are cleaned once per `interval`.
-    pub(crate) async fn run(mut self, map_bytes: usize, interval: Duration) {
+    pub async fn run(mut self, map_bytes: usize, interval: Duration) {
         self.catch_up_cache = self.catch_up_cache.by_pages();
         let mut clock = StoreClock::default();
         let mut configs = TopicConfigs::new(self.cluster.clone(), self.static_configs.clone(), TopicCleaning::of)

@@ -5,9 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use milepost_base::runtime::{spawn_blocking, with_low_priority};
+use milepost_base::simulated::has_mutant;
+use milepost_shard::{AbortedTxn, BatchPointer, CleaningProgress, PartitionState};
+use milepost_types::{Offset, ShardId, Timestamp};
+use milepost_wire::batch::BufList;
 use tracing::warn;
 
-use crate::batch::BufList;
 use crate::fetch::{LoadError, load_batches, load_index};
 use crate::lifecycle::cleaned_extents::{CleanedExtents, CleanerOutput};
 use crate::lifecycle::cleaner::LogCleaner;
@@ -17,10 +21,6 @@ use crate::lifecycle::log_cleaner::{
 };
 use crate::lifecycle::merge_planner::extents;
 use crate::lifecycle::publisher::PublishError;
-use crate::runtime::{spawn_blocking, with_low_priority};
-use crate::shard::{AbortedTxn, BatchPointer, CleaningProgress, PartitionState};
-use crate::simulated::has_mutant;
-use crate::types::{Offset, ShardId, Timestamp};
 
 /// The blocks of an extent that are requested together, and the extents that are requested before they are needed.
 const READ_AHEAD: usize = 16;

@@ -3,18 +3,18 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use milepost_base::simulated::limit;
+use milepost_cluster::dynamic_config::{CleanupPolicy, ConfigResolver};
+use milepost_cluster::metadata::Topic;
+use milepost_shard::{BatchPointer, PartitionState, ShardState};
+use milepost_types::{Partition, Timestamp, TopicId};
 use tokio::time::Instant;
 
-use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
 use crate::lifecycle::cleaner::{INFLATED_BYTES_MAX, earlier_limit};
 use crate::lifecycle::compacted_object::serving_order;
 use crate::lifecycle::log_cleaner::{CleaningPlan, CleaningPolicy, LogRange, PartitionLog, PassOptions, plan};
 use crate::lifecycle::merge_planner::{RetentionClass, extent_time_max, extents};
 use crate::lifecycle::retention::RetentionPolicy;
-use crate::metadata::Topic;
-use crate::shard::{BatchPointer, PartitionState, ShardState};
-use crate::simulated::limit;
-use crate::types::{Partition, Timestamp, TopicId};
 
 /// Dirty bytes are worth a pass at any time if they are this part of the bytes of a group.
 const DIRTY_FRACTION: u64 = 8;
@@ -133,12 +133,13 @@ fn plan_partition(partition: &Arc<PartitionState>, config: &TopicCleaning, now: 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::shard::{
+    use milepost_shard::{
         BatchMetadata, BrokerFence, CreatePartitions, Extent, ObjectAppend, PartitionBatches, ReplacePointers,
         ShardEntry,
     };
-    use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, Offset, Slot};
+    use milepost_types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, Offset, Slot};
+
+    use super::*;
 
     const TERM: u64 = 1;
 

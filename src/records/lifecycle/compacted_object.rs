@@ -1,17 +1,17 @@
 use futures::stream::{self, StreamExt};
+use milepost_base::simulated;
+use milepost_cluster::cache::{Cache, join_ranges};
+use milepost_cluster::cost::ObjectAccess;
+use milepost_cluster::metadata::slice_of;
+use milepost_shard::{AbortedTxn, BatchPointer, Extent, ShardState};
+use milepost_storage::ChunkedBytes;
+use milepost_storage::layout::{LayoutError, ObjectBuilder, Section};
+use milepost_types::{ByteRange, FormatLevel, Partition, ShardId};
 use tracing::error;
 
-use crate::cache::{Cache, join_ranges};
-use crate::cost::ObjectAccess;
 use crate::fetch::{Block, LoadError, check_block, load_batches, load_error, load_index, read_index};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
-use crate::metadata::slice_of;
-use crate::shard::{AbortedTxn, BatchPointer, Extent, ShardState};
-use crate::simulated;
-use crate::storage::ChunkedBytes;
-use crate::storage::layout::{LayoutError, ObjectBuilder, Section};
-use crate::types::{ByteRange, FormatLevel, Partition, ShardId};
 
 /// Objects that a job reads at the same time.
 const OBJECT_READS_MAX: usize = 16;
@@ -21,7 +21,7 @@ pub type BuiltExtent = (Extent, usize);
 
 /// The input of a new extent before its batches are loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct JobInput {
+pub struct JobInput {
     pub partition: Partition,
     pub input: CompactionInput,
     /// Those in the state of the shard. Extents have others in their indexes.
@@ -29,7 +29,7 @@ pub(crate) struct JobInput {
 }
 
 /// The input of a new extent with its batches.
-pub(crate) struct LoadedInput {
+pub struct LoadedInput {
     pub partition: Partition,
     pub input: CompactionInput,
     /// In the order of their offsets.
@@ -49,7 +49,7 @@ pub(super) fn describe_inputs(state: &ShardState, inputs: Vec<CompactionInput>) 
 }
 
 /// See [`load_job`].
-pub(crate) async fn load_inputs(
+pub async fn load_inputs(
     cache: &Cache,
     access: &ObjectAccess,
     state: &ShardState,
@@ -172,7 +172,7 @@ pub(super) fn serving_order(partition: Partition) -> impl Ord {
 }
 
 /// Builds the object and the extents in it. A partition with corrupt batches is left out.
-pub(crate) fn assemble(
+pub fn assemble(
     shard: ShardId,
     mut loaded: Vec<LoadedInput>,
     format: FormatLevel,
@@ -209,14 +209,14 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use milepost_cluster::cache::{CacheConfig, NoZonePeers};
+    use milepost_shard::{CreatePartitions, ShardEntry};
+    use milepost_storage::fault::{FaultyStore, StoreFault, StoreOperation};
+    use milepost_storage::{HedgeConfig, InMemoryStore, ObjectPaths};
+    use milepost_types::{LeaderEpoch, ObjectId, Offset, Slot};
     use tokio::time::{Instant, timeout};
 
     use super::*;
-    use crate::cache::{CacheConfig, NoZonePeers};
-    use crate::shard::{CreatePartitions, ShardEntry};
-    use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
-    use crate::storage::{HedgeConfig, InMemoryStore, ObjectPaths};
-    use crate::types::{LeaderEpoch, ObjectId, Offset, Slot};
 
     async fn cache_of_hanging_store() -> (Cache, FaultyStore) {
         let store = FaultyStore::new(Arc::new(InMemoryStore::new()), 1);

@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
+use milepost_base::simulated::limit;
+use milepost_cluster::cache::DEFAULT_LAYOUT;
+use milepost_cluster::dynamic_config::{CleanupPolicy, ConfigResolver};
+use milepost_cluster::metadata::Topic;
+use milepost_shard::{BatchPointer, PartitionState, ShardState};
+use milepost_types::{BrokerEpoch, BrokerId, Offset, Slot, Timestamp, TopicId};
 
-use crate::cache::DEFAULT_LAYOUT;
-use crate::dynamic_config::{CleanupPolicy, ConfigResolver};
 use crate::lifecycle::merge_planner::extent_jobs;
 use crate::lifecycle::retention::RetentionPolicy;
 use crate::lifecycle::skipped_offsets::SkippedOffsets;
-use crate::metadata::Topic;
-use crate::shard::{BatchPointer, PartitionState, ShardState};
-use crate::simulated::limit;
-use crate::types::{BrokerEpoch, BrokerId, Offset, Slot, Timestamp, TopicId};
 
 /// This many pointers are a window even if they are small, to limit the memory of the replicas.
 pub(super) const POINTERS_MAX: usize = 100_000;

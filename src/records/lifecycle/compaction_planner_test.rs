@@ -1,12 +1,13 @@
-use super::*;
-use crate::lifecycle::merge_planner::RetentionClass;
-use crate::lifecycle::workers::Workers;
-use crate::metadata::sample;
-use crate::shard::{
+use milepost_cluster::metadata::sample;
+use milepost_shard::{
     BatchMetadata, BrokerFence, CreatePartitions, EntryOutcome, Extent, ObjectAppend, PartitionBatches,
     ReplacePointers, ShardEntry,
 };
-use crate::types::{ByteRange, ObjectId, ObjectKind};
+use milepost_types::{ByteRange, ObjectId, ObjectKind};
+
+use super::*;
+use crate::lifecycle::merge_planner::RetentionClass;
+use crate::lifecycle::workers::Workers;
 
 const TERM: u64 = 1;
 const OBJECT_BYTES: u64 = 1_000;

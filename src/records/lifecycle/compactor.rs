@@ -5,21 +5,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milepost_cluster::cache::Cache;
+use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::{LocalShard, LocalShards};
+use milepost_shard::Slot;
+use milepost_types::ShardId;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
-use crate::cache::Cache;
-use crate::dynamic_config::StaticBrokerConfigs;
 use crate::lifecycle::cost_budget::CostBudget;
 use crate::lifecycle::eraser::Eraser;
 use crate::lifecycle::job_runner::JobRunner;
 use crate::lifecycle::metrics::{CompactionMetrics, ErasureMetrics};
 use crate::lifecycle::publisher::ObjectPublisher;
 use crate::lifecycle::shard_compactor::ShardCompactor;
-use crate::metadata::Cluster;
-use crate::replica::{LocalShard, LocalShards};
-use crate::shard::Slot;
-use crate::types::ShardId;
 
 /// Time between two looks at the shards.
 pub(super) const TICK: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ impl Compactor {
 }
 
 /// Compacts the shards that this broker leads, with a pass of erasure over each per interval.
-pub(crate) async fn run_compaction(runner: Arc<JobRunner>, erase_interval: Duration, metrics: Arc<ErasureMetrics>) {
+pub async fn run_compaction(runner: Arc<JobRunner>, erase_interval: Duration, metrics: Arc<ErasureMetrics>) {
     tokio::join!(Eraser::new(&runner, erase_interval, metrics).run(), follow_leadership(&runner));
 }
 

@@ -1,10 +1,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use milepost_base::config::Cloud;
+use milepost_cluster::cache::join_ranges;
 use tokio::time::Instant;
 
-use crate::cache::join_ranges;
-use crate::config::Cloud;
 use crate::lifecycle::compaction_planner::CompactionJob;
 use crate::lifecycle::metrics::CompactionMetrics;
 use crate::upload::UploadCounters;

@@ -15,10 +15,17 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
+use milepost_base::runtime::{now_ms, spawn_blocking, with_low_priority};
+use milepost_base::simulated::limit;
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::{AdvanceErasure, ErasurePosition, ErasureProgress, PartitionState, ShardEntry, ShardState};
+use milepost_storage::StorageError;
+use milepost_storage::store_requests::retried;
+use milepost_types::{FormatLevel, ObjectId, Offset, Partition, ShardId, Slot, TopicId, with_causes};
+use milepost_wire::batch::BatchError;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::batch::BatchError;
 use crate::fetch::{LoadError, load_batches, load_index};
 use crate::lifecycle::cleaner::earlier_limit;
 use crate::lifecycle::compacted_object::{LoadedInput, load_inputs};
@@ -31,13 +38,6 @@ use crate::lifecycle::publisher::PublishError;
 use crate::lifecycle::running_jobs::JobNumber;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::lifecycle::trim::{self, LogStart};
-use crate::replica::LocalShard;
-use crate::runtime::{now_ms, spawn_blocking, with_low_priority};
-use crate::shard::{AdvanceErasure, ErasurePosition, ErasureProgress, PartitionState, ShardEntry, ShardState};
-use crate::simulated::limit;
-use crate::storage::StorageError;
-use crate::storage::store_requests::retried;
-use crate::types::{FormatLevel, ObjectId, Offset, Partition, ShardId, Slot, TopicId, with_causes};
 
 /// Merges continue after the first step that ends later than this.
 const TURN: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::shard::{BatchPointer, ErasurePosition, ErasureProgress, PartitionState, ShardState};
-use crate::storage::layout::Footer;
-use crate::types::{ByteRange, ObjectId, Offset, Slot, Timestamp};
+use milepost_shard::{BatchPointer, ErasurePosition, ErasureProgress, PartitionState, ShardState};
+use milepost_storage::layout::Footer;
+use milepost_types::{ByteRange, ObjectId, Offset, Slot, Timestamp};
 
 /// The backoff after a failed pass grows from the first to the second of these fractions of the interval.
 const RETRY_FRACTIONS: (u32, u32) = (16, 4);

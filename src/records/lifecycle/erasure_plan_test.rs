@@ -1,8 +1,8 @@
 use bytes::Bytes;
+use milepost_storage::layout::{ObjectBuilder, SectionContents};
+use milepost_types::{LeaderEpoch, Partition, ShardId, TopicId};
 
 use super::*;
-use crate::storage::layout::{ObjectBuilder, SectionContents};
-use crate::types::{LeaderEpoch, Partition, ShardId, TopicId};
 
 const INTERVAL: Duration = Duration::from_secs(16);
 const ENDED: ErasureProgress =

@@ -1,14 +1,15 @@
-use crate::batch::{BatchError, BatchPrefix, BufList, check_crc};
+use milepost_base::simulated;
+use milepost_shard::AbortedTxn;
+use milepost_storage::layout::SectionContents;
+use milepost_storage::{ChunkedBytes, concat_crc32c, crc32c};
+use milepost_types::{FormatLevel, Offset, Partition, ShardId, Timestamp};
+use milepost_wire::batch::{BatchError, BatchPrefix, BufList, check_crc};
+
 use crate::fetch::{BLOCK_BYTES, Block, BlockEntry, INDEX_BYTES_MAX, encode_index, prefixes_crc32c, split_batches};
-use crate::shard::AbortedTxn;
-use crate::simulated;
-use crate::storage::layout::SectionContents;
-use crate::storage::{ChunkedBytes, concat_crc32c, crc32c};
-use crate::types::{FormatLevel, Offset, Partition, ShardId, Timestamp};
 use crate::upload::crc32c_of_batches;
 
 /// A block of a source object with its bytes.
-pub(crate) struct LoadedBlock {
+pub struct LoadedBlock {
     pub block: Block,
     pub bytes: ChunkedBytes,
 }
@@ -89,10 +90,11 @@ pub(super) fn build_extent(
 
 #[cfg(test)]
 mod tests {
+    use milepost_shard::BatchPointer;
+    use milepost_types::{LeaderEpoch, ObjectId, TopicId};
+    use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+
     use super::*;
-    use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::shard::BatchPointer;
-    use crate::types::{LeaderEpoch, ObjectId, TopicId};
 
     /// An extent of two such batches. The second one gets an append time, which changes its CRC.
     fn extent_of(batch: &[u8]) -> Result<SectionContents, BatchError> {

@@ -1,14 +1,14 @@
 //! Recovers from times that a wrong clock of a broker has left in the log. The timestamps of producers are never doubted.
 
+use milepost_base::runtime::{now_ms, spawn_blocking};
+use milepost_cluster::cache::Cache;
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::{BatchPointer, ShardEntry, ShardState};
+use milepost_types::Timestamp;
 use tracing::warn;
 
-use crate::cache::Cache;
 use crate::commit::Sequencers;
 use crate::fetch::{load_batches, load_index, split_batches};
-use crate::replica::LocalShard;
-use crate::runtime::{now_ms, spawn_blocking};
-use crate::shard::{BatchPointer, ShardEntry, ShardState};
-use crate::types::Timestamp;
 
 const TOLERANCE_MS: Timestamp = 60_000;
 

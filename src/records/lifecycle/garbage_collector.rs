@@ -17,11 +17,20 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_base::runtime::spawn_blocking;
+use milepost_cluster::archive::{self, ArchiveBucket, BucketOwnership, Owner, OwnershipError};
+use milepost_cluster::cache::DamagedObjects;
+use milepost_cluster::metadata::{Cluster, SegmentId};
+use milepost_cluster::replica::{LeaderCandidates, LocalShard, LocalShards};
+use milepost_shard::ShardState;
+use milepost_storage::store_requests::retried;
+use milepost_storage::{ListedObject, ObjectName, ObjectPaths, ObjectStore, StorageError};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, ShardId, with_causes};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use crate::archive::{self, ArchiveBucket, BucketOwnership, Owner, OwnershipError};
-use crate::cache::DamagedObjects;
 use crate::commit::with_shard;
 use crate::lifecycle::last_cycle::LastCycle;
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
@@ -30,15 +39,6 @@ use crate::lifecycle::referenced_objects::{ObjectBitmap, ReferencedObjects};
 use crate::lifecycle::restore_window::RestoreWindow;
 use crate::lifecycle::settled_watermarks::SettledWatermarks;
 use crate::lifecycle::sweep::Sweep;
-use crate::metadata::{Cluster, SegmentId};
-use crate::replica::{LeaderCandidates, LocalShard, LocalShards};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::runtime::spawn_blocking;
-use crate::shard::ShardState;
-use crate::storage::store_requests::retried;
-use crate::storage::{ListedObject, ObjectName, ObjectPaths, ObjectStore, StorageError};
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, ObjectKind, ROOT_SHARD, ShardId, with_causes};
 
 /// How often a broker checks whether it leads the root shard and a cycle is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -146,7 +146,7 @@ impl GarbageCollector {
     /// cycle of the previous one.
     ///
     /// Referenced objects that the store lacks are reported to `damaged`.
-    pub(crate) async fn run(self, damaged: Arc<DamagedObjects>, restore_window: Duration) {
+    pub async fn run(self, damaged: Arc<DamagedObjects>, restore_window: Duration) {
         let mut previous: Option<PreviousCycle> = None;
         let mut next = Instant::now();
         loop {

@@ -1,9 +1,15 @@
 //! The bytes of a compacted object, and of the messages for garbage collection.
 
 use bytes::BytesMut;
+use milepost_shard::{AbortedTxn, BatchPointer};
+use milepost_storage::layout::{Footer, ObjectBuilder};
 use milepost_test_support::golden;
+use milepost_types::varint::VarintReader;
+use milepost_types::{
+    BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, ObjectId, ObjectKind, Offset, Partition, ShardId, Slot, TopicId,
+};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 
-use crate::batch::build::{BatchOptions, NewRecord, batch};
 use crate::fetch::{Block, BlockEntry, check_block, encode_index, split_extent};
 use crate::lifecycle::compacted_object::{JobInput, LoadedInput, assemble};
 use crate::lifecycle::compaction_planner::CompactionInput;
@@ -11,12 +17,6 @@ use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
 use crate::lifecycle::job_wire::{JobRequest, decode_extents, encode_extents};
 use crate::lifecycle::referenced_objects::ReferencedObjects;
 use crate::lifecycle::settled_watermarks::{decode_watermark, encode_watermark};
-use crate::shard::{AbortedTxn, BatchPointer};
-use crate::storage::layout::{Footer, ObjectBuilder};
-use crate::types::varint::VarintReader;
-use crate::types::{
-    BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, ObjectId, ObjectKind, Offset, Partition, ShardId, Slot, TopicId,
-};
 
 const TIME: i64 = 1_700_000_000_000;
 const ABORTED: [AbortedTxn; 1] =

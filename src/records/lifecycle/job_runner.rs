@@ -10,6 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::in_own_task;
+use milepost_base::simulated::limit;
+use milepost_cluster::replica::LocalShard;
+use milepost_types::{BrokerId, ShardId, with_causes};
 use tokio::sync::{RwLock, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
@@ -22,11 +27,6 @@ use crate::lifecycle::publisher::{PublishError, StoredExtents};
 use crate::lifecycle::retention::RetentionPolicy;
 use crate::lifecycle::topic_configs::TopicConfigs;
 use crate::lifecycle::workers::{Assignment, Workers};
-use crate::replica::LocalShard;
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::in_own_task;
-use crate::simulated::limit;
-use crate::types::{BrokerId, ShardId, with_causes};
 
 /// Workers to try for a job. Then the leader runs it, and skips unreadable inputs.
 const WORKERS_TRIED_MAX: usize = 2;
@@ -35,7 +35,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 const FAILURE_FACTOR: u32 = 4;
 
 /// Runs the compaction jobs of all shards and of the eraser.
-pub(crate) struct JobRunner {
+pub struct JobRunner {
     pub(super) compactor: Compactor,
     pub(super) policies: Mutex<TopicConfigs<RetentionPolicy>>,
     pub(super) cleaning_lags: Mutex<TopicConfigs<Duration>>,

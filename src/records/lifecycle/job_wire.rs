@@ -1,19 +1,21 @@
-//! The request [`COMPACT`](crate::rpc::COMPACT) and its response. They have pointers and ranges, but no records.
+//! The request [`COMPACT`](milepost_base::rpc::COMPACT) and its response. They have pointers and ranges, but no records.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_shard::{AbortedTxn, Extent, put_pointers, read_pointers};
+use milepost_storage::OBJECT_BYTES_MAX;
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{
+    BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, Offset, Partition, ShardId, Slot, TopicId,
+};
 
 use crate::lifecycle::compacted_object::{BuiltExtent, JobInput};
 use crate::lifecycle::compaction_planner::CompactionInput;
-use crate::shard::{AbortedTxn, Extent, put_pointers, read_pointers};
-use crate::storage::OBJECT_BYTES_MAX;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, Offset, Partition, ShardId, Slot, TopicId};
 
 const INPUT_BYTES_MIN: usize = 5;
 const TRANSACTION_BYTES_MIN: usize = 3;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct JobRequest {
+pub struct JobRequest {
     pub shard: ShardId,
     pub object: ObjectId,
     pub inputs: Vec<JobInput>,
@@ -82,7 +84,7 @@ pub(super) fn encode_extents(mut extents: Vec<BuiltExtent>) -> Bytes {
 }
 
 /// Expects an extent for each input.
-pub(crate) fn decode_extents(inputs: &[JobInput], bytes: &[u8]) -> Result<Vec<BuiltExtent>, MalformedBytes> {
+pub fn decode_extents(inputs: &[JobInput], bytes: &[u8]) -> Result<Vec<BuiltExtent>, MalformedBytes> {
     let mut inputs: Vec<&CompactionInput> = inputs.iter().map(|of| &of.input).collect();
     inputs.sort_unstable_by_key(|input| input.slot);
     let mut r = VarintReader::new(bytes);

@@ -3,15 +3,15 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
+use milepost_cluster::archive::{ArchiveBucket, ArchiveObject, ArchiveWriter};
+use milepost_storage::StorageError;
+use milepost_storage::store_requests::retried;
+use milepost_types::varint::VarintReader;
 use serde_bytes::ByteBuf;
 
-use crate::archive::{ArchiveBucket, ArchiveObject, ArchiveWriter};
 use crate::lifecycle::garbage_collector::Cycle;
 use crate::lifecycle::referenced_objects::ReferencedObjects;
 use crate::lifecycle::restore_window;
-use crate::storage::StorageError;
-use crate::storage::store_requests::retried;
-use crate::types::varint::VarintReader;
 
 const DIRECTORY: &str = "sweep";
 

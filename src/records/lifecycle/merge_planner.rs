@@ -12,14 +12,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::mem::take;
 
 use foldhash::fast::FixedState;
+use milepost_base::simulated::limit;
+use milepost_shard::{BatchPointer, PartitionState, ShardState};
+use milepost_types::{ObjectId, Timestamp};
 
 use crate::lifecycle::compaction_planner::{
     CompactionInput, CompactionJob, POINTERS_MAX, PlannerInput, fill_objects, split,
 };
 use crate::lifecycle::retention::RetentionPolicy;
-use crate::shard::{BatchPointer, PartitionState, ShardState};
-use crate::simulated::limit;
-use crate::types::{ObjectId, Timestamp};
 
 /// Extents of one level that become one extent of the next.
 const MERGE_EXTENTS: usize = 16;

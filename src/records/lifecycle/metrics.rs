@@ -4,11 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use milepost_base::config::Cloud;
+use milepost_base::runtime::now_ms;
+use milepost_types::{Partition, Timestamp};
 use tokio::time::Instant;
-
-use crate::config::Cloud;
-use crate::runtime::now_ms;
-use crate::types::{Partition, Timestamp};
 
 /// A partition whose cleaning has not failed for this long is no longer due, or has another leader.
 const FAILURE_REMEMBERED: Duration = Duration::from_mins(30);
@@ -43,7 +42,7 @@ pub struct CompactionMetrics {
     /// The budget until now, in the same unit.
     pub budget: AtomicU64,
     /// Both are list prices of this cloud, or of AWS if it is not set.
-    pub(crate) cloud: OnceLock<Cloud>,
+    pub cloud: OnceLock<Cloud>,
     /// A part of `spent`.
     pub(crate) spent_on_merges: AtomicU64,
     /// Write-ahead objects of all brokers, counted once for each shard that this one leads.
@@ -77,7 +76,7 @@ impl CleanerMetrics {
     }
 
     /// The longest time for which all passes of one partition have failed. Call it regularly: it forgets old failures.
-    pub(crate) fn failing_time(&self) -> Duration {
+    pub fn failing_time(&self) -> Duration {
         let mut failures = self.failures();
         failures.retain(|_, times| times.end.elapsed() < FAILURE_REMEMBERED);
         failures.values().map(|times| times.end - times.start).max().unwrap_or_default()
@@ -103,8 +102,8 @@ pub struct GarbageCollectorMetrics {
     /// List and delete requests.
     pub requests: AtomicU64,
     /// Two copies of the cluster have used the bucket.
-    pub(crate) has_conflict: AtomicBool,
-    pub(crate) erasure: Arc<ErasureMetrics>,
+    pub has_conflict: AtomicBool,
+    pub erasure: Arc<ErasureMetrics>,
     last_complete: Mutex<Option<Instant>>,
 }
 
@@ -121,7 +120,7 @@ impl GarbageCollectorMetrics {
 
 /// Of the shards that this broker leads.
 #[derive(Debug, Default)]
-pub(crate) struct ErasureMetrics {
+pub struct ErasureMetrics {
     pub passes: AtomicU64,
     pub failed_passes: AtomicU64,
     erased_before: Mutex<Option<Timestamp>>,
@@ -142,8 +141,9 @@ impl ErasureMetrics {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[tokio::test(start_paused = true)]
     async fn only_failures_of_one_partition_without_a_success_or_a_long_pause_add_up() {

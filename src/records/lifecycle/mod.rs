@@ -63,26 +63,22 @@ mod trim;
 mod workers;
 
 pub use cleaner::LogCleaner;
-#[cfg(test)]
-pub(crate) use compacted_object::{assemble, load_inputs};
+pub use compacted_object::LoadedInput;
+pub use compacted_object::{assemble, load_inputs};
 pub use compaction_planner::{CompactionInput, CompactionJob, PlannerInput, next_jobs};
-pub(crate) use compactor::run_compaction;
+pub use compactor::run_compaction;
 pub use compactor::{Compactor, concurrent_jobs};
 pub use cost_budget::CostBudget;
 pub use garbage_collector::{GarbageCollector, handle_referenced_objects};
-pub(crate) use job_runner::JobRunner;
+pub use job_runner::JobRunner;
+pub use job_wire::{JobRequest, decode_extents};
 pub use metrics::LifecycleMetrics;
 pub use publisher::{ObjectPublisher, UnpublishedObjects, by_entry};
-pub(crate) use repair::{Damage, RepairMode, Repairer, expire_damage_reports};
+pub use rebuild::{KnownAborts, rebuild};
+pub use repair::{Damage, RepairMode, Repairer, expire_damage_reports};
+pub use repair::{RepairError, plan_repair};
 pub use retention::RetentionPolicy;
-pub(crate) use retention::apply_retention;
-pub(crate) use retention_lookups::RetentionLookups;
+pub use retention::apply_retention;
+pub use retention_lookups::RetentionLookups;
 pub use settled_watermarks::{advance_settled_watermarks, handle_settled_watermark};
-#[cfg(test)]
-pub(crate) use {
-    compacted_object::LoadedInput,
-    job_wire::{JobRequest, decode_extents},
-    rebuild::{KnownAborts, rebuild},
-    repair::{RepairError, plan_repair},
-    skipped_offsets::SkippedOffsets,
-};
+pub use skipped_offsets::SkippedOffsets;

@@ -5,21 +5,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milepost_base::rpc::RpcResponse;
+use milepost_base::runtime::spawn_blocking;
+use milepost_base::simulated;
+use milepost_cluster::cost::ObjectAccess;
+use milepost_cluster::metadata::Cluster;
+use milepost_shard::{EntryOutcome, Extent, ReplacePointers, ShardEntry, Slot};
+use milepost_storage::layout::LayoutError;
+use milepost_storage::{ChunkedBytes, Durable, ObjectPaths, ObjectStore, StorageError, UploadKind};
+use milepost_types::{ObjectId, ObjectKind, ShardId, TopicId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::commit::{Sequencers, decode_outcome};
-use crate::cost::ObjectAccess;
 use crate::lifecycle::compacted_object::{BuiltExtent, LoadedInput, assemble};
 use crate::lifecycle::compaction_planner::REPLACED_POINTERS_MAX;
 use crate::lifecycle::running_jobs::RunningJobs;
-use crate::metadata::Cluster;
-use crate::rpc::RpcResponse;
-use crate::runtime::spawn_blocking;
-use crate::shard::{EntryOutcome, Extent, ReplacePointers, ShardEntry, Slot};
-use crate::simulated;
-use crate::storage::layout::LayoutError;
-use crate::storage::{ChunkedBytes, Durable, ObjectPaths, ObjectStore, StorageError, UploadKind};
-use crate::types::{ObjectId, ObjectKind, ShardId, TopicId};
 
 /// Under a lasting overload, objects are still compacted, because their pointers take memory.
 const YIELD_MAX: Duration = Duration::from_secs(120);
@@ -290,8 +290,9 @@ pub fn by_entry(extents: Vec<BuiltExtent>) -> Vec<Vec<Extent>> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::Offset;
+
     use super::*;
-    use crate::types::Offset;
 
     #[test]
     fn a_job_of_an_earlier_term_leaves_the_objects_of_the_current_one_protected() {

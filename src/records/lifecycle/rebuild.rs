@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
+use milepost_shard::{AbortedTxn, BatchPointer};
+use milepost_types::{LeaderEpoch, Offset, Producer};
+use milepost_wire::batch::{BatchHeader, BatchPrefix, StoredBatch, build, lost_range};
 
-use crate::batch::{BatchHeader, BatchPrefix, StoredBatch, build, lost_range};
 use crate::fetch::{Block, PlacedBatch, check_block, index_end, read_index};
 use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::lifecycle::salvage::{Piece, intact_header, into_blocks, salvage};
-use crate::shard::{AbortedTxn, BatchPointer};
-use crate::types::{LeaderEpoch, Offset, Producer};
 
 /// What the shard's state and the adjacent extents know about aborted transactions.
-pub(crate) struct KnownAborts {
+pub struct KnownAborts {
     pub aborted: Vec<AbortedTxn>,
     /// Whether these include all that end after the pointer.
     pub has_later_ones: bool,
 }
 
-pub(crate) struct Rebuilt {
+pub struct Rebuilt {
     pub blocks: Vec<LoadedBlock>,
     /// In the order of their markers.
     pub aborted: Vec<AbortedTxn>,
@@ -39,7 +39,7 @@ fn bytes_of(block: &Block, pointer: &BatchPointer, copy: &Bytes) -> Bytes {
 }
 
 /// `copies` has all versions of the pointer's range that were found. A batch is kept if any of them has it intact.
-pub(crate) fn rebuild(pointer: &BatchPointer, copies: &[Bytes], known: KnownAborts) -> Rebuilt {
+pub fn rebuild(pointer: &BatchPointer, copies: &[Bytes], known: KnownAborts) -> Rebuilt {
     let best = |pieces_of: &dyn Fn(&Bytes) -> Vec<Piece>| {
         copies.iter().map(pieces_of).reduce(combine).unwrap_or_else(|| pieces_of(&Bytes::new()))
     };

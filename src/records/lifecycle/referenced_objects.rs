@@ -2,9 +2,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::BytesMut;
 use foldhash::fast::FixedState;
-
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
 
 /// The objects of one epoch of a broker with the same attempt, class and kind.
 type Writer = (BrokerId, BrokerEpoch, u16);
@@ -139,11 +138,11 @@ impl FromIterator<ObjectId> for ReferencedObjects {
 mod tests {
     use std::collections::BTreeSet;
 
+    use milepost_types::ObjectKind;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::ObjectKind;
 
     fn object() -> impl Strategy<Value = ObjectId> {
         (-1i32..2, 0u64..2, prop_oneof![0u64..10, 55u64..75, u64::MAX - 2..=u64::MAX], 0u16..2, any::<bool>()).prop_map(

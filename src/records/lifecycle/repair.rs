@@ -8,31 +8,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::runtime::spawn_blocking;
+use milepost_cluster::cache::{Cache, CacheError, DamagedObjects, StoredCopies};
+use milepost_cluster::journal::GIVEN_UP;
+use milepost_cluster::replica::LocalShards;
+use milepost_shard::{BatchPointer, PartitionState, ShardState};
+use milepost_storage::{ObjectKey, ObjectStore, StorageError, buckets_of_key, marker};
+use milepost_types::{ByteRange, FormatLevel, ObjectId, Offset};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::cache::{Cache, CacheError, DamagedObjects, StoredCopies};
 use crate::fetch::{Block, LoadError, PartitionLocation, load_batches, load_index, read_index};
-use crate::journal::GIVEN_UP;
 use crate::lifecycle::compacted_object::LoadedInput;
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::LoadedBlock;
 use crate::lifecycle::publisher::{ObjectPublisher, PublishError};
 use crate::lifecycle::rebuild::{KnownAborts, Rebuilt, is_intact, rebuild};
-use crate::replica::LocalShards;
-use crate::runtime::spawn_blocking;
-use crate::shard::{BatchPointer, PartitionState, ShardState};
-use crate::storage::{ObjectKey, ObjectStore, StorageError, buckets_of_key, marker};
-use crate::types::{ByteRange, FormatLevel, ObjectId, Offset};
 
 const MARKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two searches for the references to damaged bytes.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RepairError {
+pub enum RepairError {
     #[error("the object cannot be read, which is no evidence of damage")]
     Read(#[from] CacheError),
     #[error("a bucket does not return the cluster marker, so the object may still exist")]
@@ -58,7 +58,7 @@ pub(crate) enum RepairError {
 
 /// The damage of one pointer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Damage {
+pub struct Damage {
     /// The first and the last offset of each range. Empty if all records can be recovered.
     pub lost: Vec<(Offset, Offset)>,
     pub key: String,
@@ -75,14 +75,14 @@ impl Damage {
 
 /// What a repair may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RepairMode {
+pub enum RepairMode {
     Check,
     GiveUpPointer,
     /// Also takes the key of a lost journal segment, so that it cannot be uploaded later.
     GiveUpObject,
 }
 
-pub(crate) struct Repairer {
+pub struct Repairer {
     pub shards: Arc<LocalShards>,
     pub publisher: Arc<ObjectPublisher>,
     pub catch_up_cache: Cache,
@@ -137,14 +137,14 @@ impl Repairer {
     }
 }
 
-pub(crate) struct RepairPlan {
+pub struct RepairPlan {
     pub damage: Damage,
     /// `None` if it needs the index of the previous extent, which is damaged too.
     pub replacement: Option<LoadedInput>,
 }
 
 /// Reads the pointer's bytes from the buckets. `None` if they are intact.
-pub(crate) async fn plan_repair(
+pub async fn plan_repair(
     cache: &Cache,
     store: &dyn ObjectStore,
     key: &ObjectKey,
@@ -216,7 +216,7 @@ async fn add_aborted(
 }
 
 /// Ends the reports of damage that repair, retention or the deletion of a topic has removed. Runs until it is aborted.
-pub(crate) async fn expire_damage_reports(damaged: Arc<DamagedObjects>, shards: Arc<LocalShards>) {
+pub async fn expire_damage_reports(damaged: Arc<DamagedObjects>, shards: Arc<LocalShards>) {
     loop {
         sleep(EXPIRY_INTERVAL).await;
         let (objects, shards) = (damaged.objects(), shards.clone());

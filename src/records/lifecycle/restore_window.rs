@@ -11,17 +11,17 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
+use milepost_base::simulated::has_mutant;
+use milepost_cluster::archive::{ArchiveObject, ArchiveWriter, Maintenance};
+use milepost_cluster::metadata::{ArchiveHead, ArchivePhase, Cluster};
+use milepost_storage::StorageError;
+use milepost_types::varint::VarintReader;
 use serde_bytes::ByteBuf;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::archive::{ArchiveObject, ArchiveWriter, Maintenance};
 use crate::lifecycle::garbage_collector::{Cycle, CycleError};
 use crate::lifecycle::referenced_objects::ReferencedObjects;
-use crate::metadata::{ArchiveHead, ArchivePhase, Cluster};
-use crate::simulated::has_mutant;
-use crate::storage::StorageError;
-use crate::types::varint::VarintReader;
 
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(30);
 

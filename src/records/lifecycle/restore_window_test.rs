@@ -1,10 +1,10 @@
+use milepost_cluster::metadata::SegmentId;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use milepost_test_support::golden;
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
 
 use super::*;
 use crate::lifecycle::last_cycle::LastCycle;
-use crate::metadata::SegmentId;
-use crate::types::{BrokerEpoch, BrokerId, ObjectId};
 
 fn cycle() -> Cycle {
     let (broker, epoch) = (BrokerId(1), BrokerEpoch(7));

@@ -7,25 +7,25 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use milepost_base::rpc::RpcResponse;
+use milepost_base::runtime::spawn_blocking;
+use milepost_base::simulated;
+use milepost_cluster::dynamic_config::{CleanupPolicy, ConfigResolver, StaticBrokerConfigs};
+use milepost_cluster::metadata::{Cluster, Topic};
+use milepost_cluster::replica::{LocalShard, LocalShards};
+use milepost_shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
+use milepost_storage::ObjectStore;
+use milepost_types::{FormatLevel, Offset, Partition, ShardId, Timestamp, TopicId};
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::commit::Sequencers;
-use crate::dynamic_config::{CleanupPolicy, ConfigResolver, StaticBrokerConfigs};
 use crate::lifecycle::future_times::limit_append_times;
 use crate::lifecycle::metrics::RetentionMetrics;
 use crate::lifecycle::retention_lookups::RetentionLookups;
 use crate::lifecycle::store_clock::StoreClock;
 use crate::lifecycle::stored_times::StoredTimes;
 use crate::lifecycle::topic_configs::TopicConfigs;
-use crate::metadata::{Cluster, Topic};
-use crate::replica::{LocalShard, LocalShards};
-use crate::rpc::RpcResponse;
-use crate::runtime::spawn_blocking;
-use crate::shard::{BatchPointer, PartitionState, ShardEntry, ShardState, Slot, Writer};
-use crate::simulated;
-use crate::storage::ObjectStore;
-use crate::types::{FormatLevel, Offset, Partition, ShardId, Timestamp, TopicId};
 
 /// The most partitions of one log entry.
 pub const PARTITIONS_MAX: usize = 1024;
@@ -120,7 +120,7 @@ pub(super) struct PartitionCheck {
 pub(super) type PartitionChecks = HashMap<Partition, PartitionCheck>;
 
 /// Checks the partitions of the shards that this broker leads, for ever.
-pub(crate) async fn apply_retention(
+pub async fn apply_retention(
     cluster: Cluster,
     shards: Arc<LocalShards>,
     sequencers: Arc<Sequencers>,
@@ -265,9 +265,10 @@ async fn advance_log_starts(
 
 #[cfg(test)]
 mod tests {
+    use milepost_shard::{BatchMetadata, BrokerFence, CreatePartitions, ObjectAppend, PartitionBatches};
+    use milepost_types::{BrokerEpoch, BrokerId, ObjectId};
+
     use super::*;
-    use crate::shard::{BatchMetadata, BrokerFence, CreatePartitions, ObjectAppend, PartitionBatches};
-    use crate::types::{BrokerEpoch, BrokerId, ObjectId};
 
     /// One partition with a record per object, at the timestamps 100, 200, ... and 10 B each.
     fn state(records: u64, settled: u64) -> ShardState {

@@ -8,28 +8,28 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use milepost_base::runtime::spawn_blocking;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
+use milepost_cluster::metadata::Topic;
+use milepost_cluster::replica::LocalShards;
+use milepost_shard::{BatchPointer, PartitionState, ShardState};
+use milepost_storage::{ObjectPaths, ObjectStore, retry};
+use milepost_types::{ObjectId, Offset, ShardId, Slot, Timestamp, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::cache::Cache;
-use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
 use crate::fetch::load_index;
 use crate::lifecycle::future_times::{future_after, newest_create_time};
 use crate::lifecycle::publisher::ObjectPublisher;
 use crate::lifecycle::retention::{PartitionCheck, PartitionChecks};
 use crate::lifecycle::topic_configs::TopicConfigs;
-use crate::metadata::Topic;
-use crate::replica::LocalShards;
-use crate::runtime::spawn_blocking;
-use crate::shard::{BatchPointer, PartitionState, ShardState};
-use crate::storage::{ObjectPaths, ObjectStore, retry};
-use crate::types::{ObjectId, Offset, ShardId, Slot, Timestamp, TopicId};
 
 /// After this time a check sends no more requests. The next check continues.
 const CHECK_TIME: Duration = Duration::from_secs(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) struct RetentionLookups {
+pub struct RetentionLookups {
     store: Arc<dyn ObjectStore>,
     paths: ObjectPaths,
     cache: Cache,

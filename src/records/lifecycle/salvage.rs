@@ -1,12 +1,12 @@
 //! Separates the intact batches of a damaged block from the rest. Pure.
 
 use bytes::{Buf, BufMut, Bytes};
+use milepost_shard::BatchPointer;
+use milepost_types::{ObjectId, Offset};
+use milepost_wire::batch::{BatchHeader, BatchPrefix, HEADER_BYTES, check_crc};
 
-use crate::batch::{BatchHeader, BatchPrefix, HEADER_BYTES, check_crc};
 use crate::fetch::{Block, PlacedBatch, check_block, prefixes_crc32c, split_batches};
 use crate::lifecycle::extent_builder::LoadedBlock;
-use crate::shard::BatchPointer;
-use crate::types::{ObjectId, Offset};
 
 /// After base offset and length.
 const EPOCH_START: usize = 12;

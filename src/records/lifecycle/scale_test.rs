@@ -9,7 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use milepost_cluster::metadata::{RootState, sample};
 use milepost_raft::RaftConfig;
+use milepost_shard::{
+    BatchMetadata, BrokerFence, CreatePartitions, EntryOutcome, Extent, ObjectAppend, PartitionBatches,
+    ReplacePointers, ShardEntry, ShardState,
+};
+use milepost_storage::{ListedObject, ObjectPaths};
+use milepost_types::varint::VarintReader;
+use milepost_types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, Slot, Timestamp, TopicId};
 
 use super::compaction_planner::{RunningOffsets, first_write_ahead, next_window};
 use super::cost_budget::POINTERS_REGARDLESS_OF_COST;
@@ -19,14 +27,6 @@ use super::referenced_objects::{ObjectBitmap, ReferencedObjects};
 use super::shard_compactor::{has_room, window_size, write_ahead_pointers};
 use super::workers::{Assignment, Workers};
 use super::{CompactionInput, CompactionJob, CostBudget, PlannerInput, RetentionPolicy, concurrent_jobs, erasure_plan};
-use crate::metadata::{RootState, sample};
-use crate::shard::{
-    BatchMetadata, BrokerFence, CreatePartitions, EntryOutcome, Extent, ObjectAppend, PartitionBatches,
-    ReplacePointers, ShardEntry, ShardState,
-};
-use crate::storage::{ListedObject, ObjectPaths};
-use crate::types::varint::VarintReader;
-use crate::types::{BrokerEpoch, BrokerId, ByteRange, ObjectId, ObjectKind, Slot, Timestamp, TopicId};
 
 const PARTITIONS: u32 = 240;
 const BROKERS: u64 = 6;

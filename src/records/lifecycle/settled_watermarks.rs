@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
+use milepost_base::rpc::{self, LeaderError, RpcResponse};
+use milepost_base::simulated::has_mutant;
+use milepost_cluster::metadata::{BrokerRegistration, Cluster, RootState};
+use milepost_cluster::replica::{LeaderCandidates, LocalShards};
 use milepost_raft::COMMIT_TIME_MAX;
+use milepost_shard::{BrokerFence, ShardEntry};
+use milepost_types::varint::{self, MalformedBytes, VarintReader};
+use milepost_types::{BrokerEpoch, BrokerId, ShardId};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use crate::commit::{SettledTracker, with_shard};
-use crate::metadata::{BrokerRegistration, Cluster, RootState};
-use crate::replica::{LeaderCandidates, LocalShards};
-use crate::rpc::{self, LeaderError, RpcResponse};
-use crate::shard::{BrokerFence, ShardEntry};
-use crate::simulated::has_mutant;
-use crate::types::varint::{self, MalformedBytes, VarintReader};
-use crate::types::{BrokerEpoch, BrokerId, ShardId};
 
 /// Short, because the watermarks of the other brokers wait for it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -214,10 +214,10 @@ impl SettledWatermarks {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::{RegistrationRequest, RootEntry, sample};
     use tokio::time::advance;
 
     use super::*;
-    use crate::metadata::{RegistrationRequest, RootEntry, sample};
 
     #[tokio::test(start_paused = true)]
     async fn the_time_without_a_contact_begins_again_with_each_epoch() {

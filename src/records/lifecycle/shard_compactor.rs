@@ -8,6 +8,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::{FuturesOrdered, StreamExt};
+use milepost_base::runtime::{in_own_task, now_ms, spawn_blocking};
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::{ShardState, Slot};
+use milepost_types::{ShardId, with_causes};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
@@ -25,10 +29,6 @@ use crate::lifecycle::publisher::{PublishError, StoredExtents};
 use crate::lifecycle::retention::RetentionPolicies;
 use crate::lifecycle::skipped_offsets::SkippedOffsets;
 use crate::lifecycle::workers::Assignment;
-use crate::replica::LocalShard;
-use crate::runtime::{in_own_task, now_ms, spawn_blocking};
-use crate::shard::{ShardState, Slot};
-use crate::types::{ShardId, with_causes};
 
 /// Planning of merges takes at most this part of a core, and so does that of windows while none is due.
 const PLANNING_SHARE: u32 = 20;
@@ -58,7 +58,7 @@ pub(super) struct ShardCompactor {
 struct Windows {
     /// The oldest first.
     unpublished: VecDeque<CompactionJob>,
-    /// Since when there have been pointers for the next window, and [`Cache::added_bytes`](crate::cache::Cache) then.
+    /// Since when there have been pointers for the next window, and [`Cache::added_bytes`](milepost_cluster::cache::Cache) then.
     waiting_since: Option<(Instant, u64)>,
 }
 

@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use milepost_shard::PartitionState;
+use milepost_types::{Offset, Slot};
 use tokio::time::Instant;
 
 use crate::lifecycle::compaction_planner::{CompactionInput, first_write_ahead};
-use crate::shard::PartitionState;
-use crate::types::{Offset, Slot};
 
 /// Skipped inputs are tried again after this many times `compaction_delay_max`. An attempt takes the partition's place in a
 /// window, so there must be time for windows in between.
@@ -18,7 +18,7 @@ const RETRY_DELAYS: u32 = 3;
 
 /// For each partition, the end of the latest skipped input, and the time of its failure.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SkippedOffsets(HashMap<Slot, (Offset, Instant)>);
+pub struct SkippedOffsets(HashMap<Slot, (Offset, Instant)>);
 
 impl SkippedOffsets {
     /// Markers at the end of the input are left to the next extent. Between two extents they would start no job, and hold

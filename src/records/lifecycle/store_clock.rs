@@ -1,10 +1,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use milepost_storage::{ObjectStore, StorageError, retry};
+use milepost_types::Timestamp;
 use tokio::time::Instant;
 use tracing::warn;
-
-use crate::storage::{ObjectStore, StorageError, retry};
-use crate::types::Timestamp;
 
 /// The store's clock may differ this much from the monotonic clock between two readings.
 const JUMP_MAX: Duration = Duration::from_secs(60);

@@ -6,9 +6,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use milepost_types::{Offset, Partition};
 use tokio::time::Instant;
-
-use crate::types::{Offset, Partition};
 
 /// For each partition, times with the high watermark at that time, oldest first. At most one is older than the last `age`.
 #[derive(Default)]
@@ -33,8 +32,9 @@ impl StoredTimes {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[test]
     fn records_are_as_old_as_the_first_sample_that_has_them() {

@@ -6,17 +6,17 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures::StreamExt;
 use futures::future::join_all;
+use milepost_base::simulated::limit;
+use milepost_storage::store_requests::list_with_retries;
+use milepost_storage::{
+    BucketRef, ListedObject, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, buckets,
+    delete_with_retries,
+};
+use milepost_types::ObjectId;
 use tracing::info;
 
 use crate::lifecycle::metrics::GarbageCollectorMetrics;
 use crate::lifecycle::referenced_objects::ReferencedObjects;
-use crate::simulated::limit;
-use crate::storage::store_requests::list_with_retries;
-use crate::storage::{
-    BucketRef, ListedObject, ObjectKey, ObjectName, ObjectPaths, ObjectStore, StorageError, buckets,
-    delete_with_retries,
-};
-use crate::types::ObjectId;
 
 /// A bucket gets no more requests in this pass after so many in a row had no result. Each may take minutes.
 const FAILURES_IN_A_ROW_MAX: u32 = 3;

@@ -2,13 +2,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
+use milepost_storage::fault::StoreOperation::{Delete, List};
+use milepost_storage::fault::{FaultyStore, StoreFault};
+use milepost_storage::zonal::ZoneBucket;
+use milepost_storage::{ClassRouter, InMemoryStore, KeyPrefix, PAGE_KEYS_MAX, ZonalStore};
+use milepost_types::{ObjectKind, StorageClass};
 
 use super::*;
-use crate::storage::fault::StoreOperation::{Delete, List};
-use crate::storage::fault::{FaultyStore, StoreFault};
-use crate::storage::zonal::ZoneBucket;
-use crate::storage::{ClassRouter, InMemoryStore, KeyPrefix, PAGE_KEYS_MAX, ZonalStore};
-use crate::types::{ObjectKind, StorageClass};
 
 fn paths() -> ObjectPaths {
     ObjectPaths::new("cluster", 1).unwrap()

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
-use crate::metadata::{Cluster, ConfigResourceId, RootState, Topic};
-use crate::shard::Writer;
-use crate::types::TopicId;
+use milepost_cluster::dynamic_config::{ConfigResolver, StaticBrokerConfigs};
+use milepost_cluster::metadata::{Cluster, ConfigResourceId, RootState, Topic};
+use milepost_shard::Writer;
+use milepost_types::TopicId;
 
 type ByTopic<T> = Arc<HashMap<TopicId, T>>;
 

@@ -3,12 +3,12 @@
 //! The extent keeps its range of offsets, and has a gap at its start, like one after log cleaning.
 
 use bytes::Bytes;
+use milepost_types::Offset;
+use milepost_wire::batch::{BatchError, Codec, StoredBatch, StreamedRecords};
 
-use crate::batch::{BatchError, Codec, StoredBatch, StreamedRecords};
 use crate::lifecycle::cleaner::INFLATED_BYTES_MAX;
 use crate::lifecycle::compacted_object::LoadedInput;
 use crate::lifecycle::log_cleaner::GROWTH_BYTES_MAX;
-use crate::types::Offset;
 
 /// The log start offset of a partition.
 #[derive(Debug, Clone, Copy)]

@@ -1,13 +1,13 @@
+use milepost_shard::{AbortedTxn, BatchPointer};
+use milepost_types::{FormatLevel, LeaderEpoch, ObjectId, Partition, ShardId, Slot, TopicId};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch, write_crc};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::batch::build::{BatchOptions, NewRecord, batch, write_crc};
 use crate::fetch::{Block, check_block, read_index, split_extent};
 use crate::lifecycle::compaction_planner::CompactionInput;
 use crate::lifecycle::extent_builder::{LoadedBlock, build_extent};
-use crate::shard::{AbortedTxn, BatchPointer};
-use crate::types::{FormatLevel, LeaderEpoch, ObjectId, Partition, ShardId, Slot, TopicId};
 
 /// A batch of `count` records, of which log cleaning has left those in the bit set `kept`.
 fn stored_batch(base: i64, count: i64, kept: u8, codec: Codec) -> Bytes {
@@ -116,7 +116,7 @@ fn an_aborted_transaction_leaves_the_index_with_its_marker() {
 #[test]
 fn a_block_that_cannot_be_decoded_stays_as_it_is() {
     let mut invalid = stored_batch(2, 3, u8::MAX, Codec::None).to_vec();
-    invalid[crate::batch::HEADER_BYTES] = 0x7e;
+    invalid[milepost_wire::batch::HEADER_BYTES] = 0x7e;
     write_crc(&mut invalid);
     let (deleted, invalid) = (stored_batch(0, 2, u8::MAX, Codec::None), Bytes::from(invalid));
     let mut input =

@@ -7,12 +7,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milepost_cluster::metadata::RootState;
+use milepost_types::{BrokerId, FormatLevel};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::lifecycle::compaction_planner::CompactionJob;
-use crate::metadata::RootState;
-use crate::types::{BrokerId, FormatLevel};
 
 /// A broker without a zone shares its cache with no other.
 type Zone = Result<String, BrokerId>;

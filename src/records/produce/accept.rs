@@ -5,15 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_base::metrics::{ProduceStage, RequestTrace};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::dynamic_config::TopicClass;
+use milepost_cluster::metadata::Standing;
+use milepost_cluster::metadata::{Topic, is_internal, slice_of};
+use milepost_security::{Operation, Permissions};
+use milepost_shard::{CommitResult, Slot};
+use milepost_types::{MemoryPermit, Offset, Partition, ShardId};
+use milepost_wire::batch::ValidBatch;
+use milepost_wire::protocol::produce::{ProducePartition, ProduceRequest};
+use milepost_wire::protocol::{ErrorCode, TopicRef};
+use milepost_wire::server::yield_after_long_poll;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::batch::ValidBatch;
 use crate::commit::{Attempt, CommitError, PartitionAttempt, SlotError};
-use crate::dynamic_config::TopicClass;
 use crate::ingest::RELAXED_WAIT_MAX;
-use crate::metadata::Standing;
-use crate::metadata::{Topic, is_internal, slice_of};
-use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::failure::ProduceFailure;
 use crate::produce::gaps::{SequencedBatch, starts_new_epoch};
 use crate::produce::recompress::{RecompressError, RecompressionMemory};
@@ -23,13 +30,6 @@ use crate::produce::submit::{AdmissionLimit, PendingResults};
 use crate::produce::topic_config::TopicProduceConfig;
 use crate::produce::verify::is_transaction_denied;
 use crate::produce::{NO_TIMEOUT, ProduceFrame, ProduceService, ProducingClient, REFUSAL_CHECK_INTERVAL, error_codes};
-use crate::protocol::produce::{ProducePartition, ProduceRequest};
-use crate::protocol::{ErrorCode, TopicRef};
-use crate::runtime::now_ms;
-use crate::security::{Operation, Permissions};
-use crate::server::yield_after_long_poll;
-use crate::shard::{CommitResult, Slot};
-use crate::types::{MemoryPermit, Offset, Partition, ShardId};
 use crate::upload::{Admission, FailedSequences, producer_sequence};
 
 /// The shortest wait for commit results. Applies if the timeout of the request is shorter, for example zero. Batches of

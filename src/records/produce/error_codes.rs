@@ -1,10 +1,11 @@
 //! Kafka's error code for each failure of a batch. A retriable failure has a code that the Java client, librdkafka and
 //! franz-go all retry.
 
-use crate::batch::BatchError;
+use milepost_shard::Rejection;
+use milepost_wire::batch::BatchError;
+use milepost_wire::protocol::ErrorCode;
+
 use crate::commit::{CommitError, SlotError};
-use crate::protocol::ErrorCode;
-use crate::shard::Rejection;
 
 /// The first Produce version whose clients support TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_SINCE: i16 = 11;
@@ -32,7 +33,7 @@ pub(crate) fn slot_error_code(e: SlotError) -> ErrorCode {
 }
 
 /// `unverified`: the transaction coordinator did not verify the batch's transaction.
-pub(crate) fn rejection_error_code(rejection: Rejection, unverified: bool) -> ErrorCode {
+pub fn rejection_error_code(rejection: Rejection, unverified: bool) -> ErrorCode {
     match rejection {
         // Retriable: for the next attempt, the coordinator verifies the transaction.
         Rejection::InvalidTxnState if unverified => ErrorCode::NotEnoughReplicas,

@@ -1,10 +1,11 @@
-use crate::batch::{BatchError, BatchRules};
+use milepost_cluster::metadata::{StateFull, StateKind};
+use milepost_shard::Rejection;
+use milepost_types::Timestamp;
+use milepost_wire::batch::{BatchError, BatchRules};
+use milepost_wire::protocol::ErrorCode;
+
 use crate::commit::CommitError;
-use crate::metadata::{StateFull, StateKind};
 use crate::produce::error_codes;
-use crate::protocol::ErrorCode;
-use crate::shard::Rejection;
-use crate::types::Timestamp;
 
 /// The error of a partition, from validation or commit.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Decides whether an object may share the frame of a request.
 
-use crate::storage::layout::SHARED_SLICE_BYTES_MIN;
-use crate::types::MemoryPermit;
+use milepost_storage::layout::SHARED_SLICE_BYTES_MIN;
+use milepost_types::MemoryPermit;
+
 use crate::upload::PendingBatch;
 
 /// An object shares a buffer only if the bytes that it does not need are at most one in this many.
@@ -43,12 +44,12 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use milepost_types::{Partition, ShardId, Slot, TopicId};
+    use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+    use milepost_wire::batch::{BatchRules, validate};
 
     use super::*;
-    use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::batch::{BatchRules, validate};
     use crate::commit::{CommitResultSender, InFlightBarrier};
-    use crate::types::{Partition, ShardId, Slot, TopicId};
     use crate::upload::assemble;
 
     /// Builds an object from a frame with `other_bytes` and batches with values of these lengths. Returns whether the object

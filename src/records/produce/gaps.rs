@@ -11,9 +11,10 @@
 //!
 //! Other clients get the error of Kafka. For librdkafka, UNKNOWN_PRODUCER_ID can be fatal.
 
-use crate::protocol::ErrorCode;
-use crate::shard::{ProducerSequence, Rejection};
-use crate::types::Partition;
+use milepost_shard::{ProducerSequence, Rejection};
+use milepost_types::Partition;
+use milepost_wire::protocol::ErrorCode;
+
 use crate::upload::FailedSequences;
 
 /// Produce version 9 came with Java 2.8. Only since 2.5 does it start a new epoch by itself (KIP-360).

@@ -3,7 +3,7 @@
 //! - **In**: a Produce request of versions 3 to 13.
 //! - **Out**: valid batches to ingest; one result per partition to the client.
 //! - **Promises**: every batch is validated before it is stored (ingest accepts only
-//!   [`ValidBatch`](crate::batch::ValidBatch)). `acks=1` means the same as `acks=all`: the batch is durable, and
+//!   [`ValidBatch`](milepost_wire::batch::ValidBatch)). `acks=1` means the same as `acks=all`: the batch is durable, and
 //!   its shard has applied the pointer. Only topics with `milepost.acks.early` acknowledge before that. A transactional batch
 //!   is accepted after its transaction was verified ([`VerifyTransaction`]). A batch of a strict topic is acknowledged
 //!   when the log archive has its offset. A request with `acks=0` has no timeout: while its batches cannot be stored, its
@@ -14,7 +14,7 @@
 //!   that wait for the log archive.
 
 mod accept;
-pub(crate) mod error_codes;
+pub mod error_codes;
 mod failure;
 mod frame;
 mod gaps;
@@ -31,17 +31,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use milepost_base::metrics::RequestTrace;
+use milepost_cluster::metadata::{Cluster, RootState};
+use milepost_cluster::replica::LocalShards;
+use milepost_security::Permissions;
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::{ErrorCode, ProtocolError, produce};
+use milepost_wire::server::ConnectionState;
 use tokio::time::Instant;
 
-use crate::batch::BufList;
 use crate::commit::{Attempt, CommitLanes, InFlightBarrier, SlotResolver, TxnMarkerClient};
 use crate::ingest::{Ingest, TopicPaths};
-use crate::metadata::{Cluster, RootState};
-use crate::metrics::RequestTrace;
-use crate::protocol::{ErrorCode, ProtocolError, produce};
-use crate::replica::LocalShards;
-use crate::security::Permissions;
-use crate::server::ConnectionState;
 use crate::upload::FailedSequences;
 
 pub use frame::ProduceFrame;
@@ -62,7 +62,7 @@ pub struct ProduceService {
     pub cluster: Cluster,
     pub slots: Arc<SlotResolver>,
     pub ingest: Ingest,
-    pub(crate) paths: TopicPaths,
+    pub paths: TopicPaths,
     pub failed_sequences: Arc<FailedSequences>,
     pub lanes: Arc<CommitLanes>,
     /// The requests with batches that are still waiting for their commit results.
@@ -75,7 +75,7 @@ pub struct ProduceService {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct ProducingClient<'a> {
+pub struct ProducingClient<'a> {
     pub permissions: &'a Permissions,
     pub state: &'a ConnectionState,
     pub zone: &'a (dyn Fn(&RootState) -> Option<String> + Sync),
@@ -129,7 +129,7 @@ impl ProduceService {
         .await
     }
 
-    pub(crate) async fn start_for(
+    pub async fn start_for(
         self: &Arc<Self>,
         client: ProducingClient<'_>,
         version: i16,

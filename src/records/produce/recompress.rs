@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use milepost_base::metrics::MemoryUsage;
+use milepost_base::runtime;
+use milepost_wire::batch::{BatchError, BatchHeader, BatchRules, Codec, Compression, ValidBatch, validate};
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::batch::{BatchError, BatchHeader, BatchRules, Codec, Compression, ValidBatch, validate};
-use crate::metrics::MemoryUsage;
 use crate::produce::error_codes;
-use crate::protocol::ErrorCode;
-use crate::runtime;
 
 /// Partitions that are recompressed concurrently. Each may need hundreds of megabytes for a short time.
 const CONCURRENT_MAX: usize = 2;
@@ -160,8 +160,9 @@ impl Recompressor {
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+
     use super::*;
-    use crate::batch::build::{BatchOptions, NewRecord, batch};
 
     const UNCOMPRESSED: Compression = Compression { codec: Codec::None, level: 0 };
 

@@ -4,12 +4,12 @@ use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
+use milepost_cluster::metadata::Topic;
+use milepost_types::{Offset, Timestamp};
+use milepost_wire::batch::BufList;
+use milepost_wire::protocol::{self, ErrorCode, ProtocolError, StrBytes, TopicRef};
 
-use crate::batch::BufList;
-use crate::metadata::Topic;
 use crate::produce::failure::{ProduceFailure, RecordErrors};
-use crate::protocol::{self, ErrorCode, ProtocolError, StrBytes, TopicRef};
-use crate::types::{Offset, Timestamp};
 
 pub(super) struct TopicProduceResult {
     pub topic: TopicRef,
@@ -77,8 +77,9 @@ fn partition_response(version: i16, result: PartitionProduceResult) -> Partition
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[test]
     fn every_version_can_encode_success_and_failure() {

@@ -1,10 +1,11 @@
 //! Rejects records without an allowed schema id.
 
-use crate::batch::ValidBatch;
-use crate::dynamic_config::schema_ids::SCHEMA_IDS;
+use milepost_cluster::dynamic_config::schema_ids::SCHEMA_IDS;
+use milepost_wire::batch::ValidBatch;
+use milepost_wire::protocol::ErrorCode;
+
 use crate::produce::error_codes::batch_error_code;
 use crate::produce::failure::{ProduceFailure, RecordErrors};
-use crate::protocol::ErrorCode;
 
 /// Decompresses the batches, up to `bytes_max` each.
 pub(super) fn check_schema_ids(

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use milepost_cluster::metadata::Cluster;
+use milepost_types::ShardId;
+use milepost_wire::protocol::{ErrorCode, StrBytes, TopicRef};
 use tokio::time::{Instant, timeout_at};
 
 use crate::ingest::StrictMemory;
-use crate::metadata::Cluster;
 use crate::produce::failure::{ProduceFailure, RecordErrors};
 use crate::produce::response::{PartitionProduceResult, TopicProduceResult};
-use crate::protocol::{ErrorCode, StrBytes, TopicRef};
-use crate::types::ShardId;
 
 const NOT_ARCHIVED: &str = "The records were appended, but the log archive did not get them in time.";
 

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milepost_base::metrics::{ProduceStage, RequestTrace};
+use milepost_cluster::dynamic_config::TopicClass;
+use milepost_cluster::metadata::slice_of;
+use milepost_storage::UploadKind;
+use milepost_types::{MemoryPermit, Partition, ShardId, StorageClass};
+use milepost_wire::batch::ValidBatch;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{Instant, sleep_until};
 
-use crate::batch::ValidBatch;
 use crate::commit::{Attempt, CommitError, CommitResultReceiver, CommitResultSender, InFlightGuard, PartitionAttempt};
-use crate::dynamic_config::TopicClass;
 use crate::ingest::{ChosenRoutes, IngestCall, Route, Ticket, TopicLoad};
-use crate::metadata::slice_of;
-use crate::metrics::{ProduceStage, RequestTrace};
 use crate::produce::accept::AcceptedPartition;
 use crate::produce::failure::ProduceFailure;
 use crate::produce::gaps::SequencedBatch;
 use crate::produce::verify::{TransactionMembership, TransactionMemberships};
 use crate::produce::{ProduceFrame, ProduceService, ProducingClient};
-use crate::protocol::ErrorCode;
-use crate::storage::UploadKind;
-use crate::types::{MemoryPermit, Partition, ShardId, StorageClass};
 use crate::upload::{ChunkCall, PendingBatch, producer_sequence};
 
 type Checked = Result<AcceptedPartition, ProduceFailure>;

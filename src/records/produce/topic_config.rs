@@ -1,12 +1,14 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::batch::{BatchRules, Codec, Compression, records};
-use crate::dynamic_config::schema_ids::{self, SCHEMA_IDS};
-use crate::dynamic_config::{CleanupPolicy, ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, topic_class};
-use crate::metadata::{MirrorState, MirrorTopic, RootState, Topic};
-use crate::protocol::ErrorCode;
-use crate::types::{BrokerId, Timestamp, TopicId};
+use milepost_cluster::dynamic_config::schema_ids::{self, SCHEMA_IDS};
+use milepost_cluster::dynamic_config::{
+    CleanupPolicy, ConfigResolver, LATENCY, StaticBrokerConfigs, TopicClass, topic_class,
+};
+use milepost_cluster::metadata::{MirrorState, MirrorTopic, RootState, Topic};
+use milepost_types::{BrokerId, Timestamp, TopicId};
+use milepost_wire::batch::{BatchRules, Codec, Compression, records};
+use milepost_wire::protocol::ErrorCode;
 
 /// First Produce version that allows zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
@@ -128,9 +130,10 @@ fn compression(compression_type: &str, level: impl Fn(&str) -> i32) -> Option<Co
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::{ConfigResourceId, Configs, NewTopic, RootEntry};
+    use milepost_types::NodeId;
+
     use super::*;
-    use crate::metadata::{ConfigResourceId, Configs, NewTopic, RootEntry};
-    use crate::types::NodeId;
 
     fn view_with_topic(configs: &[(&str, &str)]) -> Arc<RootState> {
         let mut view = RootState::default();

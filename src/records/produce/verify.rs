@@ -4,21 +4,21 @@
 use std::collections::HashMap;
 
 use async_trait::async_trait;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_shard::BatchTransaction;
+use milepost_types::{Partition, Producer};
+use milepost_wire::batch::BatchHeader;
+use milepost_wire::protocol::ErrorCode;
+use milepost_wire::protocol::produce::ProduceRequest;
 
-use crate::batch::BatchHeader;
 use crate::produce::accept::AcceptedPartition;
 use crate::produce::{ProduceService, error_codes};
-use crate::protocol::ErrorCode;
-use crate::protocol::produce::ProduceRequest;
-use crate::security::{Operation, Permissions, Resource};
-use crate::shard::BatchTransaction;
-use crate::types::{Partition, Producer};
 
 /// First Produce version that adds its partitions to the transaction implicitly (KIP-890, transaction version 2).
 const ADDS_PARTITIONS_SINCE: i16 = 12;
 
 /// Verifies transactions at their coordinators. Implemented by
-/// [`TransactionVerifier`](crate::coordinator::transaction::TransactionVerifier); this module must not import
+/// [`TransactionVerifier`](milepost_coordinator::transaction::TransactionVerifier); this module must not import
 /// coordinators.
 #[async_trait]
 pub trait VerifyTransaction: Send + Sync {
@@ -137,11 +137,12 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::sync::Arc;
 
+    use milepost_security::{AclStore, Authorizer, AuthorizerMode, Caller, Principal};
+    use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+    use milepost_wire::protocol::produce::{ProducePartition, ProduceTopic};
+    use milepost_wire::protocol::{StrBytes, TopicRef};
+
     use super::*;
-    use crate::batch::build::{BatchOptions, NewRecord, batch};
-    use crate::protocol::produce::{ProducePartition, ProduceTopic};
-    use crate::protocol::{StrBytes, TopicRef};
-    use crate::security::{AclStore, Authorizer, AuthorizerMode, Caller, Principal};
 
     #[test]
     fn a_transactional_id_needs_permission_if_any_batch_is_transactional() {

@@ -1,17 +1,17 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use milepost_shard::{BatchMetadata, PartitionBatches, ProducerSequence};
+use milepost_storage::layout::{LayoutError, ObjectBuilder, SHARED_SLICE_BYTES_MIN, Seal, Section, SectionContents};
+use milepost_storage::{CONCAT_BYTES_MIN, ChunkedBytes, concat_crc32c, crc32c};
+use milepost_types::{Partition, ShardId, Slot, Timestamp, TopicId};
+use milepost_wire::batch::{BatchPrefix, CRC_START};
 
-use crate::batch::{BatchPrefix, CRC_START};
 use crate::commit::CommitResultSender;
-use crate::shard::{BatchMetadata, PartitionBatches, ProducerSequence};
-use crate::storage::layout::{LayoutError, ObjectBuilder, SHARED_SLICE_BYTES_MIN, Seal, Section, SectionContents};
-use crate::storage::{CONCAT_BYTES_MIN, ChunkedBytes, concat_crc32c, crc32c};
-use crate::types::{Partition, ShardId, Slot, Timestamp, TopicId};
 use crate::upload::PendingBatch;
 
 /// The bytes of an object, and its batches by shard.
-pub(crate) struct AssembledObject {
+pub struct AssembledObject {
     pub bytes: ChunkedBytes,
     /// The topic and the length of each section.
     pub topics: Vec<(TopicId, u64)>,
@@ -20,7 +20,7 @@ pub(crate) struct AssembledObject {
 
 /// The batches of one object for one shard.
 #[derive(Default)]
-pub(crate) struct ShardBatches {
+pub struct ShardBatches {
     pub parts: Vec<PartitionBatches>,
     /// The partition of each element of `parts`.
     partitions: Vec<Partition>,
@@ -42,7 +42,7 @@ struct PartitionGroup {
 
 /// Combines the verified CRCs of adjacent batches into one checksum. Returns `None` for small batches, because reading their
 /// bytes again is faster.
-pub(crate) fn crc32c_of_batches(batches: &[BatchPrefix]) -> Option<u32> {
+pub fn crc32c_of_batches(batches: &[BatchPrefix]) -> Option<u32> {
     let bytes: usize = batches.iter().map(BatchPrefix::total_len).sum();
     let parts = batches.iter().flat_map(|prefix| {
         [(crc32c(&prefix.0), CRC_START as u64), (prefix.crc(), (prefix.total_len() - CRC_START) as u64)]
@@ -55,7 +55,7 @@ pub(crate) fn crc32c_of_batches(batches: &[BatchPrefix]) -> Option<u32> {
 ///
 /// # Errors
 /// The batches exceed the limits of the format, because the buffer was sealed too late.
-pub(crate) fn assemble(
+pub fn assemble(
     pending: Vec<PendingBatch>,
     seal: Option<Seal>,
 ) -> Result<AssembledObject, (LayoutError, Vec<CommitResultSender>)> {
@@ -174,9 +174,10 @@ fn by_shard(groups: impl Iterator<Item = PartitionGroup>, sections: &[Section]) 
 mod tests {
     use std::sync::Arc;
 
+    use milepost_types::Producer;
+
     use super::*;
     use crate::commit::InFlightBarrier;
-    use crate::types::Producer;
 
     fn batch(producer: i64, len: u32) -> BatchMetadata {
         let producer = Producer { id: producer, epoch: 0 };

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use milepost_base::metrics::{ProduceStage, RequestTrace};
+use milepost_cluster::journal::{Journal, OpenSegment};
+use milepost_storage::{ChunkedBytes, Durable, StorageError};
+use milepost_types::{ObjectId, StorageClass};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commit::ObjectInFlight;
-use crate::journal::{Journal, OpenSegment};
-use crate::metrics::{ProduceStage, RequestTrace};
-use crate::storage::{ChunkedBytes, Durable, StorageError};
-use crate::types::{ObjectId, StorageClass};
 use crate::upload::uploader::StoredObject;
 use crate::upload::{OBJECTS_IN_FLIGHT_MAX, PendingBatch, Uploader};
 
@@ -21,14 +21,14 @@ const CHUNK_INTERVAL: Duration = Duration::from_millis(25);
 const CHUNK_BYTES_ENOUGH: usize = 1 << 20;
 
 /// The batches of one request.
-pub(crate) struct ChunkCall {
+pub struct ChunkCall {
     pub batches: Vec<PendingBatch>,
     pub trace: Option<Arc<RequestTrace>>,
     /// The batches are on the journal for its price, and their producer keeps sending while it waits.
     pub may_wait: bool,
 }
 
-pub(crate) struct ChunkWriter {
+pub struct ChunkWriter {
     uploader: Uploader,
     journal: Arc<Journal>,
     object_bytes: usize,

@@ -3,10 +3,9 @@ use std::collections::hash_map::Entry;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use milepost_shard::ProducerSequence;
+use milepost_types::{Partition, Producer, sequence_distance};
 use tokio::time::Instant;
-
-use crate::shard::ProducerSequence;
-use crate::types::{Partition, Producer, sequence_distance};
 
 /// A failed sequence expires after this time: a producer that has continued through another broker may return.
 const FAILED_FOR: Duration = Duration::from_secs(30);
@@ -101,9 +100,10 @@ impl FailedSequences {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::Admission::{Admitted, Refused, Repeated};
     use super::*;
-    use crate::types::TopicId;
 
     const PARTITION: Partition = Partition { topic: TopicId::ZERO, index: 0 };
 

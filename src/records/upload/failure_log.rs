@@ -1,10 +1,9 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use milepost_storage::StorageError;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
-
-use crate::storage::StorageError;
 
 /// At most one failure is logged per interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);

@@ -3,7 +3,7 @@
 //! - **In**: [`SealedBuffer`]s, in order.
 //! - **Out**: one durable object per buffer, its bytes in the cache, and a submission of its batches to each shard.
 //! - **Promises**: batches are committed only after the store has acknowledged the object (a submission needs a
-//!   [`Durable`](crate::storage::Durable)). Uploads overlap, but objects are submitted in the order of their sequences.
+//!   [`Durable`](milepost_storage::Durable)). Uploads overlap, but objects are submitted in the order of their sequences.
 //!   A sequence is never used for two contents. A PUT that takes longer than most is repeated as another attempt, so
 //!   that a hanging PUT does not delay later objects.
 //! - **Never**: deletes an object; references an object after a failed upload (it remains an orphan for garbage
@@ -23,18 +23,19 @@ mod failure_log;
 mod uploader;
 
 pub use acceptance::Acceptance;
-#[cfg(test)]
-pub(crate) use assemble::assemble;
-pub(crate) use assemble::crc32c_of_batches;
-pub(crate) use chunks::{ChunkCall, ChunkWriter};
+pub use assemble::assemble;
+pub use assemble::crc32c_of_batches;
+pub use chunks::ChunkCall;
+pub use chunks::ChunkWriter;
 pub use failed_sequences::{Admission, FailedSequences};
 pub use failure_log::UploadFailureLog;
 pub use uploader::{SealedBuffer, UploadConfig, UploadCounters, UploadGuard, Uploader};
 
-use crate::batch::{BatchHeader, ValidBatch};
+use milepost_shard::{BatchTransaction, OBJECTS_REMEMBERED_MAX, ProducerSequence};
+use milepost_types::{MemoryPermit, Partition, ShardId, Slot};
+use milepost_wire::batch::{BatchHeader, ValidBatch};
+
 use crate::commit::CommitResultSender;
-use crate::shard::{BatchTransaction, OBJECTS_REMEMBERED_MAX, ProducerSequence};
-use crate::types::{MemoryPermit, Partition, ShardId, Slot};
 
 /// The most concurrent uploads. Only full objects use all of them, which a store with slow PUTs needs at high rates:
 /// with PUTs of 1.5 s they carry 1.9 GB/s. Usually the memory for requests is the lower limit.

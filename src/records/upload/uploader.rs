@@ -4,21 +4,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::stream::{FuturesOrdered, StreamExt};
+use milepost_base::metrics::{ProduceStage, RequestTrace};
+use milepost_cluster::cache::Cache;
+use milepost_cluster::controller::ServedBytes;
+use milepost_cluster::cost::ObjectAccess;
+use milepost_cluster::metadata::{Cluster, Standing};
+use milepost_shard::ProducerSequence;
+use milepost_storage::layout::Seal;
+use milepost_storage::{Durable, Hedger, ObjectPaths, ObjectStore, PutWindow, StorageError, Turn, UploadKind};
+use milepost_types::{BrokerEpoch, BrokerId, MemoryPermit, ObjectId, Partition, ShardId, StorageClass, Stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::error;
 
-use crate::cache::Cache;
 use crate::commit::{CommitError, CommitLanes, CommitResultSender, ObjectInFlight, SettledTracker, Submission};
-use crate::controller::ServedBytes;
-use crate::cost::ObjectAccess;
-use crate::metadata::{Cluster, Standing};
-use crate::metrics::{ProduceStage, RequestTrace};
-use crate::shard::ProducerSequence;
-use crate::storage::layout::Seal;
-use crate::storage::{Durable, Hedger, ObjectPaths, ObjectStore, PutWindow, StorageError, Turn, UploadKind};
-use crate::types::{BrokerEpoch, BrokerId, MemoryPermit, ObjectId, Partition, ShardId, StorageClass, Stream};
 use crate::upload::assemble::{AssembledObject, ShardBatches, assemble};
 use crate::upload::{Acceptance, FailedSequences, OBJECTS_IN_FLIGHT_MAX, PendingBatch, UPLOADS_MAX, UploadFailureLog};
 
@@ -123,7 +123,7 @@ type Uploaded = (StoredObject, Instant, OwnedSemaphorePermit);
 
 impl Uploader {
     /// Runs until the queue is closed and every object has been submitted.
-    pub(crate) async fn run(self, stream: Stream, mut buffers: mpsc::Receiver<SealedBuffer>) {
+    pub async fn run(self, stream: Stream, mut buffers: mpsc::Receiver<SealedBuffer>) {
         let this = Arc::new(self);
         let limits = [OBJECTS_IN_FLIGHT_MAX, UPLOADS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
         let mut uploads: FuturesOrdered<JoinHandle<Option<Uploaded>>> = FuturesOrdered::new();

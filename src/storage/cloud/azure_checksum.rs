@@ -7,8 +7,8 @@ use hyper::header::AUTHORIZATION;
 use object_store::azure::{AzureAuthorizer, AzureCredential};
 use object_store::client::HttpRequest;
 
-use crate::storage::ChunkedBytes;
-use crate::storage::cloud::client::Token;
+use crate::ChunkedBytes;
+use crate::cloud::client::Token;
 
 #[derive(Clone)]
 pub struct AzureChecksum {

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::FutureExt;
+use milepost_types::{input, with_causes};
 use object_store::azure::{AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
 use object_store::list::PaginatedListStore;
 use object_store::{CredentialProvider, RetryConfig};
 
-use crate::storage::StorageError;
-use crate::storage::cloud::service::CloudService;
-use crate::storage::cloud::{CloudConfig, Provider};
-use crate::storage::http::{CredentialsCache, HttpClient, Loaded};
-use crate::types::{input, with_causes};
+use crate::StorageError;
+use crate::cloud::service::CloudService;
+use crate::cloud::{CloudConfig, Provider};
+use crate::http::{CredentialsCache, HttpClient, Loaded};
 
 /// The library does not return the expiry of a token. Metadata servers return one until about four minutes before it.
 const RENEW_EVERY: Duration = Duration::from_secs(120);

@@ -21,17 +21,18 @@ use object_store::{Attribute, Error, GetOptions, GetResult, PutMode, PutOptions}
 
 use self::azure_checksum::AzureChecksum;
 pub use self::client::environment;
+use milepost_types::{ByteRange, with_causes};
+
 use self::client::{Client, Token, Variables};
 use self::service::Handling;
-use crate::storage::http::{
+use crate::http::{
     Attempt, ConnectOptions, CredentialsCache, ErrorResponse, HttpClient, Observed, check_stored, crc32c_to_store,
     date_of_error, find_cause, format_crc32c, header, last_position, one_line, parse_crc32c, read_object,
 };
-use crate::storage::{
+use crate::{
     ChunkedBytes, FailedKeys, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata,
     ObjectStore, PAGE_KEYS_MAX, StorageError, deletion, paths,
 };
-use crate::types::{ByteRange, with_causes};
 
 #[derive(Debug, Clone)]
 pub enum Provider {

@@ -10,8 +10,8 @@ use object_store::client::{
     self, HttpConnector, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 
-use crate::storage::cloud::azure_checksum::AzureChecksum;
-use crate::storage::http::{ErrorResponse, HttpClient, HttpError, header};
+use crate::cloud::azure_checksum::AzureChecksum;
+use crate::http::{ErrorResponse, HttpClient, HttpError, header};
 
 /// Limit for a response that is not an object. A page of the longest keys has 2 MB.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;

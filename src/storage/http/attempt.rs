@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, TryStreamExt};
+use milepost_types::{ByteRange, with_causes};
 
-use crate::storage::{ChunkedBytes, OBJECT_BYTES_MAX, ObjectKey, StorageError, crc32c, layout};
-use crate::types::{ByteRange, with_causes};
+use crate::{ChunkedBytes, OBJECT_BYTES_MAX, ObjectKey, StorageError, crc32c, layout};
 
 /// Limit for an attempt, in addition to the time for transferring its bytes.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);

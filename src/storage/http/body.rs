@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 
-use crate::storage::ChunkedBytes;
+use crate::ChunkedBytes;
 
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
@@ -82,7 +82,7 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::storage::http::{ConnectOptions, HttpClient};
+    use crate::http::{ConnectOptions, HttpClient};
 
     proptest! {
         #[test]

@@ -16,15 +16,15 @@ use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
+use milepost_base::tls::{intact_cas, system_cas};
+use milepost_types::with_causes;
 use rand::seq::SliceRandom;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tower_service::Service;
 
-use crate::storage::http::Observed;
-use crate::tls::{intact_cas, system_cas};
-use crate::types::with_causes;
+use crate::http::Observed;
 
 /// Includes the name lookup, the proxy and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -78,7 +78,7 @@ pub struct Connector {
 
 impl Connector {
     pub fn new(options: ConnectOptions, cas: RootCertStore) -> Connector {
-        let tls = ClientConfig::builder_with_provider(Arc::new(crate::tls::crypto_provider()));
+        let tls = ClientConfig::builder_with_provider(Arc::new(milepost_base::tls::crypto_provider()));
         let tls = tls.with_safe_default_protocol_versions().expect("ring supports them");
         let tls = Arc::new(tls.with_root_certificates(cas).with_no_client_auth());
         let mut tcp = HttpConnector::new_with_resolver(options.resolver);

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::storage::http::HttpClient;
+use crate::http::HttpClient;
 
 async fn listen(scheme: &str) -> (TcpListener, Uri) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -22,7 +22,7 @@ async fn a_handshake_may_take_more_than_a_second() {
     let mut cas = RootCertStore::empty();
     cas.add(issued.cert.der().clone()).unwrap();
     let key = issued.signing_key.serialize_der().try_into().unwrap();
-    let tls = ServerConfig::builder_with_provider(crate::tls::crypto_provider().into())
+    let tls = ServerConfig::builder_with_provider(milepost_base::tls::crypto_provider().into())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

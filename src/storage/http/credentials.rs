@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
+use milepost_types::with_causes;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::storage::StorageError;
-use crate::storage::http::{Attempt, ErrorResponse, HttpClient, HttpError, Observed, one_line};
-use crate::types::with_causes;
+use crate::StorageError;
+use crate::http::{Attempt, ErrorResponse, HttpClient, HttpError, Observed, one_line};
 
 const LOAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// The shortest time between two renewals.

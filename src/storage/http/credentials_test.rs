@@ -5,7 +5,7 @@ use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::*;
-use crate::storage::http::ConnectOptions;
+use crate::http::ConnectOptions;
 
 const RENEW_EVERY: Duration = Duration::from_secs(900);
 const SECOND: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ async fn requests_with_expired_credentials_wait_for_one_renewal() {
 
 #[tokio::test(start_paused = true)]
 async fn refused_credentials_are_renewed_and_retried_if_a_request_has_succeeded_before() {
-    let key = crate::storage::paths::absent_key();
+    let key = crate::paths::absent_key();
     for (status, code, is_retried) in [
         (400, "ExpiredToken", true),
         (400, "TokenRefreshRequired", true),

@@ -8,8 +8,8 @@ use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use aws_smithy_xml::decode::{Document, try_data};
 use hyper::HeaderMap;
 
-use crate::storage::StorageError;
-use crate::storage::http::{Attempt, HttpError, header};
+use crate::StorageError;
+use crate::http::{Attempt, HttpError, header};
 
 /// Longer texts of a server are cut.
 const TEXT_CHARS_MAX: usize = 500;

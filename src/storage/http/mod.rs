@@ -32,9 +32,10 @@ pub(super) use self::connect::ConnectOptions;
 use self::connect::Connector;
 pub(super) use self::credentials::{CredentialsCache, Loaded};
 pub(super) use self::errors::{ErrorResponse, date_of_error, find_cause, one_line};
-pub(crate) use self::observed::{BucketSetting, Observed};
-use crate::config::is_unprotected;
-use crate::storage::{ChunkedBytes, StorageError};
+pub use self::observed::{BucketSetting, Observed};
+use milepost_base::config::is_unprotected;
+
+use crate::{ChunkedBytes, StorageError};
 
 /// Number of idle connections kept open. More may be in use.
 const IDLE_CONNECTIONS_MAX: usize = 512;

@@ -7,8 +7,8 @@ use hyper::HeaderMap;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::storage::http::errors::request_id;
-use crate::storage::http::{header, one_line};
+use crate::http::errors::request_id;
+use crate::http::{header, one_line};
 
 /// A rule may apply to only some keys, so a response without its header does not show that it was removed.
 const REMEMBERED: Duration = Duration::from_secs(3600);
@@ -160,7 +160,7 @@ impl Observed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::http::testing::headers;
+    use crate::http::testing::headers;
 
     #[test]
     fn kms_is_reported_for_new_objects_without_a_bucket_key() {

@@ -1,12 +1,12 @@
 use bytes::{BufMut, Bytes, BytesMut};
+use milepost_types::{ByteRange, Partition, ShardId, Timestamp, TopicId, varint};
 
-use crate::storage::crc::crc32c_of_slices;
-use crate::storage::layout::{
+use crate::crc::crc32c_of_slices;
+use crate::layout::{
     FOOTER_BYTES_MAX, LayoutError, Seal, Section, TRAILER_BYTES, VARINT_BYTES_MAX, VERSION, VERSION_WITH_ANY_ORDER,
     VERSION_WITH_SEAL, trailer,
 };
-use crate::storage::{ChunkedBytes, OBJECT_BYTES_MAX};
-use crate::types::{ByteRange, Partition, ShardId, Timestamp, TopicId, varint};
+use crate::{ChunkedBytes, OBJECT_BYTES_MAX};
 
 /// An object shares slices of at least this length. Shorter ones are copied into a common buffer, because a system call
 /// sends only a limited number of chunks.
@@ -48,12 +48,12 @@ impl ObjectBuilder {
     }
 
     /// Accepts the partitions of a shard in any order. Needs format level 2.
-    pub(crate) fn for_any_order() -> Self {
+    pub fn for_any_order() -> Self {
         ObjectBuilder { allows_any_order: true, ..ObjectBuilder::default() }
     }
 
     /// A seal needs format level 5.
-    pub(crate) fn with_seal(seal: Option<Seal>) -> Self {
+    pub fn with_seal(seal: Option<Seal>) -> Self {
         ObjectBuilder { seal, ..ObjectBuilder::default() }
     }
 

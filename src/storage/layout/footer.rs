@@ -1,9 +1,10 @@
-use crate::storage::layout::footer_reader::FooterReader;
-use crate::storage::layout::{
+use milepost_types::{ByteRange, Partition, ShardId, TopicId};
+
+use crate::layout::footer_reader::FooterReader;
+use crate::layout::{
     FOOTER_BYTES_MAX, LayoutError, MAGIC, Seal, Section, TRAILER_BYTES, VERSION, VERSION_WITH_ANY_ORDER,
     VERSION_WITH_SEAL, footer_crc32c,
 };
-use crate::types::{ByteRange, Partition, ShardId, TopicId};
 
 /// The shortest entry of a section in the footer: eight varints of one byte and a checksum.
 const SECTION_FOOTER_BYTES_MIN: usize = 12;

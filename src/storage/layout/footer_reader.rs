@@ -1,6 +1,6 @@
-use crate::storage::layout::{LayoutError, VARINT_BYTES_MAX};
+use crate::layout::{LayoutError, VARINT_BYTES_MAX};
 
-/// Reads from the front of the footer. Unlike [`VarintReader`](crate::types::varint::VarintReader), it accepts only the
+/// Reads from the front of the footer. Unlike [`VarintReader`](milepost_types::varint::VarintReader), it accepts only the
 /// shortest form of a varint, so that a footer has one encoding.
 pub struct FooterReader<'a>(pub &'a [u8]);
 

@@ -1,13 +1,13 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use milepost_types::TopicId;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::*;
-use crate::storage::crc32c;
-use crate::storage::layout::builder::put_footer;
-use crate::types::TopicId;
+use crate::crc32c;
+use crate::layout::builder::put_footer;
 
 fn partition(topic: u8, index: i32) -> Partition {
     Partition { topic: TopicId::from_bytes([topic; 16]), index }

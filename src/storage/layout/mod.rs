@@ -20,19 +20,20 @@
 //! - **In**: bytes with their counts and timestamps; or the last bytes of a stored object.
 //! - **Out**: an object that shares the long slices and has a copy of the others; or the checked index of the object.
 //! - **Never**: interprets the bytes of a section.
-//! - **Limits**: an object has at most [`OBJECT_BYTES_MAX`](crate::storage::OBJECT_BYTES_MAX) bytes, its footer
+//! - **Limits**: an object has at most [`OBJECT_BYTES_MAX`](crate::OBJECT_BYTES_MAX) bytes, its footer
 //!   [`FOOTER_BYTES_MAX`].
 
 mod builder;
 mod footer;
 mod footer_reader;
-pub(crate) mod segment;
+pub mod segment;
 
 pub use builder::{ObjectBuilder, SHARED_SLICE_BYTES_MIN, SectionContents};
 pub use footer::Footer;
 
-use crate::storage::{CONCAT_BYTES_MIN, ChunkedBytes, concat_crc32c, crc32c};
-use crate::types::{ByteRange, Partition, ShardId, Timestamp};
+use milepost_types::{ByteRange, Partition, ShardId, Timestamp};
+
+use crate::{CONCAT_BYTES_MIN, ChunkedBytes, concat_crc32c, crc32c};
 
 pub const VERSION: u32 = 1;
 const VERSION_WITH_ANY_ORDER: u32 = 2;
@@ -126,8 +127,7 @@ fn trailer(footer: &[u8], version: u32) -> [u8; TRAILER_BYTES] {
 }
 
 /// Recomputes the trailer of a damaged object, so that a test can damage the footer without failing the checksum.
-#[cfg(test)]
-pub(crate) fn fix_trailer(object: &mut Vec<u8>) {
+pub fn fix_trailer(object: &mut Vec<u8>) {
     let Some(at) = object.len().checked_sub(TRAILER_BYTES) else { return };
     let claimed_len = u32::from_le_bytes(object[at..at + 4].try_into().expect("four bytes")) as usize;
     let has_seal = object[at + 8..at + 12] == VERSION_WITH_SEAL.to_le_bytes();

@@ -7,15 +7,16 @@
 //! ```
 //! Integers are little-endian. Any number of whole frames is a valid segment.
 
-use crate::storage::layout::{Footer, LayoutError, Section};
-use crate::storage::{ChunkedBytes, crc32c};
-use crate::types::Stream;
+use milepost_types::Stream;
 
-pub(crate) const HEADER_BYTES: usize = 12;
+use crate::layout::{Footer, LayoutError, Section};
+use crate::{ChunkedBytes, crc32c};
+
+pub const HEADER_BYTES: usize = 12;
 
 /// What follows the intact frames of a file. Each frame is synced before the next one, so a crash tears only the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rest {
+pub enum Rest {
     /// Nothing, or a frame that was never complete.
     Unsynced,
     /// A last frame with wrong bytes. Some file systems leave this after a power failure, but it may be damage.
@@ -37,14 +38,14 @@ fn read_header(start: u64, frame: &[u8]) -> Option<(usize, u32)> {
 }
 
 /// Appends a frame that will begin at `start` in its segment.
-pub(crate) fn put_frame(out: &mut Vec<u8>, start: u64, chunk: &ChunkedBytes) {
+pub fn put_frame(out: &mut Vec<u8>, start: u64, chunk: &ChunkedBytes) {
     out.reserve_exact(HEADER_BYTES + chunk.len());
     out.extend(header(start, chunk.len() as u32, chunk.crc32c()));
     chunk.chunks().for_each(|bytes| out.extend_from_slice(bytes));
 }
 
 /// The length of the first frame, if it is intact.
-pub(crate) fn frame_len(start: u64, bytes: &[u8]) -> Option<usize> {
+pub fn frame_len(start: u64, bytes: &[u8]) -> Option<usize> {
     let (len, crc) = read_header(start, bytes)?;
     (crc32c(bytes[HEADER_BYTES..].get(..len)?) == crc).then_some(HEADER_BYTES + len)
 }
@@ -56,7 +57,7 @@ fn intact_frames(bytes: &[u8]) -> Vec<std::ops::Range<usize>> {
 }
 
 /// The intact frames of a file. After an invalid header, this computes a checksum for each remaining byte.
-pub(crate) fn frames(bytes: &[u8]) -> (Vec<std::ops::Range<usize>>, Rest) {
+pub fn frames(bytes: &[u8]) -> (Vec<std::ops::Range<usize>>, Rest) {
     let frames = intact_frames(bytes);
     let end = frames.last().map_or(0, |last| last.end);
     let header_at = |start: usize| read_header(start as u64, &bytes[start..]);
@@ -71,7 +72,7 @@ pub(crate) fn frames(bytes: &[u8]) -> (Vec<std::ops::Range<usize>>, Rest) {
 }
 
 /// The footer of each chunk of a stored segment. The ranges of its sections count from the start of the segment.
-pub(crate) fn chunks(bytes: &[u8]) -> Result<Vec<Footer>, LayoutError> {
+pub fn chunks(bytes: &[u8]) -> Result<Vec<Footer>, LayoutError> {
     let frames = intact_frames(bytes);
     if frames.last().is_none_or(|last| last.end < bytes.len()) || frames.len() > Stream::CHUNKS_MAX.into() {
         return Err(LayoutError::Malformed("a chunk of the segment is damaged"));
@@ -86,7 +87,7 @@ pub(crate) fn chunks(bytes: &[u8]) -> Result<Vec<Footer>, LayoutError> {
 }
 
 /// The sections of all [`chunks`].
-pub(crate) fn sections(bytes: &[u8]) -> Result<Vec<Section>, LayoutError> {
+pub fn sections(bytes: &[u8]) -> Result<Vec<Section>, LayoutError> {
     Ok(chunks(bytes)?.into_iter().flat_map(|chunk| chunk.sections).collect())
 }
 

@@ -15,13 +15,13 @@ use aws_sdk_s3::config::{
 use aws_sdk_s3::presigning::PresigningConfig;
 use aws_smithy_async::time::TimeSource;
 use futures::FutureExt;
+use milepost_base::kafka_client::IamOptions;
+use milepost_types::{input, with_causes};
 
-use crate::kafka_client::IamOptions;
-use crate::storage::StorageError;
-use crate::storage::http::{ConnectOptions, CredentialsCache, HttpClient, Loaded, Observed, one_line};
-use crate::storage::s3::direct::{DirectClient, ObjectLocation};
-use crate::storage::s3::{S3Config, S3Store, sdk_http};
-use crate::types::{input, with_causes};
+use crate::StorageError;
+use crate::http::{ConnectOptions, CredentialsCache, HttpClient, Loaded, Observed, one_line};
+use crate::s3::direct::{DirectClient, ObjectLocation};
+use crate::s3::{S3Config, S3Store, sdk_http};
 
 /// Credentials without an expiry are loaded again after this time.
 const RENEW_EVERY: Duration = Duration::from_secs(15 * 60);
@@ -118,7 +118,7 @@ async fn load_credentials(
 }
 
 /// The credentials of this process, or of a role that it assumes with them.
-pub(crate) async fn credentials_for_msk(options: &IamOptions, region: &str) -> Result<Credentials, String> {
+pub async fn credentials_for_msk(options: &IamOptions, region: &str) -> Result<Credentials, String> {
     let ca_file = input::variable("AWS_CA_BUNDLE").map(Into::into);
     let http = HttpClient::new(ConnectOptions { ca_file, ..ConnectOptions::new(true) }, Arc::default());
     let region = Region::new(options.sts_region.as_deref().unwrap_or(region).to_owned());

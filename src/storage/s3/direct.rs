@@ -14,13 +14,13 @@ use aws_smithy_runtime_api::box_error::BoxError;
 use aws_smithy_runtime_api::client::identity::Identity;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
+use milepost_types::with_causes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{Context, SHA256};
 use url::Url;
 
-use crate::storage::http::{Attempt, CredentialsCache, HttpClient, Observed};
-use crate::storage::{ChunkedBytes, StorageError};
-use crate::types::with_causes;
+use crate::http::{Attempt, CredentialsCache, HttpClient, Observed};
+use crate::{ChunkedBytes, StorageError};
 
 /// The characters of a key that are encoded in a URL.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');

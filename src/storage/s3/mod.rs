@@ -25,19 +25,20 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
-use crate::storage::http::{
+use crate::http::{
     Attempt, CredentialsCache, ErrorResponse, HttpClient, Observed, check_stored, crc32c_to_store, date_of_error,
     find_cause, format_crc32c, header, last_position, one_line, parse_crc32c, read_object,
 };
-pub(super) use crate::storage::s3::client::connect;
-pub(crate) use crate::storage::s3::client::credentials_for_msk;
-use crate::storage::s3::direct::{DirectClient, ObjectRequest};
-pub(crate) use crate::storage::s3::range_signer::RangeSigner;
-use crate::storage::{
+pub(super) use crate::s3::client::connect;
+pub use crate::s3::client::credentials_for_msk;
+use crate::s3::direct::{DirectClient, ObjectRequest};
+pub use crate::s3::range_signer::RangeSigner;
+use milepost_types::{ByteRange, with_causes};
+
+use crate::{
     ChunkedBytes, FailedKeys, KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectMetadata,
     ObjectStore, PAGE_KEYS_MAX, StorageError, deletion, paths,
 };
-use crate::types::{ByteRange, with_causes};
 
 /// Location of the objects and how to access them.
 #[derive(Debug, Clone, Default)]
@@ -73,7 +74,7 @@ pub struct S3Store {
 }
 
 impl S3Store {
-    /// Creates a client without sending a request to the bucket (see [`crate::storage::probe`]).
+    /// Creates a client without sending a request to the bucket (see [`crate::probe`]).
     ///
     /// # Errors
     /// [`StorageError::Refused`] if no region or no credentials are configured.

@@ -6,23 +6,21 @@ use std::time::Duration;
 use aws_sdk_s3::presigning::PresigningConfig;
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
+use milepost_base::config::{Config, DirectReadMode};
+use milepost_types::{ByteRange, with_causes};
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::config::{Config, DirectReadMode};
-use crate::storage::http::last_position;
-use crate::storage::retry::{with_deadline, with_retries};
-use crate::storage::{
-    BucketRef, ChunkedBytes, ObjectKey, ObjectStore, S3Store, StorageError, buckets, paths, put_idempotent,
-};
-use crate::types::{ByteRange, with_causes};
+use crate::http::last_position;
+use crate::retry::{with_deadline, with_retries};
+use crate::{BucketRef, ChunkedBytes, ObjectKey, ObjectStore, S3Store, StorageError, buckets, paths, put_idempotent};
 
 const VALIDITY: Duration = Duration::from_secs(300);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 const ATTEMPTS_MAX: u32 = 10;
 
 /// Signs for a bucket that has passed the probe.
-pub(crate) struct RangeSigner {
+pub struct RangeSigner {
     store: Arc<dyn ObjectStore>,
     zone: Option<String>,
 }

@@ -2,16 +2,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::TryStreamExt;
+use milepost_base::config::is_unprotected;
 use milepost_test_support::s3::{Operation, S3Fault, S3Server, S3ServerOptions};
+use milepost_types::{Partition, ShardId, TopicId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::config::is_unprotected;
-use crate::storage::fault::StoreFault;
-use crate::storage::zonal::testing::test_zones;
-use crate::storage::{crc32c, layout, list_pages, put_idempotent};
-use crate::types::{Partition, ShardId, TopicId};
+use crate::fault::StoreFault;
+use crate::zonal::testing::test_zones;
+use crate::{crc32c, layout, list_pages, put_idempotent};
 
 fn key(text: &str) -> ObjectKey {
     ObjectKey::parse(text).unwrap()
@@ -330,7 +330,7 @@ fn only_unencrypted_remote_endpoints_need_a_signed_payload() {
 #[ignore = "a measurement, not a test"]
 async fn s3_throughput() {
     let store = match std::env::var("MILEPOST_TEST_STORE_URL") {
-        Ok(url) => crate::storage::open_store(&url).await.unwrap(),
+        Ok(url) => crate::open_store(&url).await.unwrap(),
         Err(_) => {
             let (server, store) = start().await;
             std::mem::forget(server);

@@ -12,7 +12,7 @@ use aws_smithy_runtime_api::client::result::ConnectorError;
 use hyper::Request;
 use tokio::time::timeout;
 
-use crate::storage::http::HttpClient;
+use crate::http::HttpClient;
 
 #[derive(Debug, Clone)]
 enum SdkConnector {

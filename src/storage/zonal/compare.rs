@@ -1,6 +1,6 @@
 use std::collections::HashMap;
 
-use crate::storage::{ObjectKey, crc32c};
+use crate::{ObjectKey, crc32c};
 
 /// One bucket's copy of an object, from its listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,8 +2,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use crate::storage::ObjectKey;
-use crate::storage::zonal::compare::{ListedCopy, ListingComparison};
+use crate::ObjectKey;
+use crate::zonal::compare::{ListedCopy, ListingComparison};
 
 fn key(number: u16) -> ObjectKey {
     ObjectKey::parse(&format!("k/{number}")).unwrap()

@@ -6,8 +6,8 @@ use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use crate::storage::zonal::ZonalStore;
-use crate::storage::{
+use crate::zonal::ZonalStore;
+use crate::{
     KeyPrefix, ListCursor, ListPage, ListStart, ListedObject, ObjectKey, ObjectStore, PAGE_KEYS_MAX, StorageError,
     list_pages,
 };

@@ -3,8 +3,8 @@ use std::sync::Mutex;
 
 use tokio::sync::Notify;
 
-use crate::storage::ObjectKey;
-use crate::storage::zonal::ZonalMetrics;
+use crate::ObjectKey;
+use crate::zonal::ZonalMetrics;
 
 /// The most missing copies recorded per bucket: a quarter of an hour at ten objects per second. Comparisons find the
 /// rest.

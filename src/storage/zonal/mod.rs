@@ -14,7 +14,7 @@
 //!   bucket. Missing copies are recorded (up to a limit) or found by comparing listings, and [`CopyRepair`] restores
 //!   them.
 //! - **Never**: decides between writers of *different* bytes under one key. At most one of them succeeds, possibly
-//!   none. Contested keys (the cluster marker) are decided in one bucket, see [`marker`](crate::storage::marker).
+//!   none. Contested keys (the cluster marker) are decided in one bucket, see [`marker`](crate::marker).
 //!   Writers of equal bytes count as one writer.
 //! - **Limits**: [`LATE_COPIES_MAX`] writes continue in the background, each for at most [`LATE_TIME_MAX`];
 //!   [`MISSING_MAX`] missing copies are recorded per bucket. [`ObjectStore::list`] reads the whole prefix for each
@@ -64,13 +64,14 @@ pub use metrics::ZonalMetrics;
 pub use missing_copies::MISSING_MAX;
 pub use repair::{CopyRepair, RepairShare};
 
-use crate::storage::zonal::health::BucketHealth;
-use crate::storage::zonal::missing_copies::MissingCopies;
-use crate::storage::{
+use milepost_types::ByteRange;
+
+use crate::zonal::health::BucketHealth;
+use crate::zonal::missing_copies::MissingCopies;
+use crate::{
     ChunkedBytes, FailedKeys, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
     paths,
 };
-use crate::types::ByteRange;
 
 /// The most writes that continue after a majority has responded. Each holds an object in memory.
 pub const LATE_COPIES_MAX: usize = 16;
@@ -214,7 +215,6 @@ impl ObjectStore for ZonalStore {
 mod compare_test;
 #[cfg(test)]
 mod repair_test;
-#[cfg(test)]
 pub mod testing;
 #[cfg(test)]
 mod zonal_test;

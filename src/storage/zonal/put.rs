@@ -5,8 +5,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
-use crate::storage::zonal::{LATE_TIME_MAX, ZonalStore};
-use crate::storage::{ChunkedBytes, ObjectKey, StorageError, put_idempotent};
+use crate::zonal::{LATE_TIME_MAX, ZonalStore};
+use crate::{ChunkedBytes, ObjectKey, StorageError, put_idempotent};
 
 /// Time limit for each bucket while there is no majority: that of the caller with the longest timeout.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::time::sleep;
 
-use crate::storage::zonal::ZonalStore;
-use crate::storage::{ObjectKey, ObjectStore, StorageError};
+use crate::zonal::ZonalStore;
+use crate::{ObjectKey, ObjectStore, StorageError};
 
 /// A bucket is slow if it has no result after this time, plus that for the bytes. A zonal bucket usually takes a tenth.
 const SLOW_AFTER: Duration = Duration::from_millis(100);

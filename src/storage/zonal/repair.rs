@@ -8,10 +8,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::{debug, error, info, warn};
 
-use crate::storage::marker::{self, ClusterMarker};
-use crate::storage::zonal::ZonalStore;
-use crate::storage::zonal::compare::{ListedCopy, ListingComparison};
-use crate::storage::{
+use crate::marker::{self, ClusterMarker};
+use crate::zonal::ZonalStore;
+use crate::zonal::compare::{ListedCopy, ListingComparison};
+use crate::{
     ClassRouter, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectPaths, ObjectStore, StorageError, put_idempotent,
 };
 
@@ -83,7 +83,7 @@ impl CopyRepair {
     }
 
     /// Also compares the copies of the log archive.
-    pub(crate) fn with_archive(self, archive: KeyPrefix) -> CopyRepair {
+    pub fn with_archive(self, archive: KeyPrefix) -> CopyRepair {
         CopyRepair { archive: Some(archive), ..self }
     }
 

@@ -2,15 +2,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, ShardId, StorageClass};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::storage::fault::{StoreFault, StoreOperation};
-use crate::storage::marker::{self, ClaimResult, ClusterMarker};
-use crate::storage::zonal::repair::SETTLED_AFTER;
-use crate::storage::zonal::testing::{TestZones, deadline, key, keys, test_zones};
-use crate::storage::zonal::{CopyRepair, RepairShare};
-use crate::storage::{ObjectKey, ObjectName, ObjectPaths, ObjectStore};
-use crate::types::{BrokerEpoch, BrokerId, ObjectId, ShardId, StorageClass};
+use crate::fault::{StoreFault, StoreOperation};
+use crate::marker::{self, ClaimResult, ClusterMarker};
+use crate::zonal::repair::SETTLED_AFTER;
+use crate::zonal::testing::{TestZones, deadline, key, keys, test_zones};
+use crate::zonal::{CopyRepair, RepairShare};
+use crate::{ObjectKey, ObjectName, ObjectPaths, ObjectStore};
 
 const ALL: RepairShare = RepairShare { index: 0, count: 1 };
 const EVERY: Duration = Duration::from_secs(3600);

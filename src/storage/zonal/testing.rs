@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{Duration, Instant};
 
-use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
-use crate::storage::zonal::{ZonalStore, ZoneBucket};
-use crate::storage::{ClassRouter, InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError};
+use crate::fault::{FaultyStore, StoreFault, StoreOperation};
+use crate::zonal::{ZonalStore, ZoneBucket};
+use crate::{ClassRouter, InMemoryStore, KeyPrefix, ListStart, ObjectKey, ObjectStore, StorageError};
 
 pub struct TestZones {
     pub memories: Vec<Arc<InMemoryStore>>,

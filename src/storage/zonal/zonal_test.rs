@@ -3,13 +3,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use milepost_types::ByteRange;
 use tokio::time::{Instant, timeout};
 
-use crate::storage::fault::{FaultGate, StoreFault, StoreOperation};
-use crate::storage::zonal::LATE_COPIES_MAX;
-use crate::storage::zonal::testing::{deadline, key, keys, test_zones};
-use crate::storage::{CopyState, KeyPrefix, ListStart, ObjectStore, StorageError, copy_states, put_idempotent};
-use crate::types::ByteRange;
+use crate::fault::{FaultGate, StoreFault, StoreOperation};
+use crate::zonal::LATE_COPIES_MAX;
+use crate::zonal::testing::{deadline, key, keys, test_zones};
+use crate::{CopyState, KeyPrefix, ListStart, ObjectStore, StorageError, copy_states, put_idempotent};
 
 #[tokio::test]
 async fn a_majority_suffices_and_the_third_copy_is_written_later() {
@@ -165,8 +165,7 @@ async fn a_long_range_has_time_for_its_bytes_and_is_then_read_from_one_more_buck
     let zones = test_zones();
     zones.put(&key("a"), b"bytes").await.unwrap();
     let read_100_times = async |p50, p99| {
-        let latency =
-            crate::storage::fault::Latency { p50: Duration::from_millis(p50), p99: Duration::from_millis(p99) };
+        let latency = crate::fault::Latency { p50: Duration::from_millis(p50), p99: Duration::from_millis(p99) };
         zones.buckets.iter().for_each(|bucket| bucket.set_latency(StoreOperation::Get, latency));
         for _ in 0..100 {
             zones.zonal.get_range(&key("a"), ByteRange::new(0, 8_000_000)).await.unwrap();

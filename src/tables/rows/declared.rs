@@ -4,12 +4,12 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Context, Result, ensure};
+use milepost_types::input;
 
 use super::logical::Unit;
 use super::path::{ColumnPath, Step};
 use super::{KEY_FIELDS, Value};
 use crate::registry::Part;
-use crate::types::input;
 
 const TYPES: &str = "the types are boolean, long, double, decimal(P,S), string, json, date, time, timestamp, timestamptz \
     and union(BRANCH). For numbers, write date(d), or a time with the unit s, ms, us or ns, as in timestamptz(ms)";

@@ -4,11 +4,11 @@ use std::str::FromStr;
 
 use anyhow::{Context, Result, bail};
 use iceberg::spec::{Literal, PartitionSpec, PrimitiveType, Schema, Struct, StructType, Transform, Type};
+use milepost_types::input;
 
 use super::value::DAY_MICROS;
 use super::{Decoder, RESERVED, Row, TIMESTAMP_COLUMN};
 use crate::Fatal;
-use crate::types::input;
 
 #[derive(Clone)]
 pub struct PartitionBy(Option<(Transform, String)>);

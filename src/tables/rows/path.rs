@@ -4,9 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Result, ensure};
+use milepost_types::input;
 
 use super::DEPTH_MAX;
-use crate::types::input;
 
 /// Its first step is a name.
 #[derive(Clone, Default, PartialEq)]

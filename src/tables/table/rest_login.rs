@@ -9,10 +9,10 @@ use reqwest::{Client, Request};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use url::Url;
+use milepost_types::input::is_keyword;
 
 use crate::http::{self, Response};
 use crate::properties::Properties;
-use crate::types::input::is_keyword;
 
 /// The statuses for an expired token in Iceberg's specification.
 const EXPIRED: [u16; 2] = [401, 419];

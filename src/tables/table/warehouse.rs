@@ -6,11 +6,11 @@ use futures::TryStreamExt;
 use iceberg::spec::TableMetadataBuilder;
 use iceberg::{TableCreation, TableUpdate};
 use url::Url;
+use milepost_types::input;
 
 use super::State;
 use super::store::Store;
 use crate::properties::Properties;
-use crate::types::input;
 use crate::{Fatal, one_line};
 
 /// As many as the metadata log names.

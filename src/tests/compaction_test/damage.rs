@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use milepost_records::fetch::{Block, LoadError, load_batches, read_index};
+use milepost_records::lifecycle::{Damage, KnownAborts, RepairError, SkippedOffsets, plan_repair, rebuild};
+use milepost_shard::BatchPointer;
+use milepost_storage::fault::{FaultyStore, StoreFault, StoreOperation};
+use milepost_storage::zonal::testing::{deadline, test_zones};
+use milepost_storage::{marker, paths};
+use milepost_wire::batch::{BatchHeader, records};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::batch::{BatchHeader, records};
-use crate::fetch::{Block, LoadError, load_batches, read_index};
-use crate::lifecycle::{Damage, KnownAborts, RepairError, SkippedOffsets, plan_repair, rebuild};
-use crate::shard::BatchPointer;
-use crate::storage::fault::{FaultyStore, StoreFault, StoreOperation};
-use crate::storage::zonal::testing::{deadline, test_zones};
-use crate::storage::{marker, paths};
 
 /// The committed batches by base offset: leader epoch, and all bytes after it.
 type Consumed = BTreeMap<Offset, (LeaderEpoch, Bytes)>;
@@ -74,7 +74,7 @@ impl Log {
     async fn with_object(&self, id: ObjectId, bytes: Option<Bytes>) -> Log {
         let store = Arc::new(InMemoryStore::new());
         let changed = self.paths.key(id);
-        for key in crate::storage::zonal::testing::keys(&*self.store).await {
+        for key in milepost_storage::zonal::testing::keys(&*self.store).await {
             if let Some(bytes) = if key == changed { bytes.clone() } else { self.store.get(&key).await.ok() } {
                 store.put_if_absent(&key, bytes.into()).await.unwrap();
             }
@@ -425,7 +425,7 @@ async fn swapped_batches_and_those_of_another_block_are_not_recovered() {
 async fn batches_in_the_value_of_a_damaged_batch_are_not_recovered() {
     let (extent, _, batches) = four_batches(FormatLevel::SECOND, 1_000).await;
     let mut outer = batch(&[NewRecord::value(&batches[..2].concat(), 0)], &BatchOptions::default()).to_vec();
-    outer[..crate::batch::HEADER_BYTES].fill(0);
+    outer[..milepost_wire::batch::HEADER_BYTES].fill(0);
     assert_eq!(lost_offsets(extent, &outer, &batches[2..]), [(Offset(0), Offset(1))]);
 }
 

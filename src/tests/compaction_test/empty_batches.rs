@@ -1,7 +1,8 @@
 //! Batches without records reach a consumer only at the end of the log.
 
+use milepost_wire::batch::{StoredBatch, lost_range};
+
 use super::*;
-use crate::batch::{StoredBatch, lost_range};
 
 /// One object for each letter, with an empty batch (`e`) or a record (`r`).
 async fn log_of(batches: &str) -> Log {

@@ -7,29 +7,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proptest::collection::vec;
-use proptest::prelude::*;
-
-use crate::batch::Codec;
-use crate::batch::build::{BatchOptions, NewRecord, batch};
-use crate::batch::{BatchRules, validate};
-use crate::cache::{Cache, CacheConfig, NoZonePeers};
-use crate::coordinator::share_partition::read::read_acquired;
-use crate::coordinator::share_partition::wire::{AcquiredPartition, AcquiredRange};
-use crate::fetch::timestamp_search::{ListedOffset, MAX_TIMESTAMP, TimestampSearcher, query_kind};
-use crate::fetch::{FetchedRecords, PartitionLocation, ReadLimits, read_records};
-use crate::lifecycle::{CompactionInput, LoadedInput, assemble, load_inputs};
-use crate::protocol::ErrorCode;
-use crate::replica::{PartitionQuery, QueryKind, QueryResponse, evaluate};
-use crate::shard::{
+use milepost_cluster::cache::{Cache, CacheConfig, NoZonePeers};
+use milepost_cluster::replica::{PartitionQuery, QueryKind, QueryResponse, evaluate};
+use milepost_coordinator::share_partition::read::read_acquired;
+use milepost_coordinator::share_partition::wire::{AcquiredPartition, AcquiredRange};
+use milepost_records::fetch::timestamp_search::{ListedOffset, MAX_TIMESTAMP, TimestampSearcher, query_kind};
+use milepost_records::fetch::{FetchedRecords, PartitionLocation, ReadLimits, read_records};
+use milepost_records::lifecycle::{CompactionInput, LoadedInput, assemble, load_inputs};
+use milepost_shard::{
     BatchMetadata, BatchTransaction, BrokerFence, CreatePartitions, EntryOutcome, ObjectAppend, PartitionBatches,
     PartitionState, ProducerSequence, ReplacePointers, ShardEntry, ShardState, TxnMarkerTarget, WriteTxnMarkers,
     invariants,
 };
-use crate::storage::{InMemoryStore, ObjectPaths, ObjectStore};
-use crate::types::{
+use milepost_storage::{InMemoryStore, ObjectPaths, ObjectStore};
+use milepost_types::{
     BrokerEpoch, BrokerId, FormatLevel, LeaderEpoch, ObjectId, ObjectKind, Offset, Producer, ShardId, Slot, TopicId,
 };
+use milepost_wire::batch::Codec;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::batch::{BatchRules, validate};
+use milepost_wire::protocol::ErrorCode;
+use proptest::collection::vec;
+use proptest::prelude::*;
 
 const PARTITIONS: u32 = 2;
 const SHARD: ShardId = ShardId(1);

@@ -1,9 +1,9 @@
 //! Names of archive objects, and key files. The private decoders of the archive are fuzzed with their golden files.
 
+use milepost_cluster::archive::{ArchiveKeys, ArchiveObject};
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 
 use super::unchanged;
-use crate::archive::{ArchiveKeys, ArchiveObject};
 
 const TEXT: AllocationLimit = AllocationLimit { base: 4 << 10, factor: 64 };
 

@@ -38,15 +38,15 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use milepost_api::{APIS, find_api};
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
+use milepost_types::{LeaderEpoch, Offset};
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
+use milepost_wire::batch::{self, BatchRules, BufList, Codec, HEADER_BYTES, patch, records};
+use milepost_wire::protocol::{self, RequestHeader, produce};
+use milepost_wire::server::request_reader::DECODING_EXPANSION;
 
 use super::unchanged;
-use crate::api::{APIS, find_api};
-use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::batch::{self, BatchRules, BufList, Codec, HEADER_BYTES, patch, records};
-use crate::protocol::{self, RequestHeader, produce};
-use crate::server::request_reader::DECODING_EXPANSION;
-use crate::types::{LeaderEpoch, Offset};
 
 /// The memory that the server reserves for decoding a frame, see `server/request_reader.rs`.
 const RESERVED_MEMORY: AllocationLimit = AllocationLimit { base: 4 << 10, factor: DECODING_EXPANSION };

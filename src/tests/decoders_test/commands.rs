@@ -1,14 +1,14 @@
 //! The input of commands: properties, times, and records as JSON.
 
+use milepost_admin::reports::ReportRequest;
+use milepost_base::config::PointInTime;
+use milepost_base::kafka_client::Properties;
+use milepost_cli::json_record;
+use milepost_cli::topic_names::TopicNames;
+use milepost_cluster::dynamic_config::typed::ConfigsOf;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 
 use super::unchanged;
-use crate::cli::json_record;
-use crate::cli::topic_names::TopicNames;
-use crate::config::PointInTime;
-use crate::dynamic_config::typed::ConfigsOf;
-use crate::kafka_client::Properties;
-use crate::reports::ReportRequest;
 
 const LIMIT: AllocationLimit = AllocationLimit { base: 256 << 10, factor: 128 };
 

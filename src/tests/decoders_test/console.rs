@@ -2,17 +2,17 @@
 
 use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderValue};
+use milepost_admin::console::access::proxies::forwarded_client;
+use milepost_admin::console::access::request::{Credentials, cookie, local_target};
+use milepost_admin::console::records::filter::Filter;
+use milepost_admin::console::records::formats::{indented_json, schema_of_header};
+use milepost_admin::console::records::query::{Position, Query};
+use milepost_admin::console::records::row::RecordRow;
+use milepost_admin::console::screens::Params;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use url::Url;
 
 use super::unchanged;
-use crate::console::access::proxies::forwarded_client;
-use crate::console::access::request::{Credentials, cookie, local_target};
-use crate::console::records::filter::Filter;
-use crate::console::records::formats::{indented_json, schema_of_header};
-use crate::console::records::query::{Position, Query};
-use crate::console::records::row::RecordRow;
-use crate::console::screens::Params;
 
 const LIMIT: AllocationLimit = AllocationLimit { base: 256 << 10, factor: 128 };
 

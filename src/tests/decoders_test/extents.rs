@@ -1,13 +1,13 @@
 //! Extents, as Fetch and `milepost repair` read them, and the jobs that write them.
 
+use milepost_records::lifecycle::{JobRequest, KnownAborts, decode_extents, rebuild};
+use milepost_shard::BatchPointer;
+use milepost_storage::layout::Footer;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use milepost_test_support::golden;
+use milepost_types::{LeaderEpoch, ObjectId, Offset};
 
 use super::unchanged;
-use crate::lifecycle::{JobRequest, KnownAborts, decode_extents, rebuild};
-use crate::shard::BatchPointer;
-use crate::storage::layout::Footer;
-use crate::types::{LeaderEpoch, ObjectId, Offset};
 
 #[test]
 fn any_bytes_are_rebuilt_to_an_extent_with_all_offsets() {

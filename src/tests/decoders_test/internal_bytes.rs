@@ -1,26 +1,26 @@
 //! Data from other brokers, from disk and from the object store.
 
 use bytes::Bytes;
-use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
-
-use super::unchanged;
-use crate::commit;
-use crate::coordinator::share_partition::{self, ShareLeaderRequest, ShareLeaderResponse, ShareOperation};
-use crate::coordinator::transaction;
-use crate::impairment::{Vitals, Witness};
-use crate::metadata::{RegistrationRequest, RootEntry, RootState, RootStateMachine};
-use crate::rpc::RpcResponse;
-use crate::shard::group::{GroupExpiration, GroupExpirationBatch};
-use crate::shard::share::{DeliveryRange, SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
-use crate::shard::transaction::{TransactionChange, TransactionEntry};
-use crate::shard::{
+use milepost_base::rpc::RpcResponse;
+use milepost_cluster::impairment::{Vitals, Witness};
+use milepost_cluster::metadata::{RegistrationRequest, RootEntry, RootState, RootStateMachine};
+use milepost_coordinator::share_partition::{self, ShareLeaderRequest, ShareLeaderResponse, ShareOperation};
+use milepost_coordinator::transaction;
+use milepost_records::commit;
+use milepost_shard::group::{GroupExpiration, GroupExpirationBatch};
+use milepost_shard::share::{DeliveryRange, SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
+use milepost_shard::transaction::{TransactionChange, TransactionEntry};
+use milepost_shard::{
     BatchMetadata, BatchTransaction, CommitResult, EntryOutcome, ObjectAppend, PartitionBatches, ProducerSequence,
     Rejection, ShardEntry, ShardState, TxnMarkerTarget, WriteTxnMarkers,
 };
-use crate::storage::{ObjectKey, layout, paths};
-use crate::types::{
+use milepost_storage::{ObjectKey, layout, paths};
+use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
+use milepost_types::{
     BrokerEpoch, BrokerId, LeaderEpoch, NodeId, ObjectId, Offset, Partition, Producer, ShardId, Slot, TopicId,
 };
+
+use super::unchanged;
 
 /// Our own binary encodings.
 const VARINT_FORMAT: AllocationLimit = AllocationLimit { base: 4 << 10, factor: 64 };

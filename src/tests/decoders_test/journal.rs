@@ -1,11 +1,11 @@
 //! Segments from a disk or the bucket, and the requests of the journal.
 
+use milepost_cluster::journal::split_request;
+use milepost_storage::layout::segment;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 use milepost_test_support::golden;
 
 use super::unchanged;
-use crate::journal::split_request;
-use crate::storage::layout::segment;
 
 const LIMIT: AllocationLimit = AllocationLimit { base: 4 << 10, factor: 32 };
 

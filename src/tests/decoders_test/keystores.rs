@@ -1,10 +1,10 @@
 //! PKCS#12, JKS and encrypted keys in PEM.
 
+use milepost_base::tls::Keystore;
+use milepost_base::tls::fixtures::{KEY, STORE, bytes, passwords};
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
 
 use super::unchanged;
-use crate::tls::Keystore;
-use crate::tls::fixtures::{KEY, STORE, bytes, passwords};
 
 /// The base includes the compilation of regular expressions.
 const LIMIT: AllocationLimit = AllocationLimit { base: 1 << 20, factor: 64 };

@@ -1,12 +1,11 @@
 //! The records that the source of a mirror returns.
 
+use milepost_admin::mirror::records::{Continuation, check};
+use milepost_shard::{CopiedPart, MirrorEntry, ShardEntry};
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
-
-use crate::batch::build::{BatchOptions, NewRecord, batch, end_transaction_marker, write_crc};
-use crate::batch::{HEADER_BYTES, NO_PRODUCER, offset_gap};
-use crate::mirror::records::{Continuation, check};
-use crate::shard::{CopiedPart, MirrorEntry, ShardEntry};
-use crate::types::{LeaderEpoch, ObjectId, Offset, Slot};
+use milepost_types::{LeaderEpoch, ObjectId, Offset, Slot};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch, end_transaction_marker, write_crc};
+use milepost_wire::batch::{HEADER_BYTES, NO_PRODUCER, offset_gap};
 
 #[test]
 fn accepted_records_of_a_source_have_an_entry_that_decodes() {

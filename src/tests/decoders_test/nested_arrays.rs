@@ -4,10 +4,10 @@ use bytes::BytesMut;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
+use milepost_wire::protocol::decode;
+use milepost_wire::server::request_reader::{DECODING_EXPANSION, nesting_factor};
 
 use super::unchanged;
-use crate::protocol::decode;
-use crate::server::request_reader::{DECODING_EXPANSION, nesting_factor};
 
 /// `request` has an element in its most deeply nested array.
 fn fuzz_api<R: Request + 'static>(fuzz: &mut Fuzzer, request: &R) {

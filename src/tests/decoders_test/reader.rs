@@ -6,14 +6,14 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use milepost_reader::lookup::{Location, Lookup};
 use milepost_reader::{Chunk, Damage, Isolation};
+use milepost_records::fetch::{BlockEntry, encode_index, prefixes_crc32c};
+use milepost_shard::AbortedTxn;
 use milepost_test_support::fuzz::{AllocationLimit, Fuzzer};
+use milepost_types::{FormatLevel, LeaderEpoch, Offset};
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch, end_transaction_marker, write_crc};
+use milepost_wire::batch::{BatchPrefix, HEADER_BYTES, NO_PRODUCER};
 
 use super::unchanged;
-use crate::batch::build::{BatchOptions, NewRecord, batch, end_transaction_marker, write_crc};
-use crate::batch::{BatchPrefix, HEADER_BYTES, NO_PRODUCER};
-use crate::fetch::{BlockEntry, encode_index, prefixes_crc32c};
-use crate::shard::AbortedTxn;
-use crate::types::{FormatLevel, LeaderEpoch, Offset};
 
 const LIMIT: AllocationLimit = AllocationLimit { base: 256 << 10, factor: 128 };
 

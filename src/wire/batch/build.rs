@@ -3,11 +3,11 @@
 use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
+use milepost_types::{LeaderEpoch, Producer, Timestamp, varint};
 
 use super::header::{CRC, CRC_START, LENGTH_OVERHEAD_BYTES};
 use super::records::Record;
 use super::{Attributes, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, crc};
-use crate::types::{LeaderEpoch, Producer, Timestamp, varint};
 
 /// Block size of the Java snappy stream format.
 const SNAPPY_BLOCK_BYTES: usize = 32 * 1024;
@@ -65,7 +65,7 @@ pub fn batch(records: &[NewRecord<'_>], options: &BatchOptions) -> Bytes {
 }
 
 /// As [`batch`], for decoded records. Their offset deltas are ignored.
-pub(crate) fn batch_of<'a>(records: impl Iterator<Item = &'a Record> + Clone, options: &BatchOptions) -> Bytes {
+pub fn batch_of<'a>(records: impl Iterator<Item = &'a Record> + Clone, options: &BatchOptions) -> Bytes {
     let headers: Vec<Vec<_>> = records
         .clone()
         .map(|record| record.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect())

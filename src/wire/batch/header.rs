@@ -1,9 +1,9 @@
 use std::ops::Range;
 
 use bytes::Buf;
+use milepost_types::{LeaderEpoch, Offset, Producer, Timestamp};
 
 use super::BatchError;
-use crate::types::{LeaderEpoch, Offset, Producer, Timestamp};
 
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = 61;

@@ -10,12 +10,12 @@ const LOST_SEQUENCE: i32 = -2;
 const GAP_SEQUENCE: i32 = -3;
 
 /// A batch without records that covers `last_offset_delta + 1` offsets.
-pub(crate) fn lost_range(last_offset_delta: i32) -> Bytes {
+pub fn lost_range(last_offset_delta: i32) -> Bytes {
     empty_batch(last_offset_delta, LOST_SEQUENCE)
 }
 
 /// Batches without records that cover this many offsets.
-pub(crate) fn offset_gap(offsets: i64) -> Vec<Bytes> {
+pub fn offset_gap(offsets: i64) -> Vec<Bytes> {
     // Clients add 1 to the last offset delta, in 32 bits.
     const BATCH_OFFSETS_MAX: i64 = 1 << 30;
     let starts = (0..offsets).step_by(BATCH_OFFSETS_MAX as usize);
@@ -30,12 +30,12 @@ fn empty_batch(last_offset_delta: i32, base_sequence: i32) -> Bytes {
 }
 
 impl BatchHeader {
-    pub(crate) fn is_offset_gap(&self) -> bool {
+    pub fn is_offset_gap(&self) -> bool {
         self.count == 0 && self.producer == NO_PRODUCER && self.base_sequence == GAP_SEQUENCE
     }
 
     /// Whether the batch stands for lost batches. Commit markers of any producer may have been among them.
-    pub(crate) fn is_lost_range(&self) -> bool {
+    pub fn is_lost_range(&self) -> bool {
         self.count == 0 && self.producer == NO_PRODUCER && self.base_sequence == LOST_SEQUENCE
     }
 }

@@ -30,7 +30,7 @@ mod schema_ids;
 mod stored;
 mod streamed;
 mod validate;
-pub(crate) mod varint;
+pub mod varint;
 
 #[cfg(test)]
 mod records_test;
@@ -45,15 +45,15 @@ pub use buf_list::BufList;
 pub use header::{
     Attributes, BatchHeader, BatchPrefix, CRC_START, Codec, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, TimestampType,
 };
-pub(crate) use legacy::{is_legacy, split_any_format};
-pub(crate) use lost_range::{lost_range, offset_gap};
+pub use legacy::{is_legacy, split_any_format};
+pub use lost_range::{lost_range, offset_gap};
 pub use recompress::Compression;
-pub(crate) use schema_ids::has_schema_id;
+pub use schema_ids::has_schema_id;
 pub use stored::{FilteredRecords, StoredBatch, StoredRecord, StoredRecords};
-pub(crate) use streamed::{RECORD_HEAD_BYTES_MAX, StreamedRecords};
+pub use streamed::{RECORD_HEAD_BYTES_MAX, StreamedRecords};
 pub use validate::{BatchRules, RECORDS_REJECTED_MAX, ValidBatch, check_crc, validate};
 
-use crate::types::Timestamp;
+use milepost_types::Timestamp;
 
 /// Why a batch is rejected. The caller maps the variant to an error code of Kafka.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -2,9 +2,9 @@
 //! time.
 
 use bytes::Bytes;
+use milepost_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::{Attributes, BatchError, BatchHeader, BatchPrefix, BufList, HEADER_BYTES, TimestampType, crc, header};
-use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 /// For batches of at least this size, sharing the records and copying only the header is cheaper than copying
 /// everything.
@@ -51,10 +51,11 @@ pub fn append_patched(
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::Producer;
+
     use super::*;
     use crate::batch::build::{self, BatchOptions, NewRecord};
     use crate::batch::records;
-    use crate::types::Producer;
 
     fn batch_of(value_bytes: usize) -> Bytes {
         let value = vec![b'v'; value_bytes];
@@ -127,7 +128,7 @@ mod tests {
             append_patched(&marker, Offset(41), LeaderEpoch(5), None, &mut out).unwrap();
             let hex: String = out.to_vec().iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(hex, bytes);
-            assert_eq!(hex.len() / 2, crate::shard::CONTROL_BATCH_BYTES as usize);
+            assert_eq!(hex.len() / 2, milepost_shard::CONTROL_BATCH_BYTES as usize);
         }
     }
 }

@@ -51,10 +51,11 @@ impl ValidBatch {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::Producer;
+
     use super::*;
     use crate::batch::build::{BatchOptions, NewRecord};
     use crate::batch::{BatchRules, records, validate};
-    use crate::types::Producer;
 
     const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 

@@ -5,9 +5,9 @@ use std::io::{self, BufRead};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use milepost_types::{Offset, Timestamp};
 
 use super::{BatchError, BatchHeader, HEADER_BYTES, TimestampType, inflate, varint};
-use crate::types::{Offset, Timestamp};
 
 /// Largest size of the fields between the length of a record and its key: attributes, two deltas and the key length.
 const PREFIX_BYTES_MAX: usize = 1 + 10 + 5 + 5;

@@ -1,8 +1,8 @@
 use bytes::Bytes;
+use milepost_types::Offset;
 
 use super::build::{self, BatchOptions, NewRecord};
 use super::*;
-use crate::types::Offset;
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 

@@ -8,13 +8,13 @@ use super::{BatchError, HEADER_BYTES, RECORDS_REJECTED_MAX, ValidBatch, inflate}
 const PREFIX_BYTES: usize = 5;
 
 /// Whether `value` begins with one of the sorted ids.
-pub(crate) fn has_schema_id(value: &[u8], allowed: &[i32]) -> bool {
+pub fn has_schema_id(value: &[u8], allowed: &[i32]) -> bool {
     matches!(value, [0, a, b, c, d, ..] if allowed.binary_search(&i32::from_be_bytes([*a, *b, *c, *d])).is_ok())
 }
 
 impl ValidBatch {
     /// The indexes of the first records whose values are not null and have none of the sorted ids. Needs a few KiB of memory.
-    pub(crate) fn without_schema_id(&self, allowed: &[i32], bytes_max: usize) -> Result<Vec<i32>, BatchError> {
+    pub fn without_schema_id(&self, allowed: &[i32], bytes_max: usize) -> Result<Vec<i32>, BatchError> {
         let convert_error = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof => BatchError::InvalidRecord("record is shorter than its fields"),
             _ => inflate::convert_error(&error, bytes_max),

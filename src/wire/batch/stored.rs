@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use milepost_types::{Offset, Timestamp, varint::put_signed};
 
 use super::header::{
     ATTRIBUTES, BASE_TIMESTAMP, BATCH_LENGTH, CRC_START, LENGTH_OVERHEAD_BYTES, MAX_TIMESTAMP, RECORD_COUNT,
@@ -11,7 +12,6 @@ use super::header::{
 use super::{
     Attributes, BatchError, BatchHeader, HEADER_BYTES, NO_PRODUCER, NO_SEQUENCE, build, crc, inflate, records, varint,
 };
-use crate::types::{Offset, Timestamp, varint::put_signed};
 
 /// A batch as it is stored after its offsets were assigned. Its checksum and offsets are valid, its records may not be.
 #[derive(Debug, Clone)]
@@ -129,7 +129,7 @@ impl StoredBatch {
 #[derive(Debug, Clone)]
 pub struct StoredRecords {
     header: BatchHeader,
-    pub(crate) plain: Bytes,
+    pub plain: Bytes,
 }
 
 impl StoredRecords {
@@ -206,7 +206,7 @@ pub struct StoredRecord<'a> {
     /// The position of the record, including its length, in the decompressed records.
     range: Range<usize>,
     /// Key, value and headers with their lengths.
-    pub(crate) fields: &'a [u8],
+    pub fields: &'a [u8],
 }
 
 impl StoredRecord<'_> {

@@ -1,8 +1,8 @@
 use bytes::Bytes;
+use milepost_types::{LeaderEpoch, Offset, Producer};
 
 use super::build::{self, BatchOptions, NewRecord};
 use super::*;
-use crate::types::{LeaderEpoch, Offset, Producer};
 
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];

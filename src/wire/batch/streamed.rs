@@ -6,18 +6,18 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use milepost_types::{Timestamp, varint::put_signed};
 
 use super::records::{read_varint, skip};
 use super::stored::decode_head;
 use super::{BatchError, HEADER_BYTES, StoredBatch, StoredRecord, build, inflate};
-use crate::types::{Timestamp, varint::put_signed};
 
 /// The part of a record that is in memory at once. A record with a longer key cannot be decoded.
-pub(crate) const RECORD_HEAD_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const RECORD_HEAD_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The records of a batch. Each method decompresses them again.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct StreamedRecords<'a> {
+pub struct StreamedRecords<'a> {
     pub batch: &'a StoredBatch,
     pub inflated_bytes_max: usize,
 }

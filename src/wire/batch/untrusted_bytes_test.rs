@@ -1,13 +1,13 @@
 //! Malicious and random bytes: no function panics or allocates more than its limit.
 
 use bytes::Bytes;
+use milepost_types::{LeaderEpoch, Offset};
 use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::build::{self, BatchOptions, NewRecord};
 use super::*;
-use crate::types::{LeaderEpoch, Offset};
 
 const INFLATED_BYTES_MAX: usize = 64 * 1024;
 

@@ -3,12 +3,12 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use milepost_types::{Offset, Timestamp};
 
 use super::header::{ATTRIBUTES, CRC_START};
 use super::{
     Attributes, BatchError, BatchHeader, Codec, HEADER_BYTES, NO_PRODUCER, TimestampType, build, crc, records, varint,
 };
-use crate::types::{Offset, Timestamp};
 
 /// The rules of the topic and of the request version.
 #[derive(Debug, Clone, Copy)]

@@ -1,8 +1,8 @@
 use bytes::Bytes;
+use milepost_types::Producer;
 
 use super::build::{self, BatchOptions, NewRecord};
 use super::*;
-use crate::types::Producer;
 
 fn plain() -> Vec<u8> {
     build::batch(&[NewRecord::value(b"a", 10), NewRecord::value(b"b", 20)], &BatchOptions::default()).to_vec()

@@ -1,7 +1,7 @@
-//! Decodes the varints in Kafka's records. [`put_signed`](crate::types::varint::put_signed) encodes them.
+//! Decodes the varints in Kafka's records. [`put_signed`](milepost_types::varint::put_signed) encodes them.
 
 /// Decodes a varint of at most five bytes and advances `bytes`.
-pub(crate) fn get_i32(bytes: &mut &[u8]) -> Option<i32> {
+pub fn get_i32(bytes: &mut &[u8]) -> Option<i32> {
     let raw = u32::try_from(get(bytes, 5)?).ok()?;
     Some((raw >> 1) as i32 ^ -((raw & 1) as i32))
 }
@@ -32,8 +32,9 @@ fn get(bytes: &mut &[u8], bytes_max: usize) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::varint::put_signed;
+
     use super::*;
-    use crate::types::varint::put_signed;
 
     #[test]
     fn numbers_of_every_length_decode_to_the_encoded_value() {

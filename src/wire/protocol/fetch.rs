@@ -2,11 +2,11 @@
 //! copying them.
 
 use bytes::BytesMut;
+use milepost_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::writer::ProtocolWriter;
 use super::{ErrorCode, ProtocolError, StrBytes, TopicRef};
 use crate::batch::BufList;
-use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 #[derive(Debug)]
 pub struct FetchResponse {
@@ -103,7 +103,7 @@ pub fn encode(version: i16, response: FetchResponse) -> Result<BufList, Protocol
 }
 
 /// As [`encode`], with a further tagged field. Only flexible versions can have one.
-pub(crate) fn encode_with_field(
+pub fn encode_with_field(
     version: i16,
     response: FetchResponse,
     field: Option<(u32, BufList)>,

@@ -5,11 +5,11 @@ use kafka_protocol::messages::fetch_response::{
 };
 use kafka_protocol::messages::{BrokerId, FetchResponse as Generated, TopicName};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use milepost_types::{self as types, LeaderEpoch, Offset, TopicId};
 
 use super::fetch::*;
 use super::{ErrorCode, ProtocolError, TopicRef};
 use crate::batch::BufList;
-use crate::types::{self, LeaderEpoch, Offset, TopicId};
 
 const ID: [u8; 16] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16];
 

@@ -7,11 +7,11 @@ use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::MetadataResponse;
 use kafka_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use kafka_protocol::protocol::Encodable;
+use milepost_base::metrics::RequestTrace;
+use milepost_types::BrokerId;
 
 use super::{ErrorCode, ProtocolError};
 use crate::batch::BufList;
-use crate::metrics::RequestTrace;
-use crate::types::BrokerId;
 
 const FLEXIBLE_SINCE: i16 = 9;
 
@@ -34,7 +34,7 @@ pub struct PartitionRun {
 }
 
 /// Begins the replicas with the leader, if that is one of them.
-pub(crate) fn list_leader_first(partition: &mut MetadataResponsePartition) {
+pub fn list_leader_first(partition: &mut MetadataResponsePartition) {
     let position = partition.replica_nodes.iter().position(|replica| *replica == partition.leader_id);
     partition.replica_nodes.rotate_left(position.unwrap_or(0));
 }
@@ -97,7 +97,7 @@ fn begin_array(
     out.truncate(out.len() - end_bytes);
     if version >= FLEXIBLE_SINCE {
         out.truncate(out.len() - 1);
-        crate::types::varint::put(out, len as u64 + 1);
+        milepost_types::varint::put(out, len as u64 + 1);
     } else {
         out.truncate(out.len() - 4);
         out.put_i32(len as i32);

@@ -35,9 +35,10 @@ pub use header::{REQUEST_PREFIX_BYTES, RequestHeader, RequestPrefix, response_he
 pub use kafka_protocol::messages::ApiKey;
 pub use kafka_protocol::protocol::StrBytes;
 
+use milepost_base::metrics::RequestTrace;
+use milepost_types::TopicId;
+
 use crate::batch::BufList;
-use crate::metrics::RequestTrace;
-use crate::types::TopicId;
 
 /// The bytes do not follow the protocol, or a version cannot carry the response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -2,10 +2,10 @@
 //! the frame.
 
 use bytes::Bytes;
+use milepost_types::TopicId;
 
 use super::reader::ProtocolReader;
 use super::{ProtocolError, StrBytes, TopicRef};
-use crate::types::TopicId;
 
 /// Limits of one request. Without them, a valid frame with many empty topics would need much more memory than its size.
 #[derive(Debug, Clone, Copy)]

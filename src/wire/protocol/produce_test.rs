@@ -2,12 +2,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest as Generated, TopicName, TransactionalId};
 use kafka_protocol::protocol::{Encodable, StrBytes};
+use milepost_types::TopicId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::produce::{ProduceLimits, ProduceTopic, decode};
 use super::{ProtocolError, TopicRef};
-use crate::types::TopicId;
 
 const ID: TopicId = TopicId::ZERO;
 

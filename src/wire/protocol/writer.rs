@@ -1,8 +1,9 @@
 //! Encodes the primitive types of the protocol.
 
+use milepost_base::metrics::RequestTrace;
+
 use super::{ErrorCode, StrBytes};
 use crate::batch::BufList;
-use crate::metrics::RequestTrace;
 
 /// Appends the protocol's primitive types to a response, in the encoding of one version.
 pub(super) struct ProtocolWriter<'a> {

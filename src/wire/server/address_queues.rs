@@ -1,8 +1,8 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use crate::types::PrunedMap;
 use milepost_raft::client_address;
+use milepost_types::PrunedMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A queue for each address, before the one for all clients. So many clients of one address delay others only a little.

@@ -12,12 +12,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Longer than a failover, and shorter than the default request timeout of all common clients.
-pub(crate) const LATE_AFTER_MAX: Duration = Duration::from_secs(5);
+pub const LATE_AFTER_MAX: Duration = Duration::from_secs(5);
 /// A late request may get its response just when its client closes the connection.
 const LATE_REMEMBERED_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct ConnectionEnd {
+pub struct ConnectionEnd {
     socket: Arc<SocketMeter>,
     state: Mutex<State>,
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milepost_raft::{SocketMeter, WireBytes};
+use milepost_types::{Offset, Partition, TopicId};
 
 use crate::server::connection_end::ConnectionEnd;
 use crate::server::deferred_reads::DeferredReads;
@@ -13,7 +14,6 @@ use crate::server::fetched_ends::FetchedEnds;
 use crate::server::open_clients::ActivityCounters;
 use crate::server::producer_window::ProducerWindow;
 use crate::server::redirects::{RedirectUse, Redirects};
-use crate::types::{Offset, Partition, TopicId};
 
 /// Longer client ids and racks are truncated. A client may send 32 KiB of each.
 const NAME_BYTES_MAX: usize = 512;
@@ -38,13 +38,13 @@ pub struct ConnectionState {
     pub address: IpAddr,
     pub listener: Arc<str>,
     pub(super) socket: Arc<SocketMeter>,
-    pub(crate) end: Arc<ConnectionEnd>,
-    pub(crate) activity: ActivityCounters,
-    pub(crate) window: ProducerWindow,
-    pub(crate) fetched_ends: FetchedEnds,
-    pub(crate) deferred_reads: DeferredReads,
+    pub end: Arc<ConnectionEnd>,
+    pub activity: ActivityCounters,
+    pub window: ProducerWindow,
+    pub fetched_ends: FetchedEnds,
+    pub deferred_reads: DeferredReads,
     /// Bytes for direct reads that are not charged to the quota yet.
-    pub(crate) located_bytes: AtomicU64,
+    pub located_bytes: AtomicU64,
     client_id: OnceLock<Box<str>>,
     rack: OnceLock<Box<str>>,
     topics: Mutex<BTreeMap<TopicId, RecordBytes>>,
@@ -92,7 +92,7 @@ impl ConnectionState {
     }
 
     /// Records a redirect to another broker.
-    pub(crate) fn record_redirect(&self, partition: Partition, offset: Offset) -> RedirectUse {
+    pub fn record_redirect(&self, partition: Partition, offset: Offset) -> RedirectUse {
         self.redirects.lock().expect("no holder panics").record(partition, offset)
     }
 

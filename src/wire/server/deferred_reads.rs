@@ -3,15 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
+use milepost_types::Partition;
 use tokio::time::Instant;
-
-use crate::types::Partition;
 
 /// Entries stay when a consumer stops fetching their partitions. Above this number, all are forgotten.
 const PARTITIONS_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(crate) struct DeferredReads(Mutex<HashMap<Partition, Instant>>);
+pub struct DeferredReads(Mutex<HashMap<Partition, Instant>>);
 
 impl DeferredReads {
     /// Removes the entry of a partition. Returns since when its records are deferred.
@@ -30,8 +29,9 @@ impl DeferredReads {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[test]
     fn the_entry_above_the_limit_replaces_the_others() {

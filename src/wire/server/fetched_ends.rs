@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::types::{LeaderEpoch, Offset, Partition};
+use milepost_types::{LeaderEpoch, Offset, Partition};
 
 /// With more partitions, only those of the latest response are kept.
 const PARTITIONS_MAX: usize = 4096;
@@ -21,14 +21,14 @@ const REFUSALS_MAX: u8 = 3;
 
 /// The latest Fetch that returned records of a partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchedEnd {
+pub struct FetchedEnd {
     pub client_epoch: LeaderEpoch,
     pub high_watermark: Offset,
 }
 
 /// How far the consumer on one connection may have read, and how often it was refused since then.
 #[derive(Debug, Default)]
-pub(crate) struct FetchedEnds(Mutex<BTreeMap<Partition, (FetchedEnd, u8)>>);
+pub struct FetchedEnds(Mutex<BTreeMap<Partition, (FetchedEnd, u8)>>);
 
 impl FetchedEnds {
     /// Records the partitions with records of one response.
@@ -57,8 +57,9 @@ impl FetchedEnds {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     fn partition(index: usize) -> Partition {
         Partition { topic: TopicId::default(), index: index as i32 }

@@ -5,6 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
+use milepost_base::runtime::net::TcpStream;
+use milepost_base::tls::{ListenerTls, with_advice};
+use milepost_security::Principal;
 use rustls::server::Acceptor;
 use rustls::{InvalidMessage, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -12,11 +15,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::runtime::net::TcpStream;
-use crate::security::Principal;
 use crate::server::address_queues::AddressQueues;
 use crate::server::{ClientConnection, ConnectionError};
-use crate::tls::{ListenerTls, with_advice};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -124,7 +124,7 @@ mod tests {
 
     /// For a server with a new certificate, and for its clients.
     fn configs() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
-        let provider = Arc::new(crate::tls::crypto_provider());
+        let provider = Arc::new(milepost_base::tls::crypto_provider());
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
         let mut roots = RootCertStore::empty();

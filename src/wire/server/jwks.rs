@@ -12,16 +12,15 @@ use hyper::header::LOCATION;
 use hyper_rustls::{ConfigBuilderExt, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use milepost_base::config::TokenConfig;
+use milepost_base::runtime::spawn_blocking;
+use milepost_security::{InvalidJwks, TokenVerifier};
+use milepost_types::{input, with_causes};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 use url::Url;
-
-use crate::config::TokenConfig;
-use crate::runtime::spawn_blocking;
-use crate::security::{InvalidJwks, TokenVerifier};
-use crate::types::{input, with_causes};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// A token with an unknown key makes the broker get the keys earlier, but not before this time.
@@ -129,7 +128,7 @@ fn is_file(url: &Url) -> bool {
 
 /// Sends a GET request. Certificates are checked with the CAs of the system.
 async fn get(url: &Url) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>> {
-    let tls = ClientConfig::builder_with_provider(Arc::new(crate::tls::crypto_provider()));
+    let tls = ClientConfig::builder_with_provider(Arc::new(milepost_base::tls::crypto_provider()));
     let tls = tls.with_safe_default_protocol_versions()?;
     let tls = match url.scheme() {
         "https" => spawn_blocking(|| tls.with_native_roots()).await.map_err(io::Error::from)??,
@@ -166,11 +165,11 @@ mod tests {
 
     use base64::Engine;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+    use milepost_security::TokenRules;
     use serde_json::json;
     use tokio::time::advance;
 
     use super::*;
-    use crate::security::TokenRules;
 
     /// Replaces the keys of the issuer by one with this id.
     fn write_key(file: &Path, id: &str) {

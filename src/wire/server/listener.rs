@@ -10,15 +10,17 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use ipnet::IpNet;
+use milepost_base::metrics::MemoryUsage;
+use milepost_base::runtime::net::{TcpListener, TcpStream};
+use milepost_base::tls::ListenerTls;
 use milepost_raft::{AddressShares, LogLimit, SocketHandle};
+use milepost_types::ResponseMemoryPool;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
-use crate::metrics::MemoryUsage;
-use crate::runtime::net::{TcpListener, TcpStream};
 use crate::server::address_counter::{AddressCounter, CountedConnection};
 use crate::server::handshake::Handshakes;
 use crate::server::memory::SharedRequestMemory;
@@ -28,8 +30,6 @@ use crate::server::{
     ActiveClients, ClientConnection, ConnectionError, ConnectionRejection, OpenClients, Router, SMALL_FRAME_BYTES_MAX,
     SaslPolicy, ServerLimits, ServerMetrics, proxy_header, sasl_gate, session,
 };
-use crate::tls::ListenerTls;
-use crate::types::ResponseMemoryPool;
 
 /// Pause after a failed accept, for example without free file descriptors, so that other connections can close.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -119,11 +119,7 @@ pub struct KafkaServer {
 
 impl KafkaServer {
     /// The server keeps `open_clients` up to date.
-    pub(crate) fn new(
-        router: Arc<dyn Router>,
-        limits: ServerLimits,
-        open_clients: Arc<OpenClients>,
-    ) -> Arc<KafkaServer> {
+    pub fn new(router: Arc<dyn Router>, limits: ServerLimits, open_clients: Arc<OpenClients>) -> Arc<KafkaServer> {
         let metrics = ServerMetrics::default();
         let memory =
             |bytes, request_bytes_max| SharedRequestMemory::new(bytes, request_bytes_max, metrics.memory_waits.clone());
@@ -209,7 +205,7 @@ impl KafkaServer {
     /// Accepts connections until `shutdown` becomes true. Returns when the last connection has closed: requests in
     /// progress may finish within `drain_timeout`.
     /// Connections from `proxies` must begin with a PROXY header.
-    pub(crate) async fn serve(
+    pub async fn serve(
         self: Arc<Self>,
         proxies: &[IpNet],
         listener: TcpListener,
@@ -387,7 +383,7 @@ impl KafkaServer {
         socket: TcpStream,
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), ConnectionError> {
-        crate::runtime::prepare_socket(&socket)?;
+        milepost_base::runtime::prepare_socket(&socket)?;
         let handle = SocketHandle::of(&socket);
         let (read, write) = socket.into_split();
         let write = client.state.socket.attach(handle, write);
@@ -401,7 +397,7 @@ impl KafkaServer {
         tls: Arc<ListenerTls>,
         mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), ConnectionError> {
-        crate::runtime::prepare_socket(&socket)?;
+        milepost_base::runtime::prepare_socket(&socket)?;
         let stream = tokio::select! {
             () = shutdown_requested(&mut shutdown) => return Ok(()),
             error = client.displaced() => return Err(error),

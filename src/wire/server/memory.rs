@@ -6,11 +6,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::poll;
+use milepost_base::metrics::MemoryUsage;
 use milepost_raft::client_address;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use crate::metrics::MemoryUsage;
 use crate::server::ConnectionError;
 use crate::server::memory_pool::{ChargeTarget, MemoryClaim, MemoryPool, STEP_BYTES_MIN};
 

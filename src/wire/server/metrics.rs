@@ -1,7 +1,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::metrics::{Histogram, HistogramSnapshot, RequestTrace, StageHistograms};
+use milepost_base::metrics::{Histogram, HistogramSnapshot, RequestTrace, StageHistograms};
+
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::server::RequestOutcome;
 

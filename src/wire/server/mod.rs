@@ -14,7 +14,7 @@
 //! * Requests that wait for a rebalance have a separate budget. When it is used up, the address with the most loses its
 //!   oldest ones.
 //! * Responses have their own budget, and slow readers only get a part of it
-//!   ([`ResponseMemoryPool`](crate::types::ResponseMemoryPool)).
+//!   ([`ResponseMemoryPool`](milepost_types::ResponseMemoryPool)).
 //! * Clients that have not authenticated yet share a small part of the memory, and a limited number of connections. One
 //!   address cannot keep others from connecting ([`milepost_raft::AddressShares`]).
 //! * Invalid data from a client closes its own connection and affects no other.
@@ -57,7 +57,7 @@ mod open_clients;
 mod producer_window;
 mod proxy_header;
 mod redirects;
-pub(crate) mod request_reader;
+pub mod request_reader;
 mod response_writer;
 mod sasl_gate;
 mod sasl_policy;
@@ -85,25 +85,26 @@ use futures::future::BoxFuture;
 use milepost_raft::AddressShare;
 
 pub use address_queues::AddressQueues;
-pub(crate) use connection_end::{ConnectionEnd, LATE_AFTER_MAX};
+pub use connection_end::{ConnectionEnd, LATE_AFTER_MAX};
 pub use connection_state::{ActiveClients, ClientTraffic, ConnectionState, RecordBytes};
-pub(crate) use deferred_reads::DeferredReads;
-pub(crate) use fetched_ends::FetchedEnd;
+pub use deferred_reads::DeferredReads;
+pub use fetched_ends::FetchedEnd;
 pub use jwks::{Jwks, JwksError};
 pub use listener::{KafkaServer, ListenerSecurity};
 pub use metrics::ServerMetrics;
-pub(crate) use open_clients::{Activity, OpenClients};
-pub(crate) use producer_window::{ProducerWindow, Verdict, WindowCause, WindowLimit};
-pub(crate) use redirects::RedirectUse;
+pub use open_clients::{Activity, OpenClients};
+pub use producer_window::{ProducerWindow, Verdict, WindowCause, WindowLimit};
+pub use redirects::RedirectUse;
 pub use sasl_gate::SaslGate;
 pub use sasl_policy::SaslPolicy;
-pub(crate) use time_slice::yield_after_long_poll;
+pub use time_slice::yield_after_long_poll;
+
+use milepost_base::config::Config;
+use milepost_security::{AclStore, Authorizer, Caller, Permissions, Principal};
+use milepost_types::{MemoryPermit, ResponseMemory, TopicId};
 
 use crate::batch::BufList;
-use crate::config::Config;
 use crate::protocol::{self, ApiKey, StrBytes};
-use crate::security::{AclStore, Authorizer, Caller, Permissions, Principal};
-use crate::types::{MemoryPermit, ResponseMemory, TopicId};
 
 /// Every broker accepts frames of this size, of any API.
 pub const CONTROL_FRAME_BYTES: usize = 4 * 1024 * 1024;
@@ -204,7 +205,7 @@ impl ClientConnection {
     }
 
     /// `None` while the client still has to authenticate.
-    pub(crate) fn authenticated_principal(&self) -> Option<Principal> {
+    pub fn authenticated_principal(&self) -> Option<Principal> {
         let identity = self.identity.lock().expect("no holder panics");
         identity.unauthenticated.is_none().then(|| identity.principal.clone())
     }
@@ -335,7 +336,6 @@ pub trait Router: Send + Sync + 'static {
     fn handshake_failed(&self, _connection: &ClientConnection, _reason: &str) {}
 
     /// Called for each new connection. When the future ends, the connection is closed without its pending responses.
-    #[doc(hidden)]
     fn eviction(&self, _connection: &ClientConnection) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
@@ -371,7 +371,7 @@ pub struct ServerLimits {
     /// request other than Produce and Fetch counts as an eighth of the limit: see `request_reader.rs`.
     pub pipeline_max: usize,
     /// A client that takes longer to read one response counts as slow: see
-    /// [`ResponseMemoryPool`](crate::types::ResponseMemoryPool).
+    /// [`ResponseMemoryPool`](milepost_types::ResponseMemoryPool).
     pub slow_reader_timeout: Duration,
     /// A connection is closed if its client reads nothing for this time, or almost nothing for longer.
     pub write_stall_timeout: Duration,

@@ -11,7 +11,7 @@ use crate::protocol::ApiKey;
 use crate::server::ClientConnection;
 
 #[derive(Debug, Default)]
-pub(crate) struct OpenClients(Mutex<BTreeMap<u64, Arc<ClientConnection>>>);
+pub struct OpenClients(Mutex<BTreeMap<u64, Arc<ClientConnection>>>);
 
 impl OpenClients {
     pub(super) fn add(&self, client: &Arc<ClientConnection>) {
@@ -33,7 +33,7 @@ impl OpenClients {
 
 /// Totals since the connection was opened. Bytes are those of Kafka's protocol, without TLS.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Activity {
+pub struct Activity {
     pub age_ms: u64,
     /// Since the last request arrived.
     pub idle_ms: u64,
@@ -51,7 +51,7 @@ impl Activity {
 }
 
 #[derive(Debug)]
-pub(crate) struct ActivityCounters {
+pub struct ActivityCounters {
     opened: Instant,
     age_at_last_request_ms: AtomicU64,
     requests: AtomicU64,

@@ -51,7 +51,7 @@ const BUSY_SHARE: f64 = 0.3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum WindowCause {
+pub enum WindowCause {
     /// Larger batches would carry more records.
     FullBatches,
     /// Partitions wait for each other, as in librdkafka with idempotence.
@@ -72,7 +72,7 @@ impl WindowCause {
 
 /// The window that has limited a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct WindowLimit {
+pub struct WindowLimit {
     pub cause: WindowCause,
     pub requests: usize,
     /// The mean of the largest batch of each request.
@@ -98,7 +98,7 @@ impl WindowLimit {
 
 /// The result of a period.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     pub window: WindowLimit,
     /// Set if the window would limit the producer, but the storage class `auto` prevents that.
     pub journal_bytes_per_second: Option<f64>,
@@ -415,10 +415,10 @@ impl WindowState {
 
 /// The Produce requests of one connection. It has a fixed size, and its lock is not shared with other connections.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ProducerWindow(Arc<Mutex<WindowState>>);
+pub struct ProducerWindow(Arc<Mutex<WindowState>>);
 
 /// Counts a request as in progress until it is dropped.
-pub(crate) struct WindowGuard(ProducerWindow);
+pub struct WindowGuard(ProducerWindow);
 
 impl ProducerWindow {
     /// `None` for a request without a batch or without a response.

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milepost_types::{Offset, Partition};
 use tokio::time::Instant;
-
-use crate::types::{Offset, Partition};
 
 /// Time for a client to update its metadata.
 const IGNORED_MAX: Duration = Duration::from_secs(2);
@@ -30,7 +29,7 @@ struct Redirect {
 
 /// What a client does with its redirects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RedirectUse {
+pub enum RedirectUse {
     Follows,
     /// It has ignored one. Also for partitions beyond the limit.
     Ignores,
@@ -57,9 +56,10 @@ impl Redirects {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::RedirectUse::{Follows, Ignores, IsStuck};
     use super::*;
-    use crate::types::TopicId;
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_returns_without_progress_ignores_redirects_from_then_on() {

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use milepost_base::metrics::RequestTrace;
+use milepost_types::{MemoryPermit, ResponseMemory};
 use tokio::io::AsyncRead;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
-use crate::metrics::RequestTrace;
 use crate::protocol::{ApiKey, RequestHeader};
 use crate::server::frames::{IncomingFrame, RequestFrameReader};
 use crate::server::memory::RequestMemory;
@@ -16,12 +17,11 @@ use crate::server::{
     ApiSupport, ClientConnection, ConnectionError, KafkaRequest, KafkaServer, ResponseFuture, SMALL_FRAME_BYTES_MAX,
     UNSUPPORTED_VERSION, bare_sasl, sasl_gate,
 };
-use crate::types::{MemoryPermit, ResponseMemory};
 
 /// Factor between the size of a request and the memory that decoding takes. The worst case is a body of many empty
 /// structs: an array reserves as many elements as there are bytes left, and grows by doubling. `decoders_test` verifies
 /// this for every API; the largest factor found was 158.
-pub(crate) const DECODING_EXPANSION: usize = 192;
+pub const DECODING_EXPANSION: usize = 192;
 
 /// A request other than Produce is charged this many times its frame size until it is processed, so that thousands of
 /// long polls do not use up the budget.
@@ -291,7 +291,7 @@ const STREAMS_APIS: [ApiKey; 3] =
     [ApiKey::StreamsGroupHeartbeat, ApiKey::StreamsGroupDescribe, ApiKey::StreamsGroupTopologyDescriptionUpdate];
 
 /// Multiplies [`DECODING_EXPANSION`] for requests with nested arrays of large structs, each of which reserves memory.
-pub(crate) fn nesting_factor(api: ApiKey) -> usize {
+pub fn nesting_factor(api: ApiKey) -> usize {
     match api {
         ApiKey::OffsetFetch => 2,
         _ if STREAMS_APIS.contains(&api) => 4,

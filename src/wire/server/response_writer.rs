@@ -206,10 +206,10 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<W> {
 mod tests {
     use std::sync::Arc;
 
+    use milepost_types::{ResponseMemory, ResponseMemoryPool};
     use tokio::io::{AsyncReadExt, BufWriter};
 
     use super::*;
-    use crate::types::{ResponseMemory, ResponseMemoryPool};
 
     fn limits() -> ServerLimits {
         let slow_timeout = Duration::from_millis(2);

@@ -2,11 +2,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use milepost_security::{SaslRequest, SaslSession};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout};
 
 use crate::protocol::ApiKey;
-use crate::security::{SaslRequest, SaslSession};
 use crate::server::{ConnectionError, Jwks, SaslPolicy};
 
 /// Limit for the authentication of a new connection, and for each message of a later one.
@@ -53,7 +53,7 @@ impl SaslGate {
     }
 
     /// Until the client has authenticated, its frames have no header. Call this while the session is locked.
-    pub(crate) fn expect_bare_messages(&self) {
+    pub fn expect_bare_messages(&self) {
         self.has_bare_messages.store(true, Relaxed);
     }
 
@@ -108,8 +108,9 @@ pub(super) fn timed_out() -> ConnectionError {
 
 #[cfg(test)]
 mod tests {
+    use milepost_security::SaslMechanism;
+
     use super::*;
-    use crate::security::SaslMechanism;
 
     /// A gate for clients without TLS.
     fn gate() -> SaslGate {

@@ -1,7 +1,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::security::{SaslMechanism, SaslSession};
+use milepost_security::{SaslMechanism, SaslSession};
+
 use crate::server::Jwks;
 
 /// How the clients of a listener authenticate with SASL.

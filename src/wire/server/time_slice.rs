@@ -78,7 +78,7 @@ impl TimeSlice {
 /// operations on sockets and channels, so one poll could process dozens of expensive requests.
 ///
 /// Handlers call this between the items of a request. It does nothing outside of [`TimeSlice::run`].
-pub(crate) async fn yield_after_long_poll() {
+pub async fn yield_after_long_poll() {
     if POLL_STARTED.try_with(Instant::elapsed).is_ok_and(|time| time >= SLICE_PER_WORKER) {
         yield_now().await;
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Command, CommandFactory};
 use milepost::broker::{BrokerServer, StartError};
-use milepost::cli::Cli;
-use milepost::config::Config;
+use milepost_base::config::Config;
+use milepost_cli::Cli;
 use milepost_raft::{CallError, PeerClient};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! Commands with a time, in partitions whose records have no timestamps.
 
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 
 use super::{Shell, log_in, start_secured};
 use crate::support::transactional_client::start_coordinator;

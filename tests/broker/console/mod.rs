@@ -14,7 +14,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milepost::broker::BrokerServer;
-use milepost::tls::read_certificates;
+use milepost_base::tls::read_certificates;
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use tempfile::TempDir;

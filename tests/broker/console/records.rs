@@ -1,9 +1,9 @@
 //! The record browser, on a cluster without security.
 
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
-use milepost::batch::Codec;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
 use milepost::broker::BrokerServer;
+use milepost_wire::batch::Codec;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use serde_json::json;
 use tempfile::TempDir;
 

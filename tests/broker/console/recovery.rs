@@ -1,8 +1,8 @@
 //! The answer to "could I restore?".
 
 use futures::future::join_all;
-use milepost::config::Config;
-use milepost::storage::fault::StoreOperation::Put;
+use milepost_base::config::Config;
+use milepost_storage::fault::StoreOperation::Put;
 
 use super::Http;
 use crate::commands::Shell;

@@ -1,6 +1,6 @@
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 
 use super::harness::{CLASS, JOURNAL};
 use crate::configs::{SET, TOPIC_RESOURCE, alter};

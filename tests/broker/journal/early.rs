@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use milepost::protocol::ErrorCode;
-use milepost::storage::fault::StoreOperation::Put;
-use milepost::types::BrokerId;
+use milepost_storage::fault::StoreOperation::Put;
+use milepost_types::BrokerId;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{sleep, timeout};
 
 use super::harness::{Brokers, receive, send};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use milepost::protocol::ErrorCode;
-use milepost::storage::ObjectStore;
-use milepost::storage::fault::StoreOperation::{Get, Put};
+use milepost_storage::ObjectStore;
+use milepost_storage::fault::StoreOperation::{Get, Put};
+use milepost_wire::protocol::ErrorCode;
 use tokio::process::Command;
 use tokio::time::timeout;
 

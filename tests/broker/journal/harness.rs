@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
-use milepost::batch::StoredBatch;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
 use milepost::broker::BrokerServer;
-use milepost::config::Config;
-use milepost::storage::fault::StoreOperation::Put;
-use milepost::storage::{InMemoryStore, ObjectKey};
+use milepost_base::config::Config;
+use milepost_storage::fault::StoreOperation::Put;
+use milepost_storage::{InMemoryStore, ObjectKey};
+use milepost_wire::batch::StoredBatch;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use tokio::runtime::{Builder, Runtime};
 use uuid::Uuid;
 

@@ -1,9 +1,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use milepost::metadata::RootEntry;
-use milepost::replica::ShardReplica;
-use milepost::types::{NodeId, ShardId};
+use milepost_cluster::metadata::RootEntry;
+use milepost_cluster::replica::ShardReplica;
+use milepost_types::{NodeId, ShardId};
 
 use super::harness::{Brokers, JOURNAL};
 use crate::support::wait_until;

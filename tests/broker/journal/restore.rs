@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
+use milepost_admin::restore::{self, RestoreError, RestoreOptions, RestoreReport};
 use tokio::time::timeout;
 
 use super::harness::{Brokers, CLASS, JOURNAL, SEGMENT};

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
-use milepost::batch::build::BatchOptions;
-use milepost::storage::fault::StoreOperation::Put;
-use milepost::types::Producer;
+use milepost_storage::fault::StoreOperation::Put;
+use milepost_types::Producer;
+use milepost_wire::batch::build::BatchOptions;
 use tokio::time::{sleep, timeout};
 
 use super::failures::repair;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use milepost::security::{Operation, PatternType, PermissionType};
+use milepost_security::{Operation, PatternType, PermissionType};
 use tokio::net::TcpStream;
 
 use super::commands::*;

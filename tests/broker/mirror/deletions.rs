@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 
 use super::commands::*;
 use super::harness::*;

@@ -1,8 +1,8 @@
 //! A fault of the source is named, affects only its topics, and changes no copied record.
 
-use milepost::batch::build::BatchOptions;
-use milepost::protocol::ErrorCode;
-use milepost::security::{Operation, PermissionType};
+use milepost_security::{Operation, PermissionType};
+use milepost_wire::batch::build::BatchOptions;
+use milepost_wire::protocol::ErrorCode;
 use serde_json::json;
 
 use super::harness::*;

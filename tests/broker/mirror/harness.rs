@@ -7,10 +7,10 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::*;
-use milepost::batch::build::{BatchOptions, end_transaction_marker, write_crc};
-use milepost::batch::{BatchHeader, HEADER_BYTES};
 use milepost::broker::BrokerServer;
-use milepost::types::{LeaderEpoch, Producer};
+use milepost_types::{LeaderEpoch, Producer};
+use milepost_wire::batch::build::{BatchOptions, end_transaction_marker, write_crc};
+use milepost_wire::batch::{BatchHeader, HEADER_BYTES};
 use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};
 

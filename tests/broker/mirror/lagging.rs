@@ -2,8 +2,8 @@
 
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::{ApiKey, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use milepost::protocol::ErrorCode;
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::protocol::ErrorCode;
 use serde_json::Value;
 
 use super::harness::*;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use milepost::batch::{BatchHeader, TimestampType, records};
+use milepost_wire::batch::{BatchHeader, TimestampType, records};
 
 use super::harness::*;
 use super::scripted_source::ScriptedSource;

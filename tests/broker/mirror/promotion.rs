@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::{ApiKey, OffsetFetchRequest, OffsetFetchResponse};
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 use serde_json::json;
 
 use super::harness::*;

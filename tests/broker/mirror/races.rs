@@ -1,6 +1,6 @@
 //! Races of requests with a promotion or demotion, and a decreasing high watermark at the source.
 
-use milepost::storage::fault::StoreOperation::Put;
+use milepost_storage::fault::StoreOperation::Put;
 use serde_json::json;
 
 use super::harness::*;

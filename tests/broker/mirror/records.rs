@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, CreatePartitionsRequest, CreatePartitionsResponse, create_partitions_request};
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::batch::{BatchHeader, Codec};
-use milepost::protocol::ErrorCode;
-use milepost::storage::fault::StoreOperation::Put;
+use milepost_storage::fault::StoreOperation::Put;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::batch::{BatchHeader, Codec};
+use milepost_wire::protocol::ErrorCode;
 use serde_json::json;
 
 use super::harness::*;

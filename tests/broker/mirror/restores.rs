@@ -1,9 +1,9 @@
 //! A source or a copy is restored from its bucket.
 
-use milepost::metadata::RootEntry;
-use milepost::restore::RestoreOptions;
-use milepost::runtime::now_ms;
-use milepost::types::LeaderEpoch;
+use milepost_admin::restore::RestoreOptions;
+use milepost_base::runtime::now_ms;
+use milepost_cluster::metadata::RootEntry;
+use milepost_types::LeaderEpoch;
 use serde_json::json;
 
 use super::harness::*;

@@ -1,6 +1,6 @@
 //! What a new mirror finds out about its source, and how a running one reaches it.
 
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 use serde_json::{Value, json};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};

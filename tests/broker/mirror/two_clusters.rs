@@ -4,7 +4,7 @@ use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, GroupId, TopicName, alter_share_group_offsets_request as alter,
 };
 use kafka_protocol::messages::{ApiKey, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 use serde_json::json;
 
 use super::harness::*;

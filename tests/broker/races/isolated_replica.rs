@@ -9,9 +9,9 @@
 //! entries are committed.
 
 use kafka_protocol::messages::{ApiKey, MetadataRequest, ProduceResponse};
-use milepost::metadata::{ConfigResourceId, Configs, RootEntry};
-use milepost::protocol::ErrorCode;
-use milepost::rpc::{self, RpcResponse};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::{ConfigResourceId, Configs, RootEntry};
+use milepost_wire::protocol::ErrorCode;
 
 use crate::races::three_brokers::ThreeBrokers;
 use crate::support::{

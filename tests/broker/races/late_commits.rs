@@ -7,10 +7,10 @@
 //! Neither appends records.
 
 use milepost::broker::BrokerServer;
-use milepost::commit::decode_outcome;
-use milepost::rpc::{self, RpcResponse};
-use milepost::shard::{CommitResult, EntryOutcome, ObjectAppend, Rejection, invariants};
-use milepost::types::{Offset, ShardId, Slot};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_records::commit::decode_outcome;
+use milepost_shard::{CommitResult, EntryOutcome, ObjectAppend, Rejection, invariants};
+use milepost_types::{Offset, ShardId, Slot};
 
 use crate::races::shard_log::{append, appended, applied, object, plain_batch, sequenced_batch};
 use crate::races::three_brokers::shard_state;

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milepost::broker::StartError;
-use milepost::metadata::JoinError;
-use milepost::storage::{Durable, InMemoryStore, ObjectPaths, ObjectStore, StorageError};
-use milepost::types::Offset;
+use milepost_cluster::metadata::JoinError;
+use milepost_storage::{Durable, InMemoryStore, ObjectPaths, ObjectStore, StorageError};
+use milepost_types::Offset;
 use tokio::time::Instant;
 
 use crate::races::shard_log::object;
@@ -63,7 +63,7 @@ async fn a_directory_that_lost_its_log_does_not_start() {
     let dir = tempfile::tempdir().unwrap();
     start_broker_with_store(store.clone(), dir.path(), &FLAGS).await.unwrap().shut_down().await;
     start_broker_with_store(store.clone(), dir.path(), &FLAGS).await.unwrap().shut_down().await;
-    std::fs::remove_dir_all(milepost::metadata::raft_dir(dir.path()).join("log")).unwrap();
+    std::fs::remove_dir_all(milepost_cluster::metadata::raft_dir(dir.path()).join("log")).unwrap();
     let error = start_broker_with_store(store, dir.path(), &FLAGS).await.err();
     assert!(matches!(error, Some(StartError::Raft(milepost_raft::NodeError::LogMissing(_)))), "{error:?}");
 }

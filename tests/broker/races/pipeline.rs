@@ -5,8 +5,8 @@
 //! Why it is safe: each object names its predecessor, which apply compares with applied state. An object after a gap is
 //! *out of order* on all replicas. It gets no offset and is sent again after the missing one.
 
-use milepost::shard::{BatchMetadata, CommitResult, EntryOutcome};
-use milepost::types::Offset;
+use milepost_shard::{BatchMetadata, CommitResult, EntryOutcome};
+use milepost_types::Offset;
 
 use crate::races::shard_log::{
     TestLane, TestShardLog, append, appended, applied, object, plain_batch, sequenced_batch,

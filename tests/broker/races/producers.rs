@@ -8,10 +8,10 @@
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, InitProducerIdRequest, InitProducerIdResponse, ProduceResponse,
 };
-use milepost::protocol::ErrorCode;
-use milepost::shard::{CommitResult, EntryOutcome, ObjectAppend, Rejection};
-use milepost::storage::fault::{FaultGate, StoreFault};
-use milepost::types::Offset;
+use milepost_shard::{CommitResult, EntryOutcome, ObjectAppend, Rejection};
+use milepost_storage::fault::{FaultGate, StoreFault};
+use milepost_types::Offset;
+use milepost_wire::protocol::ErrorCode;
 
 use crate::races::shard_log::{TestShardLog, append, appended, applied, object, sequenced_batch};
 use crate::races::three_brokers::ThreeBrokers;

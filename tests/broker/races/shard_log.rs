@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use milepost::shard::*;
-use milepost::types::{BrokerEpoch, BrokerId, ObjectId, Offset, Producer};
+use milepost_shard::*;
+use milepost_types::{BrokerEpoch, BrokerId, ObjectId, Offset, Producer};
 
 pub struct TestShardLog {
     pub term: u64,

@@ -5,8 +5,8 @@
 //! Why it is safe: the coordinator numbers the transactions of a producer id. A partition stores the last one that
 //! has ended, rejects its batches, and ends it only once.
 
-use milepost::shard::*;
-use milepost::types::{LeaderEpoch, Offset, Producer};
+use milepost_shard::*;
+use milepost_types::{LeaderEpoch, Offset, Producer};
 
 use crate::races::shard_log::{TestShardLog, append, object};
 

@@ -13,13 +13,13 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
 use milepost::broker::BrokerServer;
-use milepost::protocol::ErrorCode;
-use milepost::shard::{ShardState, invariants};
-use milepost::storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
-use milepost::storage::{
+use milepost_shard::{ShardState, invariants};
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
+use milepost_storage::{
     Durable, InMemoryStore, KeyPrefix, ListStart, ObjectName, ObjectPaths, ObjectStore, StorageError, list_pages,
 };
-use milepost::types::{BrokerEpoch, ObjectId, ObjectKind};
+use milepost_types::{BrokerEpoch, ObjectId, ObjectKind};
+use milepost_wire::protocol::ErrorCode;
 use tempfile::TempDir;
 use tokio::time::{Duration, Instant};
 

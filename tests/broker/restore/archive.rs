@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use milepost::config::RaftLogConfig;
-use milepost::metadata::{Configs, IMPAIRED, RootEntry};
-use milepost::restore::RestoreOptions;
-use milepost::storage::ObjectStore;
-use milepost::storage::fault::StoreOperation::{Delete, Get};
+use milepost_admin::restore::RestoreOptions;
+use milepost_base::config::RaftLogConfig;
+use milepost_cluster::metadata::{Configs, IMPAIRED, RootEntry};
+use milepost_storage::ObjectStore;
+use milepost_storage::fault::StoreOperation::{Delete, Get};
 
 use super::harness::{ARCHIVE_ENABLE, Bucket, CHECKPOINTS, SEGMENTS, WRITE_AHEAD, execute};
 use crate::support::{FAST, TEST_TIMEOUT, wait_until};

@@ -4,11 +4,11 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use milepost::batch::HEADER_BYTES;
-use milepost::restore::{self, RestoreError, RestoreOptions};
-use milepost::storage::fault::StoreOperation::{Get, Head, List, Put};
-use milepost::storage::fault::{FaultyStore, StoreFault};
-use milepost::storage::{ObjectKey, ObjectStore};
+use milepost_admin::restore::{self, RestoreError, RestoreOptions};
+use milepost_storage::fault::StoreOperation::{Get, Head, List, Put};
+use milepost_storage::fault::{FaultyStore, StoreFault};
+use milepost_storage::{ObjectKey, ObjectStore};
+use milepost_wire::batch::HEADER_BYTES;
 use tokio::time::timeout;
 
 use super::harness::{Bucket, CHECKPOINTS, SEGMENTS, WRITE_AHEAD, accept_loss, execute};

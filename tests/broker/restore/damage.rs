@@ -1,7 +1,7 @@
 //! Damaged and missing objects of the archive.
 
-use milepost::restore::RestoreOptions;
-use milepost::storage::ObjectStore;
+use milepost_admin::restore::RestoreOptions;
+use milepost_storage::ObjectStore;
 
 use super::harness::{Bucket, SEGMENTS, accept_loss, execute};
 use crate::support::wait_until;
@@ -33,7 +33,7 @@ async fn a_running_broker_stands_in_for_a_damaged_checkpoint() {
         let mut broker = bucket.restore().await;
         broker.write("b").await;
         broker.archive().await;
-        let _no_repair = bucket.store.hold(milepost::storage::fault::StoreOperation::Put, "-2/archive/state/");
+        let _no_repair = bucket.store.hold(milepost_storage::fault::StoreOperation::Put, "-2/archive/state/");
         bucket.damage(&format!("-2/archive/state/{}/", if is_root { 0 } else { broker.shard().id.0 })).await;
         assert_eq!(bucket.run(RestoreOptions::default()).await.unwrap().losses.len(), 1);
         let options = if is_root { accept_loss() } else { execute() };

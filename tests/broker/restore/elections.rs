@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use milepost::config::Config;
-use milepost::metadata::RootEntry;
-use milepost::rpc::{self, RpcResponse};
+use milepost_base::config::Config;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::RootEntry;
 use serde::Deserialize;
 
 use super::harness::{Broker, Bucket, SEGMENTS};

@@ -3,18 +3,18 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use milepost::batch::StoredBatch;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
 use milepost::broker::BrokerServer;
-use milepost::config::Config;
-use milepost::metadata::{ConfigResourceId, RootEntry};
-use milepost::replica::LocalShard;
-use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
-use milepost::rpc::{self, RpcResponse};
-use milepost::shard::PartitionState;
-use milepost::storage::fault::StoreOperation::Put;
-use milepost::storage::{DirectoryStore, ObjectKey, ObjectStore};
-use milepost::types::Partition;
+use milepost_admin::restore::{self, RestoreError, RestoreOptions, RestoreReport};
+use milepost_base::config::Config;
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_cluster::metadata::{ConfigResourceId, RootEntry};
+use milepost_cluster::replica::LocalShard;
+use milepost_shard::PartitionState;
+use milepost_storage::fault::StoreOperation::Put;
+use milepost_storage::{DirectoryStore, ObjectKey, ObjectStore};
+use milepost_types::Partition;
+use milepost_wire::batch::StoredBatch;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use tempfile::TempDir;
 use uuid::Uuid;
 

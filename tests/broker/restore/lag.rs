@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use milepost::broker::BrokerServer;
-use milepost::config::Config;
-use milepost::restore::{self, RestoreOptions};
-use milepost::runtime::now_ms;
+use milepost_admin::restore::{self, RestoreOptions};
+use milepost_base::config::Config;
+use milepost_base::runtime::now_ms;
 use tokio::time::sleep;
 
 use super::harness::{Broker, Bucket, SEGMENTS};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use milepost::broker::BrokerServer;
-use milepost::config::Config;
-use milepost::restore::RestoreOptions;
-use milepost::storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
+use milepost_admin::restore::RestoreOptions;
+use milepost_base::config::Config;
+use milepost_storage::fault::{FaultGate, FaultyStore, StoreFault, StoreOperation};
 
 use super::elections::three_brokers;
 use super::harness::{Broker, Bucket, SEGMENTS, accept_loss, execute, topic};

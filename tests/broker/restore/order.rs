@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::metadata::{ConfigResourceId, DRAIN_CONFIG, RootEntry};
-use milepost::protocol::ErrorCode;
-use milepost::storage::fault::StoreOperation::Put;
-use milepost::types::BrokerId;
+use milepost_cluster::metadata::{ConfigResourceId, DRAIN_CONFIG, RootEntry};
+use milepost_storage::fault::StoreOperation::Put;
+use milepost_types::BrokerId;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::timeout;
 
 use super::harness::{Broker, Bucket, topic};

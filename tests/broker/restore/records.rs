@@ -7,10 +7,10 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{
     ApiKey, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, FetchResponse,
 };
-use milepost::metadata::{ConfigResourceId, QuotaEntity, QuotaEntityName, QuotaLimit, RootEntry};
-use milepost::protocol::ErrorCode;
-use milepost::restore::RestoreOptions;
-use milepost::security::{Operation, PatternType, PermissionType, ResourceType};
+use milepost_admin::restore::RestoreOptions;
+use milepost_cluster::metadata::{ConfigResourceId, QuotaEntity, QuotaEntityName, QuotaLimit, RootEntry};
+use milepost_security::{Operation, PatternType, PermissionType, ResourceType};
+use milepost_wire::protocol::ErrorCode;
 
 use super::harness::{Broker, Bucket, accept_loss, execute, topic};
 use crate::delete_records::delete;

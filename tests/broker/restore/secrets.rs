@@ -6,9 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use bytes::Bytes;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiKey};
-use milepost::metadata::ConfigResourceId::AllBrokers;
-use milepost::security::{ScramCredential, ScramMechanism};
-use milepost::storage::ObjectStore;
+use milepost_cluster::metadata::ConfigResourceId::AllBrokers;
+use milepost_security::{ScramCredential, ScramMechanism};
+use milepost_storage::ObjectStore;
 
 use super::harness::{Broker, Bucket, accept_loss, execute};
 use crate::support::str_bytes;

@@ -2,10 +2,10 @@
 
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use milepost::protocol::ErrorCode;
-use milepost::restore::RestoreOptions;
-use milepost::storage::ObjectStore;
-use milepost::types::Producer;
+use milepost_admin::restore::RestoreOptions;
+use milepost_storage::ObjectStore;
+use milepost_types::Producer;
+use milepost_wire::protocol::ErrorCode;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

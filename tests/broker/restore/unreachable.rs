@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use milepost::restore;
-use milepost::storage::fault::StoreOperation::{Get, Head, List, Put};
-use milepost::storage::fault::{FaultyStore, StoreFault};
-use milepost::storage::zonal::ZoneBucket;
-use milepost::storage::{ClassRouter, ObjectStore, ZonalStore};
+use milepost_admin::restore;
+use milepost_storage::fault::StoreOperation::{Get, Head, List, Put};
+use milepost_storage::fault::{FaultyStore, StoreFault};
+use milepost_storage::zonal::ZoneBucket;
+use milepost_storage::{ClassRouter, ObjectStore, ZonalStore};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 

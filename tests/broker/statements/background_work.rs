@@ -1,9 +1,9 @@
 //! `health` names background work that fails, but does not stop a rolling restart for it.
 
-use milepost::batch::HEADER_BYTES;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::runtime::now_ms;
-use milepost::storage::crc32c;
+use milepost_base::runtime::now_ms;
+use milepost_storage::crc32c;
+use milepost_wire::batch::HEADER_BYTES;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 
 use super::{run, wait_for_health};
 use crate::support::{TestTopic, start_broker_in};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use milepost::broker::BrokerServer;
-use milepost::config::Config;
-use milepost::protocol::ErrorCode;
-use milepost::storage::InMemoryStore;
+use milepost_base::config::Config;
+use milepost_storage::InMemoryStore;
+use milepost_wire::protocol::ErrorCode;
 
 use super::{get, run, wait_for_health, wait_for_page, write_private};
 use crate::commands::{log_in, start_secured};

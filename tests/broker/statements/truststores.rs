@@ -5,9 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use milepost::broker::BrokerServer;
-use milepost::config::InternalTls;
-use milepost::rpc;
-use milepost::tls::internal_tls;
+use milepost_base::config::InternalTls;
+use milepost_base::rpc;
+use milepost_base::tls::internal_tls;
 use milepost_raft::PeerClient;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use tempfile::TempDir;

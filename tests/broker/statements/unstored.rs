@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use milepost::storage::fault::StoreOperation::Put;
+use milepost_storage::fault::StoreOperation::Put;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 

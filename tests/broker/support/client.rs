@@ -4,8 +4,8 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use milepost::broker::BrokerServer;
-use milepost::protocol::decode;
 use milepost_test_support::kafka::{ByteStream, KafkaConnection, encode_body};
+use milepost_wire::protocol::decode;
 use tokio::net::TcpStream;
 use uuid::Uuid;
 

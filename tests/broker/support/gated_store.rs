@@ -5,11 +5,11 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use milepost::storage::fault::StoreOperation;
-use milepost::storage::{
+use milepost_storage::fault::StoreOperation;
+use milepost_storage::{
     ChunkedBytes, InMemoryStore, KeyPrefix, ListPage, ListStart, ObjectKey, ObjectMetadata, ObjectStore, StorageError,
 };
-use milepost::types::ByteRange;
+use milepost_types::ByteRange;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 

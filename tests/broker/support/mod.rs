@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milepost::broker::{BrokerServer, StartError};
-use milepost::config::{Config, ServeArgs};
-use milepost::storage::ObjectStore;
+use milepost_base::config::{Config, ServeArgs};
+use milepost_storage::ObjectStore;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 

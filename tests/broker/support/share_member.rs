@@ -6,8 +6,8 @@ use kafka_protocol::messages::share_acknowledge_request::{
 };
 use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use kafka_protocol::messages::*;
-use milepost::batch::BatchHeader;
 use milepost::broker::BrokerServer;
+use milepost_wire::batch::BatchHeader;
 use uuid::Uuid;
 
 use crate::support::{TEST_TIMEOUT, TOPIC, TestClient, TestTopic, start_broker_in, str_bytes};

@@ -7,9 +7,9 @@ use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionRespons
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::*;
-use milepost::batch::BatchHeader;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::types::Producer;
+use milepost_types::Producer;
+use milepost_wire::batch::BatchHeader;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use uuid::Uuid;
 
 use crate::support::{TestClient, str_bytes};

@@ -9,9 +9,9 @@ use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::*;
-use milepost::batch::build::BatchOptions;
 use milepost::broker::BrokerServer;
-use milepost::types::Producer;
+use milepost_types::Producer;
+use milepost_wire::batch::build::BatchOptions;
 
 use crate::support::{
     GROUP_KEY, TEST_TIMEOUT, TOPIC, TRANSACTION_KEY, TestClient, record_batch, start_broker_in, str_bytes,

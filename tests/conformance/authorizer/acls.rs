@@ -2,7 +2,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
-use milepost::security::AclBinding;
+use milepost_security::AclBinding;
 
 /// Kafka's code for every resource type, pattern type, operation and permission type.
 const ANY: i8 = 1;

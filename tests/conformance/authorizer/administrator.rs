@@ -5,11 +5,11 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use milepost::protocol::ErrorCode;
-use milepost::security::{
+use milepost_security::{
     AclBinding, CLUSTER_NAME, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD,
 };
-use milepost::types::Producer;
+use milepost_types::Producer;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{sleep, timeout};
 
 use crate::acls;

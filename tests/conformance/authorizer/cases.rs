@@ -1,5 +1,5 @@
-use milepost::api::RequiredPermission;
-use milepost::security::{AclBinding, CLUSTER_NAME, PatternType, PermissionType, Principal, ResourceType};
+use milepost_api::RequiredPermission;
+use milepost_security::{AclBinding, CLUSTER_NAME, PatternType, PermissionType, Principal, ResourceType};
 
 /// The permissions of the client while it sends a request.
 pub struct Case {

@@ -5,7 +5,7 @@ use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use milepost::security::{AclBinding, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD};
+use milepost_security::{AclBinding, Operation, PatternType, PermissionType, Principal, ResourceType, WILDCARD};
 
 use crate::acls;
 use crate::connection::EncodedRequest;

@@ -6,9 +6,9 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Request;
-use milepost::api::find_api;
-use milepost::protocol::decode;
+use milepost_api::find_api;
 use milepost_test_support::kafka::{KafkaConnection, encode_body};
+use milepost_wire::protocol::decode;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 

@@ -27,7 +27,7 @@ mod topics;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result, ensure};
-use milepost::api::{APIS, Api};
+use milepost_api::{APIS, Api};
 
 use crate::administrator::Administrator;
 use crate::cases::cases;

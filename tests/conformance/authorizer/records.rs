@@ -10,8 +10,8 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 };
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::*;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::types::Producer;
+use milepost_types::Producer;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 
 use crate::connection::EncodedRequest;
 use crate::requests::NamedRequest;

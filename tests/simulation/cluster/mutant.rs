@@ -48,7 +48,7 @@ pub enum Mutant {
 impl Mutant {
     /// Adds the bug of this name to the process.
     pub fn enable(name: &str) -> Option<Mutant> {
-        milepost::simulated::enable_mutant(name);
+        milepost_base::simulated::enable_mutant(name);
         match name {
             "cut_links" => Some(Mutant::CutLinks),
             "store" => Some(Mutant::Store),

@@ -8,10 +8,10 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::protocol::StrBytes;
-use milepost::batch::records::{self, Record};
-use milepost::batch::{BatchError, BatchHeader, check_crc};
-use milepost::protocol::ErrorCode;
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::batch::records::{self, Record};
+use milepost_wire::batch::{BatchError, BatchHeader, check_crc};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::sleep;
 
 use super::model::{KeyedRecord, RecordId, Scan};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use milepost::batch::build::NewRecord;
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::batch::build::NewRecord;
 use tokio::time::sleep;
 
 use super::TOPIC;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use milepost::types::NodeId;
+use milepost_types::NodeId;
 use rand::RngExt;
 use turmoil::Sim;
 

@@ -19,8 +19,8 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use milepost::batch::build::NewRecord;
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::batch::build::NewRecord;
 use tokio::time::sleep;
 
 use self::faults::{KINDS, LastingFault};
@@ -53,7 +53,7 @@ struct Run {
 
 pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, is_stops: bool, started: Instant) -> ExitCode {
     let mut sim = new_sim(seed, TICK);
-    milepost::simulated::shrink_limits(seed);
+    milepost_base::simulated::shrink_limits(seed);
     let is_large = rand::random_bool(if is_stops && mutant.is_none() { 0.6 } else { 0.2 });
     let places = if is_large { layout::random() } else { layout::in_order(&[1, 2, 3], Duration::ZERO) };
     let setup = Setup { topics: &["first", "second"], ..Setup::for_faults(places.len() as i32, class) };
@@ -83,7 +83,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, is_stops: bo
     for kind in KINDS {
         println!("lasting {} {kind}", faults.iter().filter(|(_, fault)| fault.kind() == kind).count());
     }
-    tracing::info!(limits = ?milepost::simulated::chosen_limits(), "limits chosen");
+    tracing::info!(limits = ?milepost_base::simulated::chosen_limits(), "limits chosen");
     simulation.print_report(started, seed)
 }
 

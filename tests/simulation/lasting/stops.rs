@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use milepost::cli::args::ClusterArgs;
-use milepost::cli::drain::drain;
-use milepost::config::HostPort;
-use milepost::types::BrokerId;
+use milepost_base::config::HostPort;
+use milepost_cli::args::ClusterArgs;
+use milepost_cli::drain::drain;
+use milepost_types::BrokerId;
 use rand::seq::SliceRandom;
 
 use super::faults::{LastingFault, Lost};

@@ -9,11 +9,11 @@ use futures::stream::FuturesOrdered;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
-use milepost::batch::BatchHeader;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::protocol::ErrorCode;
-use milepost::runtime::now_ms;
-use milepost::types::Producer;
+use milepost_base::runtime::now_ms;
+use milepost_types::Producer;
+use milepost_wire::batch::BatchHeader;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::{interval, sleep};
 
 use crate::cluster::SimulatedCluster;

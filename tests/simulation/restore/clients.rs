@@ -9,8 +9,8 @@ use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest, OffsetCommitRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use milepost::batch::build::{BatchOptions, NewRecord, batch};
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::batch::build::{BatchOptions, NewRecord, batch};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use uuid::Uuid;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
+use milepost_admin::restore::{self, RestoreError, RestoreOptions, RestoreReport};
 use turmoil::Sim;
 
 use super::{Run, losses};

@@ -7,7 +7,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
-use milepost::protocol::ErrorCode;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::sleep;
 
 use super::Run;

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milepost::metadata::DirectoryIdentity;
+use milepost_cluster::metadata::DirectoryIdentity;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
 use super::command::{Arguments, Command};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use milepost::restore::{PartitionGap, RestoreReport};
+use milepost_admin::restore::{PartitionGap, RestoreReport};
 
 use super::history::Log;
 use super::{Run, STRICT_TOPIC};

@@ -147,13 +147,13 @@ pub fn run(seed: u64, mutant: Option<Mutant>, class: Option<Class>, started: Ins
         println!("restore {} {event}", run.counts.borrow()[event]);
     }
     println!("rare {} first batches refused after a restore", run.cluster.history.refused.borrow().len());
-    tracing::info!(limits = ?milepost::simulated::chosen_limits(), "limits chosen");
+    tracing::info!(limits = ?milepost_base::simulated::chosen_limits(), "limits chosen");
     simulation.print_report(started, seed)
 }
 
 fn start(seed: u64, mutant: Option<Mutant>, class: Option<Class>) -> (Simulation, Rc<Run>) {
     let mut sim = new_sim(seed, TICK);
-    milepost::simulated::shrink_limits(seed);
+    milepost_base::simulated::shrink_limits(seed);
     let plan = Plan::new(seed, mutant, class);
     // With three brokers, no data shard is lost without the root shard.
     let is_large = plan.first_loss == Loss::Shard || rand::random_bool(0.15);

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use milepost::config::Config;
-use milepost::storage::zonal::ZoneBucket;
-use milepost::storage::{ClassRouter, ObjectStore, ZonalStore};
+use milepost_base::config::Config;
+use milepost_storage::zonal::ZoneBucket;
+use milepost_storage::{ClassRouter, ObjectStore, ZonalStore};
 
 use crate::classes::Class;
 use crate::cluster::{Mutant, ZONES};

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use milepost::restore::{self, RestoreError, RestoreOptions, RestoreReport};
-use milepost::runtime::now_ms;
-use milepost::storage::{InMemoryStore, KeyPrefix, ListStart, ObjectStore, StorageError};
+use milepost_admin::restore::{self, RestoreError, RestoreOptions, RestoreReport};
+use milepost_base::runtime::now_ms;
+use milepost_storage::{InMemoryStore, KeyPrefix, ListStart, ObjectStore, StorageError};
 use tokio::time::sleep;
 use turmoil::Sim;
 

@@ -7,8 +7,8 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 };
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, OffsetFetchRequest, TxnOffsetCommitRequest};
 use kafka_protocol::protocol::StrBytes;
-use milepost::batch::build::NewRecord;
-use milepost::runtime::now_ms;
+use milepost_base::runtime::now_ms;
+use milepost_wire::batch::build::NewRecord;
 
 use super::{PLAIN_TOPIC, Run};
 use crate::session::{NeedsInit, Protocol, Session, Target};

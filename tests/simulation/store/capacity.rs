@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use milepost::storage::StorageError;
-use milepost::types::{BrokerId, ObjectId, ObjectKind};
+use milepost_storage::StorageError;
+use milepost_types::{BrokerId, ObjectId, ObjectKind};
 use tokio::time::{Instant, sleep};
 
 use crate::trace;

@@ -1,5 +1,5 @@
-//! Modules of `src/` are in the folder of their layer, and import only modules that stand before them in the section
-//! "Modules" of ARCHITECTURE.md.
+//! Modules of `src/` are in the folder of their layer, and import only those modules of their crate that stand before them in the
+//! section "Modules" of ARCHITECTURE.md. The compiler checks the order of the crates.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -79,7 +79,14 @@ fn faults(order: &[Module], file: &Path, source: &str) -> Vec<String> {
         return vec![format!("{shown} is in no module of ARCHITECTURE.md, or in the folder of another layer")];
     };
     let imports = imports(source);
-    let later = order[position + 1..].iter().filter(|module| imports.contains(&module.name));
+    let is_root = |module: &Module| matches!(module.name.as_str(), "broker" | "program");
+    let is_in_same_crate =
+        |other: &Module| match order[position].path.parent().filter(|layer| !layer.as_os_str().is_empty()) {
+            Some(layer) => other.path.starts_with(layer),
+            None => is_root(&order[position]) && is_root(other),
+        };
+    let later =
+        order[position + 1..].iter().filter(|module| is_in_same_crate(module) && imports.contains(&module.name));
     let own = &order[position].name;
     later
         .map(|module| format!("{shown} imports {}, which stands after {own} in ARCHITECTURE.md", module.name))
@@ -99,8 +106,8 @@ fn modules_only_import_modules_that_stand_before_them() {
     let mut wrong = Vec::new();
     for file in files {
         let relative = file.strip_prefix(&src).expect("a path in the source folder");
-        // The crate's root declares all modules.
-        if !is_test(relative) && !matches!(relative.to_str(), Some("lib.rs" | "main.rs")) {
+        // The root of a crate declares all its modules.
+        if !is_test(relative) && !relative.ends_with("lib.rs") && !relative.ends_with("main.rs") {
             wrong.extend(faults(&order, relative, &fs::read_to_string(&file).expect("a readable file")));
         }
     }
@@ -111,10 +118,11 @@ fn modules_only_import_modules_that_stand_before_them() {
 fn an_import_against_the_order_or_a_module_in_another_layer_is_found() {
     let order = documented_order();
     let count = |file: &str, source: &str| faults(&order, Path::new(file), source).len();
-    assert_eq!(count("records/fetch/read.rs", "use crate::cache::Cache;\nuse crate::upload::Uploader;"), 0);
+    assert_eq!(count("records/fetch/read.rs", "use crate::commit::Lanes;\nuse crate::upload::Uploader;"), 0);
     assert_eq!(count("records/fetch/read.rs", "use crate::produce::Routes;"), 1);
-    assert_eq!(count("storage/paths.rs", "use crate::metadata::Topic;\nuse crate::api::Api;"), 2);
-    assert_eq!(count("base/simulated.rs", "use crate::batch::Codec;"), 1);
+    assert_eq!(count("cluster/zone/mod.rs", "use crate::cache::Cache;\nuse crate::cost::Dollars;"), 2);
+    assert_eq!(count("broker/run.rs", "use crate::program::serve;"), 1);
+    assert_eq!(count("api/report.rs", "use crate::mirror::MIRROR_TAG;"), 0);
     assert_eq!(count("cluster/fetch/read.rs", ""), 1);
     assert_eq!(count("fetch/read.rs", ""), 1);
 }

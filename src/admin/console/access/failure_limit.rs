@@ -5,9 +5,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use milepost_raft::client_address;
+use milepost_types::PrunedMap;
 use tokio::time::Instant;
-
-use crate::types::PrunedMap;
 
 /// After this many failures, an address has one attempt in each [`INTERVAL`].
 const BURST: u32 = 10;

@@ -7,8 +7,8 @@
 mod failure_limit;
 pub(super) mod login;
 mod passwords;
-pub(crate) mod proxies;
-pub(crate) mod request;
+pub mod proxies;
+pub mod request;
 mod sessions;
 mod tokens;
 mod viewer;
@@ -28,15 +28,16 @@ use sessions::Sessions;
 use tokens::Tokens;
 pub(super) use viewer::{Viewer, VisibleGroup};
 
-use crate::api::{AuditLog, RequestAudit};
-use crate::config::{ListenerConfig, SecurityProtocol};
+use milepost_api::{AuditLog, RequestAudit};
+use milepost_base::config::{ListenerConfig, SecurityProtocol};
+use milepost_cluster::metadata::Cluster;
+use milepost_security::{Authorizer, AuthorizerMode, Permissions, Principal};
+use milepost_wire::protocol::ApiKey;
+use milepost_wire::server::{ClientConnection, Jwks};
+
 use crate::console::screens::Failure;
 use crate::console::tls_listener::Peer;
 use crate::console::{LISTENER, MetricSources};
-use crate::metadata::Cluster;
-use crate::protocol::ApiKey;
-use crate::security::{Authorizer, AuthorizerMode, Permissions, Principal};
-use crate::server::{ClientConnection, Jwks};
 
 pub(super) struct Gate {
     cluster: Cluster,

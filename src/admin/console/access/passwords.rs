@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use milepost_api::{AdminService, RequestAudit};
+use milepost_base::runtime::{now, spawn_blocking};
+use milepost_cluster::metadata::RootState;
+use milepost_security::{self as security, SaslMechanism, SaslSession, ScramStore};
+use milepost_wire::server::AddressQueues;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::failure_limit::{FailureLimit, INTERVAL};
 use super::request::Credentials;
 use super::unauthorized;
-use crate::api::{AdminService, RequestAudit};
 use crate::console::screens::Failure;
-use crate::metadata::RootState;
-use crate::runtime::{now, spawn_blocking};
-use crate::security::{self, SaslMechanism, SaslSession, ScramStore};
-use crate::server::AddressQueues;
 
 pub(super) struct Passwords {
     queues: Arc<AddressQueues>,

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use milepost_security::{ScramMechanism, ScramStore};
 use ring::rand::{SystemRandom, generate};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
-
-use crate::security::{ScramMechanism, ScramStore};
 
 /// One more login ends the oldest: that of the same user, or else that of any.
 const PER_USER_MAX: usize = 16;

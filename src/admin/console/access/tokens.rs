@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_api::RequestAudit;
+use milepost_base::runtime::now;
+use milepost_security::{Credentials, SaslError, SaslMechanism, SaslResponse, SaslSession, ScramStore, TokenVerifier};
+use milepost_wire::server::Jwks;
 use tokio::time::Instant;
 
 use super::unauthorized;
-use crate::api::RequestAudit;
 use crate::console::screens::Failure;
-use crate::runtime::now;
-use crate::security::{Credentials, SaslError, SaslMechanism, SaslResponse, SaslSession, ScramStore, TokenVerifier};
-use crate::server::Jwks;
 
 pub(super) struct Tokens(pub Option<Arc<Jwks>>);
 

@@ -4,16 +4,16 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use milepost_api::{AuditLog, RequestAudit};
+use milepost_security::Operation::Describe;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_wire::protocol::ApiKey;
+use milepost_wire::server::ClientConnection;
 
-use crate::api::{AuditLog, RequestAudit};
 use crate::console::collector::urgency;
 use crate::console::html::units::quoted;
 use crate::console::screens::Failure;
 use crate::mirror::MirrorsReport;
-use crate::protocol::ApiKey;
-use crate::security::Operation::Describe;
-use crate::security::{Operation, Permissions, Resource};
-use crate::server::ClientConnection;
 use crate::status::{GroupList, GroupReport};
 
 #[derive(Clone)]
@@ -88,7 +88,7 @@ impl Viewer {
         VisibleGroup { report, is_whole }
     }
 
-    pub(crate) fn mirrors<'a>(&self, report: &'a MirrorsReport) -> Cow<'a, MirrorsReport> {
+    pub fn mirrors<'a>(&self, report: &'a MirrorsReport) -> Cow<'a, MirrorsReport> {
         let mut report = Cow::Borrowed(report);
         if !self.permissions.is_unrestricted() {
             report.to_mut().retain_visible(&self.permissions);

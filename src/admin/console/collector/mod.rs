@@ -15,27 +15,27 @@ use tokio::time::sleep;
 
 use lag_history::LagHistory;
 pub use lag_history::{BEHIND_SECONDS, LagSample, SPAN_MS as LAG_SPAN_MS, STEP_MS as LAG_STEP_MS, Trend};
+use milepost_base::config::Prices;
+use milepost_base::rpc;
+use milepost_base::runtime::now_ms;
+use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+use milepost_cluster::metadata::{Cluster, Topic};
+use milepost_records::fetch::FetchService;
+use milepost_security::Authorizer;
+use milepost_types::{BrokerId, ROOT_SHARD, ShardId, TopicId};
 use report_cache::ReportCache;
 
-use crate::config::Prices;
 use crate::console::MetricSources;
 use crate::console::history::{Amounts, BrokerHistory, HistoryRecorder, HistoryRequest, Point};
 use crate::console::records::RecordBrowser;
 use crate::console::screens::Failure;
 use crate::console::screens::recovery::Recovery;
-use crate::dynamic_config::StaticBrokerConfigs;
-use crate::fetch::FetchService;
-use crate::metadata::{Cluster, Topic};
 use crate::mirror::{Mirrors, MirrorsReport};
-use crate::rpc;
-use crate::runtime::now_ms;
-use crate::security::Authorizer;
 use crate::status::tolerance::Tolerance;
 use crate::status::{
     self, ClusterReport, ClusterSnapshot, GroupList, GroupReport, ReplicaReport, SettingsReport, StatusError,
     TopicList, TopicReport,
 };
-use crate::types::{BrokerId, ROOT_SHARD, ShardId, TopicId};
 
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -239,7 +239,7 @@ pub fn urgency(group: &GroupReport) -> Reverse<(bool, i64)> {
 
 impl Histories {
     /// For commands, which share no results.
-    pub(crate) async fn read(snapshot: &ClusterSnapshot) -> Histories {
+    pub async fn read(snapshot: &ClusterSnapshot) -> Histories {
         let brokers: Vec<_> = snapshot.statuses.keys().filter_map(|id| snapshot.root.broker(*id)).collect();
         let calls: Vec<_> = brokers.iter().map(|broker| BrokerHistory::read(&snapshot.client, broker)).collect();
         let responses = join_all(calls).await;

@@ -8,6 +8,8 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use milepost_cluster::metadata::Cluster;
+use milepost_records::lifecycle::LifecycleMetrics;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Instant;
 
@@ -15,8 +17,6 @@ use crate::console::MetricSources;
 use crate::console::pointer_ages::PointerAges;
 use crate::console::screens::Severity;
 use crate::console::self_check::{BROKERS, Finding};
-use crate::lifecycle::LifecycleMetrics;
-use crate::metadata::Cluster;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 const CLEANING_FAILURES_MAX: Duration = Duration::from_hours(1);

@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
+use milepost_cluster::metadata::RootState;
+use milepost_types::BrokerId;
 use serde::Serialize;
 
 use crate::console::html::units::named;
 use crate::console::screens::Severity;
-use crate::metadata::RootState;
-use crate::types::BrokerId;
 
 const EVENTS_MAX: usize = 200;
 /// More than a text names.
@@ -98,8 +98,9 @@ pub(super) fn controller_change(controller: Option<BrokerId>) -> Change {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::sample;
+
     use super::*;
-    use crate::metadata::sample;
 
     #[test]
     fn many_new_topics_are_one_event() {

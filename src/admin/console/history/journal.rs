@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
+use milepost_records::ingest::ClassStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::FAILURE_REPORTED;
-use crate::ingest::ClassStatus;
 
 /// As in the alert MilepostEarlyRecordsLost.
 const LOSS_REPORTED: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct JournalHealth {
+pub struct JournalHealth {
     pub status: ClassStatus,
     /// Within the last minute.
     pub falls_back: bool,

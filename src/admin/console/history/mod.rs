@@ -19,36 +19,36 @@ use tokio::time::{Instant, sleep};
 use background_work::BackgroundWork;
 pub use events::Event;
 use events::{EventLog, controller_change, metadata_changes};
-pub(crate) use journal::JournalHealth;
+pub use journal::JournalHealth;
 use journal::JournalHistory;
+use milepost_base::config::version_and_commit;
+use milepost_base::metrics::{HistogramSnapshot, StageHistograms, StageSnapshot};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::runtime::{now_ms, spawn_blocking};
+use milepost_base::tls::CertificateExpiry;
+use milepost_cluster::cache::{CacheMetrics, DamagedObjects};
+use milepost_cluster::cost::{CostLedger, LimitedProducer, MisalignedClient, Usage};
+use milepost_cluster::metadata::{BrokerRegistration, Cluster};
+use milepost_cluster::replica::LocalShards;
+use milepost_records::lifecycle::LifecycleMetrics;
+use milepost_records::produce::ProduceService;
+use milepost_records::upload::UploadCounters;
+use milepost_storage::zonal::ZonalStore;
+use milepost_types::ShardId;
 use ring::HistoryRing;
 pub use ring::{Amounts, Interval, Window};
 use transactions::OpenTransaction;
 
-use crate::cache::{CacheMetrics, DamagedObjects};
-use crate::config::version_and_commit;
 use crate::console::MetricSources;
 use crate::console::self_check::{SelfCheck, SelfChecker};
-use crate::cost::{CostLedger, LimitedProducer, MisalignedClient, Usage};
-use crate::lifecycle::LifecycleMetrics;
-use crate::metadata::{BrokerRegistration, Cluster};
-use crate::metrics::{HistogramSnapshot, StageHistograms, StageSnapshot};
-use crate::produce::ProduceService;
-use crate::replica::LocalShards;
-use crate::rpc::{self, RpcResponse};
-use crate::runtime::{now_ms, spawn_blocking};
 use crate::status::{StatusClient, encode_response};
-use crate::storage::zonal::ZonalStore;
-use crate::tls::CertificateExpiry;
-use crate::types::ShardId;
-use crate::upload::UploadCounters;
 
 /// Time between two looks at the metadata.
 const TICK: Duration = Duration::from_secs(1);
 /// A failed upload is reported for this time.
 const FAILURE_REPORTED: Duration = Duration::from_secs(60);
 
-/// The body of [`CONSOLE_HISTORY`](crate::rpc::CONSOLE_HISTORY). The large parts are only sent on request.
+/// The body of [`CONSOLE_HISTORY`](milepost_base::rpc::CONSOLE_HISTORY). The large parts are only sent on request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryRequest {
@@ -71,19 +71,19 @@ pub struct BrokerHistory {
     /// Dollars per month for these clients. Also sent without them.
     pub misaligned_dollars: f64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) limited_producers: Vec<LimitedProducer>,
+    pub limited_producers: Vec<LimitedProducer>,
     /// `None` from a broker that is stopping.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) journal: Option<JournalHealth>,
+    pub journal: Option<JournalHealth>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) open_transactions: Vec<OpenTransaction>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) check: Option<SelfCheck>,
+    pub check: Option<SelfCheck>,
 }
 
 impl BrokerHistory {
     /// Without the large parts. `None` if the broker does not respond.
-    pub(crate) async fn read(client: &StatusClient, broker: &BrokerRegistration) -> Option<BrokerHistory> {
+    pub async fn read(client: &StatusClient, broker: &BrokerRegistration) -> Option<BrokerHistory> {
         let request = rmp_serde::to_vec_named(&HistoryRequest::default()).expect("writing to memory does not fail");
         client.call(broker, rpc::CONSOLE_HISTORY, request.into()).await.ok()
     }
@@ -167,7 +167,7 @@ struct Counters {
 }
 
 impl HistoryRecorder {
-    pub(crate) fn new(sources: &MetricSources, checker: Arc<SelfChecker>) -> HistoryRecorder {
+    pub fn new(sources: &MetricSources, checker: Arc<SelfChecker>) -> HistoryRecorder {
         let rings = Window::ALL.map(HistoryRing::new);
         HistoryRecorder {
             cluster: sources.cluster.clone(),
@@ -250,7 +250,7 @@ impl HistoryRecorder {
         self.state().events.recent(now_ms())
     }
 
-    /// Handles [`CONSOLE_HISTORY`](crate::rpc::CONSOLE_HISTORY).
+    /// Handles [`CONSOLE_HISTORY`](milepost_base::rpc::CONSOLE_HISTORY).
     pub async fn handle_request(self: Arc<Self>, body: Bytes) -> RpcResponse {
         match rmp_serde::from_slice(&body) {
             Ok(request) => spawn_blocking(move || encode_response(&self.history(request)))

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use milepost_base::config::Prices;
+use milepost_base::metrics::StageSnapshot;
+use milepost_cluster::cost::{Dollars, OTHER_TOPICS, TOPICS_MAX, TopicUsage, Usage, ZoneBytes};
 use serde::{Deserialize, Serialize};
-
-use crate::config::Prices;
-use crate::cost::{Dollars, OTHER_TOPICS, TOPICS_MAX, TopicUsage, Usage, ZoneBytes};
-use crate::metrics::StageSnapshot;
 
 /// Above [`TOPICS_MAX`], because the ledger may replace topics during an interval.
 const ACCOUNTS_MAX: usize = TOPICS_MAX + 100;

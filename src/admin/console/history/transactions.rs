@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use milepost_base::runtime::now_ms;
+use milepost_cluster::replica::LocalShards;
+use milepost_shard::transaction::{TransactionMetadata, TransactionState, input_shard};
+use milepost_types::Partition;
 use serde::{Deserialize, Serialize};
-
-use crate::replica::LocalShards;
-use crate::runtime::now_ms;
-use crate::shard::transaction::{TransactionMetadata, TransactionState, input_shard};
-use crate::types::Partition;
 
 /// Limits of a response to another broker.
 const TRANSACTIONS_MAX: usize = 100;

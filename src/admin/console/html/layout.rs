@@ -3,12 +3,12 @@
 use std::sync::LazyLock;
 
 use maud::{DOCTYPE, Markup, html};
+use milepost_cluster::metadata::Cluster;
+use milepost_security::{Operation, Resource};
 
 use crate::console::access::Viewer;
 use crate::console::html::units::shortened;
 use crate::console::screens::{Answer, Params};
-use crate::metadata::Cluster;
-use crate::security::{Operation, Resource};
 
 pub const STYLE: &str = include_str!("assets/console.css");
 pub const SCRIPT: &str = concat!(include_str!("assets/console.js"), include_str!("assets/records.js"));

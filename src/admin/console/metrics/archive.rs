@@ -3,12 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use milepost_cluster::archive::Archive;
+use milepost_cluster::metadata::{ArchivePhase, Cluster};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{encode_counter, encode_gauge};
-use crate::archive::Archive;
-use crate::metadata::{ArchivePhase, Cluster};
 
 pub(super) struct ArchiveMetrics {
     pub archive: Arc<Archive>,

@@ -2,12 +2,12 @@
 
 use std::fmt;
 
+use milepost_cluster::impairment::{RUNTIME_DELAYS, is_store_saturated};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
 use crate::console::metrics::{MetricSources, encode_counter, encode_gauge, encode_gauge_family};
-use crate::impairment::{RUNTIME_DELAYS, is_store_saturated};
 
 impl MetricSources {
     pub(super) fn encode_impairment(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

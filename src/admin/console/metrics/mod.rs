@@ -37,25 +37,26 @@ use tokio::sync::Semaphore;
 pub(super) use process::process_registry;
 pub use response::encode_response;
 
-use crate::api::AdminService;
-use crate::archive::Archive;
-use crate::cache::Cache;
-use crate::config::Config;
+use milepost_api::AdminService;
+use milepost_base::config::Config;
+use milepost_base::rpc;
+use milepost_base::runtime;
+use milepost_base::tls::CertificateExpiry;
+use milepost_cluster::archive::Archive;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::cost::CostLedger;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::LocalShards;
+use milepost_coordinator::group::GroupCoordinators;
+use milepost_records::lifecycle::LifecycleMetrics;
+use milepost_records::produce::ProduceService;
+use milepost_records::upload;
+use milepost_storage::{HedgeMetrics, zonal};
+use milepost_wire::server::KafkaServer;
+
 use crate::console::shared_result::SharedResult;
 use crate::console::{Readiness, SelfChecker};
-use crate::coordinator::group::GroupCoordinators;
-use crate::cost::CostLedger;
-use crate::lifecycle::LifecycleMetrics;
-use crate::metadata::Cluster;
 use crate::mirror::Mirrors;
-use crate::produce::ProduceService;
-use crate::replica::LocalShards;
-use crate::rpc;
-use crate::runtime;
-use crate::server::KafkaServer;
-use crate::storage::{HedgeMetrics, zonal};
-use crate::tls::CertificateExpiry;
-use crate::upload;
 
 /// The components that metrics are read from.
 pub struct MetricSources {

@@ -2,6 +2,8 @@
 
 use std::{fmt, fs};
 
+use milepost_base::config::COMMIT;
+use milepost_cluster::metadata::{FORMAT_LEVELS, RELEASE};
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
 use prometheus_client::collector::Collector;
@@ -10,10 +12,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
 
-use crate::config::COMMIT;
 use crate::console::Readiness;
 use crate::console::metrics::{encode_gauge, encode_gauge_family};
-use crate::metadata::{FORMAT_LEVELS, RELEASE};
 
 /// The unit of times in `/proc` (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;

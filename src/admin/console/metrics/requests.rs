@@ -4,15 +4,15 @@ use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kafka_protocol::ResponseError;
+use milepost_api::{APIS, Api};
+use milepost_base::metrics::{FetchStage, HistogramSnapshot, ProduceStage};
+use milepost_types::StorageClass;
+use milepost_wire::protocol::ApiKey;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 
-use crate::api::{APIS, Api};
 use crate::console::metrics::{MetricSources, encode_gauge};
-use crate::metrics::{FetchStage, HistogramSnapshot, ProduceStage};
-use crate::protocol::ApiKey;
-use crate::types::StorageClass;
 
 impl MetricSources {
     pub(super) fn encode_requests(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
+use milepost_base::runtime;
+use milepost_cluster::metadata::{Admission, StateKind, raft_dir};
 use milepost_raft::DataDirUsage;
+use milepost_shard::PRODUCER_BYTES;
 use nix::sys::statvfs::statvfs;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use crate::console::metrics::{MetricSources, encode_counter_family, encode_gauge, encode_gauge_family};
-use crate::metadata::{Admission, StateKind, raft_dir};
-use crate::runtime;
-use crate::shard::PRODUCER_BYTES;
 
 impl MetricSources {
     pub(super) fn encode_memory(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

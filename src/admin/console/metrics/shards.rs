@@ -5,11 +5,11 @@ use std::fmt;
 use std::time::Duration;
 
 use milepost_raft::{Divergence, NodeId, RaftGroup, StateMachine};
+use milepost_types::ShardId;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use crate::console::metrics::{MetricSources, encode_gauge, encode_gauge_family};
 use crate::status::zone_loss::{Cause, zone_dependencies};
-use crate::types::ShardId;
 
 /// A voter without contact for longer is not counted as caught up.
 const CONTACT_MAX: Duration = Duration::from_secs(2);

@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_cluster::cache::DamagedObjects;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{MetricSources, encode_counter, encode_gauge};
-use crate::cache::DamagedObjects;
 use crate::console::pointer_ages::PointerAges;
 
 pub(super) struct StoredRecordMetrics {

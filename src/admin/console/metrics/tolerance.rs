@@ -3,16 +3,16 @@
 use std::fmt;
 use std::sync::Arc;
 
+use milepost_cluster::metadata::Quorum;
 use milepost_raft::{RaftGroup, StateMachine};
+use milepost_types::{NodeId, ShardId};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{encode_gauge, encode_gauge_family};
 use crate::console::SelfChecker;
 use crate::console::self_check::fragile_internal_topics;
-use crate::metadata::Quorum;
 use crate::status::tolerance::Tolerance;
-use crate::types::{NodeId, ShardId};
 
 pub(super) struct Tolerances(pub Arc<SelfChecker>);
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use milepost_types::TopicId;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{MetricSources, encode_gauge_family};
 use crate::console::history::transactions::{open_seconds, open_transactions};
-use crate::types::TopicId;
 
 /// The topics with the largest values have a series.
 const TOPICS_MAX: usize = 1000;

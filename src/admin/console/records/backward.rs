@@ -5,10 +5,11 @@
 
 use std::ops::Range;
 
+use milepost_shard::BatchPointer;
+use milepost_types::Timestamp;
+use milepost_wire::batch::HEADER_BYTES;
+
 use super::partition::FETCH_BYTES;
-use crate::batch::HEADER_BYTES;
-use crate::shard::BatchPointer;
-use crate::types::Timestamp;
 
 /// Leaves room for records that are larger than the later ones.
 const WINDOW_BYTES: f64 = FETCH_BYTES as f64 * 0.6;

@@ -5,10 +5,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Mutex;
 
 use axum::http::StatusCode;
+use milepost_types::TopicId;
 
 use super::backward::Unread;
 use crate::console::screens::Failure;
-use crate::types::TopicId;
 
 const CURSORS_MAX: usize = 4096;
 /// Of all cursors together: 16 MB.

@@ -1,7 +1,7 @@
 //! Which records match a search.
 
-use crate::batch::varint;
-use crate::kafka_client::partitioner::partition_of;
+use milepost_base::kafka_client::partitioner::partition_of;
+use milepost_wire::batch::varint;
 
 #[derive(Clone, Default)]
 pub struct Filter {

@@ -5,15 +5,15 @@ use std::ops::Range;
 use std::time::Duration;
 
 use kafka_protocol::messages::fetch_response::PartitionData;
+use milepost_base::runtime::spawn_blocking;
+use milepost_wire::batch::{BatchError, StoredBatch};
 use tokio::time::timeout;
 
 use super::partition::{Bounds, TopicReader};
 use super::query::Query;
 use super::scan::{Found, Scan, batches};
 use super::unavailable;
-use crate::batch::{BatchError, StoredBatch};
 use crate::console::screens::{Failure, ROWS_PER_PAGE};
-use crate::runtime::spawn_blocking;
 
 /// Partitions and fetches together.
 const STEPS_MAX: usize = 64;

@@ -6,13 +6,13 @@
 
 mod backward;
 mod cursors;
-pub(crate) mod filter;
-pub(crate) mod formats;
+pub mod filter;
+pub mod formats;
 mod forward;
 mod newest;
 mod partition;
-pub(crate) mod query;
-pub(crate) mod row;
+pub mod query;
+pub mod row;
 mod scan;
 
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use cursors::Cursors;
+use milepost_records::fetch::FetchService;
 use partition::TopicReader;
 use query::Query;
 pub(super) use scan::Found;
@@ -30,7 +31,6 @@ use scan::Scan;
 
 use crate::console::access::Viewer;
 use crate::console::screens::Failure;
-use crate::fetch::FetchService;
 
 const SEARCHES_MAX: usize = 2;
 /// Includes the wait for other searches.

@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use kafka_protocol::messages::fetch_response::PartitionData;
+use milepost_base::runtime::spawn_blocking;
+use milepost_types::Timestamp;
+use milepost_wire::batch::{BatchError, StoredBatch};
 
 use super::backward::Unread;
 use super::cursors::Cursors;
@@ -16,10 +19,7 @@ use super::partition::{Bounds, TopicReader};
 use super::row::RecordRow;
 use super::scan::{Found, Scan, batches};
 use super::unavailable;
-use crate::batch::{BatchError, StoredBatch};
 use crate::console::screens::{Failure, ROWS_PER_PAGE};
-use crate::runtime::spawn_blocking;
-use crate::types::Timestamp;
 
 const PARALLEL_FETCHES: usize = 8;
 const FETCHES_MAX: usize = 256;

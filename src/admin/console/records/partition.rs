@@ -7,18 +7,20 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use milepost_cluster::metadata::Topic;
+use milepost_cluster::replica::{QueryKind, QueryResponse};
+use milepost_records::fetch::timestamp_search::{EARLIEST, LATEST, query_kind};
+use milepost_records::fetch::{
+    FetchService, PartitionLookup, RESPONSE_BYTES_MAX, locate_partition, look_up_partitions,
+};
+use milepost_types::{LeaderEpoch, Offset, ResponseMemory, ResponseMemoryPool, Timestamp};
+use milepost_wire::protocol::{ErrorCode, StrBytes, decode, encode};
 use serde::Serialize;
 
 use super::backward::Unread;
 use super::unavailable;
 use crate::console::access::Viewer;
 use crate::console::screens::Failure;
-use crate::fetch::timestamp_search::{EARLIEST, LATEST, query_kind};
-use crate::fetch::{FetchService, PartitionLookup, RESPONSE_BYTES_MAX, locate_partition, look_up_partitions};
-use crate::metadata::Topic;
-use crate::protocol::{ErrorCode, StrBytes, decode, encode};
-use crate::replica::{QueryKind, QueryResponse};
-use crate::types::{LeaderEpoch, Offset, ResponseMemory, ResponseMemoryPool, Timestamp};
 
 /// The last version with the names of topics.
 const FETCH_VERSION: i16 = 12;

@@ -4,12 +4,13 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
+use milepost_base::config::PointInTime;
+use milepost_base::runtime::now_ms;
+use milepost_types::{Timestamp, input};
+
 use super::filter::Filter;
 use super::partition::Bounds;
-use crate::config::PointInTime;
 use crate::console::screens::{Failure, Params, ROWS_PER_PAGE};
-use crate::runtime::now_ms;
-use crate::types::{Timestamp, input};
 
 /// Of each key and value in a list.
 const PREVIEW_BYTES: usize = 256;

@@ -1,10 +1,10 @@
 //! The part of a record that the console shows. It is a copy, so that it keeps no batch in memory.
 
+use milepost_types::Timestamp;
+use milepost_wire::batch::varint;
 use serde::{Serialize, Serializer};
 
 use super::query::Position;
-use crate::batch::varint;
-use crate::types::Timestamp;
 
 /// A record can have millions. Further ones are not decoded.
 const HEADERS_MAX: usize = 32;

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use kafka_protocol::messages::fetch_response::PartitionData;
+use milepost_wire::batch::{BatchError, StoredBatch, StoredRecord, StoredRecords};
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -11,7 +12,6 @@ use tokio::time::Instant;
 use super::partition::Bounds;
 use super::query::{Position, Query};
 use super::row::RecordRow;
-use crate::batch::{BatchError, StoredBatch, StoredRecord, StoredRecords};
 use crate::console::screens::ROWS_PER_PAGE;
 
 /// Of decompressed records. Also the limit for one batch, so a request decodes less than twice as much.

@@ -1,6 +1,9 @@
 //! Who may do what?
 
 use maud::{Markup, html};
+use milepost_base::runtime::spawn_blocking;
+use milepost_security::{AclBinding, Authorizer, AuthorizerMode, Operation, Resource, WILDCARD};
+use milepost_wire::protocol::ApiKey;
 use serde::Serialize;
 
 use super::{Answer, Failure, Paging, Params, Screen, Severity, verb};
@@ -8,9 +11,6 @@ use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::html::parts::{badge, pager, search, table};
 use crate::console::html::units::{count, shortened};
-use crate::protocol::ApiKey;
-use crate::runtime::spawn_blocking;
-use crate::security::{AclBinding, Authorizer, AuthorizerMode, Operation, Resource, WILDCARD};
 
 #[derive(Serialize)]
 pub struct Acls {

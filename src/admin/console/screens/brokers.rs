@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
+use milepost_types::{BrokerId, ROOT_SHARD, ShardId};
 use serde::Serialize;
 
 use super::journal::{self, JournalRow};
@@ -14,7 +15,6 @@ use crate::console::history::BrokerHealth;
 use crate::console::html::parts::{badge, command, pager, table};
 use crate::console::html::units::{byte_rate, bytes, duration, list, named, number, percent};
 use crate::status::{BrokerReport, SettingReport, ShardReport};
-use crate::types::{BrokerId, ROOT_SHARD, ShardId};
 
 #[derive(Serialize)]
 pub struct Brokers {

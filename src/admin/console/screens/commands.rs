@@ -1,12 +1,12 @@
 //! The commands that change a topic or a group. The console itself changes nothing.
 
 use maud::{Markup, html};
+use milepost_security::Operation::{Alter, AlterConfigs, Delete, Read};
+use milepost_security::{Operation, Resource};
 
 use crate::console::access::Viewer;
 use crate::console::html::parts::command;
 use crate::console::html::units::sentence;
-use crate::security::Operation::{Alter, AlterConfigs, Delete, Read};
-use crate::security::{Operation, Resource};
 
 /// Permission, purpose, command and flags.
 type Template = (Operation, &'static str, &'static str, &'static str);

@@ -1,6 +1,11 @@
 //! Which settings and configs do the brokers have, or one topic?
 
 use maud::{Markup, html};
+use milepost_cluster::dynamic_config::{ConfigType, broker};
+use milepost_cluster::metadata::{ConfigResourceId, RootState};
+use milepost_security::{Operation, Resource};
+use milepost_types::BrokerId;
+use milepost_wire::protocol::ApiKey;
 use serde::Serialize;
 
 use super::{Answer, Failure, Paging, Params, Screen, Severity, topic, verb};
@@ -8,12 +13,7 @@ use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::html::parts::{pager, search, table};
 use crate::console::html::units::{count, named, quoted, shortened};
-use crate::dynamic_config::{ConfigType, broker};
-use crate::metadata::{ConfigResourceId, RootState};
-use crate::protocol::ApiKey;
-use crate::security::{Operation, Resource};
 use crate::status::SettingsReport;
-use crate::types::BrokerId;
 
 #[derive(Serialize)]
 pub struct Configs {

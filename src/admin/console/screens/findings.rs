@@ -1,21 +1,22 @@
 //! Joins what the brokers have found themselves (`console/self_check.rs`), and names those that were not checked.
 
+use milepost_base::config::StoreScope;
+use milepost_types::{BrokerId, ROOT_SHARD};
+
 use super::Severity::{Info, Warning};
 use super::problems::Problems;
 use super::{Answer, capitalized};
-use crate::config::StoreScope;
 use crate::console::collector::Histories;
 use crate::console::html::units::{list, named, quoted};
 use crate::console::self_check::{BROKERS, Finding, SelfCheck};
 use crate::status::ClusterSnapshot;
-use crate::types::{BrokerId, ROOT_SHARD};
 
 impl Histories {
     fn checks(&self) -> impl Iterator<Item = (BrokerId, &SelfCheck)> {
         self.0.iter().filter_map(|(broker, history)| Some((*broker, history.check.as_ref()?)))
     }
 
-    pub(crate) fn store_scope(&self) -> StoreScope {
+    pub fn store_scope(&self) -> StoreScope {
         self.checks().map(|(_, check)| check.store).min().unwrap_or_default()
     }
 }

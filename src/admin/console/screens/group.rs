@@ -2,6 +2,9 @@
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
+use milepost_security::{Operation, Resource};
+use milepost_types::Offset;
+use milepost_wire::protocol::ApiKey;
 use serde::Serialize;
 
 use super::commands::Commands;
@@ -14,10 +17,7 @@ use crate::console::history::HistoryRequest;
 use crate::console::html::chart::{Line, TimeChart};
 use crate::console::html::parts::{pager, table, topic_link};
 use crate::console::html::units::{count, duration, number, quoted, rounded, shortened};
-use crate::protocol::ApiKey;
-use crate::security::{Operation, Resource};
 use crate::status::{GroupReport, MemberReport, PartitionLag};
-use crate::types::Offset;
 
 const MEMBERS_MAX: usize = 100;
 

@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use milepost_base::config::StoreScope;
+use milepost_security::{Operation, Permissions, Resource};
 use serde::Serialize;
 
 use super::overview::answer;
@@ -9,10 +11,8 @@ use super::problems::{Problem, Problems};
 use super::recovery::Recovery;
 use super::shards::ShardHealth;
 use super::{Answer, Severity};
-use crate::config::StoreScope;
 use crate::console::collector::Histories;
 use crate::mirror::MirrorsReport;
-use crate::security::{Operation, Permissions, Resource};
 use crate::status::zone_loss::ZoneDependency;
 use crate::status::{ClusterSnapshot, cluster_report};
 

@@ -1,10 +1,11 @@
 //! Names the impaired brokers, with the cause and the price.
 
+use milepost_cluster::metadata::{AVOID_IMPAIRED_CONFIG, RootState};
+
 use super::Severity::{Critical, Warning};
 use super::problems::Problems;
 use crate::console::collector::Histories;
 use crate::console::html::units::round_dollars;
-use crate::metadata::{AVOID_IMPAIRED_CONFIG, RootState};
 
 impl Problems {
     pub(super) fn check_impaired(&mut self, root: &RootState, histories: &Histories) {

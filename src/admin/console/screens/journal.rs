@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
+use milepost_types::BrokerId;
 use serde::Serialize;
 
 use super::Severity::{self, Critical, Info, Warning};
@@ -12,7 +13,6 @@ use crate::console::collector::Histories;
 use crate::console::history::JournalHealth;
 use crate::console::html::parts::{badge, table};
 use crate::console::html::units::{bytes, duration, named};
-use crate::types::BrokerId;
 
 /// As in the alert MilepostJournalSegmentOld.
 const OLD_SEGMENT_SECONDS: f64 = 10.0;

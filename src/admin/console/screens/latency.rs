@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use milepost_base::metrics::{FetchStage, HistogramSnapshot, ProduceStage, StageSnapshot};
+use milepost_cluster::cost::SECONDS_PER_MONTH;
+use milepost_types::BrokerId;
 use serde::Serialize;
 
 use super::limited_producers::{self, ProducerAdvice};
@@ -12,9 +15,6 @@ use crate::console::collector::{Collector, Histories};
 use crate::console::html::chart::{Line, TimeChart, bar};
 use crate::console::html::parts::{table, window_picker};
 use crate::console::html::units::{duration, number, round_dollars, rounded};
-use crate::cost::SECONDS_PER_MONTH;
-use crate::metrics::{FetchStage, HistogramSnapshot, ProduceStage, StageSnapshot};
-use crate::types::BrokerId;
 
 /// The budget of PUT requests limits a broker whose buffers wait for it during this part of the time.
 const LIMITED_SHARE: f64 = 0.25;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use milepost_cluster::cost::LimitedProducer;
+use milepost_wire::server::{WindowCause, WindowLimit};
 use serde::Serialize;
 
 use super::Severity::Info;
@@ -12,8 +14,6 @@ use crate::console::access::Viewer;
 use crate::console::collector::Histories;
 use crate::console::html::parts::{table, topic_link};
 use crate::console::html::units::{bytes, count, duration, quoted, round_dollars, shortened};
-use crate::cost::LimitedProducer;
-use crate::server::{WindowCause, WindowLimit};
 
 /// `milepost cluster` has all producers.
 const NOTICES_MAX: usize = 5;
@@ -27,7 +27,7 @@ pub(super) struct ProducerAdvice {
 
 impl Histories {
     /// A producer that several brokers report is returned once. Those that are still limited come first.
-    pub(crate) fn limited_producers(&self, sees_topic: impl Fn(&str) -> bool) -> Vec<LimitedProducer> {
+    pub fn limited_producers(&self, sees_topic: impl Fn(&str) -> bool) -> Vec<LimitedProducer> {
         let mut producers = BTreeMap::<_, LimitedProducer>::new();
         let all = self.0.values().flat_map(|history| &history.limited_producers);
         for producer in all.filter(|producer| sees_topic(&producer.topic)) {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, RootState, TRANSACTION_STATE, is_internal};
+use milepost_security::Resource;
+
 use super::Severity::Critical;
 use super::problems::Problems;
 use super::shards::{ShardHealth, shard_names};
 use crate::console::collector::Histories;
 use crate::console::html::units::{list, quoted};
-use crate::metadata::{CONSUMER_OFFSETS, RootState, TRANSACTION_STATE, is_internal};
-use crate::security::Resource;
 
 const NAMES_MAX: usize = 20;
 
@@ -56,11 +57,12 @@ fn examples<'a>(noun: &str, names: impl Iterator<Item = &'a str>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::sample;
+    use milepost_types::ShardId;
+
     use super::*;
-    use crate::metadata::sample;
     use crate::status::ShardReport;
     use crate::status::tolerance::Tolerance;
-    use crate::types::ShardId;
 
     #[test]
     fn a_lost_shard_is_one_problem_with_its_visible_topics_and_the_remedy() {

@@ -33,6 +33,7 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use maud::Markup;
+use milepost_types::BrokerId;
 use serde::{Deserialize, Serialize};
 use url::form_urlencoded;
 
@@ -40,7 +41,6 @@ use crate::console::access::Viewer;
 use crate::console::collector::{ClusterState, Collector, Histories};
 use crate::console::history::{HistoryRequest, Window};
 use crate::console::html::units::{duration, named, quoted};
-use crate::types::BrokerId;
 
 pub(super) const ROWS_PER_PAGE: usize = 50;
 

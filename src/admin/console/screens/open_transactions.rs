@@ -3,15 +3,15 @@
 use std::collections::HashSet;
 
 use maud::{Markup, html};
+use milepost_cluster::metadata::RootState;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::Partition;
 use serde::Serialize;
 
 use crate::console::collector::{BEHIND_SECONDS, Histories};
 use crate::console::html::parts::table;
 use crate::console::html::units::{duration, quoted, shortened};
-use crate::metadata::RootState;
-use crate::security::{Operation, Permissions, Resource};
 use crate::status::GroupReport;
-use crate::types::Partition;
 
 const ROWS_MAX: usize = 20;
 
@@ -96,10 +96,11 @@ impl OpenTransactions {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::{BrokerId, TopicId};
+
     use super::*;
     use crate::console::history::BrokerHistory;
     use crate::console::history::transactions::OpenTransaction;
-    use crate::types::{BrokerId, TopicId};
 
     #[test]
     fn only_old_transactions_in_unread_partitions_are_named_and_their_ids_stay_text() {

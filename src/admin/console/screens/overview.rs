@@ -1,6 +1,11 @@
 //! Is the cluster healthy, and what should the operator do?
 
 use maud::{Markup, html};
+use milepost_base::config::StoreScope;
+use milepost_cluster::cost::SECONDS_PER_MONTH;
+use milepost_cluster::metadata::is_internal;
+use milepost_security::Resource;
+use milepost_types::ROOT_SHARD;
 use serde::Serialize;
 
 use super::open_transactions::OpenTransactions;
@@ -8,18 +13,13 @@ use super::problems::{Problem, Problems, groups_behind};
 use super::shards::ShardHealth;
 use super::zone_loss::zone_loss_answer;
 use super::{Answer, Coverage, Failure, Params, Screen, Severity};
-use crate::config::StoreScope;
 use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::history::{Event, HistoryRequest};
 use crate::console::html::chart::{Line, TimeChart};
 use crate::console::html::parts::{badge, command, stat, window_picker};
 use crate::console::html::units::{byte_rate, clock, count, number, round_dollars, timestamp};
-use crate::cost::SECONDS_PER_MONTH;
-use crate::metadata::is_internal;
-use crate::security::Resource;
 use crate::status::zone_loss::ZoneDependency;
-use crate::types::ROOT_SHARD;
 
 /// More events are folded.
 const EVENTS_SHOWN: usize = 6;

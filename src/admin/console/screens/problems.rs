@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use milepost_cluster::metadata::{RootState, SAFE_REPLICAS, StateUsage};
+use milepost_types::{BrokerId, ROOT_SHARD};
 use serde::Serialize;
 
 use super::Severity::{Critical, Info, Warning};
@@ -12,9 +14,7 @@ use crate::console::access::VisibleGroup;
 use crate::console::collector::{BEHIND_SECONDS, Histories};
 use crate::console::history::BrokerHealth;
 use crate::console::html::units::{bytes, count, duration, list, named, quoted, round_dollars};
-use crate::metadata::{RootState, SAFE_REPLICAS, StateUsage};
 use crate::status::{BrokerReport, ClusterReport, GroupReport};
-use crate::types::{BrokerId, ROOT_SHARD};
 
 #[derive(Debug, Clone, Serialize)]
 pub struct Problem {
@@ -270,11 +270,12 @@ pub(super) fn groups_behind<'a>(groups: &'a [VisibleGroup<'_>]) -> Vec<&'a Group
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::{Quorum, QuorumMember, sample};
+    use milepost_types::{NodeId, ShardId};
+
     use super::*;
-    use crate::metadata::{Quorum, QuorumMember, sample};
     use crate::status::tolerance::Tolerance;
     use crate::status::{ReplicaReport, ShardReport};
-    use crate::types::{NodeId, ShardId};
 
     fn shard(leader: Option<BrokerId>) -> ShardReport {
         let replica = |id| ReplicaReport { broker: Some(BrokerId(id)), voter: true, lag: None, silent_ms: None };

@@ -1,6 +1,8 @@
 //! Which records does a topic have: the newest, from an offset or a time on, or with a key or a text?
 
 use maud::{Markup, html};
+use milepost_security::{Operation, Resource};
+use milepost_wire::protocol::ApiKey;
 use serde::Serialize;
 
 use super::{Answer, Failure, Params, ROWS_PER_PAGE, Screen, Severity};
@@ -10,8 +12,6 @@ use crate::console::html::record::record_line;
 use crate::console::html::units::{bytes, count, named, number, quoted};
 use crate::console::records::Found;
 use crate::console::records::query::Query;
-use crate::protocol::ApiKey;
-use crate::security::{Operation, Resource};
 
 /// Parameter, label and placeholder.
 const INPUTS: [(&str, &str, &str); 5] = [

@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 use maud::{Markup, html};
+use milepost_base::rpc;
+use milepost_base::runtime::now_ms;
+use milepost_cluster::archive::ArchiveStatus;
+use milepost_cluster::metadata::{ArchiveHead, ArchivePhase, RootState};
+use milepost_types::{FormatLevel, ROOT_SHARD, ShardId};
 use serde::Serialize;
 
 use super::findings::with_restore_risks;
 use super::problems::Problems;
 use super::shards::names_of;
 use super::{Answer, Failure, Params, Screen, Severity};
-use crate::archive::ArchiveStatus;
 use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::html::parts::{command, stat};
 use crate::console::html::units::{clock, duration, timestamp};
-use crate::metadata::{ArchiveHead, ArchivePhase, RootState};
-use crate::rpc;
-use crate::runtime::now_ms;
 use crate::status::ClusterSnapshot;
-use crate::types::{FormatLevel, ROOT_SHARD, ShardId};
 
 /// As in the alert MilepostArchiveStalled.
 const LAG_MAX_MS: u64 = 60_000;
@@ -53,7 +53,7 @@ enum ArchiveState {
 
 impl Recovery {
     /// Sends one request to the controller, and none to the object store.
-    pub(crate) async fn read(snapshot: &ClusterSnapshot) -> Recovery {
+    pub async fn read(snapshot: &ClusterSnapshot) -> Recovery {
         let root = &snapshot.root;
         if root.format_level() < FormatLevel::SECOND {
             return Recovery::new(ArchiveState::NeedsUpgrade, None, None);
@@ -260,12 +260,17 @@ fn time_stat(label: &str, time_ms: Option<i64>) -> Markup {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::metadata::SegmentId;
+
     use super::*;
-    use crate::metadata::SegmentId;
 
     fn status(lag_ms: u64) -> ArchiveStatus {
-        let rehearsal =
-            Some(crate::archive::Rehearsal { time_ms: now_ms(), due_ms: now_ms(), problem: None, intact_since_ms: 0 });
+        let rehearsal = Some(milepost_cluster::archive::Rehearsal {
+            time_ms: now_ms(),
+            due_ms: now_ms(),
+            problem: None,
+            intact_since_ms: 0,
+        });
         ArchiveStatus { is_controller: true, lag_ms, rehearsal, ..ArchiveStatus::default() }
     }
 
@@ -293,9 +298,10 @@ mod tests {
 
     #[test]
     fn without_a_recent_rehearsal_the_answer_is_unknown() {
-        for rehearsal in
-            [None, Some(crate::archive::Rehearsal { time_ms: 0, due_ms: 1, problem: None, intact_since_ms: 0 })]
-        {
+        for rehearsal in [
+            None,
+            Some(milepost_cluster::archive::Rehearsal { time_ms: 0, due_ms: 1, problem: None, intact_since_ms: 0 }),
+        ] {
             let recovery = recovery(ArchivePhase::Restorable, ArchiveStatus { rehearsal, ..status(0) });
             assert!(recovery.answer.headline.starts_with("Unknown"));
         }

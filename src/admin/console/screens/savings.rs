@@ -1,12 +1,13 @@
 //! The setting that would save the most money.
 
+use milepost_cluster::cost::SECONDS_PER_MONTH;
+use milepost_records::ingest::RELAXED_WAIT_MAX;
+
 use super::Severity::Info;
 use super::problems::Problems;
 use crate::console::collector::Histories;
 use crate::console::history::Amounts;
 use crate::console::html::units::round_dollars;
-use crate::cost::SECONDS_PER_MONTH;
-use crate::ingest::RELAXED_WAIT_MAX;
 
 /// Smaller savings are not worth a notice: dollars a month, and the part of the whole cost.
 const DOLLARS_MIN: f64 = 10.0;
@@ -61,8 +62,9 @@ impl Problems {
 
 #[cfg(test)]
 mod tests {
+    use milepost_cluster::cost::Dollars;
+
     use super::*;
-    use crate::cost::Dollars;
 
     fn saving(puts: f64, received_bytes: f64, storage: f64, by_clients: f64) -> Option<(&'static str, f64)> {
         let dollars = Dollars { put: puts * 5e-6, storage: storage / SECONDS_PER_MONTH, ..Dollars::default() };

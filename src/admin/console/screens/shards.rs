@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
+use milepost_types::{ROOT_SHARD, ShardId};
+
 use crate::console::html::units::named;
 use crate::status::tolerance::Tolerance;
 use crate::status::{ClusterReport, ShardReport};
-use crate::types::{ROOT_SHARD, ShardId};
 
 pub(super) struct ShardHealth<'a> {
     pub report: &'a ShardReport,

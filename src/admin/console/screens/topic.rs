@@ -1,6 +1,11 @@
 //! What does a topic contain?
 
 use maud::{Markup, html};
+use milepost_cluster::cost::{Dollars, SECONDS_PER_MONTH};
+use milepost_cluster::dynamic_config::{self, ConfigSource, LATENCY, STORAGE_CLASS};
+use milepost_cluster::metadata::{Configs, RootState, is_internal};
+use milepost_security::{Operation, Resource};
+use milepost_wire::protocol::ApiKey;
 use serde::Serialize;
 
 use super::commands::Commands;
@@ -12,11 +17,6 @@ use crate::console::history::HistoryRequest;
 use crate::console::html::chart::bar;
 use crate::console::html::parts::{group_link, pager, table, window_picker};
 use crate::console::html::units::{byte_rate, bytes, count, duration, number, quoted, round_dollars, shortened};
-use crate::cost::{Dollars, SECONDS_PER_MONTH};
-use crate::dynamic_config::{self, ConfigSource, LATENCY, STORAGE_CLASS};
-use crate::metadata::{Configs, RootState, is_internal};
-use crate::protocol::ApiKey;
-use crate::security::{Operation, Resource};
 use crate::status::{GroupList, PartitionReport, PartitionStatus, TopicReport};
 
 /// These are shown even if they have their default.

@@ -3,6 +3,8 @@
 use std::fmt::Write;
 
 use maud::{Markup, html};
+use milepost_base::runtime::spawn_blocking;
+use milepost_cluster::cost::{CLUSTER, Dollars, OTHER_TOPICS, SECONDS_PER_MONTH};
 use serde::Serialize;
 
 use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity};
@@ -12,8 +14,6 @@ use crate::console::history::{Amounts, HistoryRequest};
 use crate::console::html::chart::bar;
 use crate::console::html::parts::{pager, search, sort_header, table, topic_link, window_picker};
 use crate::console::html::units::{byte_rate, bytes, count, dollars, percent, quoted, round_dollars};
-use crate::cost::{CLUSTER, Dollars, OTHER_TOPICS, SECONDS_PER_MONTH};
-use crate::runtime::spawn_blocking;
 use crate::status::TopicList;
 
 /// The kinds of cost, in the order of [`by_kind`]: parameter `sort`, label, and name in a sentence.

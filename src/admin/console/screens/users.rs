@@ -1,6 +1,8 @@
 //! Who can log in with a password?
 
 use maud::{Markup, html};
+use milepost_security::{Operation, Principal, Resource, ScramMechanism};
+use milepost_wire::protocol::ApiKey;
 use serde::Serialize;
 
 use super::{Answer, Failure, Paging, Params, Screen, Severity, query, verb};
@@ -8,8 +10,6 @@ use crate::console::access::Viewer;
 use crate::console::collector::Collector;
 use crate::console::html::parts::{badge, pager, search, table};
 use crate::console::html::units::{count, shortened};
-use crate::protocol::ApiKey;
-use crate::security::{Operation, Principal, Resource, ScramMechanism};
 
 #[derive(Serialize)]
 pub struct Users {

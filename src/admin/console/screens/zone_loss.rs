@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use milepost_base::config::StoreScope;
+use milepost_cluster::cost::UNKNOWN_ZONE;
+
 use super::Severity::{Info, Warning};
 use super::problems::Problems;
 use super::shards::names_of;
-use crate::config::StoreScope;
 use crate::console::html::units::named;
-use crate::cost::UNKNOWN_ZONE;
 use crate::status::zone_loss::{Cause, ZoneDependency};
 
 fn zone_name(dependency: &ZoneDependency) -> &str {
@@ -15,7 +16,7 @@ fn zone_name(dependency: &ZoneDependency) -> &str {
 }
 
 /// The answer in one sentence. `None` stands for a root shard without a leader.
-pub(crate) fn zone_loss_answer(dependencies: Option<&[ZoneDependency]>, store: StoreScope) -> String {
+pub fn zone_loss_answer(dependencies: Option<&[ZoneDependency]>, store: StoreScope) -> String {
     let Some(dependencies) = dependencies else {
         return "The root shard has no leader, so no further zone may fail.".to_owned();
     };
@@ -62,8 +63,9 @@ impl Problems {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::{ROOT_SHARD, ShardId};
+
     use super::*;
-    use crate::types::{ROOT_SHARD, ShardId};
 
     #[test]
     fn only_a_placement_that_nobody_chose_is_a_warning() {

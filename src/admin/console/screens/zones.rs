@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use maud::{Markup, html};
+use milepost_cluster::cost::{Misalignment, SECONDS_PER_MONTH, UNKNOWN_ZONE, ZoneBytes};
 use serde::Serialize;
 
 use super::{Answer, Coverage, Failure, Paging, Params, Screen, Severity, capitalized};
@@ -12,7 +13,6 @@ use crate::console::collector::{Collector, Histories};
 use crate::console::history::{HistoryRequest, Interval};
 use crate::console::html::parts::{pager, table, window_picker};
 use crate::console::html::units::{byte_rate, count, dollars, percent, quoted, round_dollars, shortened};
-use crate::cost::{Misalignment, SECONDS_PER_MONTH, UNKNOWN_ZONE, ZoneBytes};
 
 #[derive(Serialize)]
 pub struct Zones {

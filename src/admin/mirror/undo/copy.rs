@@ -8,25 +8,25 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::future::try_join_all;
+use milepost_base::runtime::{now_ms, spawn_blocking, with_low_priority};
+use milepost_cluster::archive::Archive;
+use milepost_cluster::cache::Cache;
+use milepost_cluster::controller::ServedBytes;
+use milepost_cluster::dynamic_config::TopicClass;
+use milepost_cluster::metadata::{MirrorState, MirrorTopic, PointId, Topic};
+use milepost_records::commit::SlotResolver;
+use milepost_shard::{CopiedPart, PartitionState};
+use milepost_types::{Offset, Partition, ShardId, TopicId};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::rounds::{Cursor, Piece, Rounds};
-use crate::archive::Archive;
-use crate::cache::Cache;
-use crate::commit::SlotResolver;
-use crate::controller::ServedBytes;
-use crate::dynamic_config::TopicClass;
-use crate::metadata::{MirrorState, MirrorTopic, PointId, Topic};
 use crate::mirror::assignment::{CopiedTopic, Copying};
 use crate::mirror::records::Continuation;
 use crate::mirror::source::text;
 use crate::mirror::uploader::{Feedback, Fetched, Part, Uploads};
 use crate::restore::{PastCluster, RestoreError, Wanted};
-use crate::runtime::{now_ms, spawn_blocking, with_low_priority};
-use crate::shard::{CopiedPart, PartitionState};
-use crate::types::{Offset, Partition, ShardId, TopicId};
 
 const ROUND_BYTES_MAX: usize = 4 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);

@@ -1,13 +1,12 @@
 //! The requests of `milepost topics restore` and `groups restore`, as JSON. Names stay, and a new field needs a default.
 
+use milepost_types::{Offset, Timestamp};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Offset, Timestamp};
 
 /// `Topic` and `Group` return `null` while the restore point is being loaded, and must then be repeated.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum UndoRequest {
+pub enum UndoRequest {
     /// Returns the time of a restore point that has all changes so far, or `null` without an archive.
     Point,
     /// Returns a [`PastTopic`].
@@ -25,7 +24,7 @@ impl UndoRequest {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PastTopic {
+pub struct PastTopic {
     /// Of the restore point.
     pub time_ms: Timestamp,
     /// In the order of their indexes.
@@ -35,7 +34,7 @@ pub(crate) struct PastTopic {
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct PastPartition {
+pub struct PastPartition {
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
     pub bytes: u64,
@@ -43,7 +42,7 @@ pub(crate) struct PastPartition {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Progress {
+pub enum Progress {
     /// `ends` is empty while they are unknown.
     Copying {
         ends: Vec<Offset>,
@@ -56,7 +55,7 @@ pub(crate) enum Progress {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PastGroup {
+pub struct PastGroup {
     /// Of the restore point.
     pub time_ms: Timestamp,
     pub is_share_group: bool,
@@ -68,7 +67,7 @@ pub(crate) struct PastGroup {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PastOffset {
+pub struct PastOffset {
     pub topic: String,
     pub partition: i32,
     pub offset: Offset,

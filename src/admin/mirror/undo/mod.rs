@@ -21,19 +21,20 @@ use serde_json::{Value, to_value};
 use tokio::time::timeout;
 
 pub(super) use copy::follow_restores;
-pub(crate) use messages::*;
+pub use messages::*;
+
+use milepost_api::{AdminService, RequestContext};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::archive::Archive;
+use milepost_cluster::metadata::{ArchivePhase, MirrorChange, MirrorState, MirrorTopic, is_internal};
+use milepost_types::{FormatLevel, LeaderEpoch, Timestamp};
+use plan::{Loads, TopicPlan, find_group, find_topic};
 
 use super::local_cluster::LocalCluster;
 use super::local_offsets::LocalLogs;
 use super::report::Reporter;
 use super::topics::Reservations;
-use crate::api::{AdminService, RequestContext};
-use crate::archive::Archive;
-use crate::metadata::{ArchivePhase, MirrorChange, MirrorState, MirrorTopic, is_internal};
 use crate::restore::format_time;
-use crate::runtime::now_ms;
-use crate::types::{FormatLevel, LeaderEpoch, Timestamp};
-use plan::{Loads, TopicPlan, find_group, find_topic};
 
 const RESTORES_MAX: usize = 4;
 /// A destructive command waits for this, and may be the fix for a stalled archive.

@@ -5,15 +5,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use milepost_cluster::archive::Archive;
+use milepost_cluster::metadata::{CONSUMER_OFFSETS, Cluster, PointId, RootState, Topic};
+use milepost_coordinator::coordinator_partition;
+use milepost_types::{LeaderEpoch, Offset, ROOT_SHARD, ShardId, Timestamp};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{POINT_TIMEOUT, PastGroup, PastOffset, PastPartition, PastTopic};
-use crate::archive::Archive;
-use crate::coordinator::coordinator_partition;
-use crate::metadata::{CONSUMER_OFFSETS, Cluster, PointId, RootState, Topic};
 use crate::restore::{PastCluster, Wanted, format_time};
-use crate::types::{LeaderEpoch, Offset, ROOT_SHARD, ShardId, Timestamp};
 
 /// Each has a shard in memory.
 const LOADS_MAX: usize = 4;

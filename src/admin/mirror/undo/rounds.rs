@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use futures::future::try_join_all;
+use milepost_base::simulated::limit;
+use milepost_cluster::cache::Cache;
+use milepost_records::fetch::{BLOCK_BYTES, Block, LoadError, load_unshared, locate_blocks, split_batches};
+use milepost_shard::{BatchPointer, PartitionState};
+use milepost_storage::ChunkedBytes;
+use milepost_types::Offset;
+use milepost_wire::batch::{BatchError, BufList};
 
 use super::copy::Fatal;
-use crate::batch::{BatchError, BufList};
-use crate::cache::Cache;
-use crate::fetch::{BLOCK_BYTES, Block, LoadError, load_unshared, locate_blocks, split_batches};
 use crate::mirror::records::{CheckedRecords, Continuation, check};
-use crate::shard::{BatchPointer, PartitionState};
-use crate::simulated::limit;
-use crate::storage::ChunkedBytes;
-use crate::types::Offset;
 
 /// Of a round. Each may need a GET.
 const POINTERS_MAX: usize = 256;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{join, maybe_done};
+use milepost_base::rpc::{self, RpcResponse};
+use milepost_base::simulated::has_mutant;
+use milepost_storage::ChunkProof;
+use milepost_types::{BrokerId, ByteRange, ObjectId};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::journal::{AGE_MAX, OpenSegment, backup};
-use crate::rpc::{self, RpcResponse};
-use crate::simulated::has_mutant;
-use crate::storage::ChunkProof;
-use crate::types::{BrokerId, ByteRange, ObjectId};
 
 /// After this time the PUT of the segment begins. The syncs continue, because the store may be slower still.
 const PUT_DELAY: Duration = Duration::from_millis(500);

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milepost_security::{AclBinding, AclStore, ScramStore};
+use milepost_types::BrokerId;
+
 use crate::metadata::RootState;
 use crate::metadata::entry::{ConfigResourceId, Configs, QuotaEntity, QuotaLimit, RootRejection, RootResponse};
 use crate::metadata::state::{StoredQuotas, uses_append_time_by_default};
-use crate::security::{AclBinding, AclStore, ScramStore};
-use crate::types::BrokerId;
 
 /// See [`RootState::has_fixed_limits`].
 pub(super) const CONFIG_BYTES_MAX: usize = 128 << 20;
@@ -39,7 +40,7 @@ impl RootState {
     }
 
     /// The configs of single brokers, also of removed ones. Takes no time for the configs of other resources.
-    pub(crate) fn broker_configs(&self) -> Vec<(BrokerId, &Configs)> {
+    pub fn broker_configs(&self) -> Vec<(BrokerId, &Configs)> {
         let from_first = self.configs.range(ConfigResourceId::Broker(BrokerId(0))..);
         let brokers = from_first.map_while(|(resource, configs)| match resource {
             ConfigResourceId::Broker(id) => Some((*id, &**configs)),

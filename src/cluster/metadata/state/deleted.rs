@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milepost_types::{LeaderEpoch, ShardId, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::configs::{CONFIG_BYTES_MAX, bytes_of};
@@ -17,7 +18,6 @@ use super::memory::topic_bytes;
 use super::topics::{CLUSTER_PARTITIONS_MAX, SHARDS_MAX, TOPICS_MAX};
 use super::{RootState, Topic, without_dots};
 use crate::metadata::{RootRejection, RootResponse};
-use crate::types::{LeaderEpoch, ShardId, Timestamp, TopicId};
 
 /// Retained topics are purged early above this part of a limit in `apply`, so that there is room for new topics.
 const LIMIT_PERCENT: usize = 90;
@@ -27,23 +27,23 @@ const PURGED_TOPICS_MAX: usize = 10_000;
 /// When a retained topic was deleted, and when it is purged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
-    pub(crate) time: Timestamp,
-    pub(crate) retention_ms: i64,
+    pub time: Timestamp,
+    pub retention_ms: i64,
     /// `retention_ms` after the deletion, or after the latest restore.
-    pub(crate) purge_time: Timestamp,
+    pub purge_time: Timestamp,
 }
 
 impl RootState {
-    pub(crate) fn deletion(&self, id: TopicId) -> Option<Deletion> {
+    pub fn deletion(&self, id: TopicId) -> Option<Deletion> {
         Some(**self.recovery.as_ref()?.retained.get(&id)?)
     }
 
-    pub(crate) fn is_retained(&self, id: TopicId) -> bool {
+    pub fn is_retained(&self, id: TopicId) -> bool {
         self.deletion(id).is_some()
     }
 
     /// In the order of their deletion.
-    pub(crate) fn retained_topics(&self) -> Vec<(&Arc<Topic>, Deletion)> {
+    pub fn retained_topics(&self) -> Vec<(&Arc<Topic>, Deletion)> {
         let retained = self.recovery.iter().flat_map(|recovery| &recovery.retained);
         let mut topics: Vec<_> = retained.filter_map(|(id, deletion)| Some((self.topic(*id)?, **deletion))).collect();
         topics.sort_by_key(|(_, deletion)| deletion.time);

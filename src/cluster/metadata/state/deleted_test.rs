@@ -1,6 +1,7 @@
+use milepost_types::BrokerId;
+
 use super::*;
 use crate::metadata::{Checkpoint, FORMAT_FEATURE, RootEntry, SegmentId, sample};
-use crate::types::BrokerId;
 
 const UNKNOWN: RootResponse = RootResponse::Rejected(RootRejection::UnknownTopic);
 

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milepost_types::{FormatLevel, FormatRange};
+
 use crate::metadata::{FORMAT_FEATURE, RootRejection, RootResponse, RootState};
-use crate::types::{FormatLevel, FormatRange};
 
 impl RootState {
     /// The level of a feature, if it was set explicitly.
@@ -75,10 +76,10 @@ impl RootState {
 #[cfg(test)]
 mod tests {
     use milepost_raft::{LogPosition, NodeId, StateMachine};
+    use milepost_types::BrokerId;
 
     use super::*;
     use crate::metadata::{FORMAT_LEVELS, RegistrationRequest, RootEntry, RootStateMachine, sample};
-    use crate::types::BrokerId;
 
     fn range(min: i16, max: i16) -> FormatRange {
         FormatRange { min: FormatLevel(min), max: FormatLevel(max) }

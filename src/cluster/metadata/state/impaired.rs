@@ -6,17 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milepost_base::runtime::now_ms;
+use milepost_types::{BrokerId, ShardId};
+
 use crate::metadata::{BrokerRegistration, ConfigResourceId, IMPAIRED, RootEntry, RootState};
-use crate::runtime::now_ms;
-use crate::types::{BrokerId, ShardId};
 
 /// Config of all brokers: clients and leaders leave an impaired broker.
-pub(crate) const AVOID_IMPAIRED_CONFIG: &str = "milepost.impaired.avoid";
+pub const AVOID_IMPAIRED_CONFIG: &str = "milepost.impaired.avoid";
 /// For this time after a broker is reinstated, the others refuse its producers. These would stay until they refresh their metadata.
 const SEND_BACK_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Impairment {
+pub struct Impairment {
     /// One word. Later releases may have further ones.
     pub cause: String,
     /// Continues the sentence "Broker 2 is impaired: ".
@@ -38,7 +39,7 @@ fn reinstated_key(broker: &BrokerRegistration) -> String {
 }
 
 impl RootState {
-    pub(crate) fn impairment(&self, broker: BrokerId) -> Option<Impairment> {
+    pub fn impairment(&self, broker: BrokerId) -> Option<Impairment> {
         let (cause, text) = self.configs(&IMPAIRED)?.get(&key(self.broker(broker)?))?.split_once(' ')?;
         Some(Impairment { cause: cause.to_owned(), text: text.to_owned() })
     }
@@ -54,7 +55,7 @@ impl RootState {
     }
 
     /// Whether a producer in this zone must leave `broker` for one that has just been reinstated.
-    pub(crate) fn sends_back(&self, broker: BrokerId, zone: Option<&str>, shard: ShardId, slice: usize) -> bool {
+    pub fn sends_back(&self, broker: BrokerId, zone: Option<&str>, shard: ShardId, slice: usize) -> bool {
         let Some(shard) = self.shard(shard).filter(|_| self.has_reinstated() && self.avoids_impaired()) else {
             return false;
         };
@@ -62,22 +63,22 @@ impl RootState {
         serving.and_then(|serving| self.reinstated_for(serving)).is_some_and(|time| time < SEND_BACK_TIME)
     }
 
-    pub(crate) fn avoids_impaired(&self) -> bool {
+    pub fn avoids_impaired(&self) -> bool {
         let value = self.configs(&ConfigResourceId::AllBrokers).and_then(|configs| configs.get(AVOID_IMPAIRED_CONFIG));
         value.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false"))
     }
 
-    pub(crate) fn is_avoided(&self, broker: BrokerId) -> bool {
+    pub fn is_avoided(&self, broker: BrokerId) -> bool {
         self.impairment(broker).is_some() && self.avoids_impaired()
     }
 
     /// The broker does not reach all others, so its leaders and coordinators may be outdated.
-    pub(crate) fn is_avoided_for_link(&self, broker: BrokerId) -> bool {
+    pub fn is_avoided_for_link(&self, broker: BrokerId) -> bool {
         self.impairment(broker).is_some_and(|found| found.cause == Impairment::LINK) && self.avoids_impaired()
     }
 
     /// Whether the broker may serve clients, lead, and work for other brokers: it is neither down, draining nor impaired.
-    pub(crate) fn is_in_service(&self, broker: &BrokerRegistration) -> bool {
+    pub fn is_in_service(&self, broker: &BrokerRegistration) -> bool {
         self.is_available(broker) && !self.is_avoided(broker.id)
     }
 

@@ -16,8 +16,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milepost_types::{BrokerId, FormatLevel, LeaderEpoch, ShardId};
+
 use crate::metadata::{RootState, Topic};
-use crate::types::{BrokerId, FormatLevel, LeaderEpoch, ShardId};
 
 /// What the choice of leaders uses of a live broker.
 #[derive(PartialEq)]
@@ -29,7 +30,7 @@ pub(super) struct LiveBroker {
 
 impl RootState {
     /// How far the advertised epoch of the topic's partitions in this shard is above their log epoch. Never decreases.
-    pub(crate) fn leader_changes(&self, topic: &Topic, shard: ShardId) -> i32 {
+    pub fn leader_changes(&self, topic: &Topic, shard: ShardId) -> i32 {
         let at_creation = topic.leader_change_at_creation.unwrap_or(0);
         self.shard(shard).map_or(0, |shard| (shard.last_leader_change - at_creation).max(0))
     }

@@ -1,11 +1,11 @@
 use milepost_test_support::golden;
+use milepost_types::TopicId;
 
 use super::*;
 use crate::metadata::{
     ANY_ZONE, ConfigResourceId, Configs, DRAIN_CONFIG, Impairment, Incarnation, RootEntry, RootStateMachine, SLICES,
     sample, to_ranges, write_state,
 };
-use crate::types::TopicId;
 
 const SHARD: ShardId = ShardId(1);
 

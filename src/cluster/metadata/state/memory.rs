@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use milepost_security::{AclBinding, ScramCredential};
+use milepost_shard::memory::{HeapBytes, PARTITION_BYTES, allocation_bytes, key_bytes, shared_entry_bytes, tree_bytes};
+use milepost_types::{NodeId, TopicId};
+
 use super::{DRAIN_CONFIG, RootState, Topic};
 use crate::metadata::{
     Admission, ConfigResourceId, Configs, MirrorChange, MirrorSettings, MirrorTopic, NewTopic, QuotaEntity,
     QuotaEntityName, QuotaLimit, RootEntry, StateBudget, StateFull, StateKind, StateSize, is_internal,
 };
-use crate::security::{AclBinding, ScramCredential};
-use crate::shard::memory::{HeapBytes, PARTITION_BYTES, allocation_bytes, key_bytes, shared_entry_bytes, tree_bytes};
-use crate::types::{NodeId, TopicId};
 
 /// Its entries in the indexes of the root shard and of another one.
 const TOPIC_INDEX_BYTES: usize = 320;
@@ -68,7 +69,7 @@ fn mirror_bytes(name: &str, settings: &MirrorSettings) -> usize {
 
 impl RootState {
     /// Visits all topics, configs, quotas, users and ACLs.
-    pub(crate) fn size(&self) -> StateSize {
+    pub fn size(&self) -> StateSize {
         let mut size = StateSize::default();
         for topic in self.topics() {
             if topic.deleting {

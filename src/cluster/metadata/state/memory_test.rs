@@ -1,9 +1,9 @@
 use futures::FutureExt;
+use milepost_security::{Operation, PatternType, PermissionType, Principal, ResourceType, ScramChange, ScramMechanism};
+use milepost_types::BrokerId;
 
 use super::*;
 use crate::metadata::{CLAIMS, CONSUMER_OFFSETS, sample};
-use crate::security::{Operation, PatternType, PermissionType, Principal, ResourceType, ScramChange, ScramMechanism};
-use crate::types::BrokerId;
 
 const LIMIT: usize = 100_000;
 

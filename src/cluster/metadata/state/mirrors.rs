@@ -11,18 +11,18 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use milepost_security::AclBinding;
+use milepost_shard::{MirrorEntry, SetWriter, ShardEntry, Writer};
+use milepost_types::{LeaderEpoch, Offset, Timestamp, TopicId, arc_map};
 use serde::{Deserialize, Serialize};
 
 use super::{RootState, Topic};
 use crate::metadata::{NewTopic, RootRejection, RootResponse, SegmentId};
-use crate::security::AclBinding;
-use crate::shard::{MirrorEntry, SetWriter, ShardEntry, Writer};
-use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, arc_map};
 
 /// The leader epochs of a copy begin this far above those of its source, so that the batches can keep theirs.
-pub(crate) const EPOCH_MARGIN: i32 = 1 << 20;
+pub const EPOCH_MARGIN: i32 = 1 << 20;
 /// Of the configs that list the ACLs which mirrors must not create again.
-pub(crate) const REVOKED_ACL_PREFIX: &str = "milepost.revoked.";
+pub const REVOKED_ACL_PREFIX: &str = "milepost.revoked.";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mirrors {
@@ -33,7 +33,7 @@ pub(super) struct Mirrors {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mirror {
+pub struct Mirror {
     pub settings: MirrorSettings,
     /// Those that the mirror has created. It deletes no others.
     pub acls: BTreeSet<AclBinding>,
@@ -43,49 +43,49 @@ pub(crate) struct Mirror {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorSettings {
-    pub(crate) source_cluster_id: String,
+    pub source_cluster_id: String,
     /// Regular expressions for whole names.
-    pub(crate) topics: String,
-    pub(crate) groups: Option<String>,
-    pub(crate) copies_acls: bool,
+    pub topics: String,
+    pub groups: Option<String>,
+    pub copies_acls: bool,
     /// Of all brokers together.
-    pub(crate) bytes_per_second: Option<u64>,
-    pub(crate) is_paused: bool,
+    pub bytes_per_second: Option<u64>,
+    pub is_paused: bool,
 }
 
 /// It is no config of the topic, because AlterConfigs would remove it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopic {
     /// Empty for a restored topic, and a demoted one that was never copied. The mirror may have been deleted.
-    pub(crate) mirror: String,
-    pub(crate) source_id: TopicId,
-    pub(crate) state: MirrorState,
+    pub mirror: String,
+    pub source_id: TopicId,
+    pub state: MirrorState,
     /// Counts the changes, except those of `caught_up_at`.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The version at which the writer has changed.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// Whether all shards have that writer.
-    pub(crate) is_applied: bool,
+    pub is_applied: bool,
     /// Where the copy ends in each partition. Empty before the promotion.
-    pub(crate) end_offsets: Vec<Offset>,
+    pub end_offsets: Vec<Offset>,
     /// Before the promotion: the copy is stale until `caught_up_at` reaches this time (`mirror/stale.rs`).
-    pub(crate) promoted_at: Timestamp,
+    pub promoted_at: Timestamp,
     /// All that the source had at this time is copied; at first the start of the copy. Only updated for compacted topics.
-    pub(crate) caught_up_at: Timestamp,
+    pub caught_up_at: Timestamp,
     /// Set until the promotion if the source is a restore point. Needs format level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) restored_from: Option<Box<PointId>>,
+    pub restored_from: Option<Box<PointId>>,
 }
 
 /// Names a restore point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PointId {
+pub struct PointId {
     pub incarnation: u32,
     pub segment: SegmentId,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum MirrorState {
+pub enum MirrorState {
     #[default]
     #[serde(rename = "m")]
     Mirroring,
@@ -102,7 +102,7 @@ pub(crate) enum MirrorState {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Promotion {
+pub struct Promotion {
     pub started_at: Timestamp,
     /// For this time the source must get no records.
     pub quiet_ms: u64,
@@ -142,12 +142,12 @@ impl MirrorState {
 
 impl MirrorTopic {
     /// The first version of a topic that clients have written so far.
-    pub(crate) fn demoted() -> MirrorTopic {
+    pub fn demoted() -> MirrorTopic {
         MirrorTopic { state: MirrorState::ReadOnly, version: 1, revision: 1, ..MirrorTopic::default() }
     }
 
     /// The next version.
-    pub(crate) fn with_state(&self, state: MirrorState) -> MirrorTopic {
+    pub fn with_state(&self, state: MirrorState) -> MirrorTopic {
         let version = self.version + 1;
         let mut next = MirrorTopic { state, version, ..self.clone() };
         if next.state.writer() != self.state.writer() {
@@ -161,20 +161,20 @@ impl MirrorTopic {
     }
 
     /// The restore point that is being copied.
-    pub(crate) fn unfinished_restore(&self) -> Option<PointId> {
+    pub fn unfinished_restore(&self) -> Option<PointId> {
         self.restored_from.as_deref().copied().filter(|_| self.state.follows_source())
     }
 
-    pub(crate) fn is_writable(&self) -> bool {
+    pub fn is_writable(&self) -> bool {
         self.state == MirrorState::Promoted && self.is_applied
     }
 
-    pub(crate) fn is_copying(&self) -> bool {
+    pub fn is_copying(&self) -> bool {
         self.state.follows_source() && self.is_applied
     }
 
     /// The entry that gives the partitions of `topic` this writer.
-    pub(crate) fn set_writer(&self, topic: &Topic, time: Timestamp) -> ShardEntry {
+    pub fn set_writer(&self, topic: &Topic, time: Timestamp) -> ShardEntry {
         let (writer, Topic { id, epoch_base, .. }) = (self.state.writer(), topic);
         let adopts = writer == Writer::Mirror && !self.is_applied;
         let change = SetWriter { topic: *id, revision: self.revision, writer, epoch_base: *epoch_base, adopts, time };
@@ -183,31 +183,31 @@ impl MirrorTopic {
 }
 
 impl RootState {
-    pub(crate) fn mirrors(&self) -> impl Iterator<Item = (&String, &Arc<Mirror>)> {
+    pub fn mirrors(&self) -> impl Iterator<Item = (&String, &Arc<Mirror>)> {
         self.mirrors.iter().flat_map(|mirrors| &mirrors.by_name)
     }
 
-    pub(crate) fn mirror(&self, name: &str) -> Option<&Arc<Mirror>> {
+    pub fn mirror(&self, name: &str) -> Option<&Arc<Mirror>> {
         self.mirrors.as_ref()?.by_name.get(name)
     }
 
-    pub(crate) fn mirror_topic(&self, id: TopicId) -> Option<&Arc<MirrorTopic>> {
+    pub fn mirror_topic(&self, id: TopicId) -> Option<&Arc<MirrorTopic>> {
         self.mirrors.as_ref()?.topics.get(&id)
     }
 
     /// Without deleted topics.
-    pub(crate) fn mirror_topics(&self) -> impl Iterator<Item = (&Arc<Topic>, &Arc<MirrorTopic>)> {
+    pub fn mirror_topics(&self) -> impl Iterator<Item = (&Arc<Topic>, &Arc<MirrorTopic>)> {
         let copies = self.mirrors.iter().flat_map(|mirrors| &mirrors.topics);
         copies.filter_map(|(id, copy)| Some((self.active_topic(*id)?, copy)))
     }
 
     /// The points from which topics are being restored.
-    pub(crate) fn unfinished_restores(&self) -> impl Iterator<Item = PointId> {
+    pub fn unfinished_restores(&self) -> impl Iterator<Item = PointId> {
         self.mirror_topics().filter_map(|(_, copy)| copy.unfinished_restore())
     }
 
     /// Who may write the topic. Nobody may until the shards have applied a promotion.
-    pub(crate) fn writer(&self, id: TopicId) -> Writer {
+    pub fn writer(&self, id: TopicId) -> Writer {
         match self.mirror_topic(id) {
             Some(copy) if copy.state == MirrorState::Promoted && !copy.is_applied => Writer::Nobody,
             copy => copy.map_or(Writer::Clients, |copy| copy.state.writer()),
@@ -215,7 +215,7 @@ impl RootState {
     }
 
     /// As [`RootState::changed_topics`]: the topics whose [`MirrorTopic`] is new or has another version.
-    pub(crate) fn changed_mirror_topics(&self, earlier: &RootState) -> Vec<TopicId> {
+    pub fn changed_mirror_topics(&self, earlier: &RootState) -> Vec<TopicId> {
         let [old, new] = [earlier, self].map(|state| state.mirrors.clone().unwrap_or_default().topics);
         let changed = old.diff(&new).filter_map(|change| match change {
             DiffItem::Add(id, _) => Some(*id),
@@ -343,7 +343,7 @@ impl RootState {
     }
 
     /// For a restore point that may not be the last one. Clients may have written after the end of a promotion.
-    pub(crate) fn fail_promotions(&mut self) {
+    pub fn fail_promotions(&mut self) {
         for (id, copy) in self.mirrors.clone().unwrap_or_default().topics {
             if matches!(copy.state, MirrorState::Promoting(_)) {
                 let reason = "it was restored to a time during its promotion, and later records may be missing";

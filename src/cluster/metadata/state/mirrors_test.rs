@@ -1,11 +1,11 @@
 //! Root entries of mirrors.
 
+use milepost_shard::Writer;
 use milepost_test_support::golden;
+use milepost_types::{LeaderEpoch, Offset};
 
 use crate::metadata::sample::{self, topic_id};
 use crate::metadata::*;
-use crate::shard::Writer;
-use crate::types::{LeaderEpoch, Offset};
 
 const CHANGED: RootResponse = RootResponse::Rejected(RootRejection::ConfigsChanged);
 
@@ -109,7 +109,7 @@ fn a_restored_topic_is_created_whatever_the_state_knows_of_the_archive() {
     let mut later = view.clone();
     later.apply(RootEntry::AdvanceArchive(ArchiveHead { segment: at(20), horizon: at(20), ..ArchiveHead::default() }));
     assert_eq!(later.apply(entry.clone()), RootResponse::Topic(topic_id(3)));
-    assert_eq!(entry.min_level(), crate::types::FormatLevel::THIRD);
+    assert_eq!(entry.min_level(), milepost_types::FormatLevel::THIRD);
     golden::check("metadata/restored_topic", &entry.encode());
     view.apply(RootEntry::decode(&entry.encode()).unwrap());
     let mut snapshot = Vec::new();

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use milepost_raft::NodeId;
+use milepost_security::{AclStore, ScramStore};
+use milepost_types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, ShardId, TopicId, arc_map};
+use milepost_wire::protocol::TopicRef;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::entry::{
     ConfigResourceId, Configs, ListenerEndpoint, QuotaEntity, QuotaLimit, RootEntry, RootRejection, RootResponse,
 };
 use crate::metadata::state_machine::may_change_serving_brokers;
-use crate::protocol::TopicRef;
-use crate::security::{AclStore, ScramStore};
-use crate::types::{BrokerEpoch, BrokerId, FormatRange, LeaderEpoch, ROOT_SHARD, ShardId, TopicId, arc_map};
 
 mod configs;
 pub(super) mod deleted;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milepost_raft::NodeId;
+use milepost_types::{BrokerEpoch, BrokerId, ShardId};
 
 use crate::metadata::entry::{RootRejection, RootResponse};
 use crate::metadata::{RootState, Shard};
-use crate::types::{BrokerEpoch, BrokerId, ShardId};
 
 impl Shard {
     /// Nodes that may be members of the Raft group: the voters, and the old ones until the move has finished.
@@ -24,7 +24,7 @@ impl Shard {
     }
 
     /// After a cancelled move, `moving_from` is longer too, but has the old and the new voters together.
-    pub(crate) fn is_shrinking(&self) -> bool {
+    pub fn is_shrinking(&self) -> bool {
         let before = || BTreeSet::from_iter(self.moving_from.iter().copied());
         self.voters.len() < self.moving_from.len() && self.possible_voters.contains(&before())
     }
@@ -75,7 +75,7 @@ impl RootState {
     }
 
     /// The shard may never respond again. False for a restored shard that has no voters yet.
-    pub(crate) fn is_shard_lost(&self, id: ShardId) -> bool {
+    pub fn is_shard_lost(&self, id: ShardId) -> bool {
         self.shard(id).is_none_or(|shard| !shard.voters.is_empty() && !self.keeps_majority(shard, None))
     }
 

@@ -1,8 +1,9 @@
+use milepost_types::{LeaderEpoch, TopicId};
+
 use super::*;
 use crate::controller::placement;
 use crate::metadata::RootEntry;
 use crate::metadata::sample::{self, brokers, nodes, stop};
-use crate::types::{LeaderEpoch, TopicId};
 
 const SHARD: ShardId = ShardId(1);
 

@@ -5,23 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
+use milepost_security::ScramStore;
+use milepost_types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestamp, TopicId, arc_map};
 use serde::{Deserialize, Serialize};
 
 use super::{RootState, Shard, Topic};
 use crate::metadata::cluster::PRODUCER_ID_BASE;
 use crate::metadata::{CLAIMS, IMPAIRED};
 use crate::metadata::{ConfigResourceId, Configs, Deletion, Incarnation, RootResponse, is_internal};
-use crate::security::ScramStore;
-use crate::types::{BrokerId, FormatLevel, LeaderEpoch, NodeId, ShardId, Timestamp, TopicId, arc_map};
 
 /// Config of all brokers: the log archive is written, and commits wait for it.
-pub(crate) const ARCHIVE_CONFIG: &str = "milepost.archive.enable";
+pub const ARCHIVE_CONFIG: &str = "milepost.archive.enable";
 
 /// Config of all brokers: how far back a restore can go at least, whichever broker is the controller.
-pub(crate) const RESTORE_WINDOW_CONFIG: &str = "milepost.restore.window.ms";
+pub const RESTORE_WINDOW_CONFIG: &str = "milepost.restore.window.ms";
 
 /// Config of a topic: Produce, OffsetCommit and share acknowledgements wait for the log archive.
-pub(crate) const STRICT_CONFIG: &str = "milepost.archive.strict";
+pub const STRICT_CONFIG: &str = "milepost.archive.strict";
 
 /// From the announcement of a class change until all batches with the old class have their results. Far above the timeouts
 /// of the request, of a broker's session and of a commit.
@@ -44,7 +44,7 @@ pub(super) struct Recovery {
 
 /// Names a segment of the log archive. A segment has all that was acknowledged with any lower one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct SegmentId {
+pub struct SegmentId {
     /// Of the root shard; 0 for the segment that a restore writes.
     pub term: u64,
     /// No entry of the segment is later. Increases within a term.
@@ -55,7 +55,7 @@ pub(crate) struct SegmentId {
 
 /// Names a round of the archiver.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct RoundId {
+pub struct RoundId {
     pub term: u64,
     pub number: u64,
 }
@@ -63,17 +63,17 @@ pub(crate) struct RoundId {
 /// The end of the log archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveHead {
-    pub(crate) segment: SegmentId,
+    pub segment: SegmentId,
     /// The oldest restore point.
-    pub(crate) horizon: SegmentId,
-    pub(crate) phase: ArchivePhase,
+    pub horizon: SegmentId,
+    pub phase: ArchivePhase,
     /// Everything that was committed before this round began is archived, except in the `absent` shards.
-    pub(crate) round: RoundId,
-    pub(crate) absent: BTreeSet<ShardId>,
+    pub round: RoundId,
+    pub absent: BTreeSet<ShardId>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ArchivePhase {
+pub enum ArchivePhase {
     /// No round has reached all shards yet.
     #[default]
     #[serde(rename = "s")]
@@ -87,7 +87,7 @@ pub(crate) enum ArchivePhase {
 
 /// A state of a shard in the log archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Checkpoint {
+pub struct Checkpoint {
     /// The last entry that the state contains.
     pub index: u64,
     /// Later entries are in no segment below this id.
@@ -99,7 +99,7 @@ pub(crate) struct Checkpoint {
 
 /// How the Raft group of a shard began after a restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RestoredShard {
+pub struct RestoredShard {
     pub checkpoint: Checkpoint,
     /// The voters before the restore, beginning with the preferred leader.
     pub former_brokers: Vec<BrokerId>,
@@ -122,42 +122,42 @@ impl Secrets {
 
 impl Topic {
     /// See [`STRICT_CONFIG`].
-    pub(crate) fn is_strict(&self) -> bool {
+    pub fn is_strict(&self) -> bool {
         self.configs.get(STRICT_CONFIG).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 }
 
 impl RootState {
-    pub(crate) fn is_archive_enabled(&self) -> bool {
+    pub fn is_archive_enabled(&self) -> bool {
         let value = self.configs(&ConfigResourceId::AllBrokers).and_then(|configs| configs.get(ARCHIVE_CONFIG));
         self.format_level() >= FormatLevel::SECOND
             && value.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false"))
     }
 
-    pub(crate) fn restore_window(&self) -> Duration {
+    pub fn restore_window(&self) -> Duration {
         let value = self.configs(&ConfigResourceId::AllBrokers).and_then(|configs| configs.get(RESTORE_WINDOW_CONFIG));
         Duration::from_millis(value.and_then(|ms| ms.trim().parse().ok()).unwrap_or(0))
     }
 
     /// Whether the topic is deleted and cannot be undeleted, so that nobody needs its records.
-    pub(crate) fn is_purged(&self, id: TopicId) -> bool {
+    pub fn is_purged(&self, id: TopicId) -> bool {
         self.topic(id).is_some_and(|topic| topic.deleting) && !self.is_retained(id)
     }
 
     /// The shards with a partition of a selected topic. Reads all topics.
-    pub(crate) fn shards_of(&self, is_selected: impl Fn(&Topic) -> bool) -> BTreeSet<ShardId> {
+    pub fn shards_of(&self, is_selected: impl Fn(&Topic) -> bool) -> BTreeSet<ShardId> {
         self.topics().filter(|topic| is_selected(topic)).flat_map(|topic| topic.placement.iter().copied()).collect()
     }
 
     /// For a state that lacks the configs of brokers, which may have kept records longer than the default does.
-    pub(crate) fn suspend_default_retention(&mut self) {
+    pub fn suspend_default_retention(&mut self) {
         let configs = Arc::make_mut(self.configs.entry(ConfigResourceId::AllBrokers).or_default());
         configs.insert("log.retention.ms".into(), "-1".into());
         self.rebuild_indexes();
     }
 
     /// Whether a topic may have journal segments although its class is another one now.
-    pub(crate) fn may_have_left_journal(&self) -> bool {
+    pub fn may_have_left_journal(&self) -> bool {
         self.recovery.as_ref().is_some_and(|recovery| recovery.may_have_left_journal)
     }
 
@@ -180,23 +180,23 @@ impl RootState {
     }
 
     /// Whether brokers may use the journal for the topic at this time or later, whatever class it has in this state.
-    pub(crate) fn is_changing_class(&self, topic: &Topic, time: Timestamp) -> bool {
+    pub fn is_changing_class(&self, topic: &Topic, time: Timestamp) -> bool {
         let announced_at = |id| self.recovery.as_ref()?.class_changes.get(&id);
         let is_recent = |id| announced_at(id).is_some_and(|at| time.saturating_sub(**at) < CLASS_CHANGE_MS);
         !is_internal(&topic.name) && (is_recent(topic.id) || is_recent(TopicId::ZERO) && !topic.is_strict())
     }
 
     /// No entry may depend on this. The archive lacks `AdvanceArchive`, so a restore would get another result.
-    pub(crate) fn archive_head(&self) -> Option<&ArchiveHead> {
+    pub fn archive_head(&self) -> Option<&ArchiveHead> {
         self.recovery.as_ref()?.archive.as_ref()
     }
 
     /// The shards that the archive has: those with partitions.
-    pub(crate) fn archived_shards(&self) -> Vec<ShardId> {
+    pub fn archived_shards(&self) -> Vec<ShardId> {
         self.shards().filter(|shard| shard.partition_count > 0).map(|shard| shard.id).collect()
     }
 
-    pub(crate) fn restored_shard(&self, id: ShardId) -> Option<&RestoredShard> {
+    pub fn restored_shard(&self, id: ShardId) -> Option<&RestoredShard> {
         self.recovery.as_ref()?.restored.get(&id)
     }
 
@@ -256,7 +256,7 @@ impl RootState {
     }
 
     /// For a restore to an earlier time: revoked access stays revoked, and leader epochs do not go back.
-    pub(crate) fn keep_from_newer(&mut self, newer: &RootState) {
+    pub fn keep_from_newer(&mut self, newer: &RootState) {
         self.keep_promotions_of(newer);
         self.acls = newer.acls.clone();
         self.scram_credentials = newer.scram_credentials.clone();
@@ -266,7 +266,7 @@ impl RootState {
 
     /// Moves all counters above those of earlier incarnations. Raft terms restart, so leader epochs get a new base above
     /// `terms` terms, which is returned.
-    pub(crate) fn begin_incarnation(&mut self, incarnation: Incarnation, terms: u64) -> LeaderEpoch {
+    pub fn begin_incarnation(&mut self, incarnation: Incarnation, terms: u64) -> LeaderEpoch {
         self.node_next = incarnation.first_node();
         self.epoch_next = incarnation.first_epoch();
         self.producer_id_next = incarnation.first_producer_number();
@@ -278,13 +278,13 @@ impl RootState {
         base
     }
 
-    pub(crate) fn issue_producer_id(&mut self) -> i64 {
+    pub fn issue_producer_id(&mut self) -> i64 {
         self.producer_id_next += 1;
         PRODUCER_ID_BASE + self.producer_id_next - 1
     }
 
     /// Removes all brokers, and leaves the shards with these checkpoints to be placed.
-    pub(crate) fn complete_restore(&mut self, segment: SegmentId, checkpoints: &BTreeMap<ShardId, Checkpoint>) {
+    pub fn complete_restore(&mut self, segment: SegmentId, checkpoints: &BTreeMap<ShardId, Checkpoint>) {
         self.shards.retain(|id, _| checkpoints.contains_key(id));
         let restored = self.shards.values().map(|shard| {
             let former_brokers = self.former_brokers(shard);

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milepost_raft::NodeId;
+use milepost_types::{BrokerEpoch, FormatLevel, ShardId};
 
 use crate::metadata::entry::{RegistrationRequest, RootEntry, RootRejection, RootResponse};
 use crate::metadata::{BrokerRegistration, RootState, Shard};
-use crate::types::{BrokerEpoch, FormatLevel, ShardId};
 
 /// Node ids whose brokers have not registered. Usually there is at most one for each broker that is just joining.
 const UNREGISTERED_NODES_MAX: usize = 64;
@@ -95,7 +95,7 @@ impl RootState {
         }
     }
 
-    pub(crate) fn next_broker_epoch(&self) -> BrokerEpoch {
+    pub fn next_broker_epoch(&self) -> BrokerEpoch {
         self.epoch_next.max(BrokerEpoch(1))
     }
 

@@ -1,7 +1,8 @@
+use milepost_types::{BrokerId, LeaderEpoch};
+
 use super::*;
 use crate::controller::placement;
 use crate::metadata::sample::{self, brokers, nodes, stop};
-use crate::types::{BrokerId, LeaderEpoch};
 
 /// Brokers 0 to 2 on nodes 1 to 3. All of them are voters of shard 1, which has one partition.
 fn three_brokers() -> RootState {

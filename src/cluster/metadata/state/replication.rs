@@ -6,15 +6,16 @@
 
 use std::sync::Arc;
 
+use milepost_types::{FormatLevel, NodeId, TopicId};
+
 use crate::metadata::{BrokerRegistration, RootRejection, RootResponse, RootState, Shard, Topic};
-use crate::types::{FormatLevel, NodeId, TopicId};
 
 /// The fewest voters that tolerate a failure.
-pub(crate) const SAFE_REPLICAS: u16 = 3;
+pub const SAFE_REPLICAS: u16 = 3;
 
 /// Voters that a Raft group may have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct VoterSet {
+pub struct VoterSet {
     /// Nodes that no longer belong to a broker may be left out.
     pub nodes: Vec<NodeId>,
     /// Including those that are left out.
@@ -38,7 +39,7 @@ impl VoterSet {
 
 impl Shard {
     /// The target voters, and then the others that the Raft group may still have.
-    pub(crate) fn voter_sets(&self) -> impl Iterator<Item = VoterSet> {
+    pub fn voter_sets(&self) -> impl Iterator<Item = VoterSet> {
         // Only sets from below format level 4 leave nodes out, and the number of voters did not change there.
         let count_min = match self.moving_from.len() {
             0 => self.voters.len(),
@@ -58,7 +59,7 @@ impl Shard {
 }
 
 impl RootState {
-    pub(crate) fn can_resize_shards(&self) -> bool {
+    pub fn can_resize_shards(&self) -> bool {
         self.format_level() >= FormatLevel::FOURTH
     }
 
@@ -70,19 +71,19 @@ impl RootState {
     }
 
     /// As [`RootState::placed_factor`], after the missing shards have been created.
-    pub(crate) fn planned_factor(&self, requested: u16) -> u16 {
+    pub fn planned_factor(&self, requested: u16) -> u16 {
         let has_brokers = self.brokers().filter(|broker| self.is_available(broker)).count() >= SAFE_REPLICAS.into();
         let grows = has_brokers && self.can_resize_shards();
         self.placed_factor(if grows { requested.max(SAFE_REPLICAS) } else { requested })
     }
 
     /// The replicas that clients see of a partition in this shard.
-    pub(crate) fn listed_replicas(&self, topic: &Topic, index: i32, shard: &Shard) -> Vec<&Arc<BrokerRegistration>> {
+    pub fn listed_replicas(&self, topic: &Topic, index: i32, shard: &Shard) -> Vec<&Arc<BrokerRegistration>> {
         self.assigned_replicas(topic, index, shard).unwrap_or_else(|| self.listed_voters(topic, shard))
     }
 
     /// The same for a partition without assigned replicas. If the shard has more voters, live ones are preferred.
-    pub(crate) fn listed_voters(&self, topic: &Topic, shard: &Shard) -> Vec<&Arc<BrokerRegistration>> {
+    pub fn listed_voters(&self, topic: &Topic, shard: &Shard) -> Vec<&Arc<BrokerRegistration>> {
         let mut brokers = Vec::from_iter(shard.voters.iter().filter_map(|node| self.broker_by_node(*node)));
         if brokers.len() > topic.replication_factor.into() {
             brokers.sort_by_key(|broker| !broker.alive);
@@ -93,12 +94,7 @@ impl RootState {
 
     /// The replicas that a reassignment has named for this partition, while they are true. If the shard has further voters,
     /// they must also be alive.
-    pub(crate) fn assigned_replicas(
-        &self,
-        topic: &Topic,
-        index: i32,
-        shard: &Shard,
-    ) -> Option<Vec<&Arc<BrokerRegistration>>> {
+    pub fn assigned_replicas(&self, topic: &Topic, index: i32, shard: &Shard) -> Option<Vec<&Arc<BrokerRegistration>>> {
         let nodes =
             topic.assigned_replicas.get(&index).filter(|nodes| nodes.len() == usize::from(topic.replication_factor))?;
         let replica = |node: &NodeId| {
@@ -122,7 +118,7 @@ impl RootState {
     }
 
     /// The fewest voters of a shard of the topic.
-    pub(crate) fn fewest_voters(&self, topic: &Topic) -> usize {
+    pub fn fewest_voters(&self, topic: &Topic) -> usize {
         let runs = topic.placement.chunk_by(|a, b| a == b);
         let sets = runs.filter_map(|run| self.shard(run[0])).flat_map(|shard| shard.voter_sets());
         sets.map(|set| set.count).min().unwrap_or(0)

@@ -1,6 +1,7 @@
+use milepost_types::{BrokerId, NodeId, ShardId};
+
 use crate::metadata::sample::{self, nodes};
 use crate::metadata::{RootEntry, RootRejection, RootResponse, RootState};
-use crate::types::{BrokerId, NodeId, ShardId};
 
 const SHARD: ShardId = ShardId(1);
 

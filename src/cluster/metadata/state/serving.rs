@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milepost_types::{BrokerId, Partition, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::{RootResponse, RootState, Shard};
-use crate::types::{BrokerId, Partition, ShardId};
 
 /// The partitions of a shard are divided into this many slices. A slice has one serving broker for each zone.
 pub const SLICES: usize = 128;
@@ -50,7 +50,7 @@ pub fn to_ranges(brokers: &[BrokerId; SLICES]) -> Vec<SliceRange> {
 
 impl Shard {
     /// Whether an operator has chosen the order of the replicas. `kafka-reassign-partitions --verify` compares that order.
-    pub(crate) fn has_assigned_order(&self) -> bool {
+    pub fn has_assigned_order(&self) -> bool {
         self.manually_placed || self.moved_by_operator
     }
 
@@ -63,13 +63,7 @@ impl Shard {
 
 impl RootState {
     /// Whether Metadata names another serving broker for this partition to a client in this zone.
-    pub(crate) fn is_served_by_other(
-        &self,
-        broker: BrokerId,
-        zone: Option<&str>,
-        shard: ShardId,
-        slice: usize,
-    ) -> bool {
+    pub fn is_served_by_other(&self, broker: BrokerId, zone: Option<&str>, shard: ShardId, slice: usize) -> bool {
         let Some(shard) = self.shard(shard) else { return false };
         // The usual case needs no list of all brokers.
         let is_assigned = shard.serving_broker(zone.unwrap_or(ANY_ZONE), slice) == Some(broker)
@@ -79,10 +73,7 @@ impl RootState {
 
     /// Returns the live broker that serves a slice of a shard to a client in this zone. Draining and impaired brokers
     /// serve only if there is no other.
-    pub(crate) fn serving_brokers<'a>(
-        &'a self,
-        zone: Option<&'a str>,
-    ) -> impl Fn(&Shard, usize) -> Option<BrokerId> + 'a {
+    pub fn serving_brokers<'a>(&'a self, zone: Option<&'a str>) -> impl Fn(&Shard, usize) -> Option<BrokerId> + 'a {
         let has_choice = self.brokers().any(|broker| self.is_in_service(broker));
         let usable = || self.brokers().filter(|broker| broker.alive && (!has_choice || self.is_in_service(broker)));
         let mut by_zone: BTreeMap<&str, Vec<BrokerId>> = BTreeMap::new();
@@ -118,8 +109,9 @@ impl RootState {
 
 #[cfg(test)]
 mod tests {
+    use milepost_types::TopicId;
+
     use super::*;
-    use crate::types::TopicId;
 
     #[test]
     fn consecutive_partitions_are_spread_over_all_parts_of_a_shard() {

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milepost_raft::NodeId;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::{FormatLevel, LeaderEpoch, ShardId, TopicId};
+use milepost_wire::protocol::{ErrorCode, TopicRef};
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::entry::{Configs, NewTopic, RootRejection, RootResponse};
 use crate::metadata::state::configs::bytes_of;
 use crate::metadata::state::{LOG_APPEND_TIME, without_dots};
 use crate::metadata::{RootState, Shard, is_internal};
-use crate::protocol::{ErrorCode, TopicRef};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::{FormatLevel, LeaderEpoch, ShardId, TopicId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {

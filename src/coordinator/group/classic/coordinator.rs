@@ -1,18 +1,16 @@
 use std::time::Duration;
 
+use milepost_shard::group::{GroupChange, StoredClassicGroup, StoredGroup};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupState};
-use crate::coordinator::group::classic::join::StaticMemberReplacement;
-use crate::coordinator::group::classic::messages::{
-    ClassicGroupDescription, ClassicGroupRequest, ClassicGroupResponse,
-};
-use crate::coordinator::group::command::CoordinatorCommand;
-use crate::coordinator::group::timed_groups::TimedGroups;
-use crate::coordinator::group::{GroupListing, GroupRef, RequestId};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{GroupChange, StoredClassicGroup, StoredGroup};
-use crate::types::Slot;
+use crate::group::classic::group::{ClassicGroup, ClassicGroupState};
+use crate::group::classic::join::StaticMemberReplacement;
+use crate::group::classic::messages::{ClassicGroupDescription, ClassicGroupRequest, ClassicGroupResponse};
+use crate::group::command::CoordinatorCommand;
+use crate::group::timed_groups::TimedGroups;
+use crate::group::{GroupListing, GroupRef, RequestId};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassicGroupConfig {

@@ -3,18 +3,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_shard::group::{StoredClassicGroup, StoredClassicMember};
+use milepost_shard::memory::{HeapBytes, tree_bytes};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::messages::{
+use crate::group::classic::messages::{
     ClassicGroupDescription, ClassicMemberDescription, JoinGroup, JoinGroupResult, MemberIdentity, protocol_bytes,
 };
-use crate::coordinator::group::classic::subscription::{self, CONSUMER_PROTOCOL_TYPE};
-use crate::coordinator::group::timed_groups::TimedGroup;
-use crate::coordinator::group::{RequestId, duration_from_ms, duration_to_ms};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{StoredClassicGroup, StoredClassicMember};
-use crate::shard::memory::{HeapBytes, tree_bytes};
-use crate::types::Slot;
+use crate::group::classic::subscription::{self, CONSUMER_PROTOCOL_TYPE};
+use crate::group::timed_groups::TimedGroup;
+use crate::group::{RequestId, duration_from_ms, duration_to_ms};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClassicGroupState {

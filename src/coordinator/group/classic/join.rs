@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_shard::group::GroupChange;
+use milepost_wire::protocol::ErrorCode;
 
-use crate::coordinator::group::RequestId;
-use crate::coordinator::group::classic::coordinator::{ClassicGroupContext, ClassicProposal, NEW_MEMBER_JOIN_TIMEOUT};
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupMember, ClassicGroupState};
-use crate::coordinator::group::classic::messages::{ClassicGroupResponse, JoinGroup};
-use crate::protocol::ErrorCode;
-use crate::shard::group::GroupChange;
+use crate::group::RequestId;
+use crate::group::classic::coordinator::{ClassicGroupContext, ClassicProposal, NEW_MEMBER_JOIN_TIMEOUT};
+use crate::group::classic::group::{ClassicGroup, ClassicGroupMember, ClassicGroupState};
+use crate::group::classic::messages::{ClassicGroupResponse, JoinGroup};
 
 /// The new member id of a static member that has restarted and joined a stable group. The response is sent after the id
 /// is committed. If the commit fails, the old values are restored.

@@ -2,10 +2,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::protocol::ErrorCode;
-use crate::shard::group::CommittedOffset;
-use crate::types::{Partition, Producer};
+use milepost_shard::group::CommittedOffset;
+use milepost_types::{Partition, Producer};
+use milepost_wire::protocol::ErrorCode;
 
 /// The identity that a member sends with its requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! The part of classic groups in the conversion from and to consumer groups.
 
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::coordinator::ClassicGroups;
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupState};
-use crate::coordinator::group::classic::subscription::CONSUMER_PROTOCOL_TYPE;
-use crate::protocol::ErrorCode;
+use crate::group::classic::coordinator::ClassicGroups;
+use crate::group::classic::group::{ClassicGroup, ClassicGroupState};
+use crate::group::classic::subscription::CONSUMER_PROTOCOL_TYPE;
 
 impl ClassicGroups {
     /// Returns the group if its members are consumers, so that it can be upgraded. It stays until

@@ -1,16 +1,16 @@
 //! Committed offsets of classic groups and of groups without members, and DeleteGroups.
 
+use milepost_shard::group::{GroupChange, GroupExpiration, StoredGroup};
+use milepost_types::{Partition, Slot};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::coordinator::{ClassicGroups, ClassicProposal};
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupState};
-use crate::coordinator::group::classic::messages::{ClassicGroupResponse, MemberIdentity, OffsetCommit};
-use crate::coordinator::group::classic::subscription::CONSUMER_PROTOCOL_TYPE;
-use crate::coordinator::group::offsets::{OffsetExpiration, RetentionStart, TopicNames, delete_offsets};
-use crate::coordinator::group::{GroupRef, RequestId};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{GroupChange, GroupExpiration, StoredGroup};
-use crate::types::{Partition, Slot};
+use crate::group::classic::coordinator::{ClassicGroups, ClassicProposal};
+use crate::group::classic::group::{ClassicGroup, ClassicGroupState};
+use crate::group::classic::messages::{ClassicGroupResponse, MemberIdentity, OffsetCommit};
+use crate::group::classic::subscription::CONSUMER_PROTOCOL_TYPE;
+use crate::group::offsets::{OffsetExpiration, RetentionStart, TopicNames, delete_offsets};
+use crate::group::{GroupRef, RequestId};
 
 impl ClassicGroups {
     pub(super) fn commit(&mut self, now: Instant, group: GroupRef, commit: OffsetCommit, request_id: RequestId) {

@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_shard::group::GroupChange;
+use milepost_wire::protocol::ErrorCode;
 
-use crate::coordinator::group::RequestId;
-use crate::coordinator::group::classic::coordinator::{ClassicGroupContext, ClassicProposal};
-use crate::coordinator::group::classic::group::{
-    ClassicGroup, ClassicGroupMember, ClassicGroupState, InitialDelay, JoinTimer,
-};
-use crate::coordinator::group::classic::messages::{ClassicGroupResponse, LeavingMember};
-use crate::protocol::ErrorCode;
-use crate::shard::group::GroupChange;
+use crate::group::RequestId;
+use crate::group::classic::coordinator::{ClassicGroupContext, ClassicProposal};
+use crate::group::classic::group::{ClassicGroup, ClassicGroupMember, ClassicGroupState, InitialDelay, JoinTimer};
+use crate::group::classic::messages::{ClassicGroupResponse, LeavingMember};
 
 /// Shortest join timeout of a group in which all members are static and none has joined again.
 const REJOIN_TIMEOUT_MIN: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 /// The protocol type of consumers. Others are, for example, that of Kafka Connect.
-pub(in crate::coordinator::group) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
+pub(in crate::group) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
 /// Decodes the topics of a consumer's subscription (Kafka: `ConsumerProtocolSubscription`). They have the same format
 /// in all versions: the version, then an array of names. `None` if the bytes are malformed.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use milepost_shard::group::{GroupChange, StoredClassicGroup};
+use milepost_wire::protocol::ErrorCode;
 
-use crate::coordinator::group::RequestId;
-use crate::coordinator::group::classic::coordinator::{ClassicGroupContext, ClassicProposal};
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupState};
-use crate::coordinator::group::classic::messages::{ClassicGroupResponse, MemberIdentity, SyncGroup};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{GroupChange, StoredClassicGroup};
+use crate::group::RequestId;
+use crate::group::classic::coordinator::{ClassicGroupContext, ClassicProposal};
+use crate::group::classic::group::{ClassicGroup, ClassicGroupState};
+use crate::group::classic::messages::{ClassicGroupResponse, MemberIdentity, SyncGroup};
 
 impl ClassicGroupContext<'_> {
     pub fn sync(&mut self, group: &mut ClassicGroup, sync: SyncGroup, request_id: RequestId) {

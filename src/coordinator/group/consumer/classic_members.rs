@@ -1,20 +1,20 @@
 //! Members of a consumer group that use the classic protocol (Kafka: `classicGroupJoinToConsumerGroup` and similar).
 //! They join and sync individually. Their generation is their member epoch, and none of them is the leader.
 
+use milepost_shard::group::{ClassicMemberMetadata, ConsumerMemberMetadata, MemberState};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::{
+use crate::group::classic::{
     CONSUMER_PROTOCOL_TYPE, ClassicGroupResponse, JoinGroup, JoinGroupResult, LeavingMember, MemberIdentity, SyncGroup,
     check_instance_id, protocol_bytes,
 };
-use crate::coordinator::group::consumer::consumer_protocol;
-use crate::coordinator::group::consumer::coordinator::ConsumerGroupContext;
-use crate::coordinator::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
-use crate::coordinator::group::consumer::migration::classic_metadata;
-use crate::coordinator::group::modern::{ModernMember, assigned_partitions};
-use crate::coordinator::group::{GroupResponse, RequestId, duration_to_ms};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{ClassicMemberMetadata, ConsumerMemberMetadata, MemberState};
+use crate::group::consumer::consumer_protocol;
+use crate::group::consumer::coordinator::ConsumerGroupContext;
+use crate::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
+use crate::group::consumer::migration::classic_metadata;
+use crate::group::modern::{ModernMember, assigned_partitions};
+use crate::group::{GroupResponse, RequestId, duration_to_ms};
 
 impl ConsumerGroupContext<'_> {
     pub fn handle_classic_join(&mut self, group: &mut ConsumerGroup, join: JoinGroup, request_id: RequestId) {

@@ -6,11 +6,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use kafka_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use kafka_protocol::protocol::{Decodable, Encodable};
+use milepost_shard::group::Assignment;
+use milepost_types::TopicId;
+use milepost_wire::protocol::StrBytes;
 
-use crate::coordinator::group::MetadataView;
-use crate::protocol::StrBytes;
-use crate::shard::group::Assignment;
-use crate::types::TopicId;
+use crate::group::MetadataView;
 
 /// The highest supported version of both messages. Later versions are decoded as this one: they only append fields.
 const VERSION_MAX: i16 = 3;

@@ -1,12 +1,13 @@
 use std::time::Duration;
 
-use crate::coordinator::group::consumer::assignor::ConsumerAssignor;
-use crate::coordinator::group::consumer::group::ConsumerGroupMember;
-use crate::coordinator::group::consumer::messages::{ConsumerGroupRequest, ConsumerGroupResponse};
-use crate::coordinator::group::modern::{ModernGroupContext, ModernGroups};
-use crate::coordinator::group::{GroupRequestContext, GroupResponse};
-use crate::protocol::ErrorCode;
-use crate::shard::group::StoredGroup;
+use milepost_shard::group::StoredGroup;
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::consumer::assignor::ConsumerAssignor;
+use crate::group::consumer::group::ConsumerGroupMember;
+use crate::group::consumer::messages::{ConsumerGroupRequest, ConsumerGroupResponse};
+use crate::group::modern::{ModernGroupContext, ModernGroups};
+use crate::group::{GroupRequestContext, GroupResponse};
 
 /// The consumer groups of one shard, in one term of its leader.
 pub type ConsumerGroups = ModernGroups<ConsumerGroupMember>;

@@ -1,20 +1,18 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use crate::coordinator::group::consumer::assignor::{ConsumerAssignor, ConsumerSubscriber};
-use crate::coordinator::group::consumer::coordinator::ConsumerGroupConfig;
-use crate::coordinator::group::consumer::messages::{
-    ConsumerGroupDescription, ConsumerGroupResponse, ConsumerMemberDescription,
-};
-use crate::coordinator::group::modern::{MemberTimers, ModernGroup, ModernGroupSettings, ModernMember};
-use crate::coordinator::group::{GroupResponse, duration_from_ms};
-use crate::shard::group::{
+use milepost_shard::group::{
     Assignment, ConsumerGroupChange, ConsumerMemberChange, ConsumerMemberMetadata, CurrentAssignment, GroupChange,
     MemberState, StoredConsumerGroup, StoredConsumerMember, StoredGroup,
 };
-use crate::types::Partition;
+use milepost_types::Partition;
+use tokio::time::Instant;
+
+use crate::group::consumer::assignor::{ConsumerAssignor, ConsumerSubscriber};
+use crate::group::consumer::coordinator::ConsumerGroupConfig;
+use crate::group::consumer::messages::{ConsumerGroupDescription, ConsumerGroupResponse, ConsumerMemberDescription};
+use crate::group::modern::{MemberTimers, ModernGroup, ModernGroupSettings, ModernMember};
+use crate::group::{GroupResponse, duration_from_ms};
 
 pub type ConsumerGroup = ModernGroup<ConsumerGroupMember>;
 

@@ -1,14 +1,15 @@
 //! ConsumerGroupHeartbeat (Kafka: `GroupMetadataManager.consumerGroupHeartbeat`, `consumerGroupLeave`).
 
-use crate::coordinator::group::consumer::coordinator::ConsumerGroupContext;
-use crate::coordinator::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
-use crate::coordinator::group::consumer::messages::ConsumerHeartbeat;
-use crate::coordinator::group::consumer::reconcile::CurrentAssignmentBuilder;
-use crate::coordinator::group::consumer::{LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
-use crate::coordinator::group::modern::{assigned_partitions, fenced_member_epoch};
-use crate::coordinator::group::{GroupError, HeartbeatResult};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{Assignment, ConsumerMemberMetadata, CurrentAssignment, OwnedPartitions};
+use milepost_shard::group::{Assignment, ConsumerMemberMetadata, CurrentAssignment, OwnedPartitions};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::consumer::coordinator::ConsumerGroupContext;
+use crate::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
+use crate::group::consumer::messages::ConsumerHeartbeat;
+use crate::group::consumer::reconcile::CurrentAssignmentBuilder;
+use crate::group::consumer::{LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use crate::group::modern::{assigned_partitions, fenced_member_epoch};
+use crate::group::{GroupError, HeartbeatResult};
 
 impl ConsumerGroupContext<'_> {
     pub fn heartbeat(

@@ -1,9 +1,10 @@
 use std::collections::BTreeSet;
 
-use crate::coordinator::group::HeartbeatResult;
-use crate::protocol::ErrorCode;
-use crate::security::Permissions;
-use crate::shard::group::{Assignment, ConsumerMemberMetadata, CurrentAssignment};
+use milepost_security::Permissions;
+use milepost_shard::group::{Assignment, ConsumerMemberMetadata, CurrentAssignment};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::HeartbeatResult;
 
 #[derive(Debug, Clone)]
 pub enum ConsumerGroupRequest {
@@ -20,8 +21,8 @@ pub enum ConsumerGroupRequest {
 #[derive(Debug, Clone, Default)]
 pub struct ConsumerHeartbeat {
     pub member_id: String,
-    /// 0 to join, [`LEAVE_GROUP_MEMBER_EPOCH`](crate::coordinator::group::consumer::LEAVE_GROUP_MEMBER_EPOCH) or
-    /// [`LEAVE_GROUP_STATIC_MEMBER_EPOCH`](crate::coordinator::group::consumer::LEAVE_GROUP_STATIC_MEMBER_EPOCH) to
+    /// 0 to join, [`LEAVE_GROUP_MEMBER_EPOCH`](crate::group::consumer::LEAVE_GROUP_MEMBER_EPOCH) or
+    /// [`LEAVE_GROUP_STATIC_MEMBER_EPOCH`](crate::group::consumer::LEAVE_GROUP_STATIC_MEMBER_EPOCH) to
     /// leave.
     pub epoch: i32,
     pub instance_id: Option<String>,

@@ -4,21 +4,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_shard::group::{
+    ClassicMemberMetadata, ConsumerMemberMetadata, CurrentAssignment, OwnedPartitions, StoredConsumerGroup, StoredGroup,
+};
+use milepost_wire::protocol::ErrorCode;
 use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::{ClassicGroup, ClassicGroupMember};
-use crate::coordinator::group::consumer::consumer_protocol;
-use crate::coordinator::group::consumer::coordinator::ConsumerGroups;
-use crate::coordinator::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
-use crate::coordinator::group::modern::ModernMember;
-use crate::coordinator::group::{
-    GroupError, GroupRef, GroupRequestContext, MetadataView, duration_from_ms, duration_to_ms,
-};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{
-    ClassicMemberMetadata, ConsumerMemberMetadata, CurrentAssignment, OwnedPartitions, StoredConsumerGroup, StoredGroup,
-};
+use crate::group::classic::{ClassicGroup, ClassicGroupMember};
+use crate::group::consumer::consumer_protocol;
+use crate::group::consumer::coordinator::ConsumerGroups;
+use crate::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
+use crate::group::modern::ModernMember;
+use crate::group::{GroupError, GroupRef, GroupRequestContext, MetadataView, duration_from_ms, duration_to_ms};
 
 impl ConsumerGroups {
     /// Upgrades a classic group. Its members keep the partitions of their last assignment (Kafka:

@@ -1,14 +1,15 @@
 //! Committed offsets of consumer groups, and dispatch of the other requests that are common to all group types.
 
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, MemberIdentity, OffsetCommit};
-use crate::coordinator::group::consumer::coordinator::ConsumerGroups;
-use crate::coordinator::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
-use crate::coordinator::group::modern::ModernProposal;
-use crate::coordinator::group::offsets::{OffsetExpiration, RetentionStart, TopicNames, delete_offsets};
-use crate::coordinator::group::{GroupRef, GroupRequestContext, GroupResponse, RequestId};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{CommittedOffset, CurrentAssignment, GroupExpiration, StoredGroup};
-use crate::types::{Partition, Slot};
+use milepost_shard::group::{CommittedOffset, CurrentAssignment, GroupExpiration, StoredGroup};
+use milepost_types::{Partition, Slot};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::classic::{ClassicGroupRequest, ClassicGroupResponse, MemberIdentity, OffsetCommit};
+use crate::group::consumer::coordinator::ConsumerGroups;
+use crate::group::consumer::group::{ConsumerGroup, ConsumerGroupMember};
+use crate::group::modern::ModernProposal;
+use crate::group::offsets::{OffsetExpiration, RetentionStart, TopicNames, delete_offsets};
+use crate::group::{GroupRef, GroupRequestContext, GroupResponse, RequestId};
 
 impl ConsumerGroup {
     /// Validates the member epoch of an OffsetFetch request (Kafka: `ConsumerGroup.validateOffsetFetch`).

@@ -1,8 +1,9 @@
 //! Reconciles the current assignment of a member with its target (Kafka: `CurrentAssignmentBuilder`).
 
-use crate::coordinator::group::modern::assigned_partitions;
-use crate::shard::group::{Assignment, CurrentAssignment, MemberState, OwnedPartitions};
-use crate::types::Partition;
+use milepost_shard::group::{Assignment, CurrentAssignment, MemberState, OwnedPartitions};
+use milepost_types::Partition;
+
+use crate::group::modern::assigned_partitions;
 
 pub(super) struct CurrentAssignmentBuilder<'a> {
     /// The epoch of the target assignment.

@@ -1,17 +1,17 @@
 use std::time::Duration;
 
+use milepost_shard::group::{GroupChange, StoredModernGroup};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
-use crate::coordinator::group::command::CoordinatorCommand;
-use crate::coordinator::group::modern::{ModernGroup, ModernMember};
-use crate::coordinator::group::timed_groups::TimedGroups;
-use crate::coordinator::group::{
+use crate::group::classic::{ClassicGroupRequest, ClassicGroupResponse};
+use crate::group::command::CoordinatorCommand;
+use crate::group::modern::{ModernGroup, ModernMember};
+use crate::group::timed_groups::TimedGroups;
+use crate::group::{
     GroupError, GroupListing, GroupRef, GroupRequestContext, GroupResponse, HeartbeatResult, MetadataView, RequestId,
 };
-use crate::protocol::ErrorCode;
-use crate::shard::group::{GroupChange, StoredModernGroup};
-use crate::types::Slot;
 
 pub type ModernGroupCommand = CoordinatorCommand<GroupResponse, ModernProposal>;
 

@@ -1,14 +1,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milepost_shard::group::{ModernGroupChange, StoredModernGroup};
+use milepost_types::Slot;
 use tokio::time::Instant;
 
-use crate::coordinator::group::modern::ModernMember;
-use crate::coordinator::group::modern::subscriptions::ResolvedSubscriptions;
-use crate::coordinator::group::modern::unsaved_changes::UnsavedChanges;
-use crate::coordinator::group::timed_groups::TimedGroup;
-use crate::shard::group::{ModernGroupChange, StoredModernGroup};
-use crate::types::Slot;
+use crate::group::modern::ModernMember;
+use crate::group::modern::subscriptions::ResolvedSubscriptions;
+use crate::group::modern::unsaved_changes::UnsavedChanges;
+use crate::group::timed_groups::TimedGroup;
 
 /// A consumer group or share group that has members or uncommitted changes.
 ///

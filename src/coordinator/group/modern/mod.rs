@@ -22,10 +22,11 @@ use tokio::time::Instant;
 pub use coordinator::{ModernGroupContext, ModernGroups, ModernProposal};
 pub use group::{MemberTimers, ModernGroup};
 
-use crate::coordinator::group::{GroupError, GroupResponse};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{Assignment, GroupChange, ModernGroupChange, StoredGroup, StoredModernGroup};
-use crate::types::Partition;
+use milepost_shard::group::{Assignment, GroupChange, ModernGroupChange, StoredGroup, StoredModernGroup};
+use milepost_types::Partition;
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::{GroupError, GroupResponse};
 
 /// The broker settings that exist for both group types.
 pub struct ModernGroupSettings {

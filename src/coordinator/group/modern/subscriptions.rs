@@ -1,10 +1,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::coordinator::group::consumer::TopicPattern;
-use crate::coordinator::group::metadata_view::{self, MetadataView};
-use crate::coordinator::group::modern::{ModernGroup, ModernMember};
-use crate::security::{Operation, Permissions, Resource};
-use crate::types::TopicId;
+use milepost_security::{Operation, Permissions, Resource};
+use milepost_types::TopicId;
+
+use crate::group::consumer::TopicPattern;
+use crate::group::metadata_view::{self, MetadataView};
+use crate::group::modern::{ModernGroup, ModernMember};
 
 /// The topics that the members of a group are subscribed to, in one version of the cluster metadata.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::coordinator::group::{GroupResponse, RequestId};
+use crate::group::{GroupResponse, RequestId};
 
 /// Responses that are sent after a log entry is committed.
 pub type DeferredResponses = Vec<(RequestId, GroupResponse)>;

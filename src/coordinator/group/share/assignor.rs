@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::coordinator::group::modern::assigned_partitions;
-use crate::shard::group::Assignment;
-use crate::types::{Partition, TopicId};
+use milepost_shard::group::Assignment;
+use milepost_types::{Partition, TopicId};
+
+use crate::group::modern::assigned_partitions;
 
 pub(super) struct ShareSubscriber<'a> {
     pub topics: BTreeSet<TopicId>,

@@ -1,12 +1,13 @@
 use std::time::Duration;
 
-use crate::coordinator::group::modern::{ModernGroupContext, ModernGroups, ModernMember, ModernProposal};
-use crate::coordinator::group::share::group::{ShareGroup, ShareGroupMember};
-use crate::coordinator::group::share::{GROUP_ID_BYTES_MAX, ShareGroupRequest, ShareGroupResponse};
-use crate::coordinator::group::{GroupRef, GroupRequestContext, GroupResponse};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{GroupChange, ShareGroupChange, StoredGroup};
-use crate::types::Slot;
+use milepost_shard::group::{GroupChange, ShareGroupChange, StoredGroup};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::modern::{ModernGroupContext, ModernGroups, ModernMember, ModernProposal};
+use crate::group::share::group::{ShareGroup, ShareGroupMember};
+use crate::group::share::{GROUP_ID_BYTES_MAX, ShareGroupRequest, ShareGroupResponse};
+use crate::group::{GroupRef, GroupRequestContext, GroupResponse};
 
 /// The share groups of one shard, in one term of its leader.
 pub type ShareGroups = ModernGroups<ShareGroupMember>;

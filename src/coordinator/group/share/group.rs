@@ -1,17 +1,15 @@
 use std::collections::BTreeSet;
 
-use tokio::time::Instant;
-
-use crate::coordinator::group::GroupResponse;
-use crate::coordinator::group::modern::{MemberTimers, ModernGroup, ModernGroupSettings, ModernMember};
-use crate::coordinator::group::share::assignor::{ShareSubscriber, assign};
-use crate::coordinator::group::share::{
-    ShareGroupConfig, ShareGroupDescription, ShareGroupResponse, ShareMemberDescription,
-};
-use crate::shard::group::{
+use milepost_shard::group::{
     Assignment, GroupChange, MemberEpochs, ShareGroupChange, ShareMemberChange, ShareMemberMetadata, StoredGroup,
     StoredShareGroup, StoredShareMember,
 };
+use tokio::time::Instant;
+
+use crate::group::GroupResponse;
+use crate::group::modern::{MemberTimers, ModernGroup, ModernGroupSettings, ModernMember};
+use crate::group::share::assignor::{ShareSubscriber, assign};
+use crate::group::share::{ShareGroupConfig, ShareGroupDescription, ShareGroupResponse, ShareMemberDescription};
 
 pub type ShareGroup = ModernGroup<ShareGroupMember>;
 

@@ -1,11 +1,12 @@
 //! ShareGroupHeartbeat (Kafka: `GroupMetadataManager.shareGroupHeartbeat`, `shareGroupLeave`).
 
-use crate::coordinator::group::modern::fenced_member_epoch;
-use crate::coordinator::group::share::coordinator::ShareGroupContext;
-use crate::coordinator::group::share::group::{ShareGroup, ShareGroupMember};
-use crate::coordinator::group::share::{LEAVE_GROUP_MEMBER_EPOCH, ShareHeartbeat};
-use crate::coordinator::group::{GroupError, HeartbeatResult};
-use crate::shard::group::{MemberEpochs, ShareMemberMetadata};
+use milepost_shard::group::{MemberEpochs, ShareMemberMetadata};
+
+use crate::group::modern::fenced_member_epoch;
+use crate::group::share::coordinator::ShareGroupContext;
+use crate::group::share::group::{ShareGroup, ShareGroupMember};
+use crate::group::share::{LEAVE_GROUP_MEMBER_EPOCH, ShareHeartbeat};
+use crate::group::{GroupError, HeartbeatResult};
 
 impl ShareGroupContext<'_> {
     pub fn heartbeat(

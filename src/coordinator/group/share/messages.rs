@@ -1,8 +1,9 @@
 use std::collections::BTreeSet;
 
-use crate::coordinator::group::HeartbeatResult;
-use crate::protocol::ErrorCode;
-use crate::shard::group::StoredShareMember;
+use milepost_shard::group::StoredShareMember;
+use milepost_wire::protocol::ErrorCode;
+
+use crate::group::HeartbeatResult;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShareGroupRequest {
@@ -18,7 +19,7 @@ pub enum ShareGroupRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareHeartbeat {
     pub member_id: String,
-    /// 0 to join, [`LEAVE_GROUP_MEMBER_EPOCH`](crate::coordinator::group::share::LEAVE_GROUP_MEMBER_EPOCH) to leave.
+    /// 0 to join, [`LEAVE_GROUP_MEMBER_EPOCH`](crate::group::share::LEAVE_GROUP_MEMBER_EPOCH) to leave.
     pub epoch: i32,
     pub rack: Option<String>,
     pub client_id: String,

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use milepost_shard::group::StoredShareGroup;
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
+
 use super::*;
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, LeavingMember, MemberIdentity};
-use crate::coordinator::group::consumer::ConsumerHeartbeat;
-use crate::coordinator::group::test_harness::{
+use crate::group::classic::{ClassicGroupRequest, ClassicGroupResponse, LeavingMember, MemberIdentity};
+use crate::group::consumer::ConsumerHeartbeat;
+use crate::group::test_harness::{
     GroupHarness, SESSION_TIMEOUT, classic_join, error_of, heartbeat, heartbeat_request, join, t_partitions,
 };
-use crate::coordinator::group::{HeartbeatResult, RequestId};
-use crate::protocol::ErrorCode;
-use crate::shard::group::StoredShareGroup;
-use crate::types::Slot;
+use crate::group::{HeartbeatResult, RequestId};
 
 impl GroupHarness {
     fn share_request(&mut self, request: ShareGroupRequest) -> ShareGroupResponse {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::shard::group::streams::{Role, Task, Tasks};
+use milepost_shard::group::streams::{Role, Task, Tasks};
 
 /// Members that are compared for a new standby.
 const SPREAD_MAX: usize = 8;

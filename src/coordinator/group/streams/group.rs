@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milepost_cluster::dynamic_config::StreamsConfig;
+use milepost_shard::group::streams::{Role, StoredStreamsGroup, StreamsMember, Task, Tasks, Topology};
+use milepost_types::Partition;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::assignor::{Candidate, assign};
 use super::reconcile::{held_role, is_reconciled, reconcile};
 use super::{Description, Heartbeat, HeartbeatReply, Layout, ReportedOffsets, Status, TaskOffsets};
-use crate::coordinator::group::classic::OffsetCommit;
-use crate::coordinator::group::consumer::LEAVE_GROUP_STATIC_MEMBER_EPOCH as AWAY_EPOCH;
-use crate::coordinator::group::metadata_view::topics_digest;
-use crate::coordinator::group::offsets::TopicNames;
-use crate::coordinator::group::{GroupError, MetadataView, duration_from_ms};
-use crate::dynamic_config::StreamsConfig;
-use crate::protocol::ErrorCode;
-use crate::shard::group::streams::{Role, StoredStreamsGroup, StreamsMember, Task, Tasks, Topology};
-use crate::types::Partition;
+use crate::group::classic::OffsetCommit;
+use crate::group::consumer::LEAVE_GROUP_STATIC_MEMBER_EPOCH as AWAY_EPOCH;
+use crate::group::metadata_view::topics_digest;
+use crate::group::offsets::TopicNames;
+use crate::group::{GroupError, MetadataView, duration_from_ms};
 
 /// One log entry may have all of them.
 const MEMBERS_MAX: usize = 4096;

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
+use milepost_shard::group::streams::{StoredStreamsGroup, StreamsChange};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 use tracing::info;
 
 use super::{GROUP_TYPE, Inputs, Reply, StreamsGroup, StreamsRequest};
-use crate::coordinator::group::{GroupError, GroupListing};
-use crate::protocol::ErrorCode;
-use crate::shard::group::streams::{StoredStreamsGroup, StreamsChange};
-use crate::types::Slot;
+use crate::group::{GroupError, GroupListing};
 
 /// Sends a response, or the error of the entry that it has waited for.
 type Deferred = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::coordinator::group::streams::Status;
-use crate::shard::group::streams::{InternalTopic, Subtopology, Topology};
+use milepost_shard::group::streams::{InternalTopic, Subtopology, Topology};
+
+use crate::group::streams::Status;
 
 const SUBTOPOLOGIES_MAX: usize = 1000;
 const TOPICS_MAX: usize = 10_000;

@@ -1,11 +1,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milepost_shard::group::streams::{Role, StoredStreamsGroup, Task, Tasks, Topology};
 use tokio::sync::oneshot;
 
-use crate::coordinator::group::GroupError;
-use crate::coordinator::group::streams::Layout;
-use crate::shard::group::streams::{Role, StoredStreamsGroup, Task, Tasks, Topology};
+use crate::group::GroupError;
+use crate::group::streams::Layout;
 
 pub type Reply<T> = oneshot::Sender<Result<T, GroupError>>;
 

@@ -22,7 +22,7 @@ mod test;
 
 pub(super) use group::{Inputs, StreamsGroup};
 pub(super) use groups::StreamsGroups;
-pub(crate) use layout::{Layout, check_topology};
-pub(crate) use messages::*;
+pub use layout::{Layout, check_topology};
+pub use messages::*;
 
 pub(super) const GROUP_TYPE: &str = "streams";

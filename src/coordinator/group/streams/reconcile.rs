@@ -1,6 +1,6 @@
 //! Moves a member towards its target assignment: it first revokes, and then gets the tasks that others have released.
 
-use crate::shard::group::streams::{Role, StoredStreamsGroup, StreamsMember, Task, Tasks};
+use milepost_shard::group::streams::{Role, StoredStreamsGroup, StreamsMember, Task, Tasks};
 
 pub(super) fn is_reconciled(member: &StreamsMember, assignment_epoch: i32) -> bool {
     member.epoch == assignment_epoch && member.revoking.is_empty() && member.assigned == member.target

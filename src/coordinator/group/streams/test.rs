@@ -2,18 +2,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_cluster::dynamic_config::StreamsConfig;
+use milepost_cluster::metadata::RootState;
+use milepost_shard::group::streams::{InternalTopic, Role, Subtopology, Tasks, Topology};
+use milepost_types::TopicId;
+use milepost_wire::protocol::ErrorCode;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::assignor::{Candidate, assign};
 use super::*;
-use crate::coordinator::group::test_harness::TestMetadata;
-use crate::dynamic_config::StreamsConfig;
-use crate::metadata::RootState;
-use crate::protocol::ErrorCode;
-use crate::shard::group::streams::{InternalTopic, Role, Subtopology, Tasks, Topology};
-use crate::types::TopicId;
+use crate::group::test_harness::TestMetadata;
 
 /// The first subtopology repartitions `in`. The second joins that with `table`, and has state.
 fn topology() -> Topology {

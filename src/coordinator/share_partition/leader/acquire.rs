@@ -2,21 +2,17 @@
 
 use std::sync::Arc;
 
+use milepost_cluster::dynamic_config::ShareDeliveryConfig;
+use milepost_cluster::replica::ReaderLocation;
+use milepost_shard::PartitionState;
+use milepost_types::{Offset, Partition};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::group::share::GROUP_ID_BYTES_MAX;
-use crate::coordinator::share_partition::leader::{
-    SharePartitionKey, SharePartitionLeader, WAITING_MAX, WaitingRequest,
-};
-use crate::coordinator::share_partition::pointers::select_pointers;
-use crate::coordinator::share_partition::wire::{
-    AcquiredPartition, ShareLeaderRequest, ShareLeaderResponse, ShareOperation,
-};
-use crate::dynamic_config::ShareDeliveryConfig;
-use crate::protocol::ErrorCode;
-use crate::replica::ReaderLocation;
-use crate::shard::PartitionState;
-use crate::types::{Offset, Partition};
+use crate::group::share::GROUP_ID_BYTES_MAX;
+use crate::share_partition::leader::{SharePartitionKey, SharePartitionLeader, WAITING_MAX, WaitingRequest};
+use crate::share_partition::pointers::select_pointers;
+use crate::share_partition::wire::{AcquiredPartition, ShareLeaderRequest, ShareLeaderResponse, ShareOperation};
 
 /// Larger batches are acquired in parts.
 const BATCH_RECORDS_MAX: i64 = 20_000;

@@ -9,23 +9,23 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_cluster::dynamic_config::StaticBrokerConfigs;
+use milepost_cluster::metadata::Cluster;
+use milepost_cluster::replica::{ChangeWaiter, LocalShard};
+use milepost_shard::share::DeadRange;
+use milepost_shard::share::{SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
+use milepost_shard::{EntryOutcome, Rejection, ShardEntry, Slot};
+use milepost_types::{Offset, Partition};
+use milepost_wire::protocol::ErrorCode;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::coordinator::share_partition::dead_letters;
-use crate::coordinator::share_partition::leaders::{LateFetchService, ShareLeaderCall, SharePartitionService};
-use crate::coordinator::share_partition::partition::SharePartition;
-use crate::coordinator::share_partition::wire::{AckBatch, ShareLeaderRequest, ShareLeaderResponse, ShareOperation};
-use crate::coordinator::{Coordinator, PendingResponses, ProposalResult, Proposals, take_batch};
-use crate::dynamic_config::StaticBrokerConfigs;
-use crate::metadata::Cluster;
-use crate::protocol::ErrorCode;
-use crate::replica::{ChangeWaiter, LocalShard};
-use crate::shard::share::DeadRange;
-use crate::shard::share::{SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
-use crate::shard::{EntryOutcome, Rejection, ShardEntry, Slot};
-use crate::types::{Offset, Partition};
+use crate::share_partition::dead_letters;
+use crate::share_partition::leaders::{LateFetchService, ShareLeaderCall, SharePartitionService};
+use crate::share_partition::partition::SharePartition;
+use crate::share_partition::wire::{AckBatch, ShareLeaderRequest, ShareLeaderResponse, ShareOperation};
+use crate::{Coordinator, PendingResponses, ProposalResult, Proposals, take_batch};
 
 /// Entries that are proposed but not committed. Later updates wait and share the next entry.
 const ENTRIES_MAX: usize = 2;

@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milepost_cluster::dynamic_config::{ShareDeliveryConfig, dead_letters};
+use milepost_cluster::metadata::{Admission, StateKind};
+use milepost_shard::Slot;
+use milepost_shard::share::{
+    DeadRange, DeliveryRange, SharePartitionChange, SharePartitionUpdate, share_partition_bytes,
+};
+use milepost_types::{Offset, Partition};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::share_partition::leader::{
+use crate::share_partition::leader::{
     LoadedPartition, PARTITIONS_MAX, PendingCode, SharePartitionKey, SharePartitionLeader, ShareUpdateContext,
     ShareUpdateKind,
 };
-use crate::coordinator::share_partition::offsets::no_offset;
-use crate::coordinator::share_partition::partition::SharePartition;
-use crate::coordinator::share_partition::wire::SharePartitionOffset;
-use crate::dynamic_config::{ShareDeliveryConfig, dead_letters};
-use crate::metadata::{Admission, StateKind};
-use crate::protocol::ErrorCode;
-use crate::shard::Slot;
-use crate::shard::share::{
-    DeadRange, DeliveryRange, SharePartitionChange, SharePartitionUpdate, share_partition_bytes,
-};
-use crate::types::{Offset, Partition};
+use crate::share_partition::offsets::no_offset;
+use crate::share_partition::partition::SharePartition;
+use crate::share_partition::wire::SharePartitionOffset;
 
 impl SharePartitionLeader {
     /// The partition's state in memory, loaded if necessary.

@@ -2,13 +2,14 @@
 
 use std::sync::Weak;
 
-use crate::coordinator::share_partition::leader::{SharePartitionKey, SharePartitionLeader, WAITING_MAX};
-use crate::dynamic_config::{ShareDeliveryConfig, ShareOffsetReset};
-use crate::fetch::PartitionLocation;
-use crate::protocol::ErrorCode;
-use crate::runtime::now_ms;
-use crate::shard::PartitionState;
-use crate::types::{Offset, Partition};
+use milepost_base::runtime::now_ms;
+use milepost_cluster::dynamic_config::{ShareDeliveryConfig, ShareOffsetReset};
+use milepost_records::fetch::PartitionLocation;
+use milepost_shard::PartitionState;
+use milepost_types::{Offset, Partition};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::share_partition::leader::{SharePartitionKey, SharePartitionLeader, WAITING_MAX};
 
 /// The result of a search by time.
 pub(super) struct FoundStart {

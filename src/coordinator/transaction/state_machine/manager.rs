@@ -2,16 +2,14 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_shard::Slot;
+use milepost_shard::transaction::{TransactionChange, TransactionMetadata, TransactionState};
+use milepost_types::{Partition, Producer, ShardId, Timestamp};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::transaction::state_machine::messages::{
-    TransactionRequest, TransactionRequestId, TransactionResponse,
-};
-use crate::coordinator::transaction::state_machine::rules::{self, Decision};
-use crate::protocol::ErrorCode;
-use crate::shard::Slot;
-use crate::shard::transaction::{TransactionChange, TransactionMetadata, TransactionState};
-use crate::types::{Partition, Producer, ShardId, Timestamp};
+use crate::transaction::state_machine::messages::{TransactionRequest, TransactionRequestId, TransactionResponse};
+use crate::transaction::state_machine::rules::{self, Decision};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionStateConfig {

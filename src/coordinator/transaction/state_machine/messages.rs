@@ -1,5 +1,5 @@
-use crate::protocol::ErrorCode;
-use crate::types::{Partition, Producer, ShardId};
+use milepost_types::{Partition, Producer, ShardId};
+use milepost_wire::protocol::ErrorCode;
 
 /// The id of a request that waits for its response. Issued by the coordinator that runs the state machine.
 pub type TransactionRequestId = u64;
@@ -18,7 +18,7 @@ pub enum TransactionRequest {
 }
 
 impl TransactionRequest {
-    pub(crate) fn producer(&self) -> Option<Producer> {
+    pub fn producer(&self) -> Option<Producer> {
         match self {
             TransactionRequest::Init(init) => init.current_producer,
             TransactionRequest::Add(add) => Some(add.producer),

@@ -1,12 +1,13 @@
 //! Kafka's rules for transactional ids, as functions of the applied state.
 
-use crate::coordinator::transaction::state_machine::manager::CoordinatorTime;
-use crate::coordinator::transaction::state_machine::messages::{
+use milepost_shard::transaction::{TransactionChange, TransactionMetadata, TransactionState, input_shard};
+use milepost_types::{Partition, Producer};
+use milepost_wire::protocol::ErrorCode;
+
+use crate::transaction::state_machine::manager::CoordinatorTime;
+use crate::transaction::state_machine::messages::{
     AddPartitions, EndTransaction, InitProducer, TransactionRequest, TransactionResponse,
 };
-use crate::protocol::ErrorCode;
-use crate::shard::transaction::{TransactionChange, TransactionMetadata, TransactionState, input_shard};
-use crate::types::{Partition, Producer};
 
 /// How to continue with a request.
 #[derive(Debug, Clone, PartialEq, Eq)]

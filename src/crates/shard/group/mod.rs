@@ -21,7 +21,6 @@ mod pending_offsets;
 mod records;
 mod share;
 mod state;
-#[doc(hidden)]
 pub mod streams;
 mod tombstones;
 
@@ -39,7 +38,6 @@ pub use expiration::{GroupExpiration, GroupExpirationBatch};
 pub use memory::group_bytes;
 pub use modern::{Assignment, ModernGroupChange, StoredModernGroup};
 pub use owned_partitions::OwnedPartitions;
-#[doc(hidden)]
 pub use records::{GroupLog, GroupRecord};
 pub use share::{
     MemberEpochs, ShareGroupChange, ShareMemberChange, ShareMemberMetadata, StoredShareGroup, StoredShareMember,

@@ -27,7 +27,6 @@ pub(super) struct WriterState {
 }
 
 impl PartitionState {
-    #[doc(hidden)]
     pub fn writer(&self) -> Writer {
         self.writer.as_ref().map_or(Writer::Clients, |state| state.writer)
     }

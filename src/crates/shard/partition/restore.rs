@@ -14,7 +14,6 @@ const TERM: u64 = 0;
 
 impl PartitionState {
     /// The most offsets that a cluster with this tail can have assigned after this state.
-    #[doc(hidden)]
     pub fn unarchived_offsets(&self, tail: &[TailBatch]) -> i64 {
         let records: i64 = tail.iter().map(|batch| i64::from(batch.metadata.offset_count)).sum();
         let markers = tail.iter().filter(|batch| batch.is_transactional).count() + self.transactions.open().count();

@@ -21,7 +21,6 @@ mod state;
 #[cfg(test)]
 mod share_test;
 
-#[doc(hidden)]
 pub use dead_letters::{DeadLetters, DeadRange, DeadRanges};
 pub use entry::{SharePartitionChange, SharePartitionEntry, SharePartitionUpdate};
 pub use state::{DeliveryRange, SharePartitionState, SharePartitionStates, share_partition_bytes};

@@ -55,7 +55,6 @@ pub struct DeliveryRange {
 }
 
 impl SharePartitionStates {
-    #[doc(hidden)]
     pub fn dead_letters(&self) -> &DeadLetters {
         &self.dead_letters
     }
@@ -151,7 +150,6 @@ impl SharePartitionStates {
 
 impl SharePartitionState {
     /// Finished records after the start offset are no lag (KIP-1226).
-    #[doc(hidden)]
     pub fn lag(&self, high_watermark: Offset) -> i64 {
         let finished = self.ranges.iter().filter(|range| range.is_terminal);
         let finished: i64 = finished.map(|range| range.last_offset - range.first_offset + 1).sum();

@@ -65,7 +65,6 @@ impl ShardRestore<'_> {
     }
 }
 
-#[doc(hidden)]
 impl ShardState {
     /// Whether a later entry may have appended this write-ahead object.
     pub fn may_append(&self, object: ObjectId) -> bool {

@@ -134,7 +134,6 @@ impl TransactionMetadata {
     }
 
     /// The producer whose commit a restore has kept, until the next change of the id.
-    #[doc(hidden)]
     pub fn restored_commit(&self) -> Option<Producer> {
         self.restored_producer().filter(|_| self.state == TransactionState::CompleteCommit)
     }

@@ -5,10 +5,10 @@ use std::io::{BufWriter, Write};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
+use milepost_types::Offset;
 use rand::RngExt;
 
 use super::random_log_test::RandomLog;
-use crate::types::Offset;
 
 const MAP_BYTES: usize = 24 * 1000;
 

@@ -1,9 +1,9 @@
 use std::hint::black_box;
 
+use milepost_types::Offset;
 use siphasher::sip128::SipHasher24;
 
 use super::CleaningPlan;
-use crate::types::Offset;
 
 /// The default memory of a map: 2.5 million keys.
 pub const MAP_BYTES_DEFAULT: usize = 64 * 1024 * 1024;

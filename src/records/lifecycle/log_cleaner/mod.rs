@@ -41,9 +41,9 @@ pub use pass::{FilterStats, KeyMapping, LogFilter, MappingStatus, PassOptions, S
 pub use plan::{CleaningPlan, CleaningPolicy, HORIZON_DELAY_MS, LogRange, PartitionLog, plan};
 pub(crate) use repair::AbortRepair;
 pub use transactions::AbortedTransaction;
-pub(crate) use transactions::{MarkerType, marker_type};
+pub use transactions::{MarkerType, marker_type};
 
-use crate::batch::BatchError;
+use milepost_wire::batch::BatchError;
 
 /// Why a pass stops. Nothing that the pass has already returned is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,5 +54,5 @@ pub enum CleaningError {
     /// The transaction marker at this offset contradicts the list of aborted transactions. Cleaning could otherwise
     /// retain aborted records and remove committed ones.
     #[error("the marker at offset {0} contradicts the list of aborted transactions")]
-    UnexpectedMarker(crate::types::Offset),
+    UnexpectedMarker(milepost_types::Offset),
 }

@@ -1,13 +1,13 @@
 use bytes::Bytes;
-
-use super::transactions::TransactionTracker;
-use super::{AbortedTransaction, CleaningError, CleaningPlan, KeyOffsetMap};
-use crate::batch::{
+use milepost_base::simulated;
+use milepost_types::{Offset, Timestamp};
+use milepost_wire::batch::{
     BatchError, BufList, Codec, FilteredRecords, RECORD_HEAD_BYTES_MAX, StoredBatch, StoredRecord, StoredRecords,
     StreamedRecords,
 };
-use crate::simulated;
-use crate::types::{Offset, Timestamp};
+
+use super::transactions::TransactionTracker;
+use super::{AbortedTransaction, CleaningError, CleaningPlan, KeyOffsetMap};
 
 /// A cleaned range may have twice its size, plus this. A producer may have compressed its records much better than the
 /// cleaner does.
@@ -387,5 +387,5 @@ impl FilterStats {
 
 /// Whether the batch is a header that an earlier pass has left.
 fn is_placeholder(batch: &StoredBatch) -> bool {
-    batch.header().count == 0 && batch.bytes().len() == crate::batch::HEADER_BYTES
+    batch.header().count == 0 && batch.bytes().len() == milepost_wire::batch::HEADER_BYTES
 }

@@ -2,14 +2,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use milepost_test_support::fuzz::measure_allocations;
+use milepost_types::{LeaderEpoch, Offset, Producer, Timestamp};
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
+use milepost_wire::batch::{BatchError, BufList, Codec, HEADER_BYTES, StoredBatch, patch, records};
 use proptest::prelude::*;
 use rand::RngExt;
 
 use super::random_log_test::{INFLATED_BYTES_MAX, RandomLog, batches};
 use super::*;
-use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::batch::{BatchError, BufList, Codec, HEADER_BYTES, StoredBatch, patch, records};
-use crate::types::{LeaderEpoch, Offset, Producer, Timestamp};
 
 const RETENTION_MS: i64 = 1000;
 const MAP_BYTES: usize = 24 * 1000;
@@ -393,7 +393,7 @@ fn records_whose_commit_marker_may_be_lost_stay() {
     for is_next_committed in [false, true] {
         let mut log = Log::default();
         log.write_in_transaction("a");
-        log.append(&crate::batch::lost_range(0), 1);
+        log.append(&milepost_wire::batch::lost_range(0), 1);
         log.end_transaction(is_next_committed);
         for now in [10_000, 20_000] {
             let bytes = Bytes::from(log.bytes.clone());

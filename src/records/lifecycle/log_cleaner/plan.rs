@@ -1,6 +1,6 @@
 //! Which partitions are due for log cleaning, and up to which offset (Kafka: `LogCleanerManager`).
 
-use crate::types::{Offset, Timestamp};
+use milepost_types::{Offset, Timestamp};
 
 /// A partition is due this long after its earliest delete horizon, even without new records.
 pub const HORIZON_DELAY_MS: i64 = 24 * 60 * 60 * 1000;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use milepost_types::{LeaderEpoch, Offset, Producer, Timestamp};
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
+use milepost_wire::batch::{BufList, Codec, StoredBatch, patch};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::batch::{BufList, Codec, StoredBatch, patch};
-use crate::types::{LeaderEpoch, Offset, Producer, Timestamp};
 
 pub(super) const INFLATED_BYTES_MAX: usize = 1 << 20;
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
@@ -78,7 +78,7 @@ impl RandomLog {
             })
             .collect();
         let options = BatchOptions {
-            producer: if is_transactional { producer } else { crate::batch::NO_PRODUCER },
+            producer: if is_transactional { producer } else { milepost_wire::batch::NO_PRODUCER },
             base_sequence: if is_transactional { self.random.random_range(0..1000) } else { -1 },
             codec: CODECS[self.random.random_range(0..CODECS.len())],
             transactional: is_transactional,

@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use milepost_types::Offset;
 
 use super::transactions::{MarkerType, marker_type};
 use super::{AbortedTransaction, CleaningError, StoredRange};
-use crate::types::Offset;
 
 /// The first offset of a transaction that no list has.
 const UNKNOWN: Offset = Offset(-1);
@@ -95,11 +95,11 @@ fn by_marker(transactions: &[AbortedTransaction]) -> BTreeMap<(i64, Offset), Off
 
 #[cfg(test)]
 mod tests {
+    use milepost_wire::batch::StoredBatch;
     use rand::RngExt;
 
     use super::super::random_log_test::{RandomLog, batches};
     use super::*;
-    use crate::batch::StoredBatch;
 
     #[test]
     fn exactly_the_aborted_batches_of_ranges_without_a_list_are_removed() {

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use milepost_types::Offset;
+use milepost_wire::batch::{BatchError, StoredBatch};
+
 use super::CleaningError;
-use crate::batch::{BatchError, StoredBatch};
-use crate::types::Offset;
 
 /// An aborted transaction of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,7 +114,7 @@ impl TransactionTracker {
     }
 }
 
-pub(crate) enum MarkerType {
+pub enum MarkerType {
     Abort,
     Commit,
     /// A control batch without a record: Kafka has removed it.
@@ -122,7 +123,7 @@ pub(crate) enum MarkerType {
     Other,
 }
 
-pub(crate) fn marker_type(marker: &StoredBatch) -> Result<MarkerType, BatchError> {
+pub fn marker_type(marker: &StoredBatch) -> Result<MarkerType, BatchError> {
     // The key consists of a version and a type, 2 B each.
     const RECORD_BYTES_MAX: usize = 64 * 1024;
     let records = marker.records(RECORD_BYTES_MAX)?;

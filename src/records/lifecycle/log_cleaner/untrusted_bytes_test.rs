@@ -1,14 +1,14 @@
 //! Damaged and malicious batches: an error or an unchanged batch, never a panic or a large allocation.
 
 use bytes::Bytes;
+use milepost_types::Offset;
+use milepost_wire::batch::build::{self, BatchOptions, NewRecord};
+use milepost_wire::batch::{BufList, Codec, HEADER_BYTES};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::random_log_test::RandomLog;
 use super::*;
-use crate::batch::build::{self, BatchOptions, NewRecord};
-use crate::batch::{BufList, Codec, HEADER_BYTES};
-use crate::types::Offset;
 
 const INFLATED_BYTES_MAX: usize = 64 * 1024;
 

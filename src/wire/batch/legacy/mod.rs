@@ -20,7 +20,7 @@ use message::Message;
 const MAGIC_POSITION: usize = 16;
 
 /// Whether the bytes begin with a message of format 0 or 1.
-pub(crate) fn is_legacy(bytes: &[u8]) -> bool {
+pub fn is_legacy(bytes: &[u8]) -> bool {
     matches!(bytes.get(MAGIC_POSITION), Some(0 | 1))
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn is_legacy(bytes: &[u8]) -> bool {
 ///
 /// # Errors
 /// It is damaged, or a wrapper exceeds `inflated_bytes_max`, which must be far below 2 GiB.
-pub(crate) fn split_any_format(rest: &mut Bytes, inflated_bytes_max: usize) -> Result<Option<StoredBatch>, BatchError> {
+pub fn split_any_format(rest: &mut Bytes, inflated_bytes_max: usize) -> Result<Option<StoredBatch>, BatchError> {
     if is_legacy(rest) {
         let mut unread = &rest[..];
         let Some(message) = Message::split_from(&mut unread).map_err(BatchError::Corrupt)? else { return Ok(None) };

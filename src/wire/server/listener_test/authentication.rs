@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
+use milepost_security::{Credentials, SaslMechanism, ScramChange, ScramCredential, ScramMechanism, ScramStore};
 use tokio::io::AsyncWriteExt;
 
 use super::*;
-use crate::security::{Credentials, SaslMechanism, ScramChange, ScramCredential, ScramMechanism, ScramStore};
 
 const SESSION_MAX: Duration = Duration::from_millis(50);
 

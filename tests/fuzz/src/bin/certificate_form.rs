@@ -6,9 +6,9 @@ use libfuzzer_sys::fuzz_target;
 use web_form::{Peer, WebForm};
 use x509_parser::parse_x509_certificate;
 
-#[path = "../../../../src/base/tls/der.rs"]
+#[path = "../../../../src/connection/tls/der.rs"]
 mod der;
-#[path = "../../../../src/base/tls/web_form.rs"]
+#[path = "../../../../src/connection/tls/web_form.rs"]
 mod web_form;
 
 fuzz_target!(|input: &[u8]| {

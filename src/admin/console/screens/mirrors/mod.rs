@@ -7,6 +7,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use milepost_base::runtime::spawn_blocking;
+use milepost_types::Timestamp;
 use serde::Serialize;
 
 use super::overview::problem_list;
@@ -17,8 +19,6 @@ use crate::console::collector::Collector;
 use crate::console::html::parts::pager;
 use crate::console::mirror_totals::{STATES, Totals, position};
 use crate::mirror::{GroupState, LateWrite, MirrorReport, MirrorsReport, TopicReport, TopicState};
-use crate::runtime::spawn_blocking;
-use crate::types::Timestamp;
 
 /// Three times the longest pause between two polls.
 const UNREACHABLE_SECONDS: u64 = 60;

@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_shard::group::{GroupChange, GroupKind, StoredClassicGroup, StoredGroup};
+use milepost_types::Slot;
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::*;
-use crate::coordinator::group::classic::subscription::subscription;
-use crate::coordinator::group::test_harness::error_of;
-use crate::coordinator::group::{GroupRef, RequestId};
-use crate::protocol::ErrorCode;
-use crate::shard::group::{GroupChange, GroupKind, StoredClassicGroup, StoredGroup};
-use crate::types::Slot;
+use crate::group::classic::subscription::subscription;
+use crate::group::test_harness::error_of;
+use crate::group::{GroupRef, RequestId};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,6 +1,7 @@
+use milepost_shard::group::CommittedOffset;
+use milepost_types::{Offset, Partition, Producer, TopicId};
+
 use super::*;
-use crate::shard::group::CommittedOffset;
-use crate::types::{Offset, Partition, Producer, TopicId};
 
 /// Partition 0 of a topic.
 fn partition_of(topic: u8) -> Partition {

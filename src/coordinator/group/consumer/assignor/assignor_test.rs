@@ -1,10 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
+use milepost_shard::group::Assignment;
+use milepost_types::TopicId;
 use proptest::prelude::*;
 
-use crate::coordinator::group::consumer::assignor::{ConsumerAssignor, ConsumerSubscriber};
-use crate::shard::group::Assignment;
-use crate::types::TopicId;
+use crate::group::consumer::assignor::{ConsumerAssignor, ConsumerSubscriber};
 
 fn topic(n: u8) -> TopicId {
     TopicId::from_bytes([n; 16])

@@ -14,9 +14,9 @@ mod assignor_test;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::GroupAssignor;
-use crate::shard::group::Assignment;
-use crate::types::TopicId;
+use milepost_base::config::GroupAssignor;
+use milepost_shard::group::Assignment;
+use milepost_types::TopicId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsumerAssignor {

@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
 
-use crate::coordinator::group::consumer::assignor::ConsumerSubscriber;
-use crate::shard::group::Assignment;
-use crate::types::TopicId;
+use milepost_shard::group::Assignment;
+use milepost_types::TopicId;
+
+use crate::group::consumer::assignor::ConsumerSubscriber;
 
 /// Static members are first, ordered by instance id. The others follow, ordered by member id (Kafka:
 /// `RangeAssignor.sortMemberIds`).

@@ -1,9 +1,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::coordinator::group::consumer::assignor::ConsumerSubscriber;
-use crate::shard::group::Assignment;
-use crate::types::TopicId;
+use milepost_shard::group::Assignment;
+use milepost_types::TopicId;
+
+use crate::group::consumer::assignor::ConsumerSubscriber;
 
 pub(super) fn assign(members: &[ConsumerSubscriber], partition_counts: &BTreeMap<TopicId, i32>) -> Vec<Assignment> {
     let Some(first) = members.first() else { return Vec::new() };

@@ -76,7 +76,7 @@ impl TopicPattern {
     }
 
     /// A valid pattern in the syntax of the crate `regex`.
-    pub(crate) fn translate(text: &str) -> Result<String, String> {
+    pub fn translate(text: &str) -> Result<String, String> {
         TopicPattern::parse(text).and_then(|_| syntax::translate(text))
     }
 

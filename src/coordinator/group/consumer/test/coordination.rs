@@ -1,5 +1,5 @@
 use super::*;
-use crate::coordinator::group::classic::{LeavingMember, SyncGroup};
+use crate::group::classic::{LeavingMember, SyncGroup};
 
 #[test]
 fn a_coordinator_change_causes_no_rebalance() {

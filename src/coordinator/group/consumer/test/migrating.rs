@@ -3,8 +3,8 @@ use kafka_protocol::messages::consumer_protocol_subscription::TopicPartition;
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::*;
-use crate::coordinator::group::classic::{JoinGroup, JoinGroupResult, LeavingMember, SyncGroup};
-use crate::coordinator::group::consumer::consumer_protocol;
+use crate::group::classic::{JoinGroup, JoinGroupResult, LeavingMember, SyncGroup};
+use crate::group::consumer::consumer_protocol;
 
 /// The metadata of a consumer that is subscribed to `t` and owns these partitions of it.
 fn metadata(owned: &[i32]) -> Bytes {

@@ -12,19 +12,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milepost_shard::ShardEntry;
+use milepost_shard::group::{Assignment, CommittedOffset, GroupChange, MemberState, StoredConsumerGroup};
+use milepost_types::{LeaderEpoch, Partition, Slot};
+use milepost_wire::protocol::ErrorCode;
 
 use super::*;
-use crate::coordinator::group::classic::{ClassicGroupRequest, ClassicGroupResponse, MemberIdentity, OffsetCommit};
-use crate::coordinator::group::modern::assigned_partitions;
-use crate::coordinator::group::test_harness::{
+use crate::group::classic::{ClassicGroupRequest, ClassicGroupResponse, MemberIdentity, OffsetCommit};
+use crate::group::modern::assigned_partitions;
+use crate::group::test_harness::{
     GroupHarness, REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT, TERM, classic_join, error_of, heartbeat, heartbeat_request,
     join, t_partitions, topic_id, topics,
 };
-use crate::coordinator::group::{HeartbeatResult, RequestId};
-use crate::protocol::ErrorCode;
-use crate::shard::ShardEntry;
-use crate::shard::group::{Assignment, CommittedOffset, GroupChange, MemberState, StoredConsumerGroup};
-use crate::types::{LeaderEpoch, Partition, Slot};
+use crate::group::{HeartbeatResult, RequestId};
 
 impl GroupHarness {
     /// Sends a heartbeat of a member that owns these partitions of `t`.

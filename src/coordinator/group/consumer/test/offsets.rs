@@ -1,8 +1,9 @@
+use milepost_shard::group::GroupExpirationBatch;
+use milepost_shard::{TxnMarkerTarget, WriteTxnMarkers};
+use milepost_types::Producer;
+
 use super::*;
-use crate::coordinator::group::classic::ProducerTransaction;
-use crate::shard::group::GroupExpirationBatch;
-use crate::shard::{TxnMarkerTarget, WriteTxnMarkers};
-use crate::types::Producer;
+use crate::group::classic::ProducerTransaction;
 
 fn validate_fetch(harness: &mut GroupHarness, member_id: &str, epoch: i32) -> ErrorCode {
     let request = ConsumerGroupRequest::ValidateOffsetFetch { member_id: member_id.into(), epoch };

@@ -1,11 +1,12 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use super::*;
-use crate::security::{
+use milepost_security::{
     AclBinding, AclStore, Authorizer, AuthorizerMode, Caller, Operation, PatternType, PermissionType, Permissions,
     Principal, ResourceType, WILDCARD,
 };
+
+use super::*;
 
 fn pattern_join(member_id: &str, pattern: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat { topics: None, topic_pattern: Some(pattern.into()), ..join(member_id) }

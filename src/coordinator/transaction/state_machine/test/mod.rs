@@ -8,17 +8,17 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milepost_shard::transaction::{TransactionChange, TransactionEntry, TransactionMetadata, TransactionState};
+use milepost_shard::{CreatePartitions, ShardEntry, ShardState, Slot};
+use milepost_types::{Partition, Producer, ShardId, TopicId};
+use milepost_wire::protocol::ErrorCode;
 use tokio::time::Instant;
 
-use crate::coordinator::transaction::state_machine::{
+use crate::transaction::state_machine::{
     AddPartitions, AppliedTransactions, CoordinatorTime, EndTransaction, IncomingTransactionRequest, InitProducer,
     PreparedTransaction, TransactionCommand, TransactionRequest, TransactionRequestId, TransactionResponse,
     TransactionStateConfig, TransactionStateManager,
 };
-use crate::protocol::ErrorCode;
-use crate::shard::transaction::{TransactionChange, TransactionEntry, TransactionMetadata, TransactionState};
-use crate::shard::{CreatePartitions, ShardEntry, ShardState, Slot};
-use crate::types::{Partition, Producer, ShardId, TopicId};
 
 const TERM: u64 = 3;
 const TIMEOUT_MS: u32 = 60_000;

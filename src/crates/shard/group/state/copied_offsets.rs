@@ -8,7 +8,6 @@ use milepost_types::{Partition, TopicId};
 
 impl CommittedOffset {
     /// Whether a mirror may replace it.
-    #[doc(hidden)]
     pub fn is_copied(&self) -> bool {
         self.commit_number == 0
     }

@@ -59,7 +59,6 @@ impl SlotGroups {
     }
 }
 
-#[doc(hidden)]
 impl StoredGroups {
     pub fn streams_group(&self, slot: Slot, id: &str) -> Option<&Arc<StoredStreamsGroup>> {
         self.slots.get(&slot)?.streams_and_records.streams.get(id)

@@ -1,0 +1,5 @@
+//! Unit tests that span several layers.
+
+mod compaction_test;
+mod decoders_test;
+mod loggers_test;
