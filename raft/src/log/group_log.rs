@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::record::LogRecord;
 use super::recovery::GroupLogState;
@@ -35,6 +35,8 @@ pub(crate) struct GroupLog {
     /// Payload bytes appended since the group was opened. The snapshot scheduler uses the growth since the last
     /// snapshot.
     appended_bytes: Arc<AtomicU64>,
+    /// See [`GroupLog::voted_term`].
+    voted_term: watch::Sender<u64>,
     /// Notified of every appended entry.
     machine: Option<Arc<dyn ErasedStateMachine>>,
     #[cfg(test)]
@@ -78,6 +80,7 @@ impl GroupLog {
             log,
             state,
             appended_bytes,
+            voted_term: watch::Sender::default(),
             machine: None,
             #[cfg(test)]
             reader_gate: Default::default(),
@@ -92,6 +95,11 @@ impl GroupLog {
     /// Whether openraft waits for the sync of a vote or a truncation. It processes no message in this time.
     pub(crate) fn blocks_replica(&self) -> bool {
         self.state().blocks_replica
+    }
+
+    /// The term of the latest vote since the start, also while its sync is pending.
+    pub(crate) fn voted_term(&self) -> watch::Receiver<u64> {
+        self.voted_term.subscribe()
     }
 
     /// Notifies `machine` of every appended entry.
@@ -341,6 +349,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             self.write_without_sync(LogChange::Vote, LogRecord::Vote(*vote));
             return Ok(());
         }
+        self.voted_term.send_replace(vote.leader_id.term);
         self.write_blocking_replica(LogChange::Vote, LogRecord::Vote(*vote)).await
     }
 

@@ -272,8 +272,13 @@ fn error_text(error: impl Display) -> String {
 async fn watch_group(replica: Arc<RaftReplica>, mut log_poisoned: watch::Receiver<Option<String>>) {
     let mut server = replica.parts.raft.server_metrics();
     let mut applied = replica.parts.applied.clone();
+    let mut voted_term = replica.parts.log.voted_term();
     let log_failure = loop {
-        let now = leadership_of(&replica, &server.borrow_and_update(), *applied.borrow_and_update());
+        let mut now = leadership_of(&replica, &server.borrow_and_update(), *applied.borrow_and_update());
+        // openraft reports a later term only after the sync of its vote. A leader whose disk hangs would keep accepting requests.
+        if *voted_term.borrow_and_update() > now.term && now.leader == Some(replica.parts.node) {
+            now = Leadership { leader: None, is_ready: false, ..now };
+        }
         let before = *replica.leadership.borrow();
         if before != now {
             replica.leadership.send_replace(now);
@@ -291,6 +296,7 @@ async fn watch_group(replica: Arc<RaftReplica>, mut log_poisoned: watch::Receive
                     break None;
                 }
             }
+            Ok(()) = voted_term.changed() => {}
             Ok(reason) = log_poisoned.wait_for(Option::is_some) => break reason.clone(),
         }
     };

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use milepost_raft::Leadership;
 use milepost_raft::simulation::{Machine, cut_power, machine};
 use milepost_raft::*;
 use tempfile::TempDir;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use turmoil::Sim;
 
@@ -78,6 +80,8 @@ struct Shared {
     successor: Option<u64>,
     is_idle: bool,
     nodes: BTreeMap<u64, RaftNode>,
+    /// Of group 0, as each node sees it.
+    leadership: BTreeMap<u64, watch::Receiver<Leadership>>,
 }
 
 pub struct Cluster {
@@ -143,6 +147,10 @@ impl Cluster {
         self.shared.borrow().commits[&group]
     }
 
+    pub fn is_ready(&self, node: u64) -> bool {
+        self.shared.borrow().leadership[&node].borrow().is_ready
+    }
+
     pub fn set_sync_time(&self, nodes: impl IntoIterator<Item = u64>, time: Duration) {
         for node in nodes {
             self.shared.borrow().machines[&node].disk_delay_ms.store(time.as_millis() as u64, Relaxed);
@@ -200,6 +208,9 @@ async fn run_node(
     voters.iter().for_each(|voter| node.set_address(*voter, format!("{}:{PORT}", host(voter.0))));
     let run_group = async |number| {
         let group = node.open_group(GroupId(number), Arc::new(Empty)).await.unwrap();
+        if number == 0 {
+            shared.borrow_mut().leadership.insert(id, group.leadership());
+        }
         if id == 1 {
             group.initialize(voters.clone()).await.unwrap();
         }

@@ -174,6 +174,19 @@ fn a_leader_campaigns_again_if_its_successor_hangs() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_stops_leading_after_a_transfer() {
+    check(3 * SECOND, 3, 1, |cluster| {
+        cluster.set_sync_time([1], 3600 * SECOND);
+        cluster.advance(SECOND);
+        cluster.transfer_to(2);
+        cluster.advance(SECOND / 5);
+        let time = cluster.time_until_commits();
+        assert_eq!([1, 2].map(|node| cluster.is_ready(node)), [false, true]);
+        time
+    });
+}
+
+#[test]
 fn a_leader_that_can_send_but_not_receive_is_replaced() {
     for voters in [3, 5] {
         check(10 * SECOND, voters, 4, |cluster| {
