@@ -49,10 +49,10 @@ mod test_format_level;
 mod write_path;
 
 pub use error::StartError;
-pub use log_format::WithBrokerId;
+pub(crate) use log_format::WithBrokerId;
 pub(crate) use log_format::may_have_credentials;
 pub use run::BrokerServer;
-pub use systemd::notify_systemd;
+pub(crate) use systemd::notify_systemd;
 
 #[cfg(feature = "simulation")]
 tokio::task_local! {

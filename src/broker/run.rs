@@ -107,6 +107,7 @@ impl BrokerServer {
     ///
     /// # Errors
     /// As for [`BrokerServer::start`].
+    #[doc(hidden)]
     pub async fn start_with_readiness(readiness: Readiness, config: Config) -> Result<BrokerServer, StartError> {
         Box::pin(Self::join_and_start(config, None, readiness)).await
     }
@@ -282,15 +283,18 @@ impl BrokerServer {
     }
 
     /// The cluster metadata that this broker has applied.
+    #[doc(hidden)]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
     /// The replicas of this broker.
+    #[doc(hidden)]
     pub fn shards(&self) -> &Arc<LocalShards> {
         &self.shards
     }
 
+    #[doc(hidden)]
     pub fn cache_metrics(&self) -> &CacheMetrics {
         &self.cache_metrics
     }
